@@ -58,6 +58,8 @@ extern crate alloc;
 mod pairs;
 #[cfg(feature = "partitions")]
 pub mod partitions;
+#[cfg(feature = "partitions")]
+pub mod placement;
 pub mod rules;
 mod time;
 mod timing;

@@ -59,6 +59,7 @@ pub use consumer::{Handle, Peers};
 pub use driver::discover;
 pub use legacy::partitions_of;
 pub use n_and_i_core::partitions;
+pub use n_and_i_core::placement;
 pub use n_and_i_core::{
     HandOff, HandOffReply, Instant, InvalidReply, Left, News, Pair, Place, Reply, ServerTime,
     Share, Stamp, Timing, TimingError, WorkerId,
