@@ -13,14 +13,19 @@
 //!   or [`Machine::handle_finished_on`]. Otherwise their next owner waits for the drain timeout.
 //! - **Shut down with [`Machine::handle_leave`]**, and keep running until [`Machine::is_stopped`].
 
+mod checksum;
 mod machine;
 mod messages;
+mod note;
 mod set;
 mod table;
 mod terms;
+mod view;
 
 pub use machine::{Diagnostic, Lease, Machine, Output, Reason};
 pub use messages::{Answer, Era, Granted, InvalidAnswer, Renewed, Request, Says, Seen};
+pub use note::{InvalidNote, Note};
 pub use set::{InvalidPartitions, PartitionSet};
-pub use table::{InvalidTable, Table};
+pub use table::{InvalidTable, Notes, Table};
 pub use terms::{InvalidTerms, Terms};
+pub use view::{Phase, View, ViewReply, ViewRequest, ViewVersion, WorkerView};

@@ -11,7 +11,8 @@ pub mod wire;
 use std::future::ready;
 use std::sync::Arc;
 
-use n_and_i_core::{HandOff, HandOffReply, Left, WorkerId, partitions};
+use n_and_i_core::partitions::{self, ViewReply, ViewRequest};
+use n_and_i_core::{HandOff, HandOffReply, Left, WorkerId};
 
 use crate::config::Group;
 
@@ -32,7 +33,7 @@ pub(crate) use random::random;
 ///
 /// | protocol | capability flag | requests |
 /// |---|---|---|
-/// | partitions | `keeps_leases` | `lease` |
+/// | partitions | `keeps_leases` | `lease`, optionally `view` and `groups` |
 /// | pairs | `serves_pairs` | `register`, optionally `hand_off` and `release` |
 /// | legacy (deprecated) | `keeps_places` | as for pairs |
 ///
@@ -118,6 +119,33 @@ pub trait Registry: Send + Sync + 'static {
         _request: partitions::Request,
     ) -> impl Future<Output = Result<partitions::Answer, RegistrationError>> + Send {
         ready(Err(RegistrationError::NotExecuted("this registry keeps no leases".into())))
+    }
+
+    /// Reads the group's [view](partitions::View), or publishes a worker's note. [`Notes`](partitions::Notes) is
+    /// the reference implementation.
+    ///
+    /// Any process may read: the group's terms are ignored, and a read writes nothing.
+    ///
+    /// # Errors
+    /// The same as [`lease`](Registry::lease). The default returns [`RegistrationError::NoView`].
+    fn view(
+        &self,
+        _group: &Group,
+        _request: ViewRequest,
+    ) -> impl Future<Output = Result<ViewReply, RegistrationError>> + Send {
+        ready(Err(RegistrationError::NoView { registry: self.kind() }))
+    }
+
+    /// Returns the sorted names of the groups with this [prefix](crate::Config::with_prefix). A group that has
+    /// ended is listed until the store deletes its data.
+    ///
+    /// # Errors
+    /// The same as [`view`](Registry::view).
+    fn groups(
+        &self,
+        _prefix: &str,
+    ) -> impl Future<Output = Result<Vec<String>, RegistrationError>> + Send {
+        ready(Err(RegistrationError::NoView { registry: self.kind() }))
     }
 
     /// Returns whether the worker may use its [grants](Registry::lease). It is false while a
@@ -213,6 +241,21 @@ impl<R: Registry> Registry for Arc<R> {
         request: partitions::Request,
     ) -> impl Future<Output = Result<partitions::Answer, RegistrationError>> + Send {
         (**self).lease(group, request)
+    }
+
+    fn view(
+        &self,
+        group: &Group,
+        request: ViewRequest,
+    ) -> impl Future<Output = Result<ViewReply, RegistrationError>> + Send {
+        (**self).view(group, request)
+    }
+
+    fn groups(
+        &self,
+        prefix: &str,
+    ) -> impl Future<Output = Result<Vec<String>, RegistrationError>> + Send {
+        (**self).groups(prefix)
     }
 
     fn may_own(&self, worker: WorkerId) -> bool {

@@ -7,7 +7,7 @@ mod pairs;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
 
-use n_and_i_core::partitions::{self, Answer, Request, Seen, Table};
+use n_and_i_core::partitions::{self, Answer, Notes, Request, Seen, Table, ViewReply, ViewRequest};
 use n_and_i_core::{
     Failure, HandOff, HandOffReply, Left, Reply, ServerTime, Stamp, Timing, WorkerId,
 };
@@ -26,6 +26,7 @@ pub struct Store {
     hand_offs: HandOffs,
     /// The leases of a group that shares by partitions.
     pub table: Option<Table>,
+    notes: Notes,
 }
 
 /// The state of the counter-based protocols.
@@ -40,7 +41,12 @@ pub enum Counted {
 impl Store {
     /// Creates an empty group.
     pub fn new(terms: Terms) -> Self {
-        Self { counted: Counted::new(terms), hand_offs: HandOffs::default(), table: None }
+        Self {
+            counted: Counted::new(terms),
+            hand_offs: HandOffs::default(),
+            table: None,
+            notes: Notes::default(),
+        }
     }
 
     /// Applies a request of the partitions protocol. `server` is as in [`register`](Store::register), or
@@ -70,7 +76,14 @@ impl Store {
         if let Some(theirs) = stored {
             self.counted = Counted::new(theirs);
         }
-        Table::answer(&mut self.table, own, request, at, server)
+        let mut answer = Table::answer(&mut self.table, own, request, at, server);
+        self.notes.annotate(self.table.as_ref(), request.worker, &mut answer);
+        answer
+    }
+
+    /// Reads the group's view, or publishes a note.
+    pub fn view(&mut self, at: ServerTime, request: &ViewRequest) -> ViewReply {
+        self.notes.answer(self.table.as_ref(), request, at)
     }
 
     /// Makes one registration. `server` is any number that changes whenever the server may have

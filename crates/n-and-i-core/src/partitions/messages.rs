@@ -6,6 +6,7 @@ use core::str::FromStr;
 
 use super::set::PartitionSet;
 use super::terms::Terms;
+use super::view::ViewVersion;
 use crate::time::ServerTime;
 use crate::worker_id::WorkerId;
 
@@ -215,6 +216,10 @@ pub struct Renewed {
     pub members: u32,
     /// The number of workers recently refused for conflicting parameters, and the parameters of one of them.
     pub refused: Option<(u32, Terms)>,
+    /// The version of the group's view after this request, or `None` if the registry offers no view.
+    pub version: Option<ViewVersion>,
+    /// The number of the worker's stored note; 0 for none. If its latest note has another, the worker publishes it again.
+    pub note: u64,
 }
 
 /// A worker's complete assignment.

@@ -5,15 +5,18 @@ mod assignment;
 mod era;
 mod expiry;
 mod membership;
+mod notes;
 mod state;
 mod text;
 
 use super::messages::{Answer, Granted, Renewed, Request};
 use super::terms::Terms;
+use super::view::Phase;
 use crate::time::ServerTime;
 use membership::NOT_QUEUED;
-use state::{Phase, Record};
+use state::Record;
 
+pub use notes::Notes;
 pub use state::Table;
 pub use text::InvalidTable;
 
@@ -112,6 +115,7 @@ impl Table {
             is_filling: is_recovering,
             members: self.members,
             refused: self.refused(),
+            ..Renewed::default()
         })
     }
 }

@@ -84,6 +84,12 @@ impl Group {
         Self { tag, partitions: Some(1), ..self.clone() }
     }
 
+    /// Returns the name in a tag, unless the tag has another prefix or belongs to a scratch group.
+    pub(crate) fn name_in_tag<'a>(prefix: &str, tag: &'a str) -> Option<&'a str> {
+        let name = tag.strip_prefix(prefix)?.strip_prefix('{')?.strip_suffix("}:")?;
+        (!name.contains(['{', '}'])).then_some(name)
+    }
+
     pub(crate) fn is_scratch(&self) -> bool {
         self.prefix().contains('{')
     }

@@ -53,6 +53,13 @@ pub enum RegistrationError {
     /// The reply is inconsistent. The request was probably executed, so it is retried in the next interval.
     #[error("registry gave an answer that makes no sense: {0}")]
     InvalidReply(InvalidReply),
+    /// The registry does not implement [`view`](crate::Registry::view) or [`groups`](crate::Registry::groups).
+    /// Leases are not affected, and a retry does not help.
+    #[error("this {registry} registry offers no view of its groups")]
+    NoView {
+        /// The registry's [kind](crate::Registry::kind).
+        registry: &'static str,
+    },
 }
 
 /// Formats an error with its chain of sources, skipping a source that the message already ends with.
@@ -79,7 +86,9 @@ impl RegistrationError {
     /// Classifies the error for the pairs machine.
     pub fn failure(&self) -> Failure {
         match self {
-            Self::NotExecuted(_) | Self::Configuration(_) | Self::Older => Failure::NotExecuted,
+            Self::NotExecuted(_) | Self::Configuration(_) | Self::Older | Self::NoView { .. } => {
+                Failure::NotExecuted
+            }
             Self::Unknown(_) | Self::NoAnswer | Self::InvalidReply(_) => Failure::Unknown,
             Self::Mismatch { group, .. } => Failure::Mismatch { interval: group.interval() },
             Self::TooLate { at } => Failure::TooLate { at: *at },

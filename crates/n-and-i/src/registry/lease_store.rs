@@ -1,9 +1,11 @@
 //! The interface for authors of a new store.
 
-use n_and_i_core::partitions::{Answer, Request};
+use std::future::ready;
 
-use super::Registry;
+use n_and_i_core::partitions::{Answer, Request, ViewReply, ViewRequest};
+
 use super::error::RegistrationError;
+use super::{Registry, wire};
 use crate::config::Group;
 
 /// A store that keeps one lease [`Table`](crate::partitions::Table) per group. Implement this to add a backend.
@@ -58,6 +60,30 @@ pub trait LeaseStore: Send + Sync + 'static {
         group: &Group,
         request: Request,
     ) -> impl Future<Output = Result<Answer, RegistrationError>> + Send;
+
+    /// Serves [`Registry::view`], which owner lookups need. To offer it, store the group's
+    /// [`Notes`](crate::partitions::Notes) beside its table:
+    ///
+    /// - Here, load both, call [`Notes::answer`](crate::partitions::Notes::answer), and save the notes.
+    /// - In [`execute`](LeaseStore::execute), pass the answer to [`Notes::annotate`](crate::partitions::Notes::annotate).
+    ///
+    /// # Errors
+    /// The same as [`execute`](LeaseStore::execute). The default returns [`RegistrationError::NoView`].
+    fn execute_view(
+        &self,
+        _group: &Group,
+        _request: ViewRequest,
+    ) -> impl Future<Output = Result<ViewReply, RegistrationError>> + Send {
+        ready(Err(RegistrationError::NoView { registry: Self::KIND }))
+    }
+
+    /// Returns the [tag](Group::tag) of every stored table, for [`Registry::groups`].
+    ///
+    /// # Errors
+    /// The same as [`execute_view`](LeaseStore::execute_view).
+    fn tags(&self) -> impl Future<Output = Result<Vec<String>, RegistrationError>> + Send {
+        ready(Err(RegistrationError::NoView { registry: Self::KIND }))
+    }
 }
 
 // The two traits share no item name, so calls stay unambiguous when both are in scope.
@@ -81,5 +107,17 @@ impl<S: LeaseStore> Registry for S {
         request: Request,
     ) -> impl Future<Output = Result<Answer, RegistrationError>> + Send {
         self.execute(group, request)
+    }
+
+    fn view(
+        &self,
+        group: &Group,
+        request: ViewRequest,
+    ) -> impl Future<Output = Result<ViewReply, RegistrationError>> + Send {
+        self.execute_view(group, request)
+    }
+
+    async fn groups(&self, prefix: &str) -> Result<Vec<String>, RegistrationError> {
+        Ok(wire::group_names(prefix, self.tags().await?))
     }
 }

@@ -3,14 +3,14 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::future::ready;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use n_and_i_core::partitions;
+use n_and_i_core::partitions::{self, ViewReply, ViewRequest};
 use n_and_i_core::{HandOff, HandOffReply, Left, ServerTime, WorkerId};
 
 use crate::config::Group;
-use crate::registry::{Registered, RegistrationError, Registry, Request};
+use crate::registry::{Registered, RegistrationError, Registry, Request, wire};
 use crate::runtime::boot_time;
 use crate::store::{Refusal, Store};
 
@@ -51,8 +51,12 @@ impl MemoryRegistry {
         Self { shared: Arc::new(shared) }
     }
 
+    fn lock(&self) -> MutexGuard<'_, HashMap<String, Store>> {
+        self.shared.groups.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn with_store<T>(&self, group: &Group, run: impl FnOnce(&mut Store, ServerTime) -> T) -> T {
-        let mut groups = self.shared.groups.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut groups = self.lock();
         // Read the clock under the lock, so that requests execute in timestamp order.
         let at = (self.shared.clock)();
         if let Some(store) = groups.get_mut(group.tag()) {
@@ -120,6 +124,25 @@ impl Registry for MemoryRegistry {
         ))
     }
 
+    fn view(
+        &self,
+        group: &Group,
+        request: ViewRequest,
+    ) -> impl Future<Output = Result<ViewReply, RegistrationError>> + Send {
+        let (mut groups, at) = (self.lock(), (self.shared.clock)());
+        let store = groups.get_mut(group.tag());
+        ready(Ok(store.map_or(ViewReply::NoGroup, |store| store.view(at, &request))))
+    }
+
+    fn groups(
+        &self,
+        prefix: &str,
+    ) -> impl Future<Output = Result<Vec<String>, RegistrationError>> + Send {
+        let (groups, at) = (self.lock(), (self.shared.clock)());
+        let live = groups.iter().filter(|(_, store)| store.terms(at).is_some());
+        ready(Ok(wire::group_names(prefix, live.map(|(tag, _)| tag))))
+    }
+
     fn hand_off(
         &self,
         group: &Group,
@@ -146,7 +169,7 @@ impl Registry for MemoryRegistry {
 
 impl fmt::Debug for MemoryRegistry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let groups = self.shared.groups.lock().unwrap_or_else(PoisonError::into_inner);
+        let groups = self.lock();
         let mut names: Vec<_> = groups.keys().collect();
         names.sort();
         f.debug_struct("MemoryRegistry").field("groups", &names).finish_non_exhaustive()

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use n_and_i_core::partitions::{self, Answer, Era, PartitionSet, Says};
+use n_and_i_core::partitions::{self, Answer, Era, PartitionSet, Says, ViewReply, ViewRequest};
 use n_and_i_core::{HandOff, HandOffReply, Instant, Left, WorkerId};
 
 use crate::config::{Config, ConfigError, Group};
@@ -320,6 +320,21 @@ impl<R: Registry, O: Registry> Registry for Moved<R, O> {
             Verdict::Clear { .. } => {}
         }
         self.lease_new(group, request).await
+    }
+
+    fn view(
+        &self,
+        group: &Group,
+        request: ViewRequest,
+    ) -> impl Future<Output = Result<ViewReply, RegistrationError>> + Send {
+        self.new.view(group, request)
+    }
+
+    fn groups(
+        &self,
+        prefix: &str,
+    ) -> impl Future<Output = Result<Vec<String>, RegistrationError>> + Send {
+        self.new.groups(prefix)
     }
 
     fn may_own(&self, worker: WorkerId) -> bool {

@@ -2,9 +2,12 @@
 //! Not a stable interface.
 
 use n_and_i_core::ServerTime;
-use n_and_i_core::partitions::{Answer, Era, Granted, PartitionSet, Renewed, Seen, Terms};
+use n_and_i_core::partitions::{
+    Answer, Era, Granted, PartitionSet, Renewed, Seen, Terms, ViewVersion,
+};
 
 use super::error::RegistrationError;
+use crate::config::Group;
 
 /// Parses the reply to a lease request.
 ///
@@ -27,7 +30,18 @@ pub fn parse_answer(answer: &str) -> Result<Answer, RegistrationError> {
     })
 }
 
-fn next<'a, T: std::str::FromStr>(words: &mut impl Iterator<Item = &'a str>) -> Option<T> {
+/// Returns the sorted names of the groups with this prefix, given the [tags](Group::tag) in a store.
+pub fn group_names(prefix: &str, tags: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<String> {
+    let name = |tag: &str| Group::name_in_tag(prefix, tag).map(str::to_owned);
+    let mut names: Vec<_> = tags.into_iter().filter_map(|tag| name(tag.as_ref())).collect();
+    names.sort();
+    names.dedup();
+    names
+}
+
+pub(crate) fn next<'a, T: std::str::FromStr>(
+    words: &mut impl Iterator<Item = &'a str>,
+) -> Option<T> {
     words.next()?.parse().ok()
 }
 
@@ -35,7 +49,7 @@ fn parse_same<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer> {
     let mut renewed = Renewed::default();
     (renewed.number, renewed.revision) = (next(words)?, next(words)?);
     renewed.members = next(words)?;
-    parse_refused(words, &mut renewed)?;
+    parse_optional(words, &mut renewed)?;
     Some(Answer::Renewed(renewed))
 }
 
@@ -50,18 +64,22 @@ fn parse_renewed<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer
         let partitions: PartitionSet = if list == "-" { "" } else { list }.parse().ok()?;
         renewed.has = Some(Granted { partitions, token: token.parse().ok()? });
     }
-    parse_refused(words, &mut renewed)?;
+    parse_optional(words, &mut renewed)?;
     Some(Answer::Renewed(renewed))
 }
 
-/// Parses the optional count of rejected workers, and the parameters of one of them.
-fn parse_refused<'a>(
+/// Parses a renewal's optional parts: the refused workers, and `v <view version> <note number>`.
+fn parse_optional<'a>(
     words: &mut impl Iterator<Item = &'a str>,
     renewed: &mut Renewed,
 ) -> Option<()> {
-    if let Some(count) = words.next() {
-        let terms = Terms { interval_millis: next(words)?, partitions: next(words)? };
-        renewed.refused = Some((count.parse().ok()?, terms));
+    while let Some(word) = words.next() {
+        if word == "v" {
+            (renewed.version, renewed.note) = (Some(ViewVersion::of(words.next()?)), next(words)?);
+        } else {
+            let terms = Terms { interval_millis: next(words)?, partitions: next(words)? };
+            renewed.refused = Some((word.parse().ok()?, terms));
+        }
     }
     Some(())
 }

@@ -4,9 +4,10 @@
 //! N waits out a lease on its own clock, and then reports N as the expiry watermark. A sweep evicts every worker whose
 //! latest answer is at or below the watermark.
 
-use super::state::{Phase, Table};
+use super::state::Table;
 use crate::partitions::messages::Request;
 use crate::partitions::terms::Terms;
+use crate::partitions::view::Phase;
 use crate::time::ServerTime;
 use crate::worker_id::WorkerId;
 

@@ -1,9 +1,10 @@
 //! Membership. A worker starts as a standby, becomes a member, and finally leaves. A departing member passes its target to
 //! a standby, or leaves a vacancy for the next newcomer, so that a rolling deploy moves no other member's partitions.
 
-use super::state::{Phase, Record, Table, Target};
+use super::state::{Record, Table, Target};
 use crate::partitions::messages::{Request, Says};
 use crate::partitions::set::PartitionSet;
+use crate::partitions::view::Phase;
 use crate::time::ServerTime;
 use crate::worker_id::WorkerId;
 

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use crate::partitions::messages::Era;
 use crate::partitions::set::PartitionSet;
 use crate::partitions::terms::Terms;
+use crate::partitions::view::Phase;
 use crate::time::ServerTime;
 use crate::worker_id::WorkerId;
 
@@ -112,13 +113,6 @@ pub(super) struct Record {
     pub(super) phase: Phase,
     pub(super) target: Target,
     pub(super) assigned: PartitionSet,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) enum Phase {
-    Standby,
-    Member,
-    Leaving,
 }
 
 /// How many partitions a member should own. Valid only in the table's current generation.

@@ -9,9 +9,11 @@ use alloc::{format, vec};
 use core::fmt::{self, Write};
 use core::str::{FromStr, SplitAsciiWhitespace};
 
-use super::state::{Phase, Record, Table, Target};
+use super::state::{Record, Table, Target};
+use crate::partitions::checksum::Checksum;
 use crate::partitions::set::PartitionSet;
 use crate::partitions::terms::Terms;
+use crate::partitions::view::Phase;
 use crate::time::ServerTime;
 use crate::worker_id::WorkerId;
 
@@ -47,25 +49,6 @@ impl fmt::Display for InvalidTable {
 }
 
 impl core::error::Error for InvalidTable {}
-
-/// FNV-1a. It detects every change of a single character.
-#[derive(Clone, Copy)]
-struct Checksum(u64);
-
-impl Checksum {
-    const EMPTY: Self = Self(0xcbf2_9ce4_8422_2325);
-
-    fn add(self, text: &str) -> Self {
-        let add = |sum: u64, byte| (sum ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-        Self(text.bytes().fold(self.0, add))
-    }
-}
-
-impl fmt::Display for Checksum {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}", self.0)
-    }
-}
 
 /// A writer that checksums its output.
 struct Summed<'a, 'b> {

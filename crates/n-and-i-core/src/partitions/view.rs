@@ -1,0 +1,174 @@
+//! The view of a group, and the messages that read it and publish notes. Exclusivity depends on none of these.
+
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt::{self, Write};
+
+use super::checksum::Checksum;
+use super::note::Note;
+use super::set::PartitionSet;
+use super::terms::Terms;
+use crate::time::ServerTime;
+use crate::worker_id::WorkerId;
+
+/// A request that reads a group's view or publishes to it. It never changes a lease, and is safe to retry.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+#[non_exhaustive]
+pub enum ViewRequest {
+    /// Stores a note, if the worker is in the lease table and has no note with the same or a greater number.
+    Publish {
+        /// The author.
+        worker: WorkerId,
+        /// The note. The registry deletes it when the worker leaves the table.
+        note: Note,
+    },
+    /// Reads the view.
+    Read,
+    /// Reads only the view's version.
+    Version,
+}
+
+/// The registry's reply to a [`ViewRequest`].
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+#[non_exhaustive]
+pub enum ViewReply {
+    /// The reply to [`ViewRequest::Publish`].
+    Published {
+        /// The number of the worker's stored note; 0 if the worker is not in the lease table.
+        note: u64,
+    },
+    /// The reply to [`ViewRequest::Read`].
+    View(Box<View>),
+    /// The reply to [`ViewRequest::Version`].
+    Version(ViewVersion),
+    /// The registry has no lease table for the group.
+    NoGroup,
+}
+
+/// A digest that changes when a partition's owner changes or a note is published.
+///
+/// It is constant in a stable group, and does not repeat in a later era. Versions have no order.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct ViewVersion(Checksum);
+
+impl ViewVersion {
+    /// Returns the digest of a registry's description of its state.
+    pub fn of(state: impl fmt::Display) -> Self {
+        let mut sum = Checksum::EMPTY;
+        // Writing to a checksum cannot fail.
+        let _ = write!(sum, "{state}");
+        Self(sum)
+    }
+}
+
+/// A group's workers, their partitions and their notes. It is a hint: only a lease proves ownership.
+#[doc(alias = "snapshot")]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+#[non_exhaustive]
+pub struct View {
+    /// The version when the read began. A registry that reads in pages may include later changes.
+    pub version: ViewVersion,
+    /// The group's parameters.
+    pub terms: Terms,
+    /// The time of the read.
+    pub at: ServerTime,
+    /// The time of the group's latest lease request.
+    pub last_request: ServerTime,
+    /// Whether the registry can tell by itself that it has lost writes.
+    pub detects_data_loss: bool,
+    /// How many shares of departed members are reserved for a successor.
+    pub vacancies: u32,
+    /// Partitions without an owner.
+    pub free: PartitionSet,
+    /// Partitions that may still be leased from an earlier era.
+    pub unknown: PartitionSet,
+    /// The parameters of each recently refused worker.
+    pub refused: Vec<Terms>,
+    /// The workers, in the table's order. No partition is listed for two of them.
+    pub workers: Vec<WorkerView>,
+}
+
+impl View {
+    /// Creates an empty view, for a registry to fill in.
+    pub const fn new(version: ViewVersion, terms: Terms, at: ServerTime) -> Self {
+        Self {
+            version,
+            terms,
+            at,
+            last_request: at,
+            detects_data_loss: true,
+            vacancies: 0,
+            free: PartitionSet::new(),
+            unknown: PartitionSet::new(),
+            refused: Vec::new(),
+            workers: Vec::new(),
+        }
+    }
+
+    /// Returns whether the group has been idle for six intervals, so that the listed workers own nothing.
+    pub const fn has_expired(&self) -> bool {
+        self.micros_since(self.last_request) > 6 * self.terms.micros()
+    }
+
+    /// Returns whether a worker whose latest request arrived at `last_request` [is silent](WorkerView::is_silent).
+    pub const fn is_overdue(&self, phase: Phase, last_request: ServerTime) -> bool {
+        match phase {
+            Phase::Standby => self.micros_since(last_request) >= self.terms.micros() / 4,
+            Phase::Member | Phase::Leaving => self.micros_since(last_request) > self.terms.micros(),
+        }
+    }
+
+    const fn micros_since(&self, earlier: ServerTime) -> u64 {
+        self.at.as_micros().saturating_sub(earlier.as_micros())
+    }
+}
+
+/// One worker in a [`View`].
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+#[non_exhaustive]
+pub struct WorkerView {
+    /// The worker's id.
+    pub id: WorkerId,
+    /// The worker's name, if the registry stores names.
+    pub name: Option<String>,
+    /// The worker's role in the group.
+    pub phase: Phase,
+    /// Whether the worker has sent no request for an interval, or a standby for a quarter. Redis estimates this.
+    pub is_silent: bool,
+    /// The fencing token of the latest grant.
+    pub token: i64,
+    /// How many partitions the worker should own; `None` until its first request after a membership change.
+    pub target: Option<u32>,
+    /// The assigned partitions, including those that are draining.
+    pub partitions: PartitionSet,
+    /// The latest note, if the worker has published one.
+    pub note: Option<Note>,
+}
+
+impl WorkerView {
+    /// Creates a worker without partitions, for a registry to fill in.
+    pub const fn new(id: WorkerId, phase: Phase) -> Self {
+        Self {
+            id,
+            name: None,
+            phase,
+            is_silent: false,
+            token: 0,
+            target: None,
+            partitions: PartitionSet::new(),
+            note: None,
+        }
+    }
+}
+
+/// A worker's role in its group.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Phase {
+    /// The worker waits to replace a member.
+    Standby,
+    /// The worker shares the partitions.
+    Member,
+    /// The worker drains its partitions and gets no new ones.
+    Leaving,
+}
