@@ -47,8 +47,9 @@ use n_and_i::{Registry, Runtime};
 use smol::{Executor, Timer};
 
 pub use n_and_i::{
-    Change, Config, ConfigError, DrainWindow, Handle, Lease, MemoryRegistry, Pairs, Partition,
-    Partitions, Peers, Reason, RegistrationError,
+    Change, Config, ConfigError, DrainWindow, Failure, Handle, Key, Lease, MemoryRegistry, Pairs,
+    Partition, Partitions, Peers, Reason, RegistrationError, ReloadError, Reloader, Task,
+    TaskSource,
 };
 
 /// Joins a group and spawns the worker's driver on smol's global executor.

@@ -46,8 +46,9 @@ use tokio::runtime::Handle as TokioHandle;
 use tokio::task::JoinSet;
 
 pub use n_and_i::{
-    Change, Config, ConfigError, DrainWindow, Handle, Lease, MemoryRegistry, Pairs, Partition,
-    Partitions, Peers, Reason, RegistrationError,
+    Change, Config, ConfigError, DrainWindow, Failure, Handle, Key, Lease, MemoryRegistry, Pairs,
+    Partition, Partitions, Peers, Reason, RegistrationError, ReloadError, Reloader, Task,
+    TaskSource,
 };
 
 /// Joins a group and spawns the worker's driver on the current Tokio runtime.

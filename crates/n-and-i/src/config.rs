@@ -2,6 +2,7 @@
 
 mod error;
 mod group;
+mod key;
 mod sharing;
 mod terms;
 
@@ -16,6 +17,7 @@ use group::{MAX_WORKER_NAME, default_worker_name};
 
 pub use error::ConfigError;
 pub use group::Group;
+pub use key::Key;
 pub(crate) use sharing::partition_of_key;
 pub use sharing::{Pairs, Partitions};
 pub use terms::{Refused, Terms};
@@ -85,6 +87,17 @@ impl Config {
         }
         let group = Group { partitions: Some(count), ..self.group };
         Ok(Config { group, sharing: PhantomData })
+    }
+
+    /// Configures a group with one partition, for [`run_singleton`](crate::Peers::run_singleton).
+    ///
+    /// # Errors
+    /// As for [`Config::new`].
+    pub fn singleton(
+        name: impl AsRef<str>,
+        interval: Duration,
+    ) -> Result<Config<Partitions>, ConfigError> {
+        Self::new(name, interval)?.with_partitions(1)
     }
 
     /// The maximum number of partitions in a group.

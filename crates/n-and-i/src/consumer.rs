@@ -1,9 +1,15 @@
 //! The user's side of a worker: the stream of changes, and the loops that run work.
 
+mod backoff;
+mod budget;
 mod handle;
+mod outcome;
 mod peers;
 mod run;
 mod run_each;
+mod run_singleton;
+mod run_tasks;
 
 pub use handle::Handle;
 pub use peers::Peers;
+pub use run_tasks::{ReloadError, Reloader, TaskSource};

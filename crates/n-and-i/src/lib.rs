@@ -54,8 +54,8 @@ pub mod scripts;
 pub mod store;
 mod telemetry;
 
-pub use config::{Config, ConfigError, Group, Pairs, Partitions, Terms};
-pub use consumer::{Handle, Peers};
+pub use config::{Config, ConfigError, Group, Key, Pairs, Partitions, Terms};
+pub use consumer::{Handle, Peers, ReloadError, Reloader, TaskSource};
 pub use driver::discover;
 pub use legacy::partitions_of;
 pub use n_and_i_core::partitions;
@@ -66,7 +66,7 @@ pub use n_and_i_core::{
 };
 #[doc(hidden)]
 pub use ownership::Supervisor;
-pub use ownership::{Change, DrainWindow, Lease, Partition, Reason};
+pub use ownership::{Change, DrainWindow, Failure, Lease, Partition, Reason, Task};
 #[doc(hidden)]
 pub use registry::wire;
 pub use registry::{

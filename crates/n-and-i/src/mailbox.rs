@@ -10,7 +10,7 @@ use std::time::Duration;
 use n_and_i_core::partitions::PartitionSet;
 
 use crate::config::Group;
-use crate::ownership::{Reason, Running, SharedLife};
+use crate::ownership::{Failure, Failures, Reason, Running, SharedLife};
 use crate::registry::RegistrationError;
 use crate::runtime::{Time, WorkerClock};
 
@@ -275,6 +275,16 @@ impl Mailbox {
             running.remove(life.number);
         }
         wake(state.driver.take(), state);
+    }
+
+    /// Returns the record in which the consumer loops keep their failures.
+    pub(crate) fn failures(&self) -> Failures {
+        self.lock().running.as_ref().map(|running| running.failures.clone()).unwrap_or_default()
+    }
+
+    /// Returns the work that has failed and not yet recovered.
+    pub(crate) fn failing(&self) -> Vec<Failure> {
+        self.failures().snapshot(self.time.now())
     }
 
     /// Returns whether any partition task is running.

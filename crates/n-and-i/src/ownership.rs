@@ -2,16 +2,22 @@
 
 mod change;
 mod drain;
+mod failures;
 mod lease;
 mod partition;
 mod reason;
+mod task;
 mod tasks;
 
 pub use change::Change;
 pub use drain::DrainWindow;
+pub use failures::Failure;
+pub(crate) use failures::{Failures, Streak};
 pub use lease::Lease;
 pub(crate) use lease::{Ended, Granted};
 pub use partition::{Partition, Supervisor};
 pub(crate) use partition::{Running, SharedLife};
 pub use reason::Reason;
+pub use task::Task;
+pub(crate) use task::TaskLease;
 pub(crate) use tasks::Tasks;

@@ -1,6 +1,7 @@
 //! Validation errors.
 
 use std::fmt;
+use std::time::Duration;
 
 use n_and_i_core::TimingError;
 
@@ -39,6 +40,14 @@ pub enum ConfigError {
     PartitionsOutOfRange {
         /// The rejected count.
         count: i32,
+    },
+    /// The period or the timeout of a [`TaskSource`](crate::TaskSource) is too short.
+    #[error("{field} is {value:?}, must be at least 1ms")]
+    DurationTooShort {
+        /// The name of the setting.
+        field: &'static str,
+        /// The rejected duration.
+        value: Duration,
     },
     /// The interval or the gap is out of range.
     #[error(transparent)]

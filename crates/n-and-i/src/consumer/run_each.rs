@@ -1,25 +1,25 @@
 //! The loop that runs one task per partition.
 
-use std::any::Any;
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Display;
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::{Context, Poll, ready};
-use std::time::Duration;
+use std::task::{Poll, ready};
 
 use futures_core::stream::FusedStream;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 
+use super::backoff::{Backoff, with_jitter};
+use super::budget::Budget;
+use super::outcome::Outcome;
 use super::peers::Peers;
 use crate::config::Partitions;
 use crate::log_target::TARGET;
 use crate::mailbox::Mailbox;
-use crate::ownership::{Partition, SharedLife};
+use crate::ownership::{Partition, SharedLife, Streak};
 use crate::telemetry::metrics;
 
 impl Peers<Partitions> {
@@ -112,27 +112,6 @@ impl Peers<Partitions> {
     }
 }
 
-/// Limits how many partitions one poll of the loop serves, so that a driver on the same thread can renew the lease.
-#[derive(Default)]
-struct Budget(AtomicUsize);
-
-impl Budget {
-    const POLLS: usize = 128;
-
-    fn refill(&self) {
-        self.0.store(0, Ordering::Relaxed);
-    }
-
-    /// Yields if the budget is spent. `FuturesUnordered` then yields too.
-    fn poll_spend(&self, cx: &Context<'_>) -> Poll<()> {
-        if self.0.fetch_add(1, Ordering::Relaxed) < Self::POLLS {
-            return Poll::Ready(());
-        }
-        cx.waker().wake_by_ref();
-        Poll::Pending
-    }
-}
-
 /// Runs [`restart_while_owned`] within the budget.
 async fn run_budgeted<W, F, E>(
     mailbox: &Mailbox,
@@ -147,7 +126,7 @@ where
 {
     let mut task = pin!(restart_while_owned(mailbox, number, work));
     let error = poll_fn(|cx| {
-        ready!(budget.poll_spend(cx));
+        ready!(budget.poll_spend(cx, 1));
         task.as_mut().poll(cx)
     });
     (number, error.await)
@@ -160,68 +139,47 @@ where
     F: Future<Output = Result<(), E>>,
     E: Display,
 {
-    let mut delay = MIN_BACKOFF;
+    let (mut backoff, mut streak) = (Backoff::default(), None::<Streak>);
     while let Some(task) = PartitionTask::begin(mailbox, number, true) {
         let (began, partition) = (mailbox.time.now(), Partition::new(&task.life));
+        if let Some(streak) = &streak {
+            streak.recover_at(began.saturating_add(Backoff::MAX));
+        }
         let work = work.clone();
         let outcome = {
             let supervisor = partition.supervisor();
             let work = pin!(AssertUnwindSafe(async move { work(partition).await }).catch_unwind());
-            match supervisor.run(work).await {
-                Some(Ok(result)) => Outcome::Returned(result),
-                Some(Err(panic)) => Outcome::Panicked(message(&*panic)),
-                None => Outcome::Dropped,
-            }
+            Outcome::new(supervisor.run(work).await)
         };
         let (was_lost, token) = (!task.life.is_live(), task.life.token());
         drop(task);
         let (group, now) = (mailbox.group.name(), mailbox.time.now());
-        if now.saturating_duration_since(began) >= MAX_BACKOFF {
-            delay = MIN_BACKOFF;
+        backoff.ran_for(now.saturating_duration_since(began));
+        let delay = (!was_lost).then(|| backoff.next_delay());
+        if matches!(outcome, Outcome::Dropped) {
+            metrics::work_dropped(&mailbox.group);
+            tracing::warn!(target: TARGET, group, owned = %format_args!("partitions {number}"), token, "work dropped");
         }
-        let failed = match &outcome {
-            Outcome::Returned(Ok(())) => None,
-            Outcome::Returned(Err(error)) => Some(error.to_string()),
-            Outcome::Panicked(message) => Some(format!("panicked: {message}")),
-            Outcome::Dropped => {
-                metrics::work_dropped(&mailbox.group);
-                tracing::warn!(target: TARGET, group, owned = %format_args!("partitions {number}"), token, "work dropped");
-                None
-            }
-        };
-        if let Some(error) = failed {
+        if let Some(error) = outcome.failure() {
             metrics::work_failed(&mailbox.group);
-            let delay = (!was_lost).then(|| tracing::field::debug(delay));
+            let delay = delay.map(tracing::field::debug);
             tracing::warn!(target: TARGET, group, partition = number, error, delay, "work failed");
+            streak.get_or_insert_with(|| mailbox.failures().streak(number, None)).fail(now, error);
+        } else {
+            streak = None;
         }
-        if was_lost {
+        let Some(delay) = delay else {
             match outcome {
                 Outcome::Returned(Err(error)) if mailbox.is_stopping() => return Some(error),
                 _ => continue,
             }
-        }
-        // Stagger the restarts of tasks that failed together.
-        let jitter = delay.mul_f64(f64::from(number % 16) / 32.0);
-        if let Some(backoff) = PartitionTask::begin(mailbox, number, false) {
+        };
+        if let Some(waiting) = PartitionTask::begin(mailbox, number, false) {
             tracing::debug!(target: TARGET, group, partition = number, ?delay, "work starts again");
-            Partition::new(&backoff.life).pause(delay + jitter).await;
+            Partition::new(&waiting.life).pause(with_jitter(delay, number.unsigned_abs())).await;
         }
-        delay = (2 * delay).min(MAX_BACKOFF);
     }
     None
-}
-
-/// The bounds of the restart backoff. A task that runs for at least the maximum resets its backoff.
-const MIN_BACKOFF: Duration = Duration::from_secs(1);
-const MAX_BACKOFF: Duration = Duration::from_secs(60);
-
-/// How a partition task ended.
-enum Outcome<E> {
-    Returned(Result<(), E>),
-    /// Holds the panic message.
-    Panicked(String),
-    /// The task missed its drain deadline.
-    Dropped,
 }
 
 /// Keeps a partition task registered with the driver until it is dropped.
@@ -241,10 +199,4 @@ impl Drop for PartitionTask<'_> {
     fn drop(&mut self) {
         self.mailbox.end_task(&self.life);
     }
-}
-
-fn message(panic: &(dyn Any + Send)) -> String {
-    let message = panic.downcast_ref::<&str>().copied();
-    let message = message.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
-    message.unwrap_or("without a message").to_owned()
 }

@@ -20,7 +20,7 @@ use crate::runtime::{Time, first_of};
 #[derive(Clone)]
 #[doc(alias = "grace_period")]
 pub struct DrainWindow {
-    finish_by: Arc<dyn MovingDeadline>,
+    pub(super) finish_by: Arc<dyn MovingDeadline>,
     time: Time,
 }
 

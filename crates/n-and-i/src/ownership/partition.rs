@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use super::drain::DrainWindow;
 use crate::config::partition_of_key;
-use crate::runtime::{first_of, poll_while};
+use crate::runtime::{Time, first_of, poll_while};
 use holders::{Caller, Holder};
 use shared::Hold;
 
@@ -40,6 +40,10 @@ pub struct Partition {
 impl Partition {
     pub(crate) fn new(shared: &Arc<SharedLife>) -> Self {
         Self { hold: Arc::new(Hold::new(shared, Holder::passive())) }
+    }
+
+    pub(crate) fn time(&self) -> &Time {
+        &self.hold.shared.time
     }
 
     /// For runtime adapters that move the work to another async task.

@@ -1,0 +1,47 @@
+//! Maps a task's key to its partition.
+
+use super::sharing::partition_of_key;
+
+/// The key of a task, which determines its partition.
+///
+/// | key | partition |
+/// |---|---|
+/// | an integer | `key % partitions`, as in [`Lease::owns`](crate::Lease::owns). Do not use negative keys |
+/// | any `AsRef<[u8]>`, such as `String` or `Uuid` | [`Config::partition_of`](crate::Config::partition_of) |
+///
+/// The compiler infers `Kind`. For a key type of your own, delegate to a field:
+///
+/// ```
+/// struct DeviceId { tenant: String, serial: u32 }
+///
+/// // All devices of a tenant run on one worker.
+/// impl n_and_i::Key for DeviceId {
+///     fn partition_among(&self, count: i32) -> i32 {
+///         self.tenant.partition_among(count)
+///     }
+/// }
+/// ```
+pub trait Key<Kind = ()> {
+    /// Returns the key's partition in a group of `count` partitions. All workers must compute the same result.
+    fn partition_among(&self, count: i32) -> i32;
+}
+
+// A separate kind, because the standard library could implement `AsRef<[u8]>` for integers.
+impl<T: AsRef<[u8]> + ?Sized> Key<Box<[u8]>> for T {
+    fn partition_among(&self, count: i32) -> i32 {
+        partition_of_key(self.as_ref(), count.max(1))
+    }
+}
+
+macro_rules! integer_keys {
+    ($($integer:ty)+) => {$(
+        impl Key for $integer {
+            fn partition_among(&self, count: i32) -> i32 {
+                let remainder = i128::from(*self) % i128::from(count.max(1));
+                i32::try_from(remainder).expect("a remainder is smaller than its divisor")
+            }
+        }
+    )+};
+}
+
+integer_keys!(u8 u16 u32 u64 i8 i16 i32 i64 i128);

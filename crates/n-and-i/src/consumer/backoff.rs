@@ -1,0 +1,33 @@
+//! The delay before failed work restarts.
+
+use std::time::Duration;
+
+/// Exponential backoff, from a second up to a minute.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct Backoff {
+    attempts: u8,
+}
+
+impl Backoff {
+    /// The longest delay. Work that runs for this long has recovered, which resets its backoff.
+    pub(super) const MAX: Duration = Duration::from_secs(60);
+
+    /// Records that the work has ended after running for `duration`.
+    pub(super) fn ran_for(&mut self, duration: Duration) {
+        if duration >= Self::MAX {
+            self.attempts = 0;
+        }
+    }
+
+    /// Returns the delay before the next attempt, and doubles it for the one after.
+    pub(super) fn next_delay(&mut self) -> Duration {
+        let delay = Duration::from_secs(1 << self.attempts).min(Self::MAX);
+        self.attempts += u8::from(delay < Self::MAX);
+        delay
+    }
+}
+
+/// Adds less than half of `delay`, to stagger the restarts of work that failed together.
+pub(super) fn with_jitter(delay: Duration, seed: u32) -> Duration {
+    delay + delay * (seed % 16) / 32
+}

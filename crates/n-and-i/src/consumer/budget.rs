@@ -1,0 +1,40 @@
+//! Cooperative scheduling, so that a driver on the same thread can renew the lease.
+
+use std::future::poll_fn;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll};
+
+/// Limits how many futures one poll of a loop serves.
+#[derive(Default)]
+pub(super) struct Budget(AtomicUsize);
+
+impl Budget {
+    pub(super) const POLLS: usize = 128;
+
+    /// Returns how much was spent since the previous refill.
+    pub(super) fn refill(&self) -> usize {
+        self.0.swap(0, Ordering::Relaxed)
+    }
+
+    /// Spends `polls`, and yields if that exceeds the budget. `FuturesUnordered` then yields too.
+    pub(super) fn poll_spend(&self, cx: &Context<'_>, polls: usize) -> Poll<()> {
+        if self.0.fetch_add(polls, Ordering::Relaxed) + polls <= Self::POLLS {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
+}
+
+/// Returns to the executor once.
+pub(super) async fn yield_now() {
+    let mut has_yielded = false;
+    poll_fn(|cx| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}

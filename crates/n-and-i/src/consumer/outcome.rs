@@ -1,0 +1,38 @@
+//! How a run of the user's code ended.
+
+use std::any::Any;
+use std::fmt::Display;
+
+pub(super) enum Outcome<E> {
+    Returned(Result<(), E>),
+    /// Holds the description of the panic.
+    Panicked(String),
+    /// The work missed its drain deadline.
+    Dropped,
+}
+
+impl<E: Display> Outcome<E> {
+    /// Converts the result of `catch_unwind`, which is `None` for work that was dropped.
+    pub(super) fn new(caught: Option<std::thread::Result<Result<(), E>>>) -> Self {
+        match caught {
+            Some(Ok(result)) => Self::Returned(result),
+            Some(Err(panic)) => Self::Panicked(describe_panic(&*panic)),
+            None => Self::Dropped,
+        }
+    }
+
+    /// Describes the error or the panic, if any.
+    pub(super) fn failure(&self) -> Option<String> {
+        match self {
+            Self::Returned(Err(error)) => Some(error.to_string()),
+            Self::Panicked(description) => Some(description.clone()),
+            Self::Returned(Ok(())) | Self::Dropped => None,
+        }
+    }
+}
+
+pub(super) fn describe_panic(panic: &(dyn Any + Send)) -> String {
+    let message = panic.downcast_ref::<&str>().copied();
+    let message = message.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
+    format!("panicked: {}", message.unwrap_or("without a message"))
+}

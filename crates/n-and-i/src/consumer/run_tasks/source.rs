@@ -1,0 +1,92 @@
+//! The user's loader and its settings.
+
+use std::fmt::{self, Display};
+use std::time::Duration;
+
+use futures_channel::mpsc::UnboundedReceiver;
+use futures_core::future::BoxFuture;
+
+use super::reloader::{Reloader, Request};
+use crate::config::{ConfigError, Key};
+
+type Load<K, V> = dyn FnMut(Vec<i32>) -> BoxFuture<'static, Result<Vec<(K, V)>, String>> + Send;
+
+/// Supplies the tasks for [`run_tasks`](crate::Peers::run_tasks), as pairs of a [key](Key) and a value.
+#[must_use = "it loads nothing until it is passed to `run_tasks`"]
+pub struct TaskSource<K, V = ()> {
+    pub(super) load: Box<Load<K, V>>,
+    pub(super) partition_of: fn(&K, i32) -> i32,
+    pub(super) period: Duration,
+    pub(super) timeout: Duration,
+    pub(super) reloader: Reloader,
+    pub(super) requests: UnboundedReceiver<Request>,
+}
+
+impl<K, V> TaskSource<K, V> {
+    /// Creates a source from a function that returns **all** tasks of the given partitions. Tasks of other partitions
+    /// are ignored, so a small list needs no filter.
+    ///
+    /// The worker calls a clone of `load` when it gains partitions, [periodically](TaskSource::with_period) and [on
+    /// demand](TaskSource::reloader). Calls never overlap. The partitions are in ascending order, and never empty. A call
+    /// that fails, panics or [times out](TaskSource::with_timeout) changes nothing, and is retried with backoff.
+    pub fn new<L, F, I, E, Kind>(load: L) -> Self
+    where
+        L: FnOnce(Vec<i32>) -> F + Clone + Send + 'static,
+        F: Future<Output = Result<I, E>> + Send + 'static,
+        I: IntoIterator<Item = (K, V)>,
+        E: Display,
+        K: Key<Kind>,
+    {
+        let (reloader, requests) = Reloader::new();
+        Self {
+            load: Box::new(move |partitions| {
+                let loading = load.clone()(partitions);
+                Box::pin(async {
+                    loading.await.map(Vec::from_iter).map_err(|error| error.to_string())
+                })
+            }),
+            partition_of: K::partition_among,
+            period: Duration::from_secs(10),
+            timeout: Duration::from_secs(30),
+            reloader,
+            requests,
+        }
+    }
+
+    /// Sets the pause between two loads of all owned partitions. The default is 10 seconds.
+    ///
+    /// # Errors
+    /// If the period is shorter than a millisecond.
+    pub fn with_period(self, period: Duration) -> Result<Self, ConfigError> {
+        Ok(Self { period: check("period", period)?, ..self })
+    }
+
+    /// Sets the time after which a load is cancelled and counts as failed. The default is 30 seconds.
+    ///
+    /// # Errors
+    /// If the timeout is shorter than a millisecond.
+    pub fn with_timeout(self, timeout: Duration) -> Result<Self, ConfigError> {
+        Ok(Self { timeout: check("timeout", timeout)?, ..self })
+    }
+
+    /// Returns a handle that requests a load, for example from an HTTP handler that has created a task.
+    pub fn reloader(&self) -> Reloader {
+        self.reloader.clone()
+    }
+}
+
+fn check(field: &'static str, value: Duration) -> Result<Duration, ConfigError> {
+    if value < Duration::from_millis(1) {
+        return Err(ConfigError::DurationTooShort { field, value });
+    }
+    Ok(value)
+}
+
+impl<K, V> fmt::Debug for TaskSource<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TaskSource")
+            .field("period", &self.period)
+            .field("timeout", &self.timeout)
+            .finish_non_exhaustive()
+    }
+}

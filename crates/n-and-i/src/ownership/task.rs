@@ -1,0 +1,175 @@
+//! One run of a task, and its view of the partition's lease.
+
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use event_listener::{Event, EventListener};
+use futures_util::future::lazy;
+use futures_util::task::AtomicWaker;
+use n_and_i_core::Instant;
+
+use super::drain::{DrainWindow, MovingDeadline};
+use super::partition::Partition;
+use crate::runtime::{first_of, poll_while};
+
+/// The key, value and lease of one run of a task in [`run_tasks`](crate::Peers::run_tasks). Thread-safe and cheap to
+/// clone.
+///
+/// The run ends when the task is removed or changed, or when its partition's lease is revoked or expires. You may
+/// *start* jobs while it [is live](Task::is_live), and [finish](Task::may_finish) in-flight jobs until the drain deadline.
+pub struct Task<K, V = ()> {
+    pub(crate) definition: Arc<(K, V)>,
+    pub(crate) lease: Arc<TaskLease>,
+}
+
+impl<K, V> Task<K, V> {
+    /// Returns the task's key.
+    pub fn key(&self) -> &K {
+        &self.definition.0
+    }
+
+    /// Returns the value that was loaded with the key. Another value starts another run.
+    pub fn value(&self) -> &V {
+        &self.definition.1
+    }
+
+    /// Returns the number of the task's partition.
+    pub fn partition(&self) -> i32 {
+        self.lease.partition.number()
+    }
+
+    /// Returns the partition's fencing token. A later owner has a greater token. Successive runs on one worker may
+    /// have the same token.
+    #[doc(alias = "fencing_token")]
+    pub fn token(&self) -> i64 {
+        self.lease.partition.token()
+    }
+
+    /// Returns whether this run may start a job. `false` is final.
+    pub fn is_live(&self) -> bool {
+        self.lease.is_live()
+    }
+
+    /// Returns [`is_live`](Task::is_live). Unlike [`Partition::live`], it does not wait for an outage to end.
+    pub async fn live(&self) -> bool {
+        lazy(|_| self.is_live()).await
+    }
+
+    /// Returns the time until the lease expires without a renewal, or zero if the run has ended.
+    pub fn remaining(&self) -> Duration {
+        if self.is_live() { self.lease.partition.remaining() } else { Duration::ZERO }
+    }
+
+    /// Completes when the run is no longer live. It is cancel safe, and does not borrow the task.
+    pub fn ended(&self) -> impl Future<Output = ()> + Send + use<K, V> {
+        let (lease, mut listener) = (Arc::clone(&self.lease), None);
+        poll_fn(move |cx| poll_while(cx, &lease.changed, &mut listener, || lease.is_live()))
+    }
+
+    /// Sleeps for `at_most`, or until the run is no longer live.
+    #[doc(alias = "sleep")]
+    pub async fn pause(&self, at_most: Duration) {
+        let time = self.lease.partition.time();
+        let sleep = time.clone().sleep_until(time.now().saturating_add(at_most));
+        first_of(pin!(self.ended()), pin!(sleep)).await;
+    }
+
+    /// Returns whether in-flight work may still finish. After the drain deadline, the next run may have started, here
+    /// or on another worker. Check it immediately before a side effect that must not happen twice.
+    pub fn may_finish(&self) -> bool {
+        self.lease.may_finish()
+    }
+
+    /// Returns the window in which in-flight work may finish. While the run is live, the deadline assumes no further
+    /// renewal.
+    pub fn drain_window(&self) -> DrainWindow {
+        DrainWindow::new(Arc::<TaskLease>::clone(&self.lease), self.lease.partition.time().clone())
+    }
+}
+
+impl<K, V> Clone for Task<K, V> {
+    fn clone(&self) -> Self {
+        Self { definition: Arc::clone(&self.definition), lease: Arc::clone(&self.lease) }
+    }
+}
+
+/// Omits the value, which may hold credentials.
+impl<K: fmt::Debug, V> fmt::Debug for Task<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Task").field(self.key()).finish()
+    }
+}
+
+/// A partition's lease, which can end early for one run. Nothing here calls [`Partition::live`], so the partition
+/// is never suspended.
+pub(crate) struct TaskLease {
+    partition: Arc<Partition>,
+    /// The run's own drain deadline in nanoseconds, or [`NOT_STOPPED`]. It only decreases.
+    finish_by: AtomicU64,
+    changed: Event,
+    supervisor: AtomicWaker,
+}
+
+const NOT_STOPPED: u64 = u64::MAX;
+
+impl TaskLease {
+    pub(crate) fn new(partition: Arc<Partition>) -> Self {
+        let (changed, supervisor) = (Event::new(), AtomicWaker::new());
+        Self { partition, finish_by: NOT_STOPPED.into(), changed, supervisor }
+    }
+
+    /// Tells the run to return by `deadline`.
+    pub(crate) fn stop(&self, deadline: Instant) {
+        self.finish_by.fetch_min(deadline.as_nanos(), Ordering::AcqRel);
+        self.wake();
+    }
+
+    /// Makes the run and all its waiters check the lease.
+    pub(crate) fn wake(&self) {
+        self.changed.notify(usize::MAX);
+        self.supervisor.wake();
+    }
+
+    /// Polls `work`, or returns `None` if the caller must drop it. Reads the clock first: a process that was frozen,
+    /// or blocked by another task, must not continue a job that is lost.
+    pub(crate) fn poll_work<F: Future>(
+        &self,
+        cx: &mut Context<'_>,
+        work: Pin<&mut F>,
+    ) -> Poll<Option<F::Output>> {
+        self.supervisor.register(cx.waker());
+        if self.may_finish() { work.poll(cx).map(Some) } else { Poll::Ready(None) }
+    }
+
+    fn is_live(&self) -> bool {
+        self.own_deadline().is_none() && self.partition.is_live()
+    }
+
+    fn may_finish(&self) -> bool {
+        self.own_deadline().is_none_or(|deadline| self.partition.time().now() < deadline)
+            && self.partition.may_finish()
+    }
+
+    fn own_deadline(&self) -> Option<Instant> {
+        let nanos = self.finish_by.load(Ordering::Acquire);
+        (nanos != NOT_STOPPED).then_some(Instant::from_nanos(nanos))
+    }
+}
+
+impl MovingDeadline for TaskLease {
+    fn get(&self) -> Instant {
+        let deadline = self.partition.drain_window().deadline();
+        self.own_deadline().map_or(deadline, |own| own.min(deadline))
+    }
+
+    fn listen(&self) -> Vec<EventListener> {
+        let mut listeners = self.partition.drain_window().finish_by.listen();
+        listeners.push(self.changed.listen());
+        listeners
+    }
+}
