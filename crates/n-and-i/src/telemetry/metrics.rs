@@ -104,7 +104,7 @@ fn outcome(error: &RegistrationError) -> &'static str {
         RegistrationError::NotExecuted(_) => "not-executed",
         RegistrationError::Unknown(_) => "unknown",
         RegistrationError::NoAnswer => "given-up",
-        RegistrationError::Configuration(_) => "configuration",
+        RegistrationError::Configuration(_) | RegistrationError::NoView { .. } => "configuration",
         RegistrationError::Mismatch { .. } | RegistrationError::Older => "mismatch",
         RegistrationError::TooLate { .. } => "too-late",
         RegistrationError::InvalidReply(_) => "invalid-reply",
