@@ -6,6 +6,7 @@ use n_and_i::Config;
 use n_and_i_test_support::PostgresServer;
 use rusqlite::Connection;
 use sqlx::{AssertSqlSafe, Connection as _, PgConnection, Row};
+use uuid::Uuid;
 
 const PAGE: &str = include_str!("../../../docs/sharing.md");
 
@@ -21,7 +22,7 @@ async fn run(database: &mut PgConnection, sql: &str) -> u64 {
 }
 
 #[tokio::test]
-async fn postgres_finds_the_partitions_of_names_and_numbers() {
+async fn postgres_finds_the_partitions_of_names_numbers_and_uuids() {
     let server = PostgresServer::start();
     let mut database = PgConnection::connect(&server.url("postgres")).await.unwrap();
     let add_column = quoted("-- PostgreSQL\n", ";");
@@ -40,6 +41,23 @@ async fn postgres_finds_the_partitions_of_names_and_numbers() {
     let rows = sqlx::query(select).bind([3, 7, 12]).fetch_all(&mut database).await.unwrap();
     let ids: Vec<i32> = rows.iter().map(|row| row.get(0)).collect();
     assert_eq!(ids, [7, 258]);
+
+    check_uuids(&mut database, "id", |id| config.partition_of(id)).await;
+    check_uuids(&mut database, "id.to_string()", |id| config.partition_of(id.to_string())).await;
+}
+
+/// Compares the generated column that the page gives for this `argument` with the library.
+async fn check_uuids(database: &mut PgConnection, argument: &str, partition_of: impl Fn(Uuid) -> i32) {
+    let hash = quoted(&format!("| `partition_of({argument})` | `"), "`");
+    run(database, "DROP TABLE feeds; CREATE TABLE feeds (id uuid)").await;
+    run(database, &quoted("-- PostgreSQL\n", ";").replace("md5(url)", hash)).await;
+    let insert = "INSERT INTO feeds SELECT md5(n::text)::uuid FROM generate_series(1, 30) AS n
+        RETURNING id::text, partition";
+    let rows: Vec<(String, i32)> = sqlx::query_as(insert).fetch_all(database).await.unwrap();
+    assert_eq!(rows.len(), 30);
+    for (id, partition) in rows {
+        assert_eq!(partition, partition_of(id.parse().unwrap()), "{hash} of {id}");
+    }
 }
 
 #[tokio::test]

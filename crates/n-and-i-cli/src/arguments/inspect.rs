@@ -37,11 +37,14 @@ pub(super) struct InspectArguments {
     /// Print a line whenever the state or a finding changes, until SIGINT or SIGTERM
     #[arg(long)]
     watch: bool,
-    /// Print only the owner of this task, given by name or number
+    /// Print only the owner of this task, given by name, number or UUID
     ///
     /// With partitions, an integer can be a task's number or its name, and the two may map to different partitions.
     /// Both answers are then printed: the first applies if your workers use `owns(id)` or `id % partitions`, the
     /// second if they use `owns_key(name)` or `partition_of(name)`.
+    ///
+    /// A UUID gets two answers too: the first applies if your workers pass it as a string, the second if they pass a
+    /// `Uuid`, which is hashed as 16 bytes.
     #[arg(long, value_name = "TASK", value_hint = ValueHint::Other, allow_negative_numbers = true, conflicts_with = "watch")]
     owner_of: Option<String>,
     /// Print a JSON object; with --watch, one per change
@@ -79,8 +82,8 @@ With --json:
   notes        informational remarks
   unchecked    skipped checks and their reasons; for an absent group, also why the server could not
                support partitions
-  owner_of     with --owner-of: the task and its answers, each with by (number or name), is_owned,
-               partition, index (with pairs, the worker's i) and worker
+  owner_of     with --owner-of: the task and its answers, each with by (number, name or uuid),
+               is_owned, partition, index (with pairs, the worker's i) and worker
 
 Exit codes:
   0  no findings, even if the group is starting or changing; or a signal ended --watch; with

@@ -13,7 +13,7 @@ use crate::inspect::similar::Similar;
 #[derive(Debug, Serialize)]
 pub(super) struct OwnerOf {
     task: String,
-    /// One answer per interpretation of the task. The store does not know whether workers use names or numbers.
+    /// One answer per interpretation of the task. The store does not know which one the workers use.
     answers: Vec<Answer>,
 }
 
@@ -36,6 +36,8 @@ struct Answer {
 enum By {
     Number,
     Name,
+    /// The 16 bytes of a UUID, which hash differently from its text.
+    Uuid,
 }
 
 /// Why there is no answer.

@@ -1,6 +1,7 @@
 //! Finds a task's owner in a report.
 
-use n_and_i::{Config, Terms};
+use n_and_i::Config;
+use uuid::Uuid;
 
 use super::{Answer, By, OwnerOf, Unanswered};
 use crate::inspect::group::State;
@@ -38,18 +39,25 @@ impl OwnerOf {
             }
             Some(count) => {
                 let by_number = number.map(|number| of_number(report, number, count));
-                by_number.into_iter().chain(self.by_name(config, report, terms)).collect()
+                by_number.into_iter().chain(self.by_hash(config, report, count)).collect()
             }
         };
         Ok(())
     }
 
-    fn by_name(&self, config: &Config, report: &Report, terms: Terms) -> Option<Answer> {
-        let count = terms.partitions()?;
-        let partition = config.clone().with_partitions(count).ok()?.partition_of(&self.task);
-        let task =
-            format!("the task with the name {:?}, in partition {partition} of {count}", self.task);
-        Some(of_partition(report, By::Name, partition, &task))
+    /// Hashes the task's text, and also its bytes if it is a UUID.
+    fn by_hash(&self, config: &Config, report: &Report, count: i32) -> Vec<Answer> {
+        let Ok(config) = config.clone().with_partitions(count) else { return Vec::new() };
+        let answer = |by, key: &[u8], described: String| {
+            let partition = config.partition_of(key);
+            let task = format!("the task with the {described}, in partition {partition} of {count}");
+            of_partition(report, by, partition, &task)
+        };
+        let mut answers = vec![answer(By::Name, self.task.as_bytes(), format!("name {:?}", self.task))];
+        if let Ok(uuid) = Uuid::try_parse(&self.task) {
+            answers.push(answer(By::Uuid, uuid.as_bytes(), format!("UUID {uuid} (as 16 bytes)")));
+        }
+        answers
     }
 }
 

@@ -231,6 +231,15 @@ fn the_owner_of_a_task_is_found_by_its_name_and_its_number() {
         assert_eq!((code, &*text), (Some(0), expected));
         let (code, answers) = owners(&store, "-1");
         assert_eq!((code, &answers[0]), (Some(1), &json!(["number", null, null])));
+        let id = "67e55044-10b1-426f-9247-bb680e5fe03d";
+        let both = json!([["name", 0, "first"], ["uuid", 3, "second"]]);
+        for spelling in [id.to_uppercase(), id.replace('-', "")] {
+            assert_eq!(owners(&store, &spelling).1[1], both[1]);
+        }
+        assert_eq!(owners(&store, id), (Some(0), both));
+        let expected =
+            format!("\nsecond has the task with the UUID {id} (as 16 bytes), in partition 3 of 4");
+        assert!(look(&store.url(), &["--owner-of", id]).1.ends_with(&expected));
         // Not numbers that a task could have.
         for name in ["+1", "1.0", " 1", "1e3", &"9".repeat(40)] {
             assert_eq!(owners(&store, name).1.as_array().unwrap().len(), 1, "{name}");
