@@ -50,9 +50,8 @@ struct Idle {
 }
 
 impl Connections {
-    pub(crate) fn like(template: &PgPool) -> Self {
-        // At least two, so that one blocked request does not stall other groups.
-        let permits = Semaphore::new(template.options().get_max_connections().clamp(2, 8) as usize);
+    pub(crate) fn like(template: &PgPool, limit: u32) -> Self {
+        let permits = Semaphore::new(limit as usize);
         let (idle, mut closing) = (Arc::<IdleList>::default(), template.close_event());
         let _ = Pin::new(&mut closing).poll(&mut Context::from_waker(&Waker::from(idle.clone())));
         let template = template.clone();
@@ -76,6 +75,11 @@ impl Connections {
         within(limit, "connection", checkout)
             .await
             .map_err(|timeout| self.dialer.explain(timeout))?
+    }
+
+    /// Closes the connections that have been unused for a minute, even the last one.
+    pub(crate) fn close_unused(&self) {
+        self.idle.lock().retain(|idle| idle.used.elapsed() < SPARE_TIMEOUT);
     }
 
     fn take_idle(&self) -> Option<Idle> {

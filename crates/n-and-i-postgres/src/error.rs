@@ -94,6 +94,7 @@ fn code(error: &Error) -> String {
 }
 
 const NO_PERMISSION: &str = "42501";
+const NO_FUNCTION: &str = "42883";
 const READ_ONLY: &str = "25006";
 const UNSUPPORTED: &str = "0A000";
 const GRANTS: &str = ". GRANT USAGE ON SCHEMA n_and_i TO worker; \
@@ -186,7 +187,39 @@ pub(crate) fn is_serialization_failure(error: &Error) -> bool {
 
 /// Whether the schema, the function or a table does not exist.
 pub(crate) fn is_missing(error: &Error) -> bool {
-    ["3F000", "42883", "42P01"].contains(&code(error).as_str())
+    is_missing_table(error) || code(error) == NO_FUNCTION
+}
+
+/// Whether a table or the whole schema does not exist.
+pub(crate) fn is_missing_table(error: &Error) -> bool {
+    has_class(error, &["3F000", "42P01"])
+}
+
+pub(crate) fn is_missing_column(error: &Error) -> bool {
+    code(error) == "42703"
+}
+
+/// Whether a function or a column of a later revision does not exist.
+pub(crate) fn is_outdated(error: &Error) -> bool {
+    is_missing_column(error) || code(error) == NO_FUNCTION
+}
+
+/// Whether a statement might succeed without the functions and columns for notes.
+pub(crate) fn may_lack_notes(error: &Error) -> bool {
+    is_outdated(error) || code(error) == NO_PERMISSION
+}
+
+/// Classifies the error of a view request.
+pub(crate) fn while_viewing(error: Error) -> RegistrationError {
+    if !is_outdated(&error) {
+        return after_sending(error);
+    }
+    let message = format!(
+        "the schema n_and_i is too old for addresses and owner lookups ({}): run PostgresRegistry::SCHEMA as the \
+        owner of its tables, while no dump runs. Workers need no restart",
+        text(&error)
+    );
+    RegistrationError::Configuration(message.into())
 }
 
 /// Classifies an error from before the request was sent.

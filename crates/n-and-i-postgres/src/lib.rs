@@ -32,6 +32,7 @@ mod schema;
 mod timeout;
 mod transaction;
 mod url;
+mod view;
 
 pub use crate::url::{UrlError, parse_url};
 pub use error::ConnectError;

@@ -4,6 +4,7 @@ mod check;
 mod check_group;
 mod send;
 mod setup;
+mod views;
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,13 +12,14 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
+use n_and_i::partitions::{ViewReply, ViewRequest, ViewVersion};
 use n_and_i::{Group, Registered, RegistrationError, Registry, Request, partitions};
 use sqlx::PgPool;
 
 use crate::connections::Connections;
 use crate::error::ConnectError;
 use crate::timeout::{STEP, within};
-use crate::{request, schema};
+use crate::{limits, request, schema};
 
 /// A [`Registry`] in a PostgreSQL database, for groups that share by partitions.
 ///
@@ -25,6 +27,7 @@ use crate::{request, schema};
 /// that is broken, silent or read-only. Workers keep their leases while requests fail for up to one and a half intervals.
 ///
 /// Clones share connections. Concurrent requests open more, up to the pool's `max_connections` clamped to 2 to 8.
+/// Addresses and owner lookups use one further connection.
 #[derive(Clone)]
 pub struct PostgresRegistry {
     shared: Arc<Shared>,
@@ -32,6 +35,9 @@ pub struct PostgresRegistry {
 
 struct Shared {
     connections: Connections,
+    view_connections: Connections,
+    /// False from a lease request that found the schema too old for notes, until a view request succeeds.
+    has_notes: AtomicBool,
     /// Whether the default isolation level is stricter than `READ COMMITTED`.
     is_strict: AtomicBool,
 }
@@ -60,7 +66,13 @@ impl PostgresRegistry {
     /// If the server returns a permanent error, or if an incompatible version of this crate uses the
     /// database. The error includes the remedy.
     pub async fn connect(pool: &PgPool) -> Result<Self, ConnectError> {
-        let shared = Shared { connections: Connections::like(pool), is_strict: false.into() };
+        let shared = Shared {
+            // At least two, so that one blocked request does not stall other groups.
+            connections: Connections::like(pool, pool.options().get_max_connections().clamp(2, 8)),
+            view_connections: Connections::like(pool, 1),
+            has_notes: true.into(),
+            is_strict: false.into(),
+        };
         let registry = Self { shared: Arc::new(shared) };
         let started = Instant::now();
         let mut last_warning: Option<Instant> = None;
@@ -101,6 +113,7 @@ impl PostgresRegistry {
     }
 }
 
+const KIND: &str = "postgres";
 /// The target of every event of n-and-i.
 const TARGET: &str = "n_and_i";
 /// How often `connect` starts a new attempt.
@@ -117,7 +130,7 @@ impl Registry for PostgresRegistry {
     }
 
     fn kind(&self) -> &'static str {
-        "postgres"
+        KIND
     }
 
     fn serves_pairs(&self) -> bool {
@@ -133,13 +146,30 @@ impl Registry for PostgresRegistry {
         group: &Group,
         request: partitions::Request,
     ) -> Result<partitions::Answer, RegistrationError> {
-        let statement = request::statement(group, &request)?;
-        let answer = request::parse(&self.send(group, &statement).await?)?;
+        limits::check(group)?;
+        self.shared.view_connections.close_unused();
+        let mut answer = request::parse(&self.send(group, &request).await?)?;
+        if let partitions::Answer::Renewed(renewed) = &mut answer {
+            // No view has this version. So a worker that needs one keeps asking, and gets the remedy or notices the upgrade.
+            renewed.version.get_or_insert_with(|| ViewVersion::of("outdated schema"));
+        }
         if request.era.is_some() && matches!(answer, partitions::Answer::NewEra { .. }) {
             // Best effort: old functions still serve requests, and the worker needs its answer in time.
             let _ = within(STEP.min(group.interval() / 4), "reply", self.upgrade_again()).await;
         }
         Ok(answer)
+    }
+
+    async fn view(
+        &self,
+        group: &Group,
+        request: ViewRequest,
+    ) -> Result<ViewReply, RegistrationError> {
+        self.serve_view(group, &request).await
+    }
+
+    async fn groups(&self, prefix: &str) -> Result<Vec<String>, RegistrationError> {
+        self.list_groups(prefix).await
     }
 }
 

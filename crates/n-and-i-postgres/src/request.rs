@@ -3,14 +3,21 @@
 use n_and_i::partitions::{Answer, PartitionSet, Request, Says, Seen};
 use n_and_i::{Group, RegistrationError, wire};
 
-use crate::limits;
 use crate::transaction::LOCK_TIMEOUT;
 
-/// Returns the SQL for one request. It runs as a single transaction, even behind a pooler.
-pub(crate) fn statement(group: &Group, request: &Request) -> Result<String, RegistrationError> {
-    // The stored tag has no trailing colon.
-    let tag = group.tag().trim_end_matches(':');
-    limits::check(group)?;
+/// Which reply a request asks for.
+#[derive(Clone, Copy)]
+pub(crate) enum Format {
+    /// The reply that every revision of the schema gives.
+    Basic,
+    /// A renewal also has the view's version and the number of the caller's note.
+    Annotated,
+}
+
+/// Returns the SQL for one request. It runs as a single transaction, even behind a pooler. The group must be
+/// within the limits.
+pub(crate) fn statement(group: &Group, request: &Request, format: Format) -> String {
+    let tag = literal(stored_name(group));
     let (length, worker) = (group.interval().as_millis(), request.worker);
     let partitions = group.partitions().map_or(0, i32::unsigned_abs);
     let era = request.era.map_or_else(String::new, |era| era.to_string());
@@ -25,10 +32,12 @@ pub(crate) fn statement(group: &Group, request: &Request) -> Result<String, Regi
         && request.had.is_empty()
         && request.silent.is_none();
     if is_plain {
-        let tag = literal(tag);
-        return Ok(format!(
-            "SELECT n_and_i.renew_1({tag},{length},{partitions},'{worker}',{number},'{era}',{revision},{over})"
-        ));
+        let arguments =
+            format!("{tag},{length},{partitions},'{worker}',{number},'{era}',{revision},{over}");
+        return match format {
+            Format::Basic => format!("SELECT n_and_i.renew_1({arguments})"),
+            Format::Annotated => format!("SELECT n_and_i.serve_renewal_1({arguments},true)"),
+        };
     }
     let says = match request.says {
         Says::StandsBy => "stands by",
@@ -38,15 +47,27 @@ pub(crate) fn statement(group: &Group, request: &Request) -> Result<String, Regi
     };
     let silent = request.silent.map_or_else(String::new, |Seen(state)| format!("{state:032x}"));
     let (returns, had) = (bits(&request.returns), bits(&request.had));
-    let (tag, name, token) = (field(tag), field(group.worker_name()), request.token);
+    let (group_name, name, token) =
+        (field(stored_name(group)), field(group.worker_name()), request.token);
     let row = format!(
-        "({tag},{length},{partitions},{worker},{number},{era},{revision},{over},{says},{token},x{returns},x{had},{silent},{name})"
+        "({group_name},{length},{partitions},{worker},{number},{era},{revision},{over},{says},{token},x{returns},x{had},{silent},{name})"
     );
-    Ok(format!("{LOCK_TIMEOUT}SELECT n_and_i.lease_1({})", literal(&row)))
+    let lease = format!("n_and_i.lease_1({})", literal(&row));
+    match format {
+        Format::Basic => format!("{LOCK_TIMEOUT}SELECT {lease}"),
+        Format::Annotated => {
+            format!("{LOCK_TIMEOUT}SELECT n_and_i.annotate_1({tag},'{worker}',{lease})")
+        }
+    }
+}
+
+/// Returns the group's tag without its trailing colon.
+pub(crate) fn stored_name(group: &Group) -> &str {
+    group.tag().trim_end_matches(':')
 }
 
 /// Quotes a string literal, independently of `standard_conforming_strings`.
-fn literal(text: &str) -> String {
+pub(crate) fn literal(text: &str) -> String {
     format!("E'{}'", text.replace('\\', r"\\").replace('\'', "''"))
 }
 
@@ -67,7 +88,7 @@ fn bits(partitions: &PartitionSet) -> String {
 }
 
 /// Decodes a bitmap. Returns `None` if it is not hexadecimal.
-fn partitions(bits: &str) -> Option<PartitionSet> {
+pub(crate) fn partitions(bits: &str) -> Option<PartitionSet> {
     let mut found = Vec::new();
     for (first, digit) in (0..=u16::MAX).step_by(4).zip(bits.chars()) {
         let digit = digit.to_digit(16)?;
@@ -120,7 +141,9 @@ mod tests {
     fn names_are_quoted() {
         let of = |name: &str| {
             let config = Config::new(name, Duration::from_secs(1)).unwrap();
-            statement(config.group(), &Request::new(WorkerId::from_u128(1), Says::Stays))
+            let request = Request::new(WorkerId::from_u128(1), Says::Stays);
+            crate::limits::check(config.group())
+                .map(|()| statement(config.group(), &request, Format::Basic))
         };
         let statement = of(r#"o'clock\""#).unwrap();
         let start = r#"SELECT n_and_i.lease_1(E'("{o''clock\\\\\\"}",1000,0,"#;

@@ -1,18 +1,28 @@
 //! Installs the schema and upgrades it in place.
 //!
-//! To ship a change, edit `functions.sql`, and raise both [`REVISION`] and `schema_revision` in `lease_1`. The file must
-//! stay idempotent and keep serving older workers. An upgrade skips `tables.sql`, whose locks would block renewals.
+//! To ship a change, raise both [`REVISION`] and `schema_revision` in `lease_1`. The SQL must stay idempotent, keep
+//! serving older workers, and never wait long for a table lock, because renewals queue behind it.
 
 use sqlx::{AssertSqlSafe, PgConnection, Row};
 
 use crate::transaction::{LOCAL_COMMIT, READ_COMMITTED};
 
-/// The complete schema: tables, then functions.
-pub(crate) const SQL: &str =
-    concat!(include_str!("schema/tables.sql"), include_str!("schema/functions.sql"));
+/// Everything but the tables. A macro, because `concat!` takes no constants.
+macro_rules! routines {
+    () => {
+        concat!(
+            include_str!("schema/functions.sql"),
+            include_str!("schema/notes.sql"),
+            include_str!("schema/install.sql")
+        )
+    };
+}
 
-/// The revision of `functions.sql`.
-pub(crate) const REVISION: i32 = 4;
+/// The complete schema: tables, then functions.
+pub(crate) const SQL: &str = concat!(include_str!("schema/tables.sql"), routines!());
+
+/// The revision of the functions.
+pub(crate) const REVISION: i32 = 5;
 
 /// Selects the installed revision: 0 without functions, 1 for functions without a number. The number is part of the
 /// function's source, so it stays true when someone runs an older release's SQL.
@@ -37,7 +47,7 @@ pub(crate) async fn create(connection: &mut PgConnection) -> sqlx::Result<()> {
 
 /// Replaces the functions of an older revision.
 pub(crate) async fn upgrade(connection: &mut PgConnection) -> sqlx::Result<()> {
-    run_up_to(connection, REVISION - 1, include_str!("schema/functions.sql")).await
+    run_up_to(connection, REVISION - 1, routines!()).await
 }
 
 /// Runs `sql` in one transaction unless the installed revision is above `revision`. Checks under the lock, because workers

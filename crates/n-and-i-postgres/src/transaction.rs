@@ -13,6 +13,9 @@ pub(crate) const READ_COMMITTED: &str = "SET TRANSACTION ISOLATION LEVEL READ CO
 /// compiles `lease_1`. Without a limit, each abandoned request would keep a server connection until the lock is free.
 pub(crate) const LOCK_TIMEOUT: &str = "SET LOCAL lock_timeout = '1s'; ";
 
+/// Fails on a fenced server, where a reader would otherwise keep seeing the owners from before a cut-over. It locks no row.
+pub(crate) const REQUIRE_PRIMARY: &str = "SELECT FROM n_and_i.groups_1 WHERE false FOR SHARE; ";
+
 /// Returns a message that runs `statement` and rolls it back.
 ///
 /// `BEGIN` adopts the statements before it. It comes late so that an error leaves no transaction open.

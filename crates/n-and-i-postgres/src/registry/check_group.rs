@@ -19,8 +19,9 @@ impl PostgresRegistry {
     /// # Errors
     /// [`RegistrationError::Configuration`] names the field, its value and the limit. Other variants are transient.
     pub async fn check_group(&self, group: &Group) -> Result<(), RegistrationError> {
+        limits::check(group)?;
         let request = Request::new(WorkerId::from_u128(0), Says::StandsBy);
-        let statement = request::statement(group, &request)?;
+        let statement = request::statement(group, &request, request::Format::Basic);
         if limits::always_fits(group) {
             return Ok(());
         }

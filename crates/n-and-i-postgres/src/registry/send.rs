@@ -3,24 +3,30 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use n_and_i::partitions::Request;
 use n_and_i::{Group, RegistrationError};
 use sqlx::{AssertSqlSafe, Error, PgConnection, Row};
 
 use super::{PostgresRegistry, TARGET, setup};
 use crate::connections::Checkout;
+use crate::request::{Format, statement};
 use crate::timeout::{STEP, within};
 use crate::transaction::{LOCAL_COMMIT, READ_COMMITTED};
 use crate::{error, limits};
 
 impl PostgresRegistry {
     /// Runs a request's statement and returns its reply.
-    pub(super) async fn send(&self, group: &Group, sql: &str) -> Result<String, RegistrationError> {
+    pub(super) async fn send(
+        &self,
+        group: &Group,
+        request: &Request,
+    ) -> Result<String, RegistrationError> {
         let mut checkout = self.check_out(group).await?;
-        match self.fetch(&mut checkout.connection, sql).await {
+        match self.call(&mut checkout.connection, group, request).await {
             Err(lost) if checkout.is_reused && error::is_disconnect(&lost) => {
                 drop(checkout);
                 // The server recognizes a duplicate by its request number, and calls it stale.
-                match self.resend(group, sql).await {
+                match self.resend(group, request).await {
                     Ok(reply) if reply != "stale" => Ok(reply),
                     _ => Err(RegistrationError::Unknown(lost.into())),
                 }
@@ -30,16 +36,16 @@ impl PostgresRegistry {
                 let repair = repair.map_err(error::while_connecting)?;
                 repair.map_err(|error| error::while_repairing(&error))?;
                 tracing::warn!(target: TARGET, "PostgreSQL schema was recreated");
-                let reply = self.fetch(&mut checkout.connection, sql).await;
+                let reply = self.call(&mut checkout.connection, group, request).await;
                 finish(checkout, group, reply)
             }
             reply => finish(checkout, group, reply),
         }
     }
 
-    async fn resend(&self, group: &Group, sql: &str) -> Result<String, RegistrationError> {
+    async fn resend(&self, group: &Group, request: &Request) -> Result<String, RegistrationError> {
         let mut checkout = self.check_out(group).await?;
-        let reply = self.fetch(&mut checkout.connection, sql).await;
+        let reply = self.call(&mut checkout.connection, group, request).await;
         finish(checkout, group, reply)
     }
 
@@ -48,6 +54,23 @@ impl PostgresRegistry {
         let limit = group.interval() / 8 * 3;
         let limit = if limit < Duration::from_secs(1) { STEP } else { limit.min(STEP) };
         self.shared.connections.check_out(limit).await.map_err(error::while_connecting)
+    }
+
+    /// Asks for an annotated reply, unless the schema is too old for one. The server rolls back a refused attempt.
+    async fn call(
+        &self,
+        connection: &mut PgConnection,
+        group: &Group,
+        request: &Request,
+    ) -> sqlx::Result<String> {
+        if self.shared.has_notes.load(Relaxed) {
+            let reply = self.fetch(connection, &statement(group, request, Format::Annotated)).await;
+            if !reply.as_ref().is_err_and(error::may_lack_notes) {
+                return reply;
+            }
+            self.shared.has_notes.store(false, Relaxed);
+        }
+        self.fetch(connection, &statement(group, request, Format::Basic)).await
     }
 
     async fn fetch(&self, connection: &mut PgConnection, sql: &str) -> sqlx::Result<String> {

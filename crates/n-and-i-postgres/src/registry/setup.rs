@@ -48,8 +48,8 @@ pub(super) async fn inspect(connection: &mut PgConnection) -> Result<bool, Conne
 
 /// Upgrades outdated functions. A permanent refusal is only a warning, because the old functions still serve requests.
 async fn upgrade(connection: &mut PgConnection) -> Result<(), ConnectError> {
-    const REMEDY: &str = "as the owner of the schema n_and_i, run the field `sql`, PostgresRegistry::SCHEMA \
-        or crates/n-and-i-postgres/src/schema/functions.sql";
+    const REMEDY: &str =
+        "as the owner of the schema n_and_i, run the field `sql` or PostgresRegistry::SCHEMA";
     let outdated = schema::outdated_revision(connection).await.map_err(ConnectError::refused)?;
     let Some(installed) = outdated else { return Ok(()) };
     let Err(source) = schema::upgrade(connection).await else { return Ok(()) };

@@ -1,5 +1,5 @@
 -- The lease table's logic. Start reading at `serve_1` and `lease_1`, near the end. `Table` in n-and-i-core and the Redis
--- script have the same steps, with the same names, in the same order. This is one file, so that an administrator can run it.
+-- script have the same steps, with the same names, in the same order.
 --
 -- Throughout, `g` is the group's row, `w` is the calling worker's row, and `r` is the request. The steps change `g` and `w`
 -- in memory. They take them as `record`, because a row type in a signature would keep `pg_restore --clean` of an older dump
@@ -710,7 +710,7 @@ $$;
 CREATE OR REPLACE FUNCTION n_and_i.lease_1(r n_and_i.request_1) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
     -- The revision of this file. Workers read this line from the catalog, and replace older functions.
-    schema_revision CONSTANT int := 4;
+    schema_revision CONSTANT int := 5;
     -- Do not wait long after the worker has timed out.
     timeout text := set_config('lock_timeout', '1s', true);
     -- Some commits write WAL even for unlogged tables. They must not hold the group's lock while a standby is away.
@@ -736,17 +736,16 @@ $$;
 
 -- The fast path. Nearly every request is a plain renewal in a stable group, which touches only two rows. Scalar arguments
 -- parse faster than a row, and the clock is read inline, because calling clock_1 would take a fifth of the time.
-CREATE OR REPLACE FUNCTION n_and_i.renew_1(
-    in_group text, length int, count int, id uuid, request bigint, in_era text, known bigint, over bigint
+-- With `annotates`, the reply is that of `annotate_1`. Without it, the columns for notes may be missing.
+CREATE OR REPLACE FUNCTION n_and_i.serve_renewal_1(
+    in_group text, length int, count int, id uuid, request bigint, in_era text, known bigint, over bigint, annotates boolean
 ) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
     half bigint := length * 500::bigint;
     now bigint := date_part('epoch', clock_timestamp()) * 1000000;
-    next_answer bigint;
-    at bigint;
-    in_shape bigint;
-    member_count int;
-    oldest_answer bigint;
+    g record;
+    w record;
+    reply text;
     -- As in lease_1.
     settings text := set_config('lock_timeout', '1s', true) || set_config('synchronous_commit', 'local', true);
 BEGIN
@@ -757,22 +756,39 @@ BEGIN
     WHERE mine.name = in_group AND mine.generation >= (now - half) / 1000000 AND mine.era = in_era
         AND mine.calm IS NOT NULL AND mine.oldest > over
         AND date_part('epoch', clock_timestamp()) * 1000000 - mine.asked BETWEEN 0 AND half
-    RETURNING mine.answers, mine.asked, mine.calm, mine.members, mine.oldest
-    INTO next_answer, at, in_shape, member_count, oldest_answer;
+    RETURNING * INTO g;
     IF FOUND THEN
         -- A restored row has an earlier generation than the live one, or an answer before the oldest if it was evicted.
         UPDATE n_and_i.workers_1 AS own
-        SET generation = request / 128, number = request, answer = next_answer, asked = at
+        SET generation = request / 128, number = request, answer = g.answers, asked = g.asked
         WHERE own.group_name = in_group AND own.worker = id AND own.generation = (request - 1) / 128
-            AND own.settled = in_shape AND own.revision = known AND own.number < request AND own.answer >= oldest_answer;
-        IF FOUND THEN
-            RETURN 'same ' || next_answer || ' ' || known || ' ' || member_count;
+            AND own.settled = g.calm AND own.revision = known AND own.number < request AND own.answer >= g.oldest
+        RETURNING * INTO w;
+        IF FOUND AND annotates THEN
+            -- A stable group has no unowned partitions.
+            RETURN concat_ws(' ', 'same', g.answers, known, g.members,
+                'v', n_and_i.version_1(in_era, g.shape, g.token, g.note_stamp, ''), coalesce(w.note_number, 0));
+        ELSIF FOUND THEN
+            RETURN concat_ws(' ', 'same', g.answers, known, g.members);
         END IF;
         UPDATE n_and_i.groups_1 AS mine SET answers = mine.answers - 1, asked = mine.asked_before
         WHERE mine.name = in_group;
     END IF;
-    RETURN n_and_i.lease_1(
+    reply := n_and_i.lease_1(
         ROW(in_group, length, count, id, request, in_era, known, over, 'stays', NULL, NULL, NULL, NULL, NULL));
+    IF annotates THEN
+        RETURN n_and_i.annotate_1(in_group, id, reply);
+    END IF;
+    RETURN reply;
+END
+$$;
+
+-- Answers a plain renewal in the format that every release can parse.
+CREATE OR REPLACE FUNCTION n_and_i.renew_1(
+    in_group text, length int, count int, id uuid, request bigint, in_era text, known bigint, over bigint
+) RETURNS text LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN n_and_i.serve_renewal_1(in_group, length, count, id, request, in_era, known, over, false);
 END
 $$;
 
@@ -787,46 +803,5 @@ BEGIN
         NEW.server := '';
     END IF;
     RETURN NEW;
-END
-$$;
-
--- Creating the trigger locks the table, and renewals queue behind that. So wait only briefly, and upgrade the functions
--- even if the table stays busy.
-DO $$
-DECLARE
-    previous_timeout text := current_setting('lock_timeout');
-BEGIN
-    IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgfoid = 'n_and_i.mark_restored_1'::regproc) THEN
-        PERFORM set_config('lock_timeout', '200ms', true);
-        CREATE TRIGGER mark_restored_1 BEFORE INSERT ON n_and_i.groups_1
-        FOR EACH ROW EXECUTE FUNCTION n_and_i.mark_restored_1();
-        PERFORM set_config('lock_timeout', previous_timeout, true);
-    END IF;
-EXCEPTION WHEN lock_not_available OR insufficient_privilege THEN
-    RAISE WARNING 'n-and-i skipped the trigger mark_restored_1: %. Run functions.sql as the owner of the tables', SQLERRM;
-END
-$$;
-
--- Gives functions that an upgrade adds the owner and the grants of lease_1. Otherwise running workers of other roles would
--- fail where PUBLIC may not execute functions.
-DO $$
-DECLARE
-    statement text;
-BEGIN
-    FOR statement IN
-        WITH routines AS (
-            SELECT oid::regprocedure AS routine, proname, proowner, coalesce(proacl, acldefault('f', proowner)) AS acl
-            FROM pg_proc WHERE pronamespace = 'n_and_i'::regnamespace)
-        SELECT format('ALTER ROUTINE %s OWNER TO %s', added.routine, lease.proowner::regrole)
-        FROM routines AS added, routines AS lease
-        WHERE lease.proname = 'lease_1' AND added.proowner <> lease.proowner
-        UNION ALL
-        SELECT format('GRANT EXECUTE ON ROUTINE %s TO %s', added.routine,
-            CASE allowed.grantee WHEN 0 THEN 'PUBLIC' ELSE allowed.grantee::regrole::text END)
-        FROM routines AS added, routines AS lease, aclexplode(lease.acl) AS allowed
-        WHERE lease.proname = 'lease_1' AND allowed.grantee NOT IN (SELECT grantee FROM aclexplode(added.acl))
-    LOOP
-        EXECUTE statement;
-    END LOOP;
 END
 $$;

@@ -1,5 +1,5 @@
 -- The lease tables of n-and-i: which worker owns which partition of which group. functions.sql has the logic. Every name
--- ends in its format version. Times are in microseconds.
+-- ends in its format version. Times are in microseconds. notes.sql adds three columns.
 DO $$
 BEGIN
     -- Even with IF NOT EXISTS, the statement needs CREATE on the database, which the owner of a prepared schema may lack.
@@ -81,7 +81,15 @@ CREATE UNLOGGED TABLE IF NOT EXISTS n_and_i.workers_1 (
     partitions bit varying NOT NULL,
     PRIMARY KEY (group_name, worker, generation)
 ) WITH (fillfactor = 50);
-CREATE INDEX IF NOT EXISTS workers_1_slot ON n_and_i.workers_1 (group_name, slot);
+
+-- Even with IF NOT EXISTS, the statement would lock the table and block renewals.
+DO $$
+BEGIN
+    IF to_regclass('n_and_i.workers_1_slot') IS NULL THEN
+        CREATE INDEX IF NOT EXISTS workers_1_slot ON n_and_i.workers_1 (group_name, slot);
+    END IF;
+END
+$$;
 
 -- A worker's request. Partition sets are bit strings, and may omit trailing zeros.
 DO $$

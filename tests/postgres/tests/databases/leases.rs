@@ -11,16 +11,19 @@ mod stores;
 #[expect(dead_code, reason = "some of it is for the core's own tests")]
 mod world;
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use futures_lite::future::block_on;
 use n_and_i::{Config, Group, Registry as _, ServerTime};
-use n_and_i_core::partitions::{Answer, Request, Table, Terms};
+use n_and_i_core::partitions::{
+    Answer, Note, Notes, Request, Table, Terms, ViewReply, ViewRequest, ViewVersion,
+};
 use n_and_i_postgres::PostgresRegistry;
 use sqlx::PgPool;
 
 use self::stores::Rollout;
-use self::world::{Registry, World, seeds};
+use self::world::{Random, Registry, World, seeds};
 use super::upgrade::RELEASED_SCHEMA;
 use super::{Database, ask, execute};
 
@@ -29,6 +32,10 @@ use super::{Database, ask, execute};
 struct Both<const MIXED: bool = false> {
     rollout: Rollout,
     table: Option<Table>,
+    notes: Notes,
+    versions: Versions,
+    /// Chooses the view requests, the same ones in every run.
+    random: Random,
     /// Whether the released functions are installed.
     is_released: bool,
     pool: PgPool,
@@ -65,6 +72,9 @@ impl<const MIXED: bool> Default for Both<MIXED> {
             Self {
                 rollout: Rollout::default(),
                 table: None,
+                notes: Notes::default(),
+                versions: Versions::default(),
+                random: Random(1),
                 is_released: false,
                 pool,
                 registry,
@@ -80,8 +90,53 @@ fn group(terms: Terms) -> Group {
     config.with_worker_name("w").unwrap().group().clone()
 }
 
+/// Versions differ between stores, but must correspond one to one.
+#[derive(Default)]
+struct Versions {
+    in_sql: HashMap<ViewVersion, ViewVersion>,
+    in_rust: HashMap<ViewVersion, ViewVersion>,
+}
+
+impl Versions {
+    fn translate(&mut self, rust: &mut ViewVersion, sql: ViewVersion) {
+        assert_eq!(self.in_rust.entry(sql).or_insert(*rust), rust, "the SQL missed a change");
+        *rust = *self.in_sql.entry(*rust).or_insert(sql);
+    }
+}
+
+impl<const MIXED: bool> Both<MIXED> {
+    /// Follows some lease requests with a view request. Notes may be outdated.
+    fn view_request(&mut self, after: &Request) -> Option<ViewRequest> {
+        let text = self.random.pick(&["", "address=a:1", r#" o'clock \ "é" "#]);
+        let note = Note::new(1 + self.random.below(after.number + 1), text).unwrap();
+        match self.random.below(24) {
+            0 | 1 => Some(ViewRequest::Publish { worker: after.worker, note }),
+            2 | 3 => Some(ViewRequest::Read),
+            4 => Some(ViewRequest::Version),
+            _ => None,
+        }
+    }
+
+    fn compare_view(&mut self, terms: Terms, request: &ViewRequest, at: ServerTime) {
+        let mut expected = self.notes.answer(self.table.as_ref(), request, at);
+        let mut found = block_on(self.registry.view(&group(terms), request.clone())).unwrap();
+        match (&mut expected, &mut found) {
+            (ViewReply::Version(rust), ViewReply::Version(sql)) => {
+                self.versions.translate(rust, *sql)
+            }
+            (ViewReply::View(rust), ViewReply::View(sql)) => {
+                self.versions.translate(&mut rust.version, sql.version);
+                // The reference stores no names.
+                sql.workers.iter_mut().for_each(|worker| worker.name = None);
+            }
+            _ => {}
+        }
+        assert_eq!(found, expected, "{request:?} at {at}: {:#?}", self.table);
+    }
+}
+
 impl<const MIXED: bool> Registry for Both<MIXED> {
-    type State = (Option<Table>, String);
+    type State = (Option<Table>, Notes, String);
 
     fn answer(
         &mut self,
@@ -91,7 +146,8 @@ impl<const MIXED: bool> Registry for Both<MIXED> {
         server: Option<u128>,
     ) -> Answer {
         let before = self.table.clone();
-        let expected = Table::answer(&mut self.table, terms, request, at, server);
+        let mut expected = Table::answer(&mut self.table, terms, request, at, server);
+        self.notes.annotate(self.table.as_ref(), request.worker, &mut expected);
         let (micros, server) = (at.as_micros(), server.unwrap());
         // Workers share the functions, so each one installs its version when it starts.
         if MIXED
@@ -108,7 +164,13 @@ impl<const MIXED: bool> Registry for Both<MIXED> {
         let found = block_on(self.registry.lease(&group(terms), request.clone()));
         let found = found.unwrap_or_else(|error| panic!("{error}: {request:?} {before:#?}"));
         if !MIXED {
+            if let (Answer::Renewed(found), Answer::Renewed(expected)) = (&found, &mut expected) {
+                self.versions.translate(expected.version.as_mut().unwrap(), found.version.unwrap());
+            }
             assert_eq!(found, expected, "{request:?} at {at}: {before:#?}");
+            if let Some(request) = self.view_request(request) {
+                self.compare_view(terms, &request, at);
+            }
         }
         found
     }
@@ -116,10 +178,11 @@ impl<const MIXED: bool> Registry for Both<MIXED> {
     fn state(&mut self) -> Self::State {
         let sql = "SELECT json_build_object('groups', (SELECT coalesce(json_agg(row), '[]') FROM n_and_i.groups_1 AS row),
             'workers', (SELECT coalesce(json_agg(row), '[]') FROM n_and_i.workers_1 AS row))::text";
-        (self.table.clone(), block_on(ask(&self.pool, sql)))
+        (self.table.clone(), self.notes.clone(), block_on(ask(&self.pool, sql)))
     }
 
-    fn go_back(&mut self, (table, rows): &Self::State) {
+    fn go_back(&mut self, (table, notes, rows): &Self::State) {
+        self.notes.clone_from(notes);
         self.table.clone_from(table);
         for table in ["groups", "workers"] {
             let sql = format!(

@@ -12,5 +12,6 @@ mod refusals;
 mod restores;
 mod upgrade;
 mod url;
+mod views;
 
 use database::{Database, ask, execute, pool, try_to_ask};

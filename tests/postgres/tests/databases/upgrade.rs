@@ -18,7 +18,7 @@ pub(crate) const RELEASED_SCHEMA: &str = concat!(
 );
 const WARNING: &str = "PostgreSQL schema is outdated";
 
-async fn database_with(schema: &str) -> (Database, PgPool) {
+pub(crate) async fn database_with(schema: &str) -> (Database, PgPool) {
     let database = Database::new().await;
     let pool = database.pool(4);
     execute(&pool, schema).await;

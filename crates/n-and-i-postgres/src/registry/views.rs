@@ -1,0 +1,91 @@
+//! Serves views, notes and the list of groups, on connections that no renewal uses.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use n_and_i::partitions::{View, ViewReply, ViewRequest};
+use n_and_i::{Group, RegistrationError, wire};
+use sqlx::{AssertSqlSafe, PgConnection, Row};
+
+use super::{KIND, PostgresRegistry};
+use crate::request::Format;
+use crate::timeout::{STEP, within};
+use crate::transaction::{LOCAL_COMMIT, LOCK_TIMEOUT, READ_COMMITTED, REQUIRE_PRIMARY};
+use crate::{error, limits, view};
+
+impl PostgresRegistry {
+    /// Reads a group's view on your own connection, for tools that inspect a database. Returns `None` if the group does
+    /// not exist.
+    ///
+    /// Unlike [`Registry::view`](n_and_i::Registry::view), this works for a user who may only read, and on the schema of
+    /// an older release, which has no notes. Call it outside a transaction.
+    ///
+    /// # Errors
+    /// If the query fails. [`sqlx::Error::Decode`] means that a row has an unknown format.
+    pub async fn read_view(
+        connection: &mut PgConnection,
+        group: &Group,
+    ) -> sqlx::Result<Option<View>> {
+        let mut reply = fetch(connection, &view::read(group, Format::Annotated)).await;
+        if reply.as_ref().is_err_and(error::may_lack_notes) {
+            reply = fetch(connection, &view::read(group, Format::Basic)).await;
+        }
+        reply?.first().map(|reply| view::parse_view(reply)).transpose()
+    }
+
+    pub(super) async fn serve_view(
+        &self,
+        group: &Group,
+        request: &ViewRequest,
+    ) -> Result<ViewReply, RegistrationError> {
+        limits::check(group)?;
+        let sql =
+            view::statement(group, request).ok_or(RegistrationError::NoView { registry: KIND })?;
+        let sql = format!("{REQUIRE_PRIMARY}{sql}");
+        let mut reply = self.query(&sql).await?;
+        if reply.as_ref().is_err_and(error::is_missing_column) {
+            // The tables were busy during the upgrade. Commit at once, to release their lock.
+            self.query("CALL n_and_i.add_note_columns_1()").await?.map_err(error::while_viewing)?;
+            reply = self.query(&sql).await?;
+        }
+        let explain =
+            |error| limits::explain(group, &error).unwrap_or_else(|| error::while_viewing(error));
+        let Some(reply) = reply.map_err(explain)?.pop() else { return Ok(ViewReply::NoGroup) };
+        self.shared.has_notes.store(true, Relaxed);
+        view::parse(request, &reply).map_err(explain)
+    }
+
+    pub(super) async fn list_groups(&self, prefix: &str) -> Result<Vec<String>, RegistrationError> {
+        let tags = self
+            .query(&format!("{REQUIRE_PRIMARY}SELECT name || ':' FROM n_and_i.groups_1"))
+            .await?;
+        Ok(wire::group_names(prefix, tags.map_err(error::after_sending)?))
+    }
+
+    /// Runs an idempotent statement. The outer error is a failure to connect.
+    async fn query(&self, sql: &str) -> Result<sqlx::Result<Vec<String>>, RegistrationError> {
+        let message = format!("{READ_COMMITTED}{LOCAL_COMMIT}{LOCK_TIMEOUT}{sql}");
+        loop {
+            let checkout = self.shared.view_connections.check_out(STEP).await;
+            let mut checkout = checkout.map_err(error::while_connecting)?;
+            let reply = match fetch(&mut checkout.connection, &message).await {
+                // Dropping the checkout closes the idle connections too, so the retry opens a new one.
+                Err(lost) if checkout.is_reused && error::is_disconnect(&lost) => continue,
+                // A dropped schema has no groups. The workers recreate it.
+                Err(dropped) if error::is_missing_table(&dropped) => Ok(Vec::new()),
+                reply => reply,
+            };
+            let is_harmless = |error| error::is_statement_error(error) || error::is_outdated(error);
+            if reply.as_ref().err().is_none_or(is_harmless) {
+                checkout.release();
+            }
+            return Ok(reply);
+        }
+    }
+}
+
+/// Returns the values of the first column that are not null.
+async fn fetch(connection: &mut PgConnection, sql: &str) -> sqlx::Result<Vec<String>> {
+    let rows =
+        within(STEP, "reply", sqlx::raw_sql(AssertSqlSafe(sql)).fetch_all(connection)).await??;
+    rows.iter().filter_map(|row| row.try_get::<Option<String>, _>(0).transpose()).collect()
+}

@@ -1,0 +1,230 @@
+//! Views and notes in operation: upgrades, rights, restores and connections. `leases` compares their content with the
+//! reference.
+
+use std::time::Duration;
+
+use n_and_i::partitions::{Answer, Note, Renewed, Request, Says, View, ViewReply, ViewRequest};
+use n_and_i::{Config, Group, RegistrationError, Registry as _, WorkerId};
+use n_and_i_postgres::PostgresRegistry;
+use sqlx::PgPool;
+use tokio::task::JoinSet;
+
+use super::connections::proxied;
+use super::upgrade::{RELEASED_SCHEMA, database_with};
+use super::{Database, ask, execute};
+
+fn group(prefix: &str, name: &str) -> Group {
+    let config = Config::new(name, Duration::from_secs(1000)).unwrap().with_prefix(prefix).unwrap();
+    config.with_partitions(5).unwrap().group().clone()
+}
+
+/// The owner of all partitions of the group x.
+#[derive(Clone)]
+struct Owner {
+    registry: PostgresRegistry,
+    request: Request,
+}
+
+impl Owner {
+    async fn start(pool: &PgPool) -> Self {
+        let registry = PostgresRegistry::connect(pool).await.unwrap();
+        let mut request = Request::new(WorkerId::from_u128(1), Says::Stays);
+        let first = registry.lease(&group("", "x"), request.clone()).await.unwrap();
+        let Answer::NewEra { era, .. } = first else { panic!("{first:?}") };
+        (request.era, request.over) = (Some(era), 1);
+        let mut owner = Self { registry, request };
+        assert_eq!(owner.renew().await.has.unwrap().partitions.len(), 5);
+        owner
+    }
+
+    async fn renew(&mut self) -> Renewed {
+        self.request.number += 1;
+        let answer = self.registry.lease(&group("", "x"), self.request.clone()).await.unwrap();
+        let Answer::Renewed(renewed) = answer else { panic!("{answer:?}") };
+        self.request.revision = renewed.revision;
+        renewed
+    }
+
+    /// Renews with the statement of release 601fc46, and checks that the reply has that release's format.
+    async fn renew_as_released(&mut self, pool: &PgPool) {
+        self.request.number += 1;
+        let Request { worker, number, era, revision, .. } = self.request;
+        let era = era.unwrap();
+        let sql = format!(
+            "SELECT n_and_i.renew_1('{{x}}',1000000,5,'{worker}',{number},'{era}',{revision},1)"
+        );
+        let reply = ask(pool, &sql).await;
+        let words: Vec<_> = reply.split(' ').collect();
+        assert!(matches!(words[..], ["same", _, _, "1"] | ["ok", .., "-", "-"]), "{reply}");
+    }
+
+    async fn view(&self, request: ViewRequest) -> Result<ViewReply, RegistrationError> {
+        self.registry.view(&group("", "x"), request).await
+    }
+
+    fn publish(&self, number: u64, text: &str) -> ViewRequest {
+        ViewRequest::Publish { worker: self.request.worker, note: Note::new(number, text).unwrap() }
+    }
+
+    async fn read(&self) -> View {
+        let Ok(ViewReply::View(view)) = self.view(ViewRequest::Read).await else {
+            panic!("no view")
+        };
+        *view
+    }
+
+    /// Publishes a note, and checks that the next renewal and the view agree on it.
+    async fn assert_publishes(&mut self, number: u64, text: &str) {
+        let reply = self.view(self.publish(number, text)).await.unwrap();
+        assert_eq!(reply, ViewReply::Published { note: number });
+        let (renewed, view) = (self.renew().await, self.read().await);
+        assert_eq!(
+            (renewed.note, renewed.version, renewed.has),
+            (number, Some(view.version), None)
+        );
+        assert_eq!(view.workers[0].note, Note::new(number, text).ok());
+    }
+
+    async fn assert_outdated(&mut self) {
+        for request in [self.publish(1, "a"), ViewRequest::Read, ViewRequest::Version] {
+            let error = self.view(request).await.unwrap_err();
+            assert!(matches!(error, RegistrationError::Configuration(_)), "{error}");
+            assert!(error.to_string().contains("run PostgresRegistry::SCHEMA"), "{error}");
+            assert_eq!(self.renew().await.has, None);
+        }
+    }
+}
+
+/// Returns a released schema, its owner's pool, and the pool of a user with the grants of that release.
+async fn released_database() -> (Database, PgPool, PgPool) {
+    let (database, admin) = database_with(RELEASED_SCHEMA).await;
+    let (user, pool) = database.user().await;
+    let grant = format!(
+        "GRANT USAGE ON SCHEMA n_and_i TO {user};
+        GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA n_and_i TO {user}"
+    );
+    execute(&admin, &grant).await;
+    (database, admin, pool)
+}
+
+#[tokio::test]
+async fn an_old_schema_names_the_remedy_which_needs_no_grant_and_no_restart() {
+    let (_database, admin, pool) = released_database().await;
+    let mut owner = Owner::start(&pool).await;
+    owner.assert_outdated().await;
+    assert_eq!(owner.registry.groups("").await.unwrap(), ["x"]);
+
+    // Requests are in flight during the upgrade, and their sessions have cached the old row types.
+    let installer = admin.clone();
+    let upgrade = tokio::spawn(async move {
+        let columns = "SELECT count(*)::text FROM pg_attribute WHERE attname = 'note_stamp'";
+        while ask(&installer, columns).await == "0" {
+            execute(&installer, PostgresRegistry::SCHEMA).await;
+        }
+    });
+    while !upgrade.is_finished() {
+        owner.renew_as_released(&pool).await;
+    }
+    upgrade.await.unwrap();
+    owner.assert_publishes(1, "a").await;
+    owner.renew_as_released(&pool).await;
+
+    execute(&admin, RELEASED_SCHEMA).await;
+    owner.renew_as_released(&pool).await;
+    owner.assert_publishes(2, "after a rollback").await;
+}
+
+#[tokio::test]
+async fn an_upgrade_during_a_dump_is_completed_afterwards() {
+    let (_database, pool) = database_with(RELEASED_SCHEMA).await;
+    let mut dump = pool.begin().await.unwrap();
+    let lock = "LOCK n_and_i.groups_1, n_and_i.workers_1 IN ACCESS SHARE MODE";
+    sqlx::raw_sql(lock).execute(&mut *dump).await.unwrap();
+    let mut owner = Owner::start(&pool).await;
+    owner.assert_outdated().await;
+    dump.commit().await.unwrap();
+    owner.assert_publishes(1, "a").await;
+    // The slow path has cached the old row types too.
+    owner.request.returns = "0".parse().unwrap();
+    assert_eq!(owner.renew().await.note, 1);
+}
+
+#[tokio::test]
+async fn stuck_reads_cost_a_renewal_neither_a_connection_nor_a_lock() {
+    let (database, proxy, pool) = proxied(1).await;
+    let mut owner = Owner::start(&pool).await;
+    owner.assert_publishes(1, &"é".repeat(Note::MAX_LEN / 2)).await;
+    // Reads call this function, and plain renewals do not.
+    let stick = "CREATE OR REPLACE FUNCTION n_and_i.clock_1() RETURNS bigint LANGUAGE sql
+        AS 'SELECT 0::bigint FROM pg_sleep(60)'";
+    let admin = database.pool(1);
+    execute(&admin, stick).await;
+    let read = |owner: Owner| async move { owner.view(ViewRequest::Read).await };
+    let mut reads: JoinSet<_> = (0..10).map(|_| read(owner.clone())).collect();
+    let stuck = "SELECT count(*)::text FROM pg_stat_activity
+        WHERE datname = current_database() AND wait_event = 'PgSleep'";
+    while ask(&admin, stuck).await == "0" {
+        assert!(reads.try_join_next().is_none());
+    }
+    let (connections, requests) = (proxy.connections(), proxy.requests());
+    owner.renew().await;
+    assert_eq!((proxy.connections(), proxy.requests()), (connections, requests + 1));
+    assert!(reads.try_join_next().is_none());
+    reads.shutdown().await;
+    database.end_sessions().await;
+}
+
+#[tokio::test]
+async fn restored_rows_hide_neither_the_owner_nor_its_note() {
+    let (_database, pool) = database_with("").await;
+    let mut owner = Owner::start(&pool).await;
+    owner.assert_publishes(1, "old").await;
+    let dump = "CREATE TABLE workers AS TABLE n_and_i.workers_1; CREATE TABLE groups AS TABLE n_and_i.groups_1";
+    execute(&pool, dump).await;
+    owner.assert_publishes(2, "new").await;
+    let before = owner.read().await;
+    let restore = "UPDATE groups SET generation = -1; INSERT INTO n_and_i.groups_1 TABLE groups;
+        UPDATE workers SET generation = -1; INSERT INTO n_and_i.workers_1 TABLE workers;
+        UPDATE workers SET worker = gen_random_uuid(); INSERT INTO n_and_i.workers_1 TABLE workers";
+    execute(&pool, restore).await;
+    let mut after = owner.read().await;
+    after.workers.retain(|worker| !worker.partitions.is_empty());
+    assert_eq!((after.version, after.workers), (before.version, before.workers));
+    assert_eq!(owner.registry.groups("").await.unwrap(), ["x"]);
+}
+
+#[tokio::test]
+async fn a_reader_reconnects_but_refuses_a_fenced_server() {
+    let (database, pool) = database_with("").await;
+    let owner = Owner::start(&pool).await;
+    let version = owner.read().await.version;
+    database.end_sessions().await;
+    assert_eq!(owner.read().await.version, version);
+
+    let fence = format!("ALTER DATABASE {} SET default_transaction_read_only = on", database.name);
+    execute(&database.pool(1), &fence).await;
+    database.end_sessions().await;
+    let error = owner.view(ViewRequest::Version).await.unwrap_err();
+    assert!(error.to_string().contains("connect to the primary"), "{error}");
+}
+
+#[tokio::test]
+async fn groups_are_listed_by_prefix_and_a_dropped_schema_has_none() {
+    let (_database, pool) = database_with("").await;
+    let owner = Owner::start(&pool).await;
+    for (prefix, name) in [("%'", "b"), ("%'", "a'\\"), ("%'more", "c")] {
+        let (group, request) =
+            (group(prefix, name), Request::new(owner.request.worker, Says::Stays));
+        owner.registry.lease(&group, request).await.unwrap();
+        let reply = owner.registry.view(&group, ViewRequest::Read).await;
+        assert!(matches!(reply, Ok(ViewReply::View(_))), "{reply:?}");
+    }
+    assert_eq!(owner.registry.groups("%'").await.unwrap(), ["a'\\", "b"]);
+    for removal in ["DELETE FROM n_and_i.groups_1", "DROP SCHEMA n_and_i CASCADE"] {
+        execute(&pool, removal).await;
+        for request in [owner.publish(1, "a"), ViewRequest::Read, ViewRequest::Version] {
+            assert_eq!(owner.view(request).await.unwrap(), ViewReply::NoGroup);
+        }
+        assert_eq!(owner.registry.groups("").await.unwrap(), [""; 0]);
+    }
+}
