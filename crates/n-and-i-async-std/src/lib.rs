@@ -47,9 +47,9 @@ use std::time::Duration;
 use n_and_i::{Registry, Runtime};
 
 pub use n_and_i::{
-    Change, Config, ConfigError, DrainWindow, Failure, Handle, Key, Lease, MemoryRegistry, Pairs,
-    Partition, Partitions, Peers, Reason, RegistrationError, ReloadError, Reloader, Task,
-    TaskSource,
+    Change, Config, ConfigError, DrainWindow, Failure, Gateway, Handle, Key, Lease, LookupError,
+    MemoryRegistry, Owner, Pairs, Partition, Partitions, Peer, Peers, Permit, Reason,
+    RegistrationError, ReloadError, Reloader, Status, Task, TaskSource, WorkerState,
 };
 
 /// Joins a group and spawns the worker's driver on async-std's executor, which needs no set-up.
@@ -63,6 +63,14 @@ pub fn discover<R: Registry, S>(registry: R, config: Config<S>) -> Peers<S> {
     // Dropping the handle leaves the task running.
     drop(async_std::task::spawn(driver));
     peers
+}
+
+/// Creates a [`Gateway`], which looks up owners without joining the group. Spawns its driver on
+/// async-std's executor.
+pub fn gateway<R: Registry>(registry: R, config: Config<Partitions>) -> Gateway {
+    let (gateway, driver) = n_and_i::gateway(registry, AsyncStd::new(), config);
+    drop(async_std::task::spawn(driver));
+    gateway
 }
 
 /// async-std's timer and the clock that counts through suspend, [`boot_time`](n_and_i::boot_time).

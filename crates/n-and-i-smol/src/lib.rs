@@ -47,9 +47,9 @@ use n_and_i::{Registry, Runtime};
 use smol::{Executor, Timer};
 
 pub use n_and_i::{
-    Change, Config, ConfigError, DrainWindow, Failure, Handle, Key, Lease, MemoryRegistry, Pairs,
-    Partition, Partitions, Peers, Reason, RegistrationError, ReloadError, Reloader, Task,
-    TaskSource,
+    Change, Config, ConfigError, DrainWindow, Failure, Gateway, Handle, Key, Lease, LookupError,
+    MemoryRegistry, Owner, Pairs, Partition, Partitions, Peer, Peers, Permit, Reason,
+    RegistrationError, ReloadError, Reloader, Status, Task, TaskSource, WorkerState,
 };
 
 /// Joins a group and spawns the worker's driver on smol's global executor.
@@ -113,6 +113,14 @@ pub fn discover_on<R: Registry, S>(
     let (peers, driver) = n_and_i::discover(registry, Smol::new(), config);
     executor.spawn(driver).detach();
     peers
+}
+
+/// Creates a [`Gateway`], which looks up owners without joining the group. Spawns its driver on
+/// smol's global executor.
+pub fn gateway<R: Registry>(registry: R, config: Config<Partitions>) -> Gateway {
+    let (gateway, driver) = n_and_i::gateway(registry, Smol::new(), config);
+    smol::spawn(driver).detach();
+    gateway
 }
 
 /// smol's timer and the clock that counts through suspend, [`boot_time`](n_and_i::boot_time).

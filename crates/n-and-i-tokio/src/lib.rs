@@ -46,9 +46,9 @@ use tokio::runtime::Handle as TokioHandle;
 use tokio::task::JoinSet;
 
 pub use n_and_i::{
-    Change, Config, ConfigError, DrainWindow, Failure, Handle, Key, Lease, MemoryRegistry, Pairs,
-    Partition, Partitions, Peers, Reason, RegistrationError, ReloadError, Reloader, Task,
-    TaskSource,
+    Change, Config, ConfigError, DrainWindow, Failure, Gateway, Handle, Key, Lease, LookupError,
+    MemoryRegistry, Owner, Pairs, Partition, Partitions, Peer, Peers, Permit, Reason,
+    RegistrationError, ReloadError, Reloader, Status, Task, TaskSource, WorkerState,
 };
 
 /// Joins a group and spawns the worker's driver on the current Tokio runtime.
@@ -77,13 +77,26 @@ pub fn discover_on<R: Registry, S>(
     registry: R,
     config: Config<S>,
 ) -> Result<Peers<S>, NoRuntime> {
-    let handle = TokioHandle::try_current().map_err(|_| NoRuntime)?;
-    // Without a time driver this panics here, where the caller sees it, and not in a task.
-    drop(tokio::time::sleep(Duration::ZERO));
-    runtime.handle = Some(handle.clone());
+    let handle = runtime.attach()?;
     let (peers, driver) = n_and_i::discover(registry, runtime, config);
     handle.spawn(driver);
     Ok(peers)
+}
+
+/// Creates a [`Gateway`], which looks up owners without joining the group. Spawns its driver on
+/// the current Tokio runtime.
+///
+/// # Errors
+/// Outside a Tokio runtime.
+///
+/// # Panics
+/// If the runtime's time driver is not enabled.
+pub fn gateway<R: Registry>(registry: R, config: Config<Partitions>) -> Result<Gateway, NoRuntime> {
+    let mut runtime = Tokio::new();
+    let handle = runtime.attach()?;
+    let (gateway, driver) = n_and_i::gateway(registry, runtime, config);
+    handle.spawn(driver);
+    Ok(gateway)
 }
 
 /// Makes [`run_each`](Peers::run_each) spawn a Tokio task per partition, so that the work uses all runtime threads.
@@ -225,6 +238,14 @@ impl Tokio {
     /// ```
     pub fn with_tokio_clock() -> Self {
         Self { origin: Some(tokio::time::Instant::now()), handle: None }
+    }
+
+    /// Binds the timer to the current runtime, and returns that runtime.
+    fn attach(&mut self) -> Result<TokioHandle, NoRuntime> {
+        let handle = TokioHandle::try_current().map_err(|_| NoRuntime)?;
+        // Without a time driver this panics here, where the caller sees it, and not in a task.
+        drop(tokio::time::sleep(Duration::ZERO));
+        Ok(self.handle.insert(handle).clone())
     }
 }
 

@@ -8,9 +8,11 @@ mod terms;
 
 use std::fmt;
 use std::marker::PhantomData;
+use std::sync::Arc;
 use std::time::Duration;
 
 use n_and_i_core::Timing;
+use n_and_i_core::placement::Note;
 
 use crate::runtime::WorkerClock;
 use group::{MAX_WORKER_NAME, default_worker_name};
@@ -38,6 +40,8 @@ pub use terms::{Refused, Terms};
 /// ```
 pub struct Config<S = Pairs> {
     pub(crate) group: Group,
+    /// What the worker publishes about itself.
+    pub(crate) note: Option<Arc<Note>>,
     sharing: PhantomData<fn() -> S>,
 }
 
@@ -70,7 +74,7 @@ impl Config {
             worker: default_worker_name().into(),
             clock: WorkerClock::default(),
         };
-        Ok(Self { group, sharing: PhantomData })
+        Ok(Self { group, note: None, sharing: PhantomData })
     }
 
     /// Divides the tasks into `count` partitions, numbered from 0. Each worker owns some of them.
@@ -86,7 +90,7 @@ impl Config {
             return Err(ConfigError::PartitionsOutOfRange { count });
         }
         let group = Group { partitions: Some(count), ..self.group };
-        Ok(Config { group, sharing: PhantomData })
+        Ok(Config { group, note: self.note, sharing: PhantomData })
     }
 
     /// Configures a group with one partition, for [`run_singleton`](crate::Peers::run_singleton).
@@ -105,6 +109,21 @@ impl Config {
 }
 
 impl Config<Partitions> {
+    /// Sets the address that [lookups](crate::Handle::owner_of) in other processes return for this worker, such as
+    /// `10.0.0.7:8080` or a URL. The library publishes it, but never parses it or connects to it.
+    ///
+    /// # Errors
+    /// If the address is empty, is longer than 255 bytes, or contains control characters.
+    #[doc(alias = "advertise")]
+    pub fn with_address(mut self, address: impl AsRef<str>) -> Result<Self, ConfigError> {
+        let address = address.as_ref().to_owned();
+        if !Note::is_valid_address(&address) {
+            return Err(ConfigError::Address { address });
+        }
+        Arc::make_mut(self.note.get_or_insert_default()).address = Some(address);
+        Ok(self)
+    }
+
     /// Sets the drain timeout: how long in-flight tasks may run after a rebalance or a shutdown revokes their
     /// partition. The next owner waits for at most this long.
     ///
@@ -209,7 +228,7 @@ impl<S> Config<S> {
 
 impl<S> Clone for Config<S> {
     fn clone(&self) -> Self {
-        Self { group: self.group.clone(), sharing: PhantomData }
+        Self { group: self.group.clone(), note: self.note.clone(), sharing: PhantomData }
     }
 }
 

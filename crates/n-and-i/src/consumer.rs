@@ -4,12 +4,16 @@ mod backoff;
 mod budget;
 mod handle;
 mod outcome;
+mod owner;
 mod peers;
 mod run;
 mod run_each;
 mod run_singleton;
 mod run_tasks;
+mod status;
 
 pub use handle::Handle;
+pub use owner::{Owner, Permit};
 pub use peers::Peers;
 pub use run_tasks::{ReloadError, Reloader, TaskSource};
+pub use status::{Status, WorkerState};

@@ -2,6 +2,7 @@
 
 mod pairs;
 mod partitions;
+mod side;
 mod worker;
 
 use std::pin::Pin;
@@ -21,6 +22,10 @@ use worker::Worker;
 ///
 /// Spawn the driver, as the adapter crates' `discover` do. The worker is a member of its group as long as
 /// the driver runs. If you drop the driver, the worker stops.
+///
+/// If the worker has an [address](Config::with_address) or has [looked up an owner](crate::Handle::owner_of), the
+/// driver serves lookups for 30 seconds after the worker has stopped. It ends earlier once the `Peers` and all
+/// handles are dropped.
 ///
 /// ```
 /// use std::time::Duration;
@@ -54,6 +59,9 @@ pub fn discover<R: Registry, T: Runtime, S>(
 ) -> (Peers<S>, impl Future<Output = ()> + Send + 'static) {
     let runtime = Arc::new(runtime);
     let mailbox = Arc::new(Mailbox::new(config.group, Time::of(&runtime)));
+    if let Some(note) = &config.note {
+        mailbox.open_directory(Some(note));
+    }
     let peers = Peers::new(Arc::clone(&mailbox));
     (peers, drive(registry, runtime, Worker::new(mailbox)))
 }
@@ -70,12 +78,15 @@ fn drive<R: Registry, T: Runtime>(
         parts.worker.start(parts.registry.kind());
         if parts.worker.mailbox.group.partitions().is_some() && parts.registry.keeps_leases() {
             // Boxed, so that this large future adds nothing to the size of a pairs worker.
-            Box::pin(partitions::drive(&mut parts)).await;
+            Box::pin(partitions::drive(parts)).await;
         } else if parts.worker.mailbox.group.partitions().is_none()
             && !parts.registry.serves_pairs()
         {
             parts.worker.refuse_pairs(parts.registry.kind());
         } else {
+            if parts.worker.mailbox.group.partitions().is_some() {
+                parts.worker.refuse_lookups(parts.registry.kind());
+            }
             pairs::drive(&mut parts).await;
         }
         // Dropping `Worker` notifies the consumer.

@@ -45,6 +45,7 @@ mod consumer;
 mod driver;
 mod legacy;
 mod log_target;
+mod lookup;
 mod mailbox;
 mod ownership;
 mod registry;
@@ -55,9 +56,12 @@ pub mod store;
 mod telemetry;
 
 pub use config::{Config, ConfigError, Group, Key, Pairs, Partitions, Terms};
-pub use consumer::{Handle, Peers, ReloadError, Reloader, TaskSource};
+pub use consumer::{
+    Handle, Owner, Peers, Permit, ReloadError, Reloader, Status, TaskSource, WorkerState,
+};
 pub use driver::discover;
 pub use legacy::partitions_of;
+pub use lookup::{Gateway, LookupError, Peer, gateway};
 pub use n_and_i_core::partitions;
 pub use n_and_i_core::placement;
 pub use n_and_i_core::{

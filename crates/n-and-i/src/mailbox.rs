@@ -1,18 +1,26 @@
 //! The channel between the driver and the consumer.
 
+mod routing;
+mod vitals;
+
 use std::fmt;
 use std::mem;
+use std::num::NonZeroU32;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use n_and_i_core::Instant;
 use n_and_i_core::partitions::PartitionSet;
 
 use crate::config::Group;
 use crate::ownership::{Failure, Failures, Reason, Running, SharedLife};
 use crate::registry::RegistrationError;
 use crate::runtime::{Time, WorkerClock};
+use routing::Routing;
+
+pub(crate) use routing::Route;
 
 type Change = crate::ownership::Change<()>;
 type Lease = crate::ownership::Lease<()>;
@@ -35,6 +43,10 @@ struct State {
     delivered: Option<Result<(), Reason>>,
     /// The error of the latest request, if it failed.
     error: Option<Arc<RegistrationError>>,
+    /// The time of the latest renewal, if `has_renewed`. An `Option` would take 8 bytes more.
+    renewed_at: Instant,
+    has_renewed: bool,
+    members: Option<NonZeroU32>,
     finished: bool,
     end: Option<StopReason>,
     command: Option<Command>,
@@ -44,9 +56,16 @@ struct State {
     is_drained: bool,
     /// Set if the consumer is `run_each`. Boxed, because most workers of a large process have none.
     running: Option<Box<Running>>,
-    signals: Vec<Signal>,
+    extras: Option<Box<Extras>>,
     consumer: Option<Waker>,
     driver: Option<Waker>,
+}
+
+/// State that is allocated on first use.
+#[derive(Default)]
+struct Extras {
+    signals: Vec<Signal>,
+    routing: Option<Routing>,
 }
 
 /// A command to the driver, in ascending order of priority.
@@ -135,10 +154,13 @@ impl Mailbox {
             state.end = Some(StopReason::Panicked);
         }
         let end = *state.end.get_or_insert(StopReason::Stopped);
-        let (signals, driver) = (mem::take(&mut state.signals), state.driver.take());
+        let signals = state.extras.as_mut().map(|extras| mem::take(&mut extras.signals));
+        let driver = state.driver.take();
         wake(state.consumer.take(), state);
         // Drop these outside the lock: their destructors are user code, which may call `stop`.
         drop((signals, driver));
+        // Close a directory that no side loop serves.
+        drop(self.take_directory());
         self.apply_ownership(Err(Reason::Stopped));
         end
     }
@@ -152,8 +174,10 @@ impl Mailbox {
         last_command: Option<Command>,
     ) -> Poll<Command> {
         let mut state = self.lock();
-        signals.append(&mut state.signals);
-        let has_drained = state.is_drained && state.unread.is_none() && state.lease.is_none();
+        if let Some(extras) = &mut state.extras {
+            signals.append(&mut extras.signals);
+        }
+        let has_drained = state.lease.is_none() && self.is_drained(&state);
         let command = match state.command {
             Some(Command::Leave) if has_drained && last_command == Some(Command::Leave) => {
                 Some(Command::Drained)
@@ -179,15 +203,26 @@ impl Mailbox {
     /// Returns whether the consumer has read every change and drained its revoked tasks.
     pub(crate) fn has_finished(&self) -> bool {
         let state = self.lock();
-        state.running.is_none() && state.is_drained && state.unread.is_none()
+        state.running.is_none() && self.is_drained(&state)
     }
 
-    /// Returns the `revoked` partitions on which `run_each` runs no work. The caller must release them.
+    fn is_drained(&self, state: &State) -> bool {
+        state.is_drained && state.unread.is_none() && state.draining_permits(&self.time).is_empty()
+    }
+
+    /// Returns the `revoked` partitions on which `run_each` runs no work and no permit is held. The caller must
+    /// release them.
     pub(crate) fn take_drained(&self, revoked: &PartitionSet) -> PartitionSet {
-        self.lock()
+        let mut state = self.lock();
+        let held = if revoked.is_empty() {
+            PartitionSet::new()
+        } else {
+            state.draining_permits(&self.time)
+        };
+        state
             .running
             .as_mut()
-            .map(|running| running.take_drained(revoked))
+            .map(|running| running.take_drained(&revoked.difference(&held)))
             .unwrap_or_default()
     }
 
@@ -313,17 +348,6 @@ impl Mailbox {
         }
     }
 
-    /// Records the outcome of the latest request.
-    pub(crate) fn set_error(&self, error: Option<Arc<RegistrationError>>) {
-        let replaced = std::mem::replace(&mut self.lock().error, error);
-        drop(replaced);
-    }
-
-    /// The error of the latest request, if it failed.
-    pub(crate) fn error(&self) -> Option<Arc<RegistrationError>> {
-        self.lock().error.clone()
-    }
-
     /// Whether the driver panicked.
     pub(crate) fn has_panicked(&self) -> bool {
         self.lock().end == Some(StopReason::Panicked)
@@ -335,7 +359,7 @@ impl Mailbox {
         if state.finished {
             return;
         }
-        state.signals.push(signal);
+        state.extras.get_or_insert_default().signals.push(signal);
         wake(state.driver.take(), state);
     }
 

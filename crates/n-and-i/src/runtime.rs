@@ -39,7 +39,7 @@ pub trait Runtime: Send + Sync + 'static {
     ///
     /// Waking early is harmless. Waking late delays what is due but never makes a lease look
     /// alive. The driver has at most one sleep at a time, about two per interval, and drops it
-    /// before starting another. Consumers start others when they wait for a
+    /// before starting another. Addresses and owner lookups add sleeps. So do consumers that wait for a
     /// [`DrainWindow`](crate::DrainWindow) or [run](crate::Peers::run) work. They may do so on any
     /// thread, within any executor.
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + Send;

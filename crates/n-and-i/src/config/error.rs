@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use n_and_i_core::TimingError;
+use n_and_i_core::placement::Note;
 
 use super::Config;
 use super::group::MAX_WORKER_NAME;
@@ -52,6 +53,15 @@ pub enum ConfigError {
     /// The interval or the gap is out of range.
     #[error(transparent)]
     Timing(#[from] TimingError),
+    /// The worker's address is empty, too long, or contains control characters.
+    #[error(
+        "address is {address:?}, must have 1 to {} bytes and no control characters",
+        Note::MAX_ADDRESS
+    )]
+    Address {
+        /// The rejected address.
+        address: String,
+    },
 }
 
 impl fmt::Debug for ConfigError {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::mailbox::{Mailbox, StopReason};
 use crate::registry::RegistrationError;
 
-/// A handle that stops a worker or reads its latest error, from any thread. Cheap to clone.
+/// A handle that stops a worker, reads its status or looks up owners, from any thread. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Handle {
     pub(super) mailbox: Arc<Mailbox>,

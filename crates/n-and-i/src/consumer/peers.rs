@@ -75,7 +75,7 @@ impl<S> Peers<S> {
         self.mailbox.request_stop(StopReason::Stopped);
     }
 
-    /// Returns a handle with which any task or thread can stop the worker or read its latest error.
+    /// Returns a handle with which any task or thread can stop the worker, read its status or look up owners.
     pub fn handle(&self) -> Handle {
         Handle { mailbox: Arc::clone(&self.mailbox) }
     }

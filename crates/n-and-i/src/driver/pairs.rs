@@ -187,7 +187,7 @@ impl DriverState {
             Diagnostic::ClockStepped { .. } => worker.meter.clock_stepped(),
             Diagnostic::RegistrationCompleted { replicas, .. } => {
                 worker.meter.succeeded(replicas);
-                worker.mailbox.set_error(None);
+                worker.mailbox.set_renewed(replicas);
                 worker.update_wait_notice(WaitNotice::Due);
             }
             _ => {}

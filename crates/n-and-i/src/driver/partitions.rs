@@ -8,6 +8,7 @@ use std::task::Poll;
 use n_and_i_core::partitions::{self, Answer, Diagnostic, Machine, Output, Request};
 use n_and_i_core::{Instant, WorkerId};
 
+use super::side::Side;
 use super::worker::{WaitNotice, Worker};
 use super::{Event, Parts, next_event};
 use crate::config::{Group, Refused, Terms};
@@ -17,18 +18,37 @@ use crate::registry::{RegistrationError, Registry, random};
 use crate::runtime::Runtime;
 use crate::telemetry::events::HandOffRole;
 
-/// Runs the worker until it has stopped.
-pub(super) async fn drive<R: Registry, T: Runtime>(parts: &mut Parts<R, T>) {
-    let Parts { registry, runtime, worker } = parts;
+/// Runs the worker until it has stopped, and then serves its last lookups.
+pub(super) async fn drive<R: Registry, T: Runtime>(mut parts: Parts<R, T>) {
+    let side = lease_loop(&parts.registry, &parts.runtime, &mut parts.worker).await;
+    if let Some(side) = side {
+        let time = parts.worker.mailbox.time.clone();
+        drop(parts.worker);
+        side.linger(time).await;
+    }
+}
+
+async fn new_id(runtime: &impl Runtime, worker: &mut Worker) -> WorkerId {
+    let interval = worker.mailbox.group.interval();
+    loop {
+        match random() {
+            Ok(number) => return WorkerId::from_u128(number.max(1)),
+            Err(error) => worker.fail(Arc::new(error), 1, interval),
+        }
+        runtime.sleep(interval).await;
+    }
+}
+
+/// Runs the machine until it has stopped. Returns the side loop if the worker has needed one.
+async fn lease_loop<'a>(
+    registry: &'a impl Registry,
+    runtime: &impl Runtime,
+    worker: &mut Worker,
+) -> Option<Side<'a>> {
     let mailbox = Arc::clone(&worker.mailbox);
     let (group, start) = (&mailbox.group, mailbox.time.now());
-    let id = loop {
-        match random() {
-            Ok(number) => break WorkerId::from_u128(number.max(1)),
-            Err(error) => worker.fail(Arc::new(error), 1, group.interval()),
-        }
-        runtime.sleep(group.interval()).await;
-    };
+    let id = new_id(runtime, worker).await;
+    let mut side = Side::start(&mailbox, registry, id);
     let (terms, standby) = (group.terms().into(), group.standby());
     let mut machine = Machine::new(id, terms, start, standby, group.time_to_finish());
     let mut state = DriverState::default();
@@ -53,7 +73,7 @@ pub(super) async fn drive<R: Registry, T: Runtime>(parts: &mut Parts<R, T>) {
             }
         }
         if machine.is_stopped() {
-            return;
+            return side;
         }
         worker.log_wait_notice();
         state.renew(worker, &machine, || registry.may_own(id));
@@ -86,6 +106,11 @@ pub(super) async fn drive<R: Registry, T: Runtime>(parts: &mut Parts<R, T>) {
                 in_flight.set(Some(registry.lease(group, request)));
             }
             let event = next_event(cx, in_flight.as_mut(), sleep.as_mut());
+            side = side.take().or_else(|| Side::start(&mailbox, registry, id));
+            // The lease goes first.
+            if let Some(side) = side.as_mut().filter(|_| event.is_pending()) {
+                side.poll(cx);
+            }
             worker.set_polled(event.is_ready());
             event
         });
@@ -101,6 +126,9 @@ pub(super) async fn drive<R: Registry, T: Runtime>(parts: &mut Parts<R, T>) {
             Event::Answer(answer) => {
                 in_flight.set(None);
                 worker.meter.answered(now);
+                if let (Some(side), Ok(Answer::Renewed(renewed))) = (&side, &answer) {
+                    side.handle_renewal(now, renewed);
+                }
                 if let Some(number) = machine.in_flight() {
                     state.answer(worker, &mut machine, number, answer);
                     if machine.is_stopped() {
@@ -235,7 +263,7 @@ impl DriverState {
     fn report(&mut self, worker: &mut Worker, diagnostic: Diagnostic) {
         match diagnostic {
             Diagnostic::Renewed { members } => {
-                worker.mailbox.set_error(None);
+                worker.mailbox.set_renewed(Some(members));
                 worker.update_wait_notice(WaitNotice::Due);
                 worker.meter.succeeded(Some(members));
                 worker.reporter().renewed(members);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use n_and_i_core::Instant;
 
 use crate::config::Refused;
+use crate::lookup::LookupError;
 use crate::mailbox::{Command, Mailbox, Signal, StopReason};
 use crate::ownership::{Change, Ended, Granted, Lease, Reason};
 use crate::registry::RegistrationError;
@@ -73,7 +74,12 @@ impl Worker {
         let error = RegistrationError::Configuration(text.into());
         self.meter.failed(&error);
         self.reporter().cannot_start(&error);
-        self.mailbox.set_error(Some(Arc::new(error)));
+        self.mailbox.set_error(Arc::new(error));
+    }
+
+    /// Makes owner lookups fail, because the legacy protocol records no owners.
+    pub(super) fn refuse_lookups(&self, registry: &'static str) {
+        self.mailbox.open_directory(None).close(LookupError::NoView { registry });
     }
 
     /// Advances the notice. Once it is logged, only `AwaitingReply` resets it.
@@ -150,7 +156,7 @@ impl Worker {
         if should_report {
             self.reporter().failed(&error, attempt, delay);
         }
-        self.mailbox.set_error(Some(error));
+        self.mailbox.set_error(error);
     }
 
     /// Publishes a grant. Returns the previous lease if the grant supersedes it.

@@ -58,6 +58,16 @@ impl Reporter<'_> {
         tracing::error!(target: TARGET, group = self.0.name(), error = %printable(error), "worker cannot start");
     }
 
+    pub(crate) fn address_not_published(self, error: &RegistrationError, attempt: u32) {
+        let (group, error) = (self.0.name(), printable(error));
+        tracing::warn!(target: TARGET, group, %error, attempt, "address not published");
+    }
+
+    pub(crate) fn owners_not_refreshed(self, error: &impl ToString, attempt: u32) {
+        let (group, error) = (self.0.name(), printable(error));
+        tracing::warn!(target: TARGET, group, %error, attempt, "owners not refreshed");
+    }
+
     pub(crate) fn stopped(self, end: StopReason) {
         let (group, reason) = (self.0.name(), end.as_str());
         if end == StopReason::Panicked {
@@ -176,7 +186,7 @@ fn numbers(pair: Option<Pair>) -> (Option<u32>, Option<u32>) {
 }
 
 /// Escapes control characters, because an error can quote text from the store.
-fn printable(error: &RegistrationError) -> String {
+pub(crate) fn printable(error: &impl ToString) -> String {
     let escape = |c: char| if c.is_control() { c.escape_default().to_string() } else { c.into() };
     error.to_string().chars().map(escape).collect()
 }

@@ -32,6 +32,10 @@ impl Running {
             .extend(u16::try_from(number).ok().filter(|&number| self.revoked.contains(number)));
     }
 
+    pub(crate) fn life(&self, number: i32) -> Option<Arc<SharedLife>> {
+        self.lives.get(&number).cloned()
+    }
+
     pub(crate) fn lives(&self) -> Vec<Arc<SharedLife>> {
         self.lives.values().cloned().collect()
     }

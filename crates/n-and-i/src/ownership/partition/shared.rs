@@ -39,6 +39,11 @@ impl SharedLife {
         self.update(|life, _| life.token())
     }
 
+    /// Returns the token, unless another worker may have owned the partition since it was granted.
+    pub(crate) fn token_in_use(&self) -> Option<i64> {
+        self.update(|life, _| life.tenure().map(|_| life.token()))
+    }
+
     /// Applies what the worker owns now. Call this before revoking the previous lease.
     pub(crate) fn apply(&self, owned: Result<&Lease, Reason>) {
         self.update(|life, now| match owned {

@@ -1,0 +1,122 @@
+//! A snapshot of a worker's health.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::handle::Handle;
+use crate::ownership::{Failure, Lease};
+use crate::registry::RegistrationError;
+use crate::telemetry::events::printable;
+
+/// A worker's health, from [`Handle::status`]. `Display` prints a one-line summary.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Status {
+    /// What the worker is doing.
+    pub state: WorkerState,
+    /// The partitions of its live lease, in ascending order. Empty with pairs.
+    pub partitions: Vec<i32>,
+    /// The group's size at the latest renewal, if known.
+    pub members: Option<u32>,
+    /// The time since the latest successful renewal, or `None` before the first.
+    pub since_renewal: Option<Duration>,
+    /// The error of the latest renewal, if it failed.
+    pub last_error: Option<Arc<RegistrationError>>,
+    /// The tasks and partitions whose work has failed and not yet recovered.
+    pub failing: Vec<Failure>,
+}
+
+impl Status {
+    /// Returns whether the worker is [active](WorkerState::Active) or [idle](WorkerState::Idle). Failing tasks and
+    /// an outage that the lease outlasts do not count.
+    pub fn is_healthy(&self) -> bool {
+        matches!(self.state, WorkerState::Active | WorkerState::Idle)
+    }
+}
+
+impl fmt::Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}, partitions: {}", self.state, self.partitions.len())?;
+        if let Some(members) = self.members {
+            write!(f, ", members: {members}")?;
+        }
+        if let Some(age) = self.since_renewal {
+            write!(f, ", renewed: {:.1} s ago", age.as_secs_f64())?;
+        }
+        if let Some(first) = self.failing.first() {
+            write!(f, ", failing: {} ({})", self.failing.len(), printable(first))?;
+        }
+        if let Some(error) = &self.last_error {
+            write!(f, ", last error: {}", printable(error))?;
+        }
+        Ok(())
+    }
+}
+
+/// What a worker is doing.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[non_exhaustive]
+pub enum WorkerState {
+    /// It has not registered yet. With pairs, that includes the standby period.
+    Starting,
+    /// It has a live lease.
+    Active,
+    /// It renews, but owns nothing: it is a standby, waits for a grant, or is not needed.
+    Idle,
+    /// It has no lease, because it cannot reach the registry or is refused.
+    Disconnected,
+    /// It was asked to stop, and is draining.
+    Stopping,
+    /// It has stopped.
+    Stopped,
+}
+
+impl WorkerState {
+    /// Returns the state in lower case, for machine-readable output.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Starting => "starting",
+            Self::Active => "active",
+            Self::Idle => "idle",
+            Self::Disconnected => "disconnected",
+            Self::Stopping => "stopping",
+            Self::Stopped => "stopped",
+        }
+    }
+}
+
+impl fmt::Display for WorkerState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+impl Handle {
+    /// Returns the worker's health, without a request to the registry.
+    #[doc(alias = "health")]
+    pub fn status(&self) -> Status {
+        let (vitals, now) = (self.mailbox.vitals(), self.mailbox.time.now());
+        let lease = vitals.lease.filter(Lease::is_live);
+        let since_renewal = vitals.renewed_at.map(|at| now.saturating_duration_since(at));
+        let state = match since_renewal {
+            _ if vitals.is_stopped => WorkerState::Stopped,
+            _ if vitals.is_stopping => WorkerState::Stopping,
+            _ if lease.is_some() => WorkerState::Active,
+            // About as long as a lease would have stayed live.
+            Some(age) if age < self.mailbox.group.interval() * 7 / 4 => WorkerState::Idle,
+            None if vitals.error.is_none() => WorkerState::Starting,
+            _ => WorkerState::Disconnected,
+        };
+        Status {
+            state,
+            partitions: lease
+                .and_then(|lease| lease.tasks().partitions.clone())
+                .unwrap_or_default(),
+            members: vitals.members,
+            since_renewal,
+            last_error: vitals.error,
+            failing: self.mailbox.failing(),
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! Why a lookup has no answer.
+
+use std::sync::Arc;
+
+use crate::registry::RegistrationError;
+
+/// A failed owner lookup. It does not affect the worker's lease or its running work.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum LookupError {
+    /// The group shares by pairs, for which the registry records no owners.
+    #[error(
+        "the group shares by pairs, must share by partitions to look up owners: add `with_partitions(251)`"
+    )]
+    Pairs,
+    /// The registry, or a wrapper around it, does not implement [`Registry::view`](crate::Registry::view).
+    #[error("the registry {registry:?} offers no view of the group, which owner lookups need")]
+    NoView {
+        /// The registry's [kind](crate::Registry::kind).
+        registry: &'static str,
+    },
+    /// The key is in no partition, so it never has an owner. That happens to negative ids.
+    #[error("the key's partition is {partition}, which does not exist: ids must not be negative")]
+    NoPartition {
+        /// The partition to which the key maps.
+        partition: i32,
+    },
+    /// The request for the view failed. A later call may succeed.
+    #[error("cannot read the group's owners: {0}")]
+    Unavailable(Arc<RegistrationError>),
+    /// The view did not arrive within a second. A later call may succeed.
+    #[error("cannot read the group's owners: no answer within a second")]
+    Timeout,
+    /// The driver has ended.
+    #[error("cannot look up owners: the driver has ended")]
+    Stopped,
+}
+
+impl From<RegistrationError> for LookupError {
+    fn from(error: RegistrationError) -> Self {
+        match error {
+            RegistrationError::NoView { registry } => Self::NoView { registry },
+            error => Self::Unavailable(Arc::new(error)),
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Owner lookups for a process that is not a worker.
+
+use std::fmt;
+use std::sync::Arc;
+
+use super::directory::{Directory, OpenDirectory};
+use super::error::LookupError;
+use super::owners::Peer;
+use super::side_loop::side_loop;
+use crate::config::{Config, Key, Partitions};
+use crate::registry::Registry;
+use crate::runtime::{Runtime, Time, WorkerClock};
+
+/// Creates a [`Gateway`] to the group of `config`, and the driver future that refreshes its cache.
+///
+/// Spawn the driver, as the adapter crates' `gateway` do. It ends when the last clone of the gateway is dropped.
+pub fn gateway<R: Registry, T: Runtime>(
+    registry: R,
+    runtime: T,
+    config: Config<Partitions>,
+) -> (Gateway, impl Future<Output = ()> + Send + 'static) {
+    let (mut group, time) = (config.group, Time::of(&Arc::new(runtime)));
+    group.clock = WorkerClock::of(&time);
+    let directory = Directory::new(group, time, None);
+    directory.handle_first_use();
+    let served = OpenDirectory(Arc::clone(&directory));
+    let gateway = Gateway { directory: Arc::new(OpenDirectory(directory)) };
+    (gateway, async move { side_loop(served, &registry, None).await })
+}
+
+/// Looks up owners without joining the group. Cheap to clone, and clones share one cache.
+///
+/// A gateway only reads from the registry. While it is in use, it checks for changes twice per interval.
+#[derive(Clone)]
+#[doc(alias = "router", alias = "client")]
+pub struct Gateway {
+    directory: Arc<OpenDirectory>,
+}
+
+impl Gateway {
+    /// Returns the worker that probably owns the key, or `None` if no worker does. The receiver of your request
+    /// must check with [`Handle::owner_of`](crate::Handle::owner_of), which also describes the cache.
+    ///
+    /// # Errors
+    /// If the view has never been read and cannot be read now, or the key is a negative id.
+    pub async fn owner_of<Kind>(
+        &self,
+        key: &(impl Key<Kind> + ?Sized),
+    ) -> Result<Option<Peer>, LookupError> {
+        let directory = &self.directory;
+        let partition =
+            key.partition_among(directory.group.partitions().ok_or(LookupError::Pairs)?);
+        let read = || {
+            directory.cached(directory.time.now(), partition, |count| key.partition_among(count))
+        };
+        let cached = read();
+        let Some(ticket) = cached.pending else { return cached.owner };
+        directory.wait_for(ticket).await;
+        read().owner
+    }
+
+    /// Waits for fresher owners after a miss, like [`Handle::refresh_owners`](crate::Handle::refresh_owners).
+    ///
+    /// # Errors
+    /// If the registry fails or is too slow. The cache stays usable.
+    pub async fn refresh_owners(&self) -> Result<(), LookupError> {
+        self.directory.refresh().await
+    }
+}
+
+impl fmt::Debug for Gateway {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Gateway").field(&self.directory.group).finish()
+    }
+}

@@ -1,0 +1,77 @@
+//! The cached owner of each partition.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use n_and_i_core::WorkerId;
+use n_and_i_core::partitions::{View, WorkerView};
+use n_and_i_core::placement::Note;
+
+use crate::config::Config;
+
+/// A worker that a lookup has named as an owner. Cheap to clone.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Peer(Arc<(WorkerId, Option<String>)>);
+
+impl Peer {
+    /// Returns the worker's id. A restarted process has a new one.
+    pub fn id(&self) -> WorkerId {
+        self.0.0
+    }
+
+    /// Returns the worker's [address](Config::with_address). It is `None` if the worker has none, runs an older
+    /// version, or has joined a moment ago and not yet published it.
+    pub fn address(&self) -> Option<&str> {
+        self.0.1.as_deref()
+    }
+
+    /// A worker's address never changes, so a `known` address stays valid when the registry loses the note.
+    fn new(worker: &WorkerView, known: Option<&Self>) -> Self {
+        let published = worker.note.as_ref().and_then(|note| Note::decode(note.text()).address);
+        let address = published.or_else(|| known?.address().map(str::to_owned));
+        Self(Arc::new((worker.id, address)))
+    }
+}
+
+impl fmt::Debug for Peer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Peer").field("id", &self.id()).field("address", &self.address()).finish()
+    }
+}
+
+/// The remote owners, indexed by partition. Empty if the group does not exist.
+#[derive(Default)]
+pub(super) struct Owners(Vec<Option<Peer>>);
+
+impl Owners {
+    /// Returns the partition count of the running group, which may differ from the configured count.
+    pub(super) fn partition_count(&self) -> Option<i32> {
+        i32::try_from(self.0.len()).ok().filter(|&count| count > 0)
+    }
+
+    pub(super) fn get(&self, partition: i32) -> Option<&Peer> {
+        self.0.get(usize::try_from(partition).ok()?)?.as_ref()
+    }
+
+    /// Adopts a view. Leaves out the `local` worker, because only its lease tells what it owns.
+    pub(super) fn apply(&mut self, view: &View, local: Option<WorkerId>) {
+        let known: BTreeMap<_, _> = self.0.iter().flatten().map(|peer| (peer.id(), peer)).collect();
+        let count = view.terms.partitions.min(Config::MAX_PARTITIONS.unsigned_abs()) as usize;
+        let mut owners = vec![None; count];
+        let mut assign = |partition: u16, owner: Option<&Peer>| {
+            if let Some(entry) = owners.get_mut(usize::from(partition)) {
+                *entry = owner.cloned();
+            }
+        };
+        if count == self.0.len() {
+            // Leases outlive data loss, so the previous owners are about to claim these partitions.
+            view.unknown.iter().for_each(|partition| assign(partition, self.get(partition.into())));
+        }
+        for worker in view.workers.iter().filter(|worker| Some(worker.id) != local) {
+            let peer = Peer::new(worker, known.get(&worker.id).copied());
+            worker.partitions.iter().for_each(|partition| assign(partition, Some(&peer)));
+        }
+        self.0 = owners;
+    }
+}

@@ -1,0 +1,115 @@
+//! Sends the requests that the schedule asks for. It runs beside the lease loop, which never waits for it.
+
+use std::pin::pin;
+
+use futures_util::future::{Either, select};
+use n_and_i_core::WorkerId;
+use n_and_i_core::partitions::{ViewReply, ViewRequest};
+
+use super::directory::{Directory, OpenDirectory};
+use super::error::LookupError;
+use super::owners::Owners;
+use super::schedule::Action;
+use crate::registry::{RegistrationError, Registry};
+use crate::runtime::first_of;
+use crate::telemetry::events::Reporter;
+
+/// Serves a directory until it is closed. `local` is the worker that it belongs to, or `None` in a gateway.
+pub(crate) async fn side_loop(
+    directory: OpenDirectory,
+    registry: &impl Registry,
+    local: Option<WorkerId>,
+) {
+    let side = SideLoop { directory: &directory, registry, local };
+    loop {
+        // Listen first, so that no input is missed.
+        let requested = directory.requested.listen();
+        match side.next_action() {
+            Some(Action::Publish) => side.publish().await,
+            Some(Action::CheckVersion) => side.refresh(ViewRequest::Version).await,
+            Some(Action::ReadView) => side.refresh(ViewRequest::Read).await,
+            Some(Action::Wait(Some(until))) => {
+                first_of(pin!(requested), pin!(directory.time.clone().sleep_until(until))).await;
+            }
+            Some(Action::Wait(None)) => requested.await,
+            None => return,
+        }
+    }
+}
+
+struct SideLoop<'a, R> {
+    directory: &'a Directory,
+    registry: &'a R,
+    local: Option<WorkerId>,
+}
+
+impl<R: Registry> SideLoop<'_, R> {
+    fn next_action(&self) -> Option<Action> {
+        let (now, mut state) = (self.directory.time.now(), self.directory.lock());
+        state.closed.is_none().then(|| state.schedule.poll_action(now))
+    }
+
+    async fn publish(&self) {
+        // The next renewal tells whether the note was stored, so the reply does not matter.
+        let error = match self.local.zip(self.directory.note.clone()) {
+            Some((worker, note)) => self.send(ViewRequest::Publish { worker, note }).await.err(),
+            None => None,
+        };
+        let now = self.directory.time.now();
+        let attempt = self.directory.lock().schedule.handle_published(now, error.is_some());
+        if let Some(error) = error.filter(|_| attempt.is_power_of_two()) {
+            Reporter(&self.directory.group).address_not_published(&error, attempt);
+        }
+    }
+
+    async fn refresh(&self, request: ViewRequest) {
+        let is_check = matches!(request, ViewRequest::Version);
+        if let Err(error) = self.send(request).await.and_then(|reply| self.apply(reply, is_check)) {
+            self.fail(error);
+        }
+        self.directory.refreshed.notify(usize::MAX);
+    }
+
+    fn apply(&self, reply: ViewReply, is_check: bool) -> Result<(), RegistrationError> {
+        let (now, mut state) = (self.directory.time.now(), self.directory.lock());
+        match reply {
+            ViewReply::Version(version) if is_check => state.schedule.handle_version(now, version),
+            ViewReply::View(view) if !view.has_expired() => {
+                state.schedule.handle_view(now, view.version);
+                state.owners.apply(&view, self.local);
+            }
+            ViewReply::View(_) | ViewReply::NoGroup => {
+                if state.schedule.handle_no_group(now) {
+                    state.owners = Owners::default();
+                }
+            }
+            other => {
+                let text = format!("the reply is {other:?}, must be a view");
+                return Err(RegistrationError::Unknown(text.into()));
+            }
+        }
+        state.error = None;
+        Ok(())
+    }
+
+    fn fail(&self, error: RegistrationError) {
+        let error = LookupError::from(error);
+        let (now, mut state) = (self.directory.time.now(), self.directory.lock());
+        let attempt = state.schedule.handle_refresh_failure(now);
+        state.error = Some(error.clone());
+        drop(state);
+        if attempt.is_power_of_two() {
+            Reporter(&self.directory.group).owners_not_refreshed(&error, attempt);
+        }
+    }
+
+    async fn send(&self, request: ViewRequest) -> Result<ViewReply, RegistrationError> {
+        let Directory { group, time, .. } = self.directory;
+        let deadline = time.now().saturating_add(self.directory.lock().schedule.request_timeout());
+        let timeout = pin!(time.clone().sleep_until(deadline));
+        match select(pin!(self.registry.view(group, request)), timeout).await {
+            Either::Left((reply, _)) => reply,
+            Either::Right(_) => Err(RegistrationError::NoAnswer),
+        }
+    }
+}
