@@ -7,11 +7,15 @@
 //!
 //! With a program for each partition, the worker starts a [keeper] for each, which runs the program. Then the keeper and
 //! the worker know the program's deadline, and the supervisor knows the latest of all deadlines.
+//!
+//! With [JSON lines](lines), the program outlives its partitions, and the supervisor knows the earliest deadline.
 
 mod alarm;
+mod backoff;
 mod each;
 mod keeper;
 mod limits;
+mod lines;
 mod link;
 mod place;
 mod processes;
@@ -64,6 +68,8 @@ pub(crate) enum Group {
     Partitions(Config<Partitions>),
     /// Partitions, with one program per partition.
     Each(Config<Partitions>),
+    /// Partitions, with one program that reads their changes as JSON lines.
+    Lines(Config<Partitions>),
 }
 
 impl Group {
@@ -71,7 +77,7 @@ impl Group {
     pub(crate) fn group(&self) -> &n_and_i::Group {
         match self {
             Self::Pairs(config) => config.group(),
-            Self::Partitions(config) | Self::Each(config) => config.group(),
+            Self::Partitions(config) | Self::Each(config) | Self::Lines(config) => config.group(),
         }
     }
 }
@@ -115,6 +121,7 @@ pub(crate) async fn run(exec: Exec) -> io::Result<ExitCode> {
         }
         Group::Each(config) if role == KEEPER => keeper::run(&exec, &config).await,
         Group::Each(config) => each::run(&exec, config).await,
+        Group::Lines(config) => lines::run(&exec, config).await,
     }
 }
 

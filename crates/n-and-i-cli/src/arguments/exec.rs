@@ -54,6 +54,12 @@ pub(super) struct ExecArguments {
     /// monitor, and a lone worker runs all of them. Use few partitions, such as 16.
     #[arg(long)]
     each: bool,
+    /// With --partitions, keep one program running, and send it gained and lost partitions as JSON lines
+    ///
+    /// The program reads the lines from standard input, and acknowledges each lost partition on standard output. It
+    /// is killed if an acknowledgement misses its deadline.
+    #[arg(long, requires = "partitions", conflicts_with = "each")]
+    json_lines: bool,
     /// With --partitions, the program's grace period when partitions move; defaults to 20s
     ///
     /// Other workers wait up to this long. The grace period is shorter if the server is unreachable.
@@ -95,6 +101,12 @@ Environment of the program:
 
 The program's output is passed through, and its standard input is empty.
 
+With --json-lines, only N_AND_I_PARTITION_COUNT is set, and the program
+  reads   {\"type\":\"gained\",\"partition\":3,\"token\":42}
+  reads   {\"type\":\"lost\",\"partition\":3,\"token\":42,\"id\":17,\"drain_seconds\":9.5}
+  writes  {\"type\":\"released\",\"partition\":3,\"id\":17}
+Output lines that do not start with { are passed through.
+
 Exit codes:
   After SIGINT or SIGTERM, or with --restart never, the program's exit code (128 + N for signal N).
   With --each, the highest code after SIGINT or SIGTERM. Otherwise:
@@ -110,6 +122,7 @@ Examples:
     sh -c 'exec ./read-feeds --shard \"$N_AND_I_I/$N_AND_I_N\"'
   n-and-i exec --name feed-reader --interval 5s --partitions 251 -- ./read-feeds
   n-and-i exec --name feed-reader --interval 5s --each --partitions 16 -- ./read-feeds
+  n-and-i exec --name feed-reader --interval 5s --json-lines --partitions 251 -- ./read-feeds
   n-and-i exec --name feed-reader --interval 5s --partitions 251 \\
     --postgres postgres://worker@db.internal/feeds -- ./read-feeds
   n-and-i exec --name feed-reader --interval 5s --redis redis://new.internal \\
@@ -128,7 +141,13 @@ impl ExecArguments {
                     let config = config.with_partitions(count)?;
                     let at_most = self.time_to_finish.unwrap_or(config.group().time_to_finish());
                     let config = config.with_time_to_finish(at_most);
-                    if self.each { Group::Each(config) } else { Group::Partitions(config) }
+                    if self.each {
+                        Group::Each(config)
+                    } else if self.json_lines {
+                        Group::Lines(config)
+                    } else {
+                        Group::Partitions(config)
+                    }
                 }
                 None => Group::Pairs(config),
             })

@@ -1,6 +1,21 @@
-//! A timer on the boot clock, which keeps running during a system suspend.
+//! Deadlines on the boot clock, which keeps running during a system suspend.
+
+use std::time::Duration;
 
 use n_and_i::{Instant, boot_time};
+
+/// The maximum margin between killing a program and releasing its partition. It allows for a busy machine.
+const KILL_MARGIN: Duration = Duration::from_millis(250);
+
+/// Returns how long before the end of its grace period a program is killed.
+pub(super) fn kill_margin(grace: Duration) -> Duration {
+    (grace / 8).min(KILL_MARGIN)
+}
+
+pub(super) fn earlier(time: Instant, by: Duration) -> Instant {
+    let by = u64::try_from(by.as_nanos()).unwrap_or(u64::MAX);
+    Instant::from_nanos(time.as_nanos().saturating_sub(by))
+}
 
 /// Completes at `at`, or on resume if the system was suspended then.
 pub(super) async fn alarm(at: Instant) {
@@ -30,7 +45,7 @@ fn timer(at: Instant) -> std::io::Result<tokio::io::unix::AsyncFd<std::os::fd::O
     let flags = TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK;
     let timer = timerfd_create(TimerfdClockId::Boottime, flags)?;
     // Zero would switch the timer off.
-    let at = std::time::Duration::from_nanos(at.as_nanos().max(1));
+    let at = Duration::from_nanos(at.as_nanos().max(1));
     let it_value = Timespec::try_from(at).map_err(std::io::Error::other)?;
     let once = Itimerspec { it_interval: Timespec::default(), it_value };
     timerfd_settime(&timer, TimerfdTimerFlags::ABSTIME, &once)?;
@@ -40,8 +55,6 @@ fn timer(at: Instant) -> std::io::Result<tokio::io::unix::AsyncFd<std::os::fd::O
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[tokio::test]

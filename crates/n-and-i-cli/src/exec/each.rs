@@ -17,6 +17,7 @@ use tokio::sync::{Mutex, Notify};
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
+use crate::exec::alarm::{earlier, kill_margin};
 use crate::exec::keeper::Order;
 use crate::exec::limits::explain_keeper;
 use crate::exec::link::{NEVER, Notice, Notices, below, parent_socket};
@@ -24,9 +25,6 @@ use crate::exec::processes::{KILL_RETRY_DELAY, Processes};
 use crate::exec::program::End;
 use crate::exec::worker::forward_stop_requests;
 use crate::exec::{Exec, KEEPER, Restart, conclude};
-
-/// The maximum margin between killing a program and releasing its partition. It allows for a busy machine.
-const KILL_MARGIN: Duration = Duration::from_millis(250);
 
 /// Runs one program per partition until the supervisor requests a shutdown or a program exits permanently.
 pub(super) async fn run(exec: &Exec, config: Config<Partitions>) -> io::Result<ExitCode> {
@@ -148,7 +146,7 @@ impl Keepers<'_> {
         let until = deadline();
         let ends = boot_time().saturating_add(partition.remaining());
         let grace = until.saturating_duration_since(ends).min(self.time_to_finish);
-        let head_start = (grace / 8).min(KILL_MARGIN);
+        let head_start = kill_margin(grace);
         let order = || Order {
             partition: partition.number(),
             token: partition.token(),
@@ -232,11 +230,6 @@ impl Keepers<'_> {
             sleep(KILL_RETRY_DELAY).await;
         }
     }
-}
-
-fn earlier(time: Instant, by: Duration) -> Instant {
-    let by = u64::try_from(by.as_nanos()).unwrap_or(u64::MAX);
-    Instant::from_nanos(time.as_nanos().saturating_sub(by))
 }
 
 /// A handle to a keeper process. Dropping it stops all work on the partition.

@@ -35,6 +35,15 @@ impl Place {
         orders: &mut (impl AsyncRead + Unpin),
     ) -> io::Result<Option<Peers<S>>> {
         self.explain_the_wait(config.group());
+        self.join_quietly(config, orders).await
+    }
+
+    /// Like [`join`](Self::join), for a program that starts without waiting for tasks.
+    pub(super) async fn join_quietly<S>(
+        &self,
+        config: Config<S>,
+        orders: &mut (impl AsyncRead + Unpin),
+    ) -> io::Result<Option<Peers<S>>> {
         tokio::select! {
             biased;
             _ = orders.read_u8() => Ok(None),

@@ -10,17 +10,13 @@ use std::time::Duration;
 use n_and_i::{Instant, Lease, boot_time};
 use process_wrap::std::CommandWrap;
 use serde::{Deserialize, Serialize};
-use tokio::time::{self, sleep, sleep_until};
+use tokio::time::{self, sleep};
 
 use crate::exec::alarm::alarm;
+use crate::exec::backoff::Backoff;
 use crate::exec::link::{NEVER, Notices, ROLE};
 use crate::exec::processes::Processes;
 use crate::exec::{CANNOT_START, Exec, MOVED_FROM_URL, NOT_FOUND, Restart, exit_code, limits};
-
-/// A run of this length resets the backoff.
-const HEALTHY: Duration = Duration::from_secs(10);
-const MIN_BACKOFF: Duration = Duration::from_millis(200);
-const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 /// Names and values of environment variables.
 pub(super) type Variables = Vec<(&'static str, String)>;
@@ -89,9 +85,7 @@ pub(super) struct Program<'a> {
     pub(super) processes: Processes,
     /// Whether a shutdown was requested.
     is_stopping: &'a Cell<bool>,
-    /// The latest restart backoff.
-    pause: Duration,
-    start_at: time::Instant,
+    backoff: Backoff,
 }
 
 impl<'a> Program<'a> {
@@ -109,8 +103,7 @@ impl<'a> Program<'a> {
             notices,
             processes: Processes::adopt()?,
             is_stopping,
-            pause: Duration::ZERO,
-            start_at: time::Instant::now(),
+            backoff: Backoff::new(),
         })
     }
 
@@ -124,7 +117,7 @@ impl<'a> Program<'a> {
             tokio::select! {
                 biased;
                 () = ownership.ended() => return None,
-                () = sleep_until(self.start_at) => {}
+                () = self.backoff.wait() => {}
             }
             let started = time::Instant::now();
             let exit = match self.serve(ownership, owned).await {
@@ -137,9 +130,8 @@ impl<'a> Program<'a> {
                 return Some(End { code: exit_code(exit), refusal: None });
             }
             if by_itself {
-                let pause = next_backoff(self.pause, started.elapsed());
+                let pause = self.backoff.schedule(started.elapsed());
                 tracing::warn!(%exit, delay = ?pause, "program ended by itself, to be started again");
-                (self.pause, self.start_at) = (pause, time::Instant::now() + pause);
             }
         }
     }
@@ -153,7 +145,11 @@ impl<'a> Program<'a> {
         let grace = ownership.grace().min(self.time_to_finish);
         self.processes.group = None;
         self.notify(ownership.deadline());
-        let command = self.command(ownership.token(), grace, owned)?;
+        let seconds = format!("{}.{:03}", grace.as_secs(), grace.subsec_millis());
+        let mut variables = owned.clone();
+        variables.push(("N_AND_I_TOKEN", ownership.token().to_string()));
+        variables.push(("N_AND_I_DRAIN_SECONDS", seconds));
+        let command = command(self.exec, &variables, Stdio::null(), Stdio::inherit())?;
         self.processes.group = Some(self.processes.start(command)?);
         tracing::info!(owned = %ownership, token = ownership.token(), "program started");
 
@@ -214,64 +210,44 @@ impl<'a> Program<'a> {
         self.notices.report(deadline, self.processes.group);
     }
 
-    fn command(&self, token: i64, grace: Duration, owned: &Variables) -> io::Result<CommandWrap> {
-        let mut command = Command::new(&self.exec.words[0]);
-        command
-            .args(&self.exec.words[1..])
-            .envs(owned.iter().map(|(name, value)| (name, value)))
-            .env("N_AND_I_TOKEN", token.to_string())
-            .env(
-                "N_AND_I_DRAIN_SECONDS",
-                format!("{}.{:03}", grace.as_secs(), grace.subsec_millis()),
-            )
-            .env_remove(ROLE)
-            .env_remove(MOVED_FROM_URL)
-            .stdin(Stdio::null())
-            .process_group(0);
-        #[cfg_attr(not(target_os = "linux"), expect(unused_mut, reason = "no wrapper is for it"))]
-        let mut command = CommandWrap::from(command);
-        #[cfg(target_os = "linux")]
-        {
-            // The parent-death signal fires when the spawning thread exits, which here is the main thread.
-            let kill = rustix::process::Signal::KILL.as_raw();
-            command.wrap(process_wrap::std::PropagateThreadDeath::new(kill)?);
-        }
-        Ok(command)
-    }
-
     /// Reports the program's final result to the parent.
     pub(super) fn report(&self, end: Option<&End>) {
         self.notices.send(&end);
     }
 }
 
-fn refused(error: &io::Error) -> End {
+/// Builds the command that starts the program.
+pub(super) fn command(
+    exec: &Exec,
+    variables: &[(&str, String)],
+    stdin: Stdio,
+    stdout: Stdio,
+) -> io::Result<CommandWrap> {
+    let mut command = Command::new(&exec.words[0]);
+    command
+        .args(&exec.words[1..])
+        .envs(variables.iter().map(|(name, value)| (name, value)))
+        .env_remove(ROLE)
+        .env_remove(MOVED_FROM_URL)
+        .stdin(stdin)
+        .stdout(stdout)
+        .process_group(0);
+    #[cfg_attr(not(target_os = "linux"), expect(unused_mut, reason = "no wrapper is for it"))]
+    let mut command = CommandWrap::from(command);
+    #[cfg(target_os = "linux")]
+    {
+        // The parent-death signal fires when the spawning thread exits, which here is the main thread.
+        let kill = rustix::process::Signal::KILL.as_raw();
+        command.wrap(process_wrap::std::PropagateThreadDeath::new(kill)?);
+    }
+    Ok(command)
+}
+
+pub(super) fn refused(error: &io::Error) -> End {
     let (hint, code) = if error.kind() == io::ErrorKind::NotFound {
         ("; it or its interpreter is not there", NOT_FOUND)
     } else {
         ("", CANNOT_START)
     };
     End { code, refusal: Some(format!("does not start: {error}{hint}")) }
-}
-
-/// Returns the restart backoff, which doubles after each short run.
-fn next_backoff(last: Duration, run: Duration) -> Duration {
-    let next = if run < HEALTHY { last * 2 } else { MIN_BACKOFF };
-    next.clamp(MIN_BACKOFF, MAX_BACKOFF)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn short_runs_are_followed_by_longer_and_longer_pauses() {
-        let mut pause = Duration::ZERO;
-        let pauses = [(); 10].map(|()| {
-            pause = next_backoff(pause, Duration::ZERO);
-            pause.as_millis()
-        });
-        assert_eq!(pauses, [200, 400, 800, 1600, 3200, 6400, 12800, 25600, 30000, 30000]);
-        assert_eq!(next_backoff(pause, HEALTHY), MIN_BACKOFF);
-    }
 }

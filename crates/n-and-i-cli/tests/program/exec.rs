@@ -11,6 +11,8 @@ mod group;
 #[cfg(target_os = "linux")]
 mod limits;
 #[cfg(target_os = "linux")]
+mod lines;
+#[cfg(target_os = "linux")]
 mod moves;
 mod old_location;
 mod postgres;

@@ -10,11 +10,11 @@ use crate::child::Program;
 use crate::exec::{DRAINS, number, send, shell, start_shell};
 
 /// Ignores SIGTERM and starts two children, one outside the process group. Prints the three PIDs.
-const STUBBORN: &str =
+pub(super) const STUBBORN: &str =
     "trap '' TERM; sleep 600 & one=$!; setsid sleep 600 & echo \"pids $$ $one $!\"; wait";
 
 /// Returns the PIDs of the program's run with index `start`.
-fn processes(supervisor: &Program, start: usize) -> Vec<Pid> {
+pub(super) fn processes(supervisor: &Program, start: usize) -> Vec<Pid> {
     let line = eventually("the program is started", || {
         supervisor.stdout().into_iter().filter(|line| line.starts_with("pids ")).nth(start)
     });

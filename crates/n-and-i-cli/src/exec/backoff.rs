@@ -1,0 +1,56 @@
+//! The delay before a program restarts.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
+
+/// A run of this length resets the backoff.
+const HEALTHY: Duration = Duration::from_secs(10);
+const MIN_BACKOFF: Duration = Duration::from_millis(200);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
+
+#[derive(Debug)]
+pub(super) struct Backoff {
+    delay: Duration,
+    start_at: Instant,
+}
+
+impl Backoff {
+    pub(super) fn new() -> Self {
+        Self { delay: Duration::ZERO, start_at: Instant::now() }
+    }
+
+    /// Schedules the restart after a run of this length, and returns the delay.
+    pub(super) fn schedule(&mut self, run: Duration) -> Duration {
+        self.delay = next_backoff(self.delay, run);
+        self.start_at = Instant::now() + self.delay;
+        self.delay
+    }
+
+    /// Completes when the program may start. Cancel safe.
+    pub(super) async fn wait(&self) {
+        sleep_until(self.start_at).await;
+    }
+}
+
+/// Returns the restart backoff, which doubles after each short run.
+fn next_backoff(last: Duration, run: Duration) -> Duration {
+    let next = if run < HEALTHY { last * 2 } else { MIN_BACKOFF };
+    next.clamp(MIN_BACKOFF, MAX_BACKOFF)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_runs_are_followed_by_longer_and_longer_pauses() {
+        let mut pause = Duration::ZERO;
+        let pauses = [(); 10].map(|()| {
+            pause = next_backoff(pause, Duration::ZERO);
+            pause.as_millis()
+        });
+        assert_eq!(pauses, [200, 400, 800, 1600, 3200, 6400, 12800, 25600, 30000, 30000]);
+        assert_eq!(next_backoff(pause, HEALTHY), MIN_BACKOFF);
+    }
+}

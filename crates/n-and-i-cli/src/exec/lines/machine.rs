@@ -1,0 +1,259 @@
+//! Decides what the program is told, when a partition is released, and when the program is killed. Sans-IO.
+//!
+//! | a partition that is | is revoked | its line is polled | is acknowledged | the program is dead |
+//! |---|---|---|---|---|
+//! | waiting | released | announced | | |
+//! | announced | revoked | | | waiting |
+//! | revoked | | lost | | released |
+//! | lost | | | released | released |
+//!
+//! Lines are made on demand, so a program that does not read causes no growing queue.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::time::Duration;
+
+use n_and_i::Instant;
+
+use super::messages::Event;
+use crate::exec::link::NEVER;
+
+/// The longest time between the end of the program's input and the stop signal.
+const SIGNAL_DELAY: Duration = Duration::from_secs(1);
+
+/// The lease on a partition. Dropping it releases the partition.
+pub(super) trait Grant {
+    fn token(&self) -> i64;
+    /// Returns whether work may start. `false` is final.
+    fn is_live(&self) -> bool;
+    /// Returns when work must have ended. Renewals move the deadlines of all unexpired grants together.
+    fn deadline(&self) -> Instant;
+}
+
+/// A step towards ending the program.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Action {
+    CloseInput,
+    SendStopSignal,
+    Kill,
+}
+
+/// Why an acknowledgement released nothing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Rejection {
+    NotHeld,
+    NotLost,
+    WrongId { expected: u64 },
+}
+
+pub(super) struct Machine<G> {
+    time_to_finish: Duration,
+    /// The partitions that the program has not been told about.
+    waiting: BTreeMap<i32, G>,
+    run: Run<G>,
+    /// Tokens cannot identify grants: a lease that lapses briefly comes back with the same token.
+    last_id: u64,
+    is_stopping: bool,
+}
+
+/// The state of one run of the program.
+struct Run<G> {
+    /// The partitions on which the program may be working.
+    held: BTreeMap<i32, Held<G>>,
+    /// The held partitions by id, which is oldest first.
+    by_age: BTreeMap<u64, i32>,
+    /// The revoked partitions, by the end of their time to finish.
+    due: BTreeSet<(Instant, i32)>,
+    /// The entries of `due` whose `lost` line has not been polled.
+    unsent: BTreeSet<(Instant, i32)>,
+    exit_by: Instant,
+    phase: Phase,
+}
+
+struct Held<G> {
+    grant: G,
+    id: u64,
+    /// Set once the partition is revoked.
+    due: Option<Instant>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Phase {
+    Connected,
+    Disconnected,
+    InputClosed { signal_at: Instant },
+    Signalled,
+}
+
+impl<G> Run<G> {
+    fn new() -> Self {
+        Self {
+            held: BTreeMap::new(),
+            by_age: BTreeMap::new(),
+            due: BTreeSet::new(),
+            unsent: BTreeSet::new(),
+            exit_by: NEVER,
+            phase: Phase::Connected,
+        }
+    }
+
+    /// Returns whether the partition was held.
+    fn release(&mut self, partition: i32) -> bool {
+        let Some(held) = self.held.remove(&partition) else { return false };
+        self.by_age.remove(&held.id);
+        if let Some(due) = held.due {
+            self.due.remove(&(due, partition));
+            self.unsent.remove(&(due, partition));
+        }
+        true
+    }
+}
+
+impl<G: Grant> Machine<G> {
+    pub(super) fn new(time_to_finish: Duration) -> Self {
+        let (waiting, run) = (BTreeMap::new(), Run::new());
+        Self { time_to_finish, waiting, run, last_id: 0, is_stopping: false }
+    }
+
+    pub(super) fn is_stopping(&self) -> bool {
+        self.is_stopping
+    }
+
+    /// Returns the partition whose acknowledgement is due first.
+    pub(super) fn first_unacknowledged(&self) -> Option<i32> {
+        self.run.due.first().map(|&(_, partition)| partition)
+    }
+
+    /// Returns when the program must be killed, unless it acknowledges or the lease is renewed.
+    pub(super) fn deadline(&self) -> Instant {
+        let Run { held, by_age, due, exit_by, .. } = &self.run;
+        // No grant expires before the oldest, so the others need no scan.
+        let lease = by_age.values().next().map_or(NEVER, |oldest| held[oldest].grant.deadline());
+        due.first().map_or(NEVER, |&(due, _)| due).min(lease).min(*exit_by)
+    }
+
+    /// Adds a partition. Its previous grant must have been released, or have expired.
+    pub(super) fn handle_grant(&mut self, partition: i32, grant: G) {
+        self.waiting.insert(partition, grant);
+    }
+
+    pub(super) fn handle_revocation(&mut self, now: Instant, partition: i32) {
+        self.waiting.remove(&partition);
+        if let Some(held) = self.run.held.get_mut(&partition).filter(|held| held.due.is_none()) {
+            let due = *held.due.insert(now.saturating_add(self.time_to_finish));
+            self.run.due.insert((due, partition));
+            self.run.unsent.insert((due, partition));
+        }
+    }
+
+    /// Forgets a partition that another worker may own by now. A program that still holds it is overdue.
+    pub(super) fn handle_expiry(&mut self, partition: i32) {
+        self.waiting.remove(&partition);
+        if self.run.release(partition) {
+            self.run.exit_by = Instant::ORIGIN;
+        }
+    }
+
+    /// Releases a partition if the acknowledgement answers its latest `lost` line.
+    pub(super) fn handle_released(&mut self, partition: i32, id: u64) -> Result<(), Rejection> {
+        let held = self.run.held.get(&partition).ok_or(Rejection::NotHeld)?;
+        if held.due.is_none_or(|due| self.run.unsent.contains(&(due, partition))) {
+            return Err(Rejection::NotLost);
+        }
+        if held.id != id {
+            return Err(Rejection::WrongId { expected: held.id });
+        }
+        self.run.release(partition);
+        Ok(())
+    }
+
+    /// Begins a shutdown. The caller revokes the partitions.
+    pub(super) fn handle_stop(&mut self, now: Instant) {
+        self.is_stopping = true;
+        self.expect_exit(now);
+    }
+
+    /// Begins to end a program that has closed a pipe. It may still be working, so this releases nothing.
+    pub(super) fn handle_disconnect(&mut self, now: Instant) {
+        if self.run.phase == Phase::Connected {
+            self.run.phase = Phase::Disconnected;
+            self.expect_exit(now);
+        }
+    }
+
+    fn expect_exit(&mut self, now: Instant) {
+        self.run.exit_by = self.run.exit_by.min(now.saturating_add(self.time_to_finish));
+    }
+
+    /// Releases the revoked partitions, and keeps the others for the next run. The whole process tree must be gone.
+    pub(super) fn handle_death(&mut self) {
+        let held = mem::replace(&mut self.run, Run::new()).held;
+        let kept = held.into_iter().filter(|(_, held)| held.due.is_none());
+        self.waiting.extend(kept.map(|(partition, held)| (partition, held.grant)));
+    }
+
+    /// Returns the next line for the program. Losses come first, because they have a deadline.
+    #[must_use]
+    pub(super) fn poll_event(&mut self, now: Instant) -> Option<Event> {
+        if self.run.phase != Phase::Connected || now >= self.deadline() {
+            return None;
+        }
+        self.next_loss(now).or_else(|| self.next_gain())
+    }
+
+    fn next_loss(&mut self, now: Instant) -> Option<Event> {
+        let (due, partition) = self.run.unsent.pop_first()?;
+        let Held { grant, id, .. } = &self.run.held[&partition];
+        let deadline = grant.deadline().min(due).min(self.run.exit_by);
+        let left = deadline.saturating_duration_since(now).as_secs_f64();
+        let drain_seconds = (left * 1000.0).floor() / 1000.0;
+        Some(Event::Lost { partition, token: grant.token(), id: *id, drain_seconds })
+    }
+
+    fn next_gain(&mut self) -> Option<Event> {
+        if self.is_stopping {
+            return None;
+        }
+        // A grant can end before its revocation arrives here.
+        let (partition, grant) =
+            std::iter::from_fn(|| self.waiting.pop_first()).find(|(_, grant)| grant.is_live())?;
+        self.last_id += 1;
+        let (id, token) = (self.last_id, grant.token());
+        self.run.by_age.insert(id, partition);
+        self.run.held.insert(partition, Held { grant, id, due: None });
+        Some(Event::Gained { partition, token })
+    }
+
+    #[must_use]
+    pub(super) fn poll_action(&mut self, now: Instant) -> Option<Action> {
+        let left = self.deadline().saturating_duration_since(now);
+        let is_finished = self.is_stopping && self.run.held.is_empty();
+        match self.run.phase {
+            _ if left.is_zero() => Some(Action::Kill),
+            Phase::Connected if !is_finished => None,
+            Phase::Connected | Phase::Disconnected => {
+                // The delay lets a program that is exiting anyway keep its exit code.
+                let signal_at = now.saturating_add(SIGNAL_DELAY.min(left / 2));
+                self.run.phase = Phase::InputClosed { signal_at };
+                Some(Action::CloseInput)
+            }
+            Phase::InputClosed { signal_at } if now >= signal_at => {
+                self.run.phase = Phase::Signalled;
+                Some(Action::SendStopSignal)
+            }
+            Phase::InputClosed { .. } | Phase::Signalled => None,
+        }
+    }
+
+    /// Returns when the next action is due.
+    #[must_use]
+    pub(super) fn poll_timeout(&self) -> Instant {
+        match self.run.phase {
+            Phase::InputClosed { signal_at } => signal_at.min(self.deadline()),
+            _ => self.deadline(),
+        }
+    }
+}

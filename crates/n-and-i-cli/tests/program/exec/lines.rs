@@ -1,0 +1,143 @@
+//! `--json-lines`, with programs that break the protocol.
+
+mod example;
+
+use std::time::Duration;
+
+use n_and_i_test_support::{RedisServer, eventually, retry_after_stall};
+use rustix::process::{Signal, kill_process};
+
+use crate::child::Program;
+use crate::exec::faults::{STUBBORN, processes, wait_until_gone, worker};
+use crate::exec::{send, start_shell};
+
+/// Prints its input, and acknowledges every loss at once.
+const ACKNOWLEDGES: &str = "exec sed -un 'h; s/^/got /p; g; s/lost/released/p'";
+
+fn start(server: &RedisServer, more: &[&str], script: &str) -> Program {
+    start_shell(server, "1s", &[&["--json-lines", "--partitions=2", "-v"], more].concat(), script)
+}
+
+fn count(lines: &[String], text: &str) -> usize {
+    lines.iter().filter(|line| line.contains(text)).count()
+}
+
+/// Shuts down, and fails unless the program's first run exits with code 0.
+fn stop_first_run(worker: &mut Program) -> Result<(), String> {
+    worker.signal(Signal::TERM);
+    let is_clean = worker.end().success() && count(&worker.stderr(), "program started") == 1;
+    if is_clean { Ok(()) } else { Err(worker.stderr().join("\n")) }
+}
+
+#[test]
+fn a_program_survives_its_bad_lines_and_an_outage() {
+    let bad = r#"read -r; printf '{\xff\e[2J\n'; printf '{%0200000d\n' 0
+        echo '{"type":"released","partition":0,"id":1}'
+        echo '{"type":"released","partition":-9,"id":1}'"#;
+    retry_after_stall("the program is not restarted", Duration::from_secs(2), |interval| {
+        let (server, script) = (RedisServer::start(), format!("{bad}; {ACKNOWLEDGES}"));
+        let options = ["--json-lines", "--partitions=2", "-v"];
+        let mut worker = start_shell(&server, &format!("{interval:?}"), &options, &script);
+        worker.wait_for_error(r"malformed message ignored line={\xff\x1b[2J error=invalid utf-8");
+        worker.wait_for_error("000... error=must end with a newline within 65536 bytes");
+        worker.wait_for_error("ignored partition=0 id=1 error=\"the partition is not lost");
+        worker.wait_for_error("acknowledgement ignored partition=-9 id=1");
+        server.suspend();
+        worker.wait_for_error("lease expired");
+        // Outlast the drain window.
+        std::thread::sleep(interval);
+        server.resume();
+        let gains = || count(&worker.stdout(), r#"got {"type":"gained","partition":1,"token":"#);
+        eventually("the partition is back", || (gains() > 1).then_some(()));
+        stop_first_run(&mut worker)
+    });
+}
+
+#[test]
+fn an_unacknowledged_partition_moves_only_after_the_process_tree_is_dead() {
+    let wrong_id = r#"sed -un 's/lost/released/; s/"id":/&9/p'"#;
+    for (manner, log) in [(":", "program killed"), (wrong_id, "the id must be")] {
+        let server = RedisServer::start();
+        let script = format!("read -r; {manner} <&0 & {STUBBORN}");
+        let first = start(&server, &["--time-to-finish=1s"], &script);
+        let pids = first.wait_for("pids ").replace("pids ", "");
+        let check =
+            format!("read -r; for p in {pids}; do kill -0 $p && echo alive; done; echo checked");
+        let second = start(&server, &[], &check);
+        second.wait_for("checked");
+        assert_eq!(count(&second.stdout(), "alive"), 0);
+        first.wait_for_error(log);
+        processes(&first, 1);
+    }
+}
+
+#[test]
+fn the_process_tree_dies_if_either_process_of_exec_is_frozen_or_killed() {
+    for signal in [Signal::KILL, Signal::STOP] {
+        for target in [worker, Program::pid] {
+            let mut server = RedisServer::start();
+            let supervisor = start(&server, &[], &format!("read -r; {STUBBORN}"));
+            let (pids, target) = (processes(&supervisor, 0), target(&supervisor));
+            send(target, signal);
+            if signal == Signal::STOP {
+                server.kill();
+            }
+            wait_until_gone(&pids);
+            // Leave no frozen process behind.
+            let _ = kill_process(target, Signal::CONT);
+        }
+    }
+}
+
+#[test]
+fn a_program_that_crashes_or_closes_a_pipe_restarts_and_gains_its_partitions_again() {
+    for fault in ["kill -9 $$", "exec >&-; wait"] {
+        let server = RedisServer::start();
+        let script = format!("read -r; setsid sleep 600 >&- & echo pids $$ $!; {fault}");
+        let worker = start(&server, &[], &script);
+        processes(&worker, 1);
+        wait_until_gone(&processes(&worker, 0));
+    }
+    let server = RedisServer::start();
+    let worker = start(&server, &[], "exec sleep 600 <&-");
+    worker.wait_for_error("program ended, to be started again");
+}
+
+#[test]
+fn without_restarts_exec_passes_on_the_last_prints_and_the_exit_code() {
+    let server = RedisServer::start();
+    let mut worker = start(&server, &["--restart=never"], "read -r; seq 9999; printf end; exit 7");
+    assert_eq!(worker.end().code(), Some(7), "{:?}", worker.stderr());
+    assert_eq!(worker.stdout()[9998..], ["9999", "end"]);
+}
+
+#[test]
+fn one_program_gains_and_releases_more_partitions_than_its_pipes_hold() {
+    gain_and_release(4_096);
+}
+
+#[test]
+#[ignore = "takes much CPU time in a debug build"]
+fn one_program_gains_and_releases_65536_partitions() {
+    gain_and_release(65_536);
+}
+
+fn gain_and_release(count: u32) {
+    let partitions = format!("--partitions={count}");
+    let script = r#"exec python3 -u -c '
+import os, sys
+for number, line in enumerate(sys.stdin, 1):
+    if "lost" in line:
+        sys.stdout.write(line.replace("lost", "released"))
+    if number % int(os.environ["N_AND_I_PARTITION_COUNT"]) == 0:
+        print("read", number)'"#;
+    retry_after_stall("all are acknowledged in time", Duration::from_secs(4), |interval| {
+        let server = RedisServer::start();
+        let options = ["--json-lines", &partitions, "--time-to-finish=2m", "-v"];
+        let mut worker = start_shell(&server, &format!("{interval:?}"), &options, script);
+        worker.wait_for("read ");
+        stop_first_run(&mut worker)?;
+        assert_eq!(worker.stdout()[..2], [count, 2 * count].map(|lines| format!("read {lines}")));
+        Ok(())
+    });
+}
