@@ -35,7 +35,7 @@ SELECT `partition` FROM feeds INTO OUTFILE '{directory}/partitions';
 """
     # It runs these, and ends. There is no server to connect to.
     command = ["mariadbd", "--no-defaults", "--bootstrap", f"--datadir={directory}", f"--user={getpass.getuser()}"]
-    run = subprocess.run(command, input=statements, capture_output=True, text=True)
+    run = subprocess.run(command, input=statements, capture_output=True, text=True, check=False)
     assert run.returncode == 0, run.stderr
     partitions = (Path(directory) / "partitions").read_text().split()
     # As docs/internals/layouts.md specifies, of 251.

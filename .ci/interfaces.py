@@ -118,7 +118,9 @@ def interfaces(checkout):
 
 def missing(released, today):
     # The schema's SQL changes with each migration. tests/postgres checks that it works with the released schema.
-    released, today = ({re.sub(r"(const SCHEMA: &str) = .*", r"\1", line) for line in side} for side in (released, today))
+    released, today = (
+        {re.sub(r"(const SCHEMA: &str) = .*", r"\1", line) for line in side} for side in (released, today)
+    )
     # A function may become `const`.
     lost = released - today - {line.replace("const fn", "fn") for line in today}
     # A method may get a default. If anything else is gone from such a list, its own line is gone too.
