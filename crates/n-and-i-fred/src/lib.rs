@@ -43,6 +43,7 @@
 
 mod connections;
 mod error;
+mod listing;
 mod registry;
 mod suitable;
 

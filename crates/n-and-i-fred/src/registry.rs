@@ -17,8 +17,8 @@ use n_and_i::{
 use tokio::time::Instant;
 
 use crate::connections::{Clients, Connection, Connections};
-use crate::error;
 use crate::suitable::ClientError;
+use crate::{error, listing};
 
 /// A [`Registry`] backed by a fred client for a single server, Redis Cluster or Sentinel.
 ///
@@ -99,6 +99,19 @@ impl Registry for FredRegistry {
         // The worker times out after half an interval.
         run.deadline -= time_limit(group.interval()) / 2;
         scripts::lease(&mut run, group, &request).await
+    }
+
+    async fn view(
+        &self,
+        group: &Group,
+        request: partitions::ViewRequest,
+    ) -> Result<partitions::ViewReply, RegistrationError> {
+        scripts::view(&mut Paged { group, connection: self.connections.next() }, group, &request)
+            .await
+    }
+
+    async fn groups(&self, prefix: &str) -> Result<Vec<String>, RegistrationError> {
+        listing::groups(self.connections.next(), prefix).await
     }
 
     async fn hand_off(
@@ -185,6 +198,23 @@ impl Client for Run<'_> {
                 Err(error::from_client(error, self.connection.disconnected()))
             }
         }
+    }
+}
+
+/// Gives each page of a view its own timeout, because a timeout closes the connection that renewals share.
+struct Paged<'a> {
+    group: &'a Group,
+    connection: &'a Arc<Connection>,
+}
+
+impl Client for Paged<'_> {
+    async fn run(
+        &mut self,
+        command: &'static str,
+        script: &'static str,
+        call: &Call,
+    ) -> Result<Answer, RegistrationError> {
+        Run::new(self.group, self.connection).run(command, script, call).await
     }
 }
 

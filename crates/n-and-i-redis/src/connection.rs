@@ -17,7 +17,7 @@ use crate::error::NotOpened;
 const MIN_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A connection that supports concurrent calls.
-pub(crate) trait Shared: ConnectionLike + Send + Sync {
+pub(crate) trait Shared: Any + ConnectionLike + Send + Sync {
     fn share(&self) -> Box<dyn Shared>;
 
     /// Returns whether the connection is known to be closed, for example by an idle timeout.

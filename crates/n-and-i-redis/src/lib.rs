@@ -39,6 +39,8 @@ mod connection;
 #[cfg(any(feature = "tokio", feature = "smol"))]
 mod error;
 #[cfg(any(feature = "tokio", feature = "smol"))]
+mod listing;
+#[cfg(any(feature = "tokio", feature = "smol"))]
 mod registry;
 
 #[cfg(any(feature = "tokio", feature = "smol"))]

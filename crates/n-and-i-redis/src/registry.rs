@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use n_and_i::scripts::{self, Answer, Call, Client};
 use n_and_i::{
@@ -11,13 +12,16 @@ use n_and_i::{
 use redis::Cmd;
 use redis::aio::ConnectionLike;
 
-use crate::connect;
 use crate::connection::{self, Borrowed, Connections};
 use crate::error::{self, ConnectError};
+use crate::{connect, listing};
+
+/// Stands in for a group's interval, from which the connect timeout derives.
+const LISTING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// An effectively infinite response timeout.
 #[cfg(feature = "cluster")]
-const UNLIMITED: std::time::Duration = std::time::Duration::from_secs(100 * 365 * 24 * 60 * 60);
+const UNLIMITED: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
 /// A [`Registry`] backed by Redis.
 ///
@@ -121,12 +125,16 @@ impl RedisRegistry {
         Self { connections: Arc::new(connections) }
     }
 
-    /// Returns a connection, replacing one that is known to be closed.
     async fn connection(&self, group: &Group) -> Result<Borrowed<'_>, RegistrationError> {
-        let mut borrowed = self.connections.get(group.interval()).await?;
+        self.connection_for(group.interval()).await
+    }
+
+    /// Returns a connection, replacing one that is known to be closed.
+    async fn connection_for(&self, interval: Duration) -> Result<Borrowed<'_>, RegistrationError> {
+        let mut borrowed = self.connections.get(interval).await?;
         if borrowed.connection().is_closed().await {
             drop(borrowed);
-            borrowed = self.connections.get(group.interval()).await?;
+            borrowed = self.connections.get(interval).await?;
         }
         Ok(borrowed)
     }
@@ -155,6 +163,18 @@ impl Registry for RedisRegistry {
         request: partitions::Request,
     ) -> Result<partitions::Answer, RegistrationError> {
         scripts::lease(&mut self.connection(group).await?, group, &request).await
+    }
+
+    async fn view(
+        &self,
+        group: &Group,
+        request: partitions::ViewRequest,
+    ) -> Result<partitions::ViewReply, RegistrationError> {
+        scripts::view(&mut self.connection(group).await?, group, &request).await
+    }
+
+    async fn groups(&self, prefix: &str) -> Result<Vec<String>, RegistrationError> {
+        listing::groups(self.connection_for(LISTING_INTERVAL).await?, prefix).await
     }
 
     async fn hand_off(
@@ -224,8 +244,6 @@ fn command_of(command: &str, script: &str, call: &Call) -> Cmd {
 
 #[cfg(all(test, feature = "tokio", not(feature = "smol")))]
 mod tests {
-    use std::time::Duration;
-
     use n_and_i::{Config, Stamp};
 
     use super::*;

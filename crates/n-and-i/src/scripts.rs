@@ -1,6 +1,6 @@
 //! The Lua scripts for Redis, for authors of client adapters.
 //!
-//! An adapter for an async client implements [`Client`]. It calls [`lease`] for partitions, and [`register`],
+//! An adapter for an async client implements [`Client`]. It calls [`lease`] and [`view()`] for partitions, and [`register`],
 //! [`hand_off`] and [`release`] for pairs. Registering a group that has partitions uses the deprecated legacy protocol.
 //!
 //! Blocking code builds a [`Call`] and runs its script with `EVALSHA`, or with `EVAL` after `NOSCRIPT`. Pass the reply to
@@ -10,13 +10,17 @@
 mod call;
 mod error;
 mod legacy;
+mod listing;
 mod pairs;
 mod partitions;
+mod view;
 
 pub use call::{Answer, Call, Client, Script, guard_key};
 pub use error::{is_of_another_server, server_error};
+pub use listing::{group_names, guard_pattern};
 pub use pairs::{counter_key, hand_off, parse, parse_hand_off, register, release};
 pub use partitions::{lease, parse_lease};
+pub use view::view;
 
 #[cfg(test)]
 mod tests {
@@ -35,7 +39,9 @@ mod tests {
     #[test]
     fn the_constants_are_the_scripts_hashes() {
         use sha1::{Digest, Sha1};
-        for script in [pairs::REGISTER, pairs::HAND_OFF, partitions::LEASE, legacy::REGISTER] {
+        for script in
+            [pairs::REGISTER, pairs::HAND_OFF, partitions::LEASE, view::VIEW, legacy::REGISTER]
+        {
             let hash: [u8; 20] = Sha1::digest(script.text).into();
             let mut words = hash.chunks(4).map(|word| u32::from_be_bytes(word.try_into().unwrap()));
             let hex: [String; 5] =

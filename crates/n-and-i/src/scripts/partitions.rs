@@ -21,7 +21,7 @@ pub(super) const LEASE: Script = Script {
         include_str!("partitions/expiry.lua"),
         include_str!("partitions/main.lua")
     ),
-    sha1: "a7850d0cb946b3954229782df95d0b55756ec831",
+    sha1: "3850c559c789ea0a71754a7196ec45fcac59eb22",
 };
 
 impl Call {

@@ -41,6 +41,9 @@ async fn groups_on_different_nodes_settle_and_are_counted_once() {
         assert!(count >= 2, "the node has the guard and a counter");
         scenes.push(scene);
     }
+    let mut names: Vec<_> = scenes.iter().map(Scene::name).collect();
+    names.sort_unstable();
+    assert_eq!(registry.groups("").await.unwrap(), names);
     for (node, scene) in scenes.iter().enumerate() {
         let executed = || cluster.node(node).calls("incr");
         scene.each_call_was_executed_once(executed);

@@ -5,8 +5,10 @@
 mod arbitrary;
 #[path = "../../../../crates/n-and-i-core/tests/partitions/scenarios.rs"]
 mod scenarios;
+mod staged;
 #[path = "../../../../crates/n-and-i-core/tests/partitions/stores.rs"]
 mod stores;
+mod views;
 #[path = "../../../../crates/n-and-i-core/tests/partitions/world.rs"]
 #[expect(dead_code, reason = "some of it is for the core's own tests")]
 mod world;
@@ -15,11 +17,13 @@ use std::time::Duration;
 
 use n_and_i::scripts::{self, Call};
 use n_and_i::{Config, Group, ServerTime, WorkerId};
-use n_and_i_core::partitions::{Answer, Request, Says, Table, Terms};
+use n_and_i_core::partitions::{Answer, Notes, Request, Says, Table, Terms};
 use n_and_i_test_support::RedisServer;
 use redis::Connection;
 
+use self::staged::Staged;
 use self::stores::Rollout;
+use self::views::Views;
 use self::world::{Registry, World, seeds};
 
 thread_local! {
@@ -32,6 +36,8 @@ thread_local! {
 struct Both<const MIXED: bool = false> {
     rollout: Rollout,
     table: Option<Table>,
+    notes: Notes,
+    views: Views,
     connection: Connection,
 }
 
@@ -41,7 +47,13 @@ impl<const MIXED: bool> Default for Both<MIXED> {
     fn default() -> Self {
         let mut connection = SERVER.with(|server| server.client().get_connection().unwrap());
         redis::cmd("FLUSHALL").exec(&mut connection).unwrap();
-        Self { rollout: Rollout::default(), table: None, connection }
+        Self {
+            rollout: Rollout::default(),
+            table: None,
+            notes: Notes::default(),
+            views: Views::default(),
+            connection,
+        }
     }
 }
 
@@ -60,24 +72,7 @@ impl<const MIXED: bool> Both<MIXED> {
         } else {
             &crate::text_arguments::enforce(call.script.text)
         };
-        let text = text.replace("call('TIME')", "{ KEYS[2], KEYS[3] }");
-        let text = text.replace("try('INFO', 'replication')", "('master_replid:' .. KEYS[4])");
-        let micros = at.as_micros();
-        let run = redis::pipe()
-            .atomic()
-            .cmd("EVAL")
-            .arg(text)
-            .arg(4)
-            .arg(&call.key)
-            .arg(micros / 1_000_000)
-            .arg(micros % 1_000_000)
-            .arg(format!("{:040x}", server.unwrap_or(0)))
-            .arg(&call.arguments)
-            // Keys expire in real time, which this test does not control.
-            .persist(&call.key)
-            .ignore()
-            .query::<(String,)>(&mut self.connection);
-        let (said,) = run.unwrap_or_else(|error| panic!("{error}: {call:?}"));
+        let said = Staged { connection: &mut self.connection, at, server }.eval(text, &call);
         scripts::parse_lease(&said).unwrap()
     }
 }
@@ -89,7 +84,7 @@ fn group(terms: Terms) -> Group {
 }
 
 impl<const MIXED: bool> Registry for Both<MIXED> {
-    type State = (Option<Table>, Vec<u8>);
+    type State = (Option<Table>, Notes, Vec<u8>);
 
     fn answer(
         &mut self,
@@ -99,10 +94,26 @@ impl<const MIXED: bool> Registry for Both<MIXED> {
         server: Option<u128>,
     ) -> Answer {
         let before = self.table.clone();
-        let expected = Table::answer(&mut self.table, terms, request, at, server);
+        let mut expected = Table::answer(&mut self.table, terms, request, at, server);
         let found = self.run_script(terms, request, at, server);
-        if !MIXED {
+        let (group, mut redis) =
+            (group(terms), Staged { connection: &mut self.connection, at, server });
+        if MIXED {
+            self.views.check_owners(&mut redis, &group);
+        } else {
+            self.notes.annotate(self.table.as_ref(), request.worker, &mut expected);
+            self.views.align_version(&found, &mut expected);
             assert_eq!(found, expected, "{request:?} at {at}: {before:#?}");
+        }
+        if let Some(request) = views::following(request) {
+            let reply = redis.view(&group, &request);
+            if !MIXED {
+                views::compare(
+                    &found,
+                    &reply,
+                    self.notes.answer(self.table.as_ref(), &request, at),
+                );
+            }
         }
         found
     }
@@ -110,11 +121,12 @@ impl<const MIXED: bool> Registry for Both<MIXED> {
     fn state(&mut self) -> Self::State {
         let dump: Option<Vec<u8>> =
             redis::cmd("DUMP").arg("{both}:guard").query(&mut self.connection).unwrap();
-        (self.table.clone(), dump.unwrap_or_default())
+        (self.table.clone(), self.notes.clone(), dump.unwrap_or_default())
     }
 
-    fn go_back(&mut self, (table, dump): &Self::State) {
+    fn go_back(&mut self, (table, notes, dump): &Self::State) {
         self.table.clone_from(table);
+        (self.notes, self.views) = (notes.clone(), Views::default());
         let key = "{both}:guard";
         redis::cmd("DEL").arg(key).exec(&mut self.connection).unwrap();
         if !dump.is_empty() {

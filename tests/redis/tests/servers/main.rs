@@ -21,6 +21,7 @@ mod scripts;
 mod terms;
 mod text_arguments;
 mod unfit;
+mod view;
 
 use std::time::Duration;
 

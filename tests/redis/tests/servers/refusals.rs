@@ -14,7 +14,7 @@ use super::group;
 const PAIRS: [&str; 8] =
     ["+eval", "+evalsha", "+time", "+get", "+set", "+setrange", "+incr", "+info"];
 /// Those of a partitioned group.
-const PARTITIONS: [&str; 10] = [
+pub(crate) const PARTITIONS: [&str; 10] = [
     "+eval", "+evalsha", "+time", "+hmget", "+hget", "+hset", "+hdel", "+pexpire", "+get", "+info",
 ];
 

@@ -11,6 +11,14 @@
 --   q<ticket>  the id of a worker in the standby queue
 --   group      a constant that makes workers of the other protocols refuse the group
 --
+-- Only a group whose workers publish notes has these. ../view/publish.lua explains the tickets.
+--
+--   n<worker>  the text of a worker's note
+--   v<worker>  the note's receipt: its number and its ticket
+--   t<ticket>  the id of the worker that got this ticket
+--   tickets    the oldest ticket, and the next one to issue
+--   stamp      rises with each stored note
+--
 -- `split_` and `join_` functions keep values as text, which is cheaper than converting them.
 
 local STANDBY, MEMBER, LEAVING = 'w', 'm', 'l'
@@ -34,20 +42,20 @@ local function split_header(header)
     sub(header, 87, 102), -- watermark
     sub(header, 104, 119), -- answers
     sub(header, 121, 136), -- last_request
-    sub(header, 137) -- note
+    sub(header, 137) -- trailer
 end
 
-local function join_header(terms, era, stable_generation, oldest_answer, members, watermark, answers, last_request, note)
+local function join_header(terms, era, stable_generation, oldest_answer, members, watermark, answers, last_request, trailer)
   return terms .. ' ' .. era .. ' ' .. stable_generation .. ' ' .. oldest_answer .. ' ' .. members .. ' ' .. watermark
-    .. ' ' .. answers .. ' ' .. last_request .. note
+    .. ' ' .. answers .. ' ' .. last_request .. trailer
 end
 
--- The header's note summarizes the refused workers. Returns when the note is outdated, and the part that replies carry.
-local function split_note(note)
-  if note == '' then
+-- The header's trailer summarizes the refused workers. Returns when the trailer is outdated, and the part that replies carry.
+local function split_trailer(trailer)
+  if trailer == '' then
     return math.huge, ''
   end
-  local deadline, summary = match(note, '^ (%d+)(.*)')
+  local deadline, summary = match(trailer, '^ (%d+)(.*)')
   return deadline + 0, summary
 end
 
@@ -68,6 +76,19 @@ local function join_record(stable_generation, revision, number, answer, rest)
   return stable_generation .. ' ' .. revision .. ' ' .. number .. ' ' .. answer .. ' ' .. rest
 end
 
+local function token_of(more)
+  return match(more, '^%S+ (%d+)')
+end
+
+local function note_number_of(receipt)
+  return receipt and sub(receipt, 1, 15) or '0'
+end
+
+-- The view's version while every partition has an owner. It derives from values that released workers maintain too.
+local function join_version(era, generation, token, stamp)
+  return era .. '/' .. generation .. '/' .. token .. '/' .. (stamp or '0')
+end
+
 -- Returns the remaining codecs. Lua allocates a function each time it passes the definition, so this wrapper keeps them
 -- out of the cost of a plain renewal.
 local function full_layout()
@@ -83,6 +104,10 @@ local function full_layout()
 
   function layout.without_version(terms)
     return sub(terms, 1, 16)
+  end
+
+  function layout.is_known(header)
+    return match(header, '^%d+ %d+ 2 ')
   end
 
   function layout.decode_table(header, more)
@@ -105,7 +130,7 @@ local function full_layout()
     local stable_generation = state.stable_generation and format('%09.0f', state.stable_generation) or '#########'
     return join_header(state.terms, state.era, stable_generation, format(PADDED, state.oldest_answer),
       format('%05.0f', state.members), format(PADDED, state.watermark), format(PADDED, state.answers),
-      format(PADDED, state.last_request), layout.encode_note(state.refused))
+      format(PADDED, state.last_request), layout.encode_trailer(state.refused))
   end
 
   function layout.encode_more(state)
@@ -160,7 +185,7 @@ local function full_layout()
     return table.concat(entries, ',')
   end
 
-  function layout.encode_note(refused)
+  function layout.encode_trailer(refused)
     local earliest = math.huge
     for _, entry in ipairs(refused) do
       earliest = math.min(earliest, entry.deadline)
@@ -174,6 +199,37 @@ local function full_layout()
 
   function layout.worker_in_slot(line)
     return sub(line, 1, 32)
+  end
+
+  function layout.name_in_slot(line)
+    return sub(line, 34)
+  end
+
+  function layout.encode_receipt(number, ticket)
+    return format('%s %.0f', number, ticket)
+  end
+
+  function layout.ticket_of(receipt)
+    return sub(receipt, 17) + 0
+  end
+
+  function layout.encode_tickets(head, tail)
+    return format('%.0f %.0f', head, tail)
+  end
+
+  function layout.decode_tickets(tickets)
+    local head, tail = match(tickets, '(%d+) (%d+)')
+    return head + 0, tail + 0
+  end
+
+  -- A grant raises the token. A release, an eviction or a claim changes the stored texts `free` or `unknown`. Those can
+  -- be very long, so only their lengths and their starts count. The next grant reveals any change that this misses.
+  function layout.encode_version(state, stamp, free, unknown)
+    local version = join_version(state.era, format('%09.0f', state.generation), format('%.0f', state.token), stamp)
+    if free == '' and unknown == '' then
+      return version
+    end
+    return format('%s/%d/%d/%s', version, #free, #unknown, redis.sha1hex(sub(free, 1, 4096) .. sub(unknown, 1, 4096)))
   end
 
   function layout.encode_era(worker, started)

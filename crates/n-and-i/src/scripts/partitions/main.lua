@@ -10,10 +10,16 @@ local function build_reply(caller)
   if caller.revision ~= request.revision then
     assignment = format('%.0f %s', caller.token, is_empty(caller.assigned) and '-' or set_text(caller.assigned))
   end
-  local _, refused_summary = split_note(layout.encode_note(state.refused))
+  local _, refused_summary = split_trailer(layout.encode_trailer(state.refused))
   return format('ok %016.0f %09.0f %05.0f %.0f %s %s %s %s%s', state.answers, caller.revision, state.members, max(surplus, 0),
     surplus < 0 and '1' or '0', caller.phase == STANDBY and '1' or '0', is_recovering and '1' or '0', assignment,
     refused_summary)
+end
+
+-- Adds the view's version and the number of the caller's note.
+local function annotate(reply)
+  local version = layout.encode_version(state, loaded and stored_stamp, saved_text('free'), saved_text('unknown'))
+  return reply .. ' v ' .. version .. ' ' .. note_number_of(loaded and find_record(request.worker) and stored_receipt)
 end
 
 -- Applies the request and returns the reply. Returns nil after data loss; `answer` then starts a new era.
@@ -52,7 +58,7 @@ local function serve()
   end
   local reply = build_reply(caller)
   save_caller(caller)
-  return reply
+  return annotate(reply)
 end
 
 local function answer()

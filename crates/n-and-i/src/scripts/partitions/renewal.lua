@@ -1,16 +1,16 @@
--- The fast path. Nearly every request is a plain renewal in a stable group, which touches only the header and the caller's
+-- The fast path. Nearly every request is a plain renewal in a stable group, which writes only the header and the caller's
 -- record. Its cost does not depend on the group's size.
 
 -- The key's time to live, in intervals.
 local TTL_INTERVALS, EMPTY_TTL_INTERVALS = 7, 4
 
 local caller_field = 'w' .. request.worker
-local first_read = try('HMGET', key, 'table', caller_field)
-local stored_header, stored_caller = first_read[1], first_read[2]
+local first_read = try('HMGET', key, 'table', caller_field, 'more', 'stamp', 'v' .. request.worker)
+local stored_header, stored_caller, stored_more, stored_stamp, stored_receipt = unpack(first_read)
 
 -- Renews the lease and returns the reply. Returns nil, without writing, if any step of main.lua has more to do.
 local function renew()
-  local terms, era, stable_generation, oldest_answer, members, watermark, answers, last_request, note =
+  local terms, era, stable_generation, oldest_answer, members, watermark, answers, last_request, trailer =
     split_header(stored_header)
   local caller_generation, revision, number, _, rest = split_record(stored_caller)
   -- Only workers on the table's terms learn its era, so the terms need no check.
@@ -19,9 +19,9 @@ local function renew()
     return nil
   end
   local interval, idle = interval_of(terms), now - last_request
-  local note_deadline, refused_summary = split_note(note)
+  local trailer_deadline, refused_summary = split_trailer(trailer)
   local needs_sweep, needs_grace_period = request.watermark >= oldest_answer, idle < 0 or idle > interval / 2
-  if needs_sweep or needs_grace_period or now >= note_deadline then
+  if needs_sweep or needs_grace_period or now >= trailer_deadline then
     return nil
   end
 
@@ -32,9 +32,10 @@ local function renew()
   local answer = format(PADDED, answers + 1)
   watermark = request.watermark > watermark and request.watermark or watermark
   call('HSET', key,
-    'table', join_header(terms, era, stable_generation, oldest_answer, members, watermark, answer, format(PADDED, now), note),
+    'table', join_header(terms, era, stable_generation, oldest_answer, members, watermark, answer, format(PADDED, now), trailer),
     caller_field, join_record(caller_generation, revision, request.number, answer, rest))
   return 'same ' .. answer .. ' ' .. revision .. ' ' .. members .. refused_summary
+    .. ' v ' .. join_version(era, stable_generation, token_of(stored_more), stored_stamp) .. ' ' .. note_number_of(stored_receipt)
 end
 
 local renewed = request.is_plain and request.intent == 'stays' and stored_header and stored_caller and renew()

@@ -21,10 +21,15 @@ local function queue_field(ticket)
 end
 
 local function load_table()
-  local more, free, unknown, refused = unpack(call('HMGET', key, 'more', 'free', 'unknown', 'refused'))
-  state = layout.decode_table(stored_header, more)
+  local free, unknown, refused = unpack(call('HMGET', key, 'free', 'unknown', 'refused'))
+  state = layout.decode_table(stored_header, stored_more)
   state.free, state.unknown, state.refused = lazy_set(free), lazy_set(unknown), layout.decode_refused(refused or '')
-  loaded = { more = more, free = state.free, unknown = state.unknown, refused = refused }
+  loaded = { free = state.free, unknown = state.unknown, refused = refused, texts = { free = free, unknown = unknown } }
+end
+
+-- Returns the text that the set 'free' or 'unknown' will have once it is saved. An unchanged set keeps its unsorted text.
+local function saved_text(name)
+  return loaded and state[name] == loaded[name] and loaded.texts[name] or set_text(state[name])
 end
 
 local function read_field(name)
@@ -76,6 +81,9 @@ local function stage_records()
       changed_fields['w' .. id] = layout.encode_record(record, set_text(record.assigned), is_stable)
     elseif loaded then
       changed_fields['w' .. id] = false
+      if stored_stamp then
+        changed_fields['v' .. id], changed_fields['n' .. id] = false, false
+      end
     end
   end
 end
@@ -140,6 +148,6 @@ end
 -- Writes only the refused workers and the token. A refusal must not keep the table alive or change its fingerprint.
 local function save_refusal()
   call('HSET', key, 'refused', layout.encode_refused(state.refused), 'table', layout.encode_header(state),
-    'more', layout.replace_token(loaded.more, state.token))
+    'more', layout.replace_token(stored_more, state.token))
 end
 

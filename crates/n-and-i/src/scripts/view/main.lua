@@ -1,0 +1,19 @@
+-- The arguments are 'publish' <worker> <number> <text>, 'version', or 'read' [<below slot>].
+local stored = try('HMGET', key, 'table', 'more')
+local header, more = stored[1], stored[2]
+-- A group that shares by pairs keeps a string under this key.
+if stored.err and not string.find(stored.err, 'WRONGTYPE') then
+  return stored
+elseif not header then
+  return 'none'
+elseif not (more and layout.is_known(header)) then
+  return redis.error_reply('BADGUARD ' .. key .. ' holds a lease table of an unknown format')
+elseif ARGV[1] == 'publish' then
+  return 'published ' .. publish(ARGV[2], ARGV[3], ARGV[4])
+end
+
+local state = layout.decode_table(header, more)
+if ARGV[1] == 'version' then
+  return 'version ' .. read_version(state)
+end
+return read_page(state, ARGV[2] and ARGV[2] + 0)

@@ -1,0 +1,51 @@
+-- Reading. pages.rs parses these replies. Values are separated by single spaces, and may be empty.
+
+-- A page ends at either limit. They bound how long the script blocks the server, and the reply blocks the connection.
+local PAGE_WORKERS, PAGE_BYTES = 100, 65536
+
+local function read_version(state)
+  local stamp, free, unknown = unpack(call('HMGET', key, 'stamp', 'free', 'unknown'))
+  return layout.encode_version(state, stamp, free, unknown), free, unknown
+end
+
+local function describe_group(state)
+  local version, free, unknown = read_version(state)
+  local words = { version, layout.without_version(state.terms),
+    format('%.0f %.0f %.0f %d', now, state.last_request, state.answers, #state.vacancies),
+    state.server == NO_SERVER_ID and '0' or '1', free, unknown }
+  for _, entry in ipairs(layout.decode_refused(call('HMGET', key, 'refused')[1] or '')) do
+    if now < entry.deadline then
+      words[#words + 1] = entry.terms
+    end
+  end
+  return table.concat(words, ' ')
+end
+
+local function describe_worker(state, slot)
+  local id = layout.worker_in_slot(slot)
+  local line, receipt, note = unpack(call('HMGET', key, 'w' .. id, 'v' .. id, 'n' .. id))
+  local record, partitions = layout.decode_record(id, line)
+  local target = record.generation == state.generation and format('%.0f', record.target) or '-'
+  return table.concat({ id, record.phase, format('%.0f %.0f %.0f', record.answer, record.last_request, record.token),
+    target, partitions, layout.name_in_slot(slot), note_number_of(receipt), note or '' }, ' ')
+end
+
+-- Returns the page below a slot, or the first page. Pages run from the last slot down, like a sweep, so a worker that
+-- changes its slot between two pages may be listed twice, but is never missed.
+local function read_page(state, below)
+  local lines = { '', not below and describe_group(state) or nil }
+  local remaining, bytes, fields = math.min(below or state.slots, state.slots), 0, {}
+  for at = 1, math.min(PAGE_WORKERS, remaining) do
+    fields[at] = format('s%.0f', remaining - at)
+  end
+  for _, slot in ipairs(remaining > 0 and call('HMGET', key, unpack(fields)) or {}) do
+    local line = describe_worker(state, slot)
+    lines[#lines + 1], remaining, bytes = line, remaining - 1, bytes + #line
+    if bytes >= PAGE_BYTES then
+      break
+    end
+  end
+  lines[1] = format('page %s %.0f', state.era, remaining)
+  return table.concat(lines, '\n')
+end
+

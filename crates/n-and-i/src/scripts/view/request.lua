@@ -1,0 +1,12 @@
+-- The view: publishes a worker's note, or reads the group. It never changes the lease table or the key's time to live.
+--
+-- ../view.rs concatenates this file, ../partitions/layout.lua and the other files of this folder. `Notes` in n-and-i-core
+-- is the reference implementation.
+local call, try = redis.call, redis.pcall
+local format, match, sub = string.format, string.match, string.sub
+
+-- The group's hash.
+local key = KEYS[1]
+local time = call('TIME')
+local now = time[1] * 1000000 + time[2]
+

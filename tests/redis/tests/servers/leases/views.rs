@@ -1,0 +1,75 @@
+//! Compares the script's notes, views and versions with those of `Notes`.
+
+use n_and_i::partitions::{Answer, Note, Request, View, ViewReply, ViewRequest, ViewVersion};
+use n_and_i::{Group, WorkerId};
+
+use super::staged::Staged;
+
+/// The previous observations, against which a change of version is checked.
+#[derive(Default)]
+pub(super) struct Views {
+    /// The script's version and the model's.
+    versions: Option<[Option<ViewVersion>; 2]>,
+    view: Option<Box<View>>,
+}
+
+impl Views {
+    /// Checks that the script's version changes when the model's does. The values differ, so this then copies it.
+    pub(super) fn align_version(&mut self, found: &Answer, expected: &mut Answer) {
+        let (Answer::Renewed(found), Answer::Renewed(expected)) = (found, expected) else { return };
+        assert!(found.version.is_some());
+        if let Some([script, model]) = self.versions.replace([found.version, expected.version]) {
+            assert_eq!(found.version == script, expected.version == model, "{found:?}");
+        }
+        expected.version = found.version;
+    }
+
+    /// Checks that the owners change only with the version, whichever release changed them.
+    pub(super) fn check_owners(&mut self, redis: &mut Staged<'_>, group: &Group) {
+        let ViewReply::View(view) = redis.view(group, &ViewRequest::Read) else {
+            panic!("no view")
+        };
+        if let Some(before) = self.view.as_ref().filter(|before| before.version == view.version) {
+            assert_eq!(owners(before), owners(&view));
+        }
+        self.view = Some(view);
+    }
+}
+
+fn owners(view: &View) -> Vec<(WorkerId, String)> {
+    let owners = view.workers.iter().filter(|worker| !worker.partitions.is_empty());
+    let mut owners: Vec<_> =
+        owners.map(|worker| (worker.id, worker.partitions.to_string())).collect();
+    owners.sort();
+    owners
+}
+
+/// Returns the view request that follows some lease requests. Every third note is outdated.
+pub(super) fn following(request: &Request) -> Option<ViewRequest> {
+    let number = if request.number.is_multiple_of(3) { 1 } else { request.number };
+    match request.number % 13 {
+        3 => {
+            let note = Note::new(number, format!(" grüße %s {} ", request.number)).ok()?;
+            Some(ViewRequest::Publish { worker: request.worker, note })
+        }
+        5 => Some(ViewRequest::Read),
+        _ => None,
+    }
+}
+
+/// Compares the replies to the view request that followed `answer`.
+pub(super) fn compare(answer: &Answer, found: &ViewReply, mut expected: ViewReply) {
+    if let (ViewReply::View(found), ViewReply::View(expected)) = (found, &mut expected) {
+        if let Answer::Renewed(renewed) = answer {
+            assert_eq!(renewed.version, Some(found.version));
+        }
+        expected.version = found.version;
+        // Only Redis stores names, and it estimates who is silent.
+        for (found, expected) in found.workers.iter().zip(&mut expected.workers) {
+            // A plain renewal carries no name, and may readmit an evicted worker.
+            assert!(matches!(found.name.as_deref(), Some("w" | "-")), "{found:?}");
+            (expected.name, expected.is_silent) = (found.name.clone(), found.is_silent);
+        }
+    }
+    assert_eq!(*found, expected);
+}

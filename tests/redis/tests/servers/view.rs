@@ -1,0 +1,205 @@
+//! Notes, views and the list of groups on a real server.
+
+use std::time::Duration;
+
+use n_and_i::partitions::{Answer, Note, Request, Says, View, ViewReply, ViewRequest};
+use n_and_i::scripts::{self, Call, Client};
+use n_and_i::{Config, Group, RegistrationError, Registry, WorkerId};
+use n_and_i_redis::RedisRegistry;
+use n_and_i_test_support::RedisServer;
+use redis::Connection;
+
+const RELEASED: &str = include_str!("../../../released/scripts/leases.lua");
+
+fn group() -> Group {
+    super::group("viewed", Duration::from_secs(600), Some(12))
+}
+
+/// Sends lease requests through the script of release 601fc46, which knows nothing of notes.
+struct Workers {
+    connection: Connection,
+    script: String,
+    request: Request,
+}
+
+impl Workers {
+    /// Starts a group in which worker 0 owns every partition.
+    fn start(server: &RedisServer) -> Self {
+        let mut workers = Self {
+            connection: server.client().get_connection().unwrap(),
+            script: server.command(&["SCRIPT", "LOAD", RELEASED]),
+            request: Request::new(WorkerId::from_u128(0), Says::Stays),
+        };
+        let Answer::NewEra { era, number, .. } = workers.send(0, Says::Stays) else {
+            panic!("no era")
+        };
+        (workers.request.era, workers.request.over) = (Some(era), number);
+        workers.send(0, Says::Stays);
+        workers
+    }
+
+    fn send(&mut self, worker: u128, says: Says) -> Answer {
+        (self.request.worker, self.request.says) = (WorkerId::from_u128(worker), says);
+        self.request.number += 1;
+        scripts::parse_lease(&self.eval(
+            "EVALSHA",
+            &self.script.clone(),
+            &Call::lease(&group(), &self.request),
+        ))
+        .unwrap()
+    }
+
+    fn eval(&mut self, command: &str, script: &str, call: &Call) -> String {
+        redis::cmd(command)
+            .arg(script)
+            .arg(1)
+            .arg(&call.key)
+            .arg(&call.arguments)
+            .query(&mut self.connection)
+            .unwrap()
+    }
+}
+
+async fn publish(registry: &RedisRegistry, worker: u128, text: &str) {
+    let (worker, note) = (WorkerId::from_u128(worker), Note::new(1, text).unwrap());
+    let reply = registry.view(&group(), ViewRequest::Publish { worker, note }).await;
+    assert_eq!(reply.unwrap(), ViewReply::Published { note: 1 });
+}
+
+async fn read(registry: &RedisRegistry) -> View {
+    // A reader does not know the group's terms.
+    let named = super::group("viewed", Duration::from_secs(30), None);
+    let reply = registry.view(&named, ViewRequest::Read).await;
+    let Ok(ViewReply::View(view)) = reply else { panic!("{reply:?}") };
+    *view
+}
+
+fn notes(view: &View) -> Vec<Option<&str>> {
+    view.workers.iter().map(|worker| worker.note.as_ref().map(Note::text)).collect()
+}
+
+fn user(server: &RedisServer, name: &str, commands: &[&str]) -> RedisRegistry {
+    let rules = ["ACL", "SETUSER", name, "on", ">secret", "~{viewed}:*", "-@all"];
+    server.command::<String>(&[&rules, commands].concat());
+    let url = format!("redis://{name}:secret@127.0.0.1:{}", server.port());
+    RedisRegistry::from_client(redis::Client::open(url).unwrap())
+}
+
+#[tokio::test]
+async fn notes_need_no_new_permission_and_do_not_accumulate_beside_released_workers() {
+    let server = RedisServer::start();
+    let registry = user(&server, "worker", &super::refusals::PARTITIONS);
+    let mut workers = Workers::start(&server);
+    for worker in 1..=200 {
+        workers.send(worker, Says::Stays);
+        publish(&registry, worker, "10.0.0.7:8080").await;
+        if worker > 20 {
+            workers.send(worker, Says::Leaves);
+        }
+    }
+    let fields: Vec<String> = server.command(&["HKEYS", "{viewed}:guard"]);
+    for kind in ['n', 'v', 't'] {
+        let count = fields.iter().filter(|field| field.starts_with(kind)).count();
+        assert!((20..30).contains(&count), "{fields:?}");
+    }
+    let reader = user(&server, "reader", &["+eval", "+evalsha", "+time", "+hmget"]);
+    let view = read(&reader).await;
+    assert_eq!(notes(&view), [&[None][..], &[Some("10.0.0.7:8080"); 20]].concat());
+    assert_eq!(view.workers[0].partitions.to_string(), "0-11");
+    let error = reader.groups("").await.unwrap_err();
+    assert!(matches!(error, RegistrationError::Configuration(_)), "{error}");
+    assert!(error.to_string().contains("scan"), "{error}");
+}
+
+#[tokio::test]
+async fn long_notes_are_read_one_page_at_a_time() {
+    let server = RedisServer::start();
+    let registry = RedisRegistry::from_client(server.client());
+    let (mut workers, text) = (Workers::start(&server), "x".repeat(Note::MAX_LEN));
+    for worker in 0..5 {
+        workers.send(worker, Says::Stays);
+        publish(&registry, worker, &text).await;
+    }
+    let before = server.calls("evalsha");
+    assert_eq!(notes(&read(&registry).await), [Some(text.as_str()); 5]);
+    assert_eq!(server.calls("evalsha") - before, 5);
+}
+
+/// A reader that changes the group after the first page.
+struct Interrupted(Workers, Option<fn(&mut Workers)>);
+
+impl Client for Interrupted {
+    async fn run(
+        &mut self,
+        _: &'static str,
+        _: &'static str,
+        call: &Call,
+    ) -> Result<scripts::Answer, RegistrationError> {
+        let page = self.0.eval("EVAL", call.script.text, call);
+        if let Some(change) = self.1.take() {
+            change(&mut self.0);
+        }
+        Ok(scripts::Answer::Text(page))
+    }
+}
+
+/// Reads a group of 150 workers in which every partition is free.
+async fn read_during(change: fn(&mut Workers)) -> Result<ViewReply, RegistrationError> {
+    let server = RedisServer::start();
+    let mut workers = Workers::start(&server);
+    for worker in 1..=150 {
+        workers.send(worker, Says::Stays);
+    }
+    workers.request.returns = "0-11".parse().unwrap();
+    workers.send(0, Says::Leaves);
+    scripts::view(&mut Interrupted(workers, Some(change)), &group(), &ViewRequest::Read).await
+}
+
+#[tokio::test]
+async fn a_change_between_pages_lists_each_worker_and_partition_once() {
+    let reply = read_during(|workers| {
+        workers.send(3, Says::Leaves);
+        workers.request.had = std::mem::take(&mut workers.request.returns);
+        workers.send(4, Says::Claims);
+    });
+    let Ok(ViewReply::View(view)) = reply.await else { panic!("no view") };
+    let mut ids: Vec<_> = view.workers.iter().map(|worker| worker.id.as_u128()).collect();
+    ids.sort_unstable();
+    assert_eq!(ids, (1..=150).filter(|id| *id != 3).collect::<Vec<_>>());
+    assert_eq!((view.workers[4].partitions.len(), view.free.len()), (12, 0));
+}
+
+#[tokio::test]
+async fn data_loss_between_pages_fails_the_read() {
+    let reply = read_during(|workers| {
+        redis::cmd("FLUSHALL").exec(&mut workers.connection).unwrap();
+        workers.send(1, Says::Stays);
+    });
+    assert!(matches!(reply.await, Err(RegistrationError::NotExecuted(_))));
+}
+
+#[tokio::test]
+async fn a_member_that_misses_many_answers_is_silent() {
+    let server = RedisServer::start();
+    let mut workers = Workers::start(&server);
+    for _ in 0..20 {
+        workers.send(1, Says::Stays);
+    }
+    let view = read(&RedisRegistry::from_client(server.client())).await;
+    assert_eq!([view.workers[0].is_silent, view.workers[1].is_silent], [true, false]);
+}
+
+#[tokio::test]
+async fn a_group_with_pairs_is_listed_but_has_no_view_and_a_scratch_group_is_hidden() {
+    let server = RedisServer::start();
+    let registry = RedisRegistry::from_client(server.client());
+    let fill = "for key = 1, 5000 do redis.call('SET', key, '') end";
+    server.command::<()>(&["EVAL", fill, "0"]);
+    super::register(&registry).await.unwrap();
+    let moved = registry.clone().moved_from(registry);
+    moved.lease(&group(), Request::new(WorkerId::from_u128(1), Says::Stays)).await.unwrap();
+    assert_eq!(server.command::<Vec<String>>(&["KEYS", "*guard"]).len(), 3);
+    assert_eq!(moved.groups("").await.unwrap(), ["by-hand", "viewed"]);
+    let pairs = Config::new("by-hand", Duration::from_secs(30)).unwrap();
+    assert_eq!(moved.view(pairs.group(), ViewRequest::Read).await.unwrap(), ViewReply::NoGroup);
+}
