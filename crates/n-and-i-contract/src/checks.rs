@@ -12,7 +12,7 @@ use n_and_i::{Registry, Runtime};
 
 use self::legacy::places;
 use self::pairs::{counting, hand_offs, refusals};
-use self::partitions::{eras, leases};
+use self::partitions::{eras, leases, view};
 use crate::group::{Focus, attempts};
 use crate::report::{Breach, Check, Passed};
 use crate::subject::Subject;
@@ -24,7 +24,9 @@ pub(crate) const PARTITIONS: i32 = 60;
 type Running<'a> = LocalBoxFuture<'a, Result<Passed, Breach>>;
 
 /// Returns the checks in stages. A failure in one stage would only recur, less clearly, in the next.
-pub(crate) fn stages<R: Registry, T: Runtime>(subject: &Subject<R, T>) -> [Vec<Running<'_>>; 3] {
+pub(crate) async fn stages<R: Registry, T: Runtime>(
+    subject: &Subject<R, T>,
+) -> [Vec<Running<'_>>; 3] {
     let (mut clock, mut single, mut workers) = (Vec::new(), Vec::new(), Vec::new());
     for partitions in [None, Some(PARTITIONS)] {
         macro_rules! add {
@@ -50,6 +52,12 @@ pub(crate) fn stages<R: Registry, T: Runtime>(subject: &Subject<R, T>) -> [Vec<R
                 Dropped, Index, leases::dropped;
                 HandOff, Index, leases::hand_off;
             );
+            if view::is_offered(subject).await {
+                add!(single:
+                    View, Index, view::view;
+                    Listing, Index, view::listing;
+                );
+            }
             add!(workers: Workers, Everything, workers::workers;);
             continue;
         }

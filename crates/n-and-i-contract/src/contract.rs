@@ -78,7 +78,7 @@ impl Contract {
         };
         let mut report = Report { kind: subject.handle(0).kind(), passed: Vec::new() };
         let mut breaches = Vec::new();
-        for stage in checks::stages(&subject) {
+        for stage in checks::stages(&subject).await {
             for checked in join_all(stage).await {
                 match checked {
                     Ok(passed) => report.passed.push(passed),

@@ -61,6 +61,12 @@ pub enum Check {
     /// Real workers cover all tasks without overlap through a join, a leave and a crash. Runs only if the earlier
     /// checks pass.
     Workers,
+    /// Leases: the view shows each worker's partitions and latest note, and its version changes with them. Skipped if
+    /// the registry offers no view.
+    View,
+    /// Leases: the registry lists exactly the groups with a given prefix, or refuses to list any. Skipped if it offers
+    /// no view.
+    Listing,
 }
 
 impl Check {
@@ -88,6 +94,8 @@ impl Check {
             Self::Claims => "claims",
             Self::HandOff => "hand-off",
             Self::Workers => "workers",
+            Self::View => "view",
+            Self::Listing => "listing",
         }
     }
 }

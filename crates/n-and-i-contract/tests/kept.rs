@@ -15,8 +15,10 @@ use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::RedisServer;
 use n_and_i_tokio::Tokio;
 
-/// All checks of pairs, and of partitions: as many with leases as with places.
+/// The checks of pairs, and of partitions: as many with leases as with places.
 const ALL: usize = 12 + 14;
+/// The checks of views.
+const VIEW: usize = 2;
 
 fn contract() -> Contract {
     Contract::new().with_interval(Duration::from_millis(400)).expect("an interval")
@@ -25,7 +27,9 @@ fn contract() -> Contract {
 fn complete(report: &Report, kind: &str) {
     println!("{report}");
     assert_eq!(report.kind, kind);
-    assert_eq!(report.passed.len(), ALL);
+    // Every registry here that keeps leases also offers a view.
+    let has_leases = report.passed.iter().any(|passed| passed.check == Check::Owners);
+    assert_eq!(report.passed.len(), if has_leases { ALL + VIEW } else { ALL });
     assert!(report.passed.iter().all(|passed| passed.note.is_none()));
     for is_partitioned in [false, true] {
         let workers = |passed: &&n_and_i_contract::Passed| {

@@ -4,3 +4,4 @@ pub(super) mod eras;
 pub(super) mod leases;
 mod ledger;
 pub(super) mod scripted;
+pub(super) mod view;

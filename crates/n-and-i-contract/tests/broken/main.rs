@@ -5,6 +5,7 @@ mod fault;
 mod leases;
 mod once;
 mod registry;
+mod view;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
