@@ -25,7 +25,7 @@ use crate::demo::Demo;
 use crate::escape;
 #[cfg(unix)]
 use crate::exec::Exec;
-use crate::inspect::Inspection;
+use crate::inspect::{Inspection, Listing};
 use crate::simulate::Simulation;
 
 /// A subcommand with validated arguments.
@@ -36,6 +36,7 @@ pub(crate) enum Task {
     #[cfg(unix)]
     Exec(Box<Exec>),
     Inspect(Box<Inspection>),
+    List(Box<Listing>),
     Simulate(Box<Simulation>),
 }
 
@@ -171,7 +172,7 @@ impl Command {
             Self::Demo(arguments) => arguments.check().map(Box::new).map(Task::Demo),
             #[cfg(unix)]
             Self::Exec(arguments) => arguments.check().map(Box::new).map(Task::Exec),
-            Self::Inspect(arguments) => arguments.check().map(Box::new).map(Task::Inspect),
+            Self::Inspect(arguments) => arguments.check(),
             Self::Simulate(arguments) => arguments.check().map(Box::new).map(Task::Simulate),
         }
     }

@@ -4,7 +4,9 @@ mod analyzer;
 mod group;
 mod inspector;
 mod legacy;
+mod list;
 mod moving;
+mod name;
 mod owner;
 mod pairs;
 mod partitions;
@@ -17,14 +19,18 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use n_and_i::Config;
+use serde::Serialize;
 
 use crate::connection::Store;
 use crate::escape;
 use crate::inspect::group::State;
 use crate::inspect::inspector::Inspector;
+use crate::inspect::list::GroupList;
 use crate::inspect::owner::{OwnerOf, Unanswered};
-use crate::inspect::report::Report;
+use crate::inspect::report::{Finding, Report};
 use crate::signals::Signals;
+
+pub(crate) use crate::inspect::analyzer::trial_config;
 
 /// The validated options of `inspect`.
 #[derive(Debug)]
@@ -51,6 +57,24 @@ pub(crate) async fn run(inspection: Inspection) -> io::Result<ExitCode> {
         code = poll_group(inspection) => code,
         () = signals.wait() => Ok(stopped),
     }
+}
+
+/// The validated options of `inspect --list`.
+#[derive(Debug)]
+pub(crate) struct Listing {
+    pub(crate) store: Store,
+    /// Empty for all prefixes.
+    pub(crate) prefix: String,
+    pub(crate) json: bool,
+}
+
+/// Prints the groups of a server.
+pub(crate) async fn list(Listing { store, prefix, json }: Listing) -> io::Result<ExitCode> {
+    let groups = GroupList::read(store, &prefix).await.map_err(|Finding { problem, remedy }| {
+        io::Error::other(format!("{}\n-> {remedy}", escape::line(problem)))
+    })?;
+    print_report(&groups, json, format_args!("{groups}"))?;
+    Ok(if groups.is_empty() { NO_GROUP.into() } else { ExitCode::SUCCESS })
 }
 
 async fn poll_group(inspection: Inspection) -> io::Result<ExitCode> {
@@ -125,7 +149,7 @@ fn print_owner(
     }
 }
 
-fn print_report(report: &Report, json: bool, text: fmt::Arguments<'_>) -> io::Result<()> {
+fn print_report(report: &impl Serialize, json: bool, text: fmt::Arguments<'_>) -> io::Result<()> {
     let mut stdout = io::stdout().lock();
     if json {
         writeln!(stdout, "{}", escape::json(&serde_json::to_string(report)?))

@@ -41,6 +41,7 @@ fn run(task: Task) -> io::Result<ExitCode> {
         #[cfg(unix)]
         Task::Exec(exec) => on_runtime(exec::run(*exec)),
         Task::Inspect(inspection) => on_runtime(inspect::run(*inspection)),
+        Task::List(listing) => on_runtime(inspect::list(*listing)),
         Task::Simulate(simulation) => simulate::run(&simulation),
     }
 }

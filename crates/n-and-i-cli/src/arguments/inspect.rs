@@ -1,12 +1,9 @@
 //! The arguments of `inspect`.
 
-use std::time::Duration;
-
 use clap::{Args, ValueHint};
-use n_and_i::Config;
 
-use crate::arguments::{KeyArguments, StoreArguments, config_error, usage_error};
-use crate::inspect::Inspection;
+use crate::arguments::{KeyArguments, StoreArguments, Task, config_error, usage_error};
+use crate::inspect::{Inspection, Listing, trial_config};
 
 /// Show the state of a group and check its server, without joining
 ///
@@ -17,8 +14,11 @@ use crate::inspect::Inspection;
 #[command(after_long_help = MORE)]
 pub(super) struct InspectArguments {
     /// The group's name
-    #[arg(long, value_hint = ValueHint::Other)]
-    name: String,
+    #[arg(long, value_hint = ValueHint::Other, required_unless_present = "list")]
+    name: Option<String>,
+    /// List the server's groups instead: all of them, or those with --prefix
+    #[arg(long, conflicts_with_all = ["name", "partitions", "intervals", "watch", "owner_of"])]
+    list: bool,
     #[command(flatten)]
     store: StoreArguments,
     #[command(flatten)]
@@ -67,9 +67,9 @@ With --json:
   state        one of the above; null if unknown
   similar      for an absent group, groups with similar names: prefix and group
   sharing, interval_ms  null if there is no group
-  workers      with partitions: place (slot), name, partitions, for_ms (age of the assignment),
-               is_spare (more workers than partitions), leaves (shutting down), gives (number of
-               partitions to release) and is_silent (no request for an interval)
+  workers      with partitions: place (slot), name, address, partitions, for_ms (age of the
+               assignment), is_spare (more workers than partitions), leaves (shutting down), gives
+               (number of partitions to release) and is_silent (no request for an interval)
   move         only during a move away from here: phase (waiting or guarding) and how many workers
   standing_by  names of the standbys that wait for a hand-off
   ownerless    partitions without an owner, and the reason: free, place-kept (reserved for a
@@ -83,7 +83,8 @@ With --json:
   unchecked    skipped checks and their reasons; for an absent group, also why the server could not
                support partitions
   owner_of     with --owner-of: the task and its answers, each with by (number, name or uuid),
-               is_owned, partition, index (with pairs, the worker's i) and worker
+               is_owned, partition, index (with pairs, the worker's i), worker and address
+  groups       the only field with --list: prefix, group, state, sharing, interval_ms and members
 
 Exit codes:
   0  no findings, even if the group is starting or changing; or a signal ended --watch; with
@@ -92,8 +93,10 @@ Exit codes:
      has no owner
   2  wrong arguments
   3  no findings, but the group does not exist: the name is mistyped, or no worker has started yet
+With --list: 0 if there is a group, 1 if the server cannot be asked, 3 if there is no group.
 
 Examples:
+  n-and-i inspect --list
   n-and-i inspect --name feed-reader --redis redis://127.0.0.1:6379
   n-and-i inspect --name feed-reader --intervals 8 --json
   n-and-i inspect --name feed-reader --watch
@@ -101,9 +104,9 @@ Examples:
   n-and-i inspect --name feed-reader --postgres postgres://worker@db.internal/feeds";
 
 impl InspectArguments {
-    pub(super) fn check(self) -> Result<Inspection, clap::Error> {
-        let config = Config::new(&self.name, Duration::from_millis(1))
-            .and_then(|config| config.with_prefix(&self.keys.prefix))
+    pub(super) fn check(self) -> Result<Task, clap::Error> {
+        // Without a name, this still validates the prefix.
+        let config = trial_config(&self.keys.prefix, self.name.as_deref().unwrap_or("any"))
             .map_err(|error| config_error("inspect", &error))?;
         if self.owner_of.as_deref() == Some("") {
             let message = "owner-of is \"\", must be a task's name or number, such as dev-00017";
@@ -111,6 +114,18 @@ impl InspectArguments {
         }
         let store = self.store.store("inspect")?;
         let Self { partitions, intervals, watch, json, owner_of, .. } = self;
-        Ok(Inspection { config, store, partitions, intervals, watch, json, owner_of })
+        Ok(if self.list {
+            Task::List(Box::new(Listing { store, prefix: self.keys.prefix, json }))
+        } else {
+            Task::Inspect(Box::new(Inspection {
+                config,
+                store,
+                partitions,
+                intervals,
+                watch,
+                json,
+                owner_of,
+            }))
+        })
     }
 }

@@ -1,6 +1,8 @@
 //! The analysis that all protocols share: configuration mismatches and moves.
 
-use n_and_i::{Config, Terms};
+use std::time::Duration;
+
+use n_and_i::{Config, ConfigError, Terms};
 
 use crate::inspect::group::History;
 use crate::inspect::moving::{Move, is_guard};
@@ -16,6 +18,10 @@ pub(super) struct Analyzer {
 }
 
 impl Analyzer {
+    pub(super) fn new(config: Config, partitions: Option<i32>) -> Self {
+        Self { config, partitions, history: History::default() }
+    }
+
     /// Whether the stored group is a move's guard. `--partitions 1` declares that it is a real group.
     pub(super) fn is_guarded(&self, terms: Terms, refused: &[Terms]) -> bool {
         self.partitions != Some(1) && is_guard(terms, refused)
@@ -67,6 +73,11 @@ impl Analyzer {
         report.interval_ms = Some(terms.interval_millis());
         report.terms = Some(terms);
     }
+}
+
+/// Returns the configuration for inspecting a group. Its interval makes the keys of trial requests expire at once.
+pub(crate) fn trial_config(prefix: &str, name: &str) -> Result<Config, ConfigError> {
+    Config::new(name, Duration::from_millis(1))?.with_prefix(prefix)
 }
 
 pub(super) const FLAPPING_REMEDY: &str = "look for workers that restart, or whose registrations fail or come late; a longer interval helps \

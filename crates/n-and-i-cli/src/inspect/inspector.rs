@@ -13,9 +13,9 @@ use self::postgres::PostgresSource;
 use self::redis::RedisSource;
 use crate::connection::{SERVER_TIMEOUT, Store};
 use crate::inspect::analyzer::Analyzer;
-use crate::inspect::group::History;
-use crate::inspect::report::Report;
-use crate::inspect::similar::{Similar, similar};
+use crate::inspect::name::GroupName;
+use crate::inspect::report::{Finding, Report};
+use crate::inspect::similar::similar;
 
 /// Polls a group and produces reports.
 #[derive(Debug)]
@@ -25,43 +25,64 @@ pub(super) struct Inspector {
     start: Instant,
 }
 
+impl Inspector {
+    pub(super) fn new(store: Store, config: Config, partitions: Option<i32>) -> Self {
+        Self {
+            source: Source::new(store),
+            analyzer: Analyzer::new(config, partitions),
+            start: Instant::now(),
+        }
+    }
+
+    pub(super) async fn snapshot(&mut self) -> Report {
+        let report = self.source.snapshot(&mut self.analyzer).await;
+        Report { t_ms: self.start.elapsed().as_millis(), ..report }
+    }
+
+    /// Returns groups with similar names in the same store.
+    pub(super) async fn similar(&mut self) -> Vec<GroupName> {
+        let tags = match &mut self.source {
+            Source::Redis(redis) => redis.some_tags().await,
+            Source::Postgres(postgres) => postgres.some_tags().await,
+        };
+        similar(self.analyzer.config.group(), &tags)
+    }
+}
+
+/// A store and its cached connection.
 #[derive(Debug)]
-enum Source {
+pub(super) enum Source {
     Redis(RedisSource),
     Postgres(PostgresSource),
 }
 
-impl Inspector {
-    pub(super) fn new(store: Store, config: Config, partitions: Option<i32>) -> Self {
-        let source = match store {
-            Store::Redis(client) => Source::Redis(RedisSource::new(client)),
-            Store::Postgres(database) => Source::Postgres(PostgresSource::new(database)),
-        };
-        let analyzer = Analyzer { config, partitions, history: History::default() };
-        Self { source, analyzer, start: Instant::now() }
+impl Source {
+    pub(super) fn new(store: Store) -> Self {
+        match store {
+            Store::Redis(client) => Self::Redis(RedisSource::new(client)),
+            Store::Postgres(database) => Self::Postgres(PostgresSource::new(database)),
+        }
     }
 
-    pub(super) async fn snapshot(&mut self) -> Report {
-        let group = self.analyzer.config.group();
+    pub(super) async fn snapshot(&mut self, analyzer: &mut Analyzer) -> Report {
+        let group = analyzer.config.group();
         let mut report = Report {
             prefix: group.prefix().to_owned(),
             group: group.name().to_owned(),
             ..Report::default()
         };
-        match &mut self.source {
-            Source::Redis(redis) => redis.snapshot(&mut self.analyzer, &mut report).await,
-            Source::Postgres(postgres) => postgres.snapshot(&mut self.analyzer, &mut report).await,
+        match self {
+            Self::Redis(redis) => redis.snapshot(analyzer, &mut report).await,
+            Self::Postgres(postgres) => postgres.snapshot(analyzer, &mut report).await,
         }
-        report.t_ms = self.start.elapsed().as_millis();
         report
     }
 
-    /// Returns groups with similar names in the same store.
-    pub(super) async fn similar(&mut self) -> Vec<Similar> {
-        let tags = match &mut self.source {
-            Source::Redis(redis) => redis.groups().await,
-            Source::Postgres(postgres) => postgres.groups().await,
-        };
-        similar(self.analyzer.config.group(), &tags)
+    /// Returns the tags of the groups of every prefix.
+    pub(super) async fn all_tags(&mut self) -> Result<Vec<String>, Finding> {
+        match self {
+            Self::Redis(redis) => redis.all_tags().await,
+            Self::Postgres(postgres) => postgres.all_tags().await,
+        }
     }
 }

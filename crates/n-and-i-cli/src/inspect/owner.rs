@@ -7,7 +7,7 @@ use std::fmt;
 use serde::Serialize;
 
 use crate::escape;
-use crate::inspect::similar::Similar;
+use crate::inspect::name::GroupName;
 
 /// A task and its owner.
 #[derive(Debug, Serialize)]
@@ -27,6 +27,8 @@ struct Answer {
     index: Option<i64>,
     /// The worker's name. None if there is no owner, and with pairs, since Redis only counts those workers.
     worker: Option<String>,
+    /// The address that the worker has published.
+    address: Option<String>,
     #[serde(skip)]
     text: String,
 }
@@ -46,7 +48,7 @@ pub(super) enum Unanswered {
     NoGroup {
         /// Prefix and name.
         group: String,
-        similar: Vec<Similar>,
+        similar: Vec<GroupName>,
     },
     /// Only tasks with numbers can be shared by pairs.
     NoNumber { task: String },

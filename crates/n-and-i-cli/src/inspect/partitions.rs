@@ -1,63 +1,41 @@
-//! A store-independent view of the lease table.
+//! Interprets the library's view of a lease table.
 
 mod analysis;
-mod postgres;
-mod redis;
+
+use std::time::Duration;
 
 use n_and_i::Terms;
-use n_and_i::partitions::PartitionSet;
+use n_and_i::partitions::{self, PartitionSet, Phase, View, WorkerView};
+use n_and_i::placement::Note;
 
 use crate::inspect::group::RECENT;
 use crate::inspect::report::{Member, Ownerless, OwnerlessReason};
 
-pub(super) use self::postgres::QUERY;
-
-/// A snapshot of the lease table. Times are in microseconds of the server's clock.
+/// A snapshot of the lease table.
 #[derive(Debug)]
-pub(super) struct Leases {
-    pub(super) terms: Terms,
-    /// Whether the server can report lost writes.
-    pub(super) detects_data_loss: bool,
-    pub(super) now: u64,
-    /// The time of the latest request.
-    asked: u64,
-    /// Whether any departed worker's partitions are reserved for a successor.
-    has_vacancies: bool,
-    free: PartitionSet,
-    unknown: PartitionSet,
-    /// The parameters of refused workers that may still be running.
-    pub(super) refused: Vec<Terms>,
-    workers: Vec<Worker>,
-}
-
-#[derive(Debug)]
-struct Worker {
-    slot: u32,
-    name: String,
-    phase: Phase,
-    /// No request for over an interval, or a quarter interval for a standby. A silent standby is not promoted.
-    is_silent: bool,
-    /// The fencing token, which is the time of the latest grant in milliseconds.
-    token: u64,
-    /// The target partition count. `None` if the worker has sent no request since the target changed.
-    target: Option<u32>,
-    has: PartitionSet,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Phase {
-    StandsBy,
-    Member,
-    Leaves,
-}
+pub(super) struct Leases(pub(super) View);
 
 impl Leases {
-    fn micros(&self) -> u64 {
-        self.terms.interval_millis() * 1000
+    pub(super) fn terms(&self) -> Terms {
+        public_terms(self.0.terms)
     }
 
-    fn with(&self, phase: Phase) -> impl Iterator<Item = &Worker> {
-        self.workers.iter().filter(move |worker| worker.phase == phase)
+    /// Returns the parameters of refused workers that may still be running.
+    pub(super) fn refused(&self) -> Vec<Terms> {
+        self.0.refused.iter().copied().map(public_terms).collect()
+    }
+
+    /// Returns the server's time in microseconds.
+    fn now(&self) -> u64 {
+        self.0.at.as_micros()
+    }
+
+    fn micros(&self) -> u64 {
+        self.terms().interval_millis() * 1000
+    }
+
+    fn with(&self, phase: Phase) -> impl Iterator<Item = &WorkerView> {
+        self.0.workers.iter().filter(move |worker| worker.phase == phase)
     }
 
     /// How many workers share the partitions.
@@ -67,48 +45,59 @@ impl Leases {
 
     /// Returns whether all workers are gone, so that the next one starts a new table.
     pub(super) fn is_expired(&self) -> bool {
-        self.workers.is_empty() || self.now.saturating_sub(self.asked) > 12 * self.micros()
+        self.0.workers.is_empty()
+            || self.now().saturating_sub(self.0.last_request.as_micros()) > 12 * self.micros()
     }
 
     /// Returns whether no worker has partitions yet.
     pub(super) fn is_starting(&self) -> bool {
-        !self.unknown.is_empty() && self.workers.iter().all(|worker| worker.has.is_empty())
+        !self.0.unknown.is_empty()
+            && self.0.workers.iter().all(|worker| worker.partitions.is_empty())
     }
 
     /// Returns whether every partition has a live owner and the counts differ by at most one.
     pub(super) fn is_settled(&self) -> bool {
-        let is_at_target = |worker: &Worker| match worker.phase {
-            Phase::StandsBy => true,
-            Phase::Member => worker.is_at_target() && !worker.is_silent,
-            Phase::Leaves => false,
+        let is_at_target = |worker: &WorkerView| match worker.phase {
+            Phase::Standby => true,
+            Phase::Member => worker.target == Some(worker.partitions.len()) && !worker.is_silent,
+            Phase::Leaving => false,
         };
-        self.ownerless().is_empty() && self.workers.iter().all(is_at_target)
+        self.ownerless().is_empty() && self.0.workers.iter().all(is_at_target)
     }
 
     /// Returns the closed intervals in which the group must have had its current size, because no partition has
     /// moved since.
     pub(super) fn same_since(&self) -> Vec<u64> {
-        let (open, size) = (self.now / self.micros(), self.size());
+        let (open, size) = (self.now() / self.micros(), self.size());
         let is_certain = self.is_settled()
-            && self.terms.partitions().is_some_and(|all| size <= all.unsigned_abs().into());
-        let latest = self.workers.iter().map(|worker| worker.token * 1000 / self.micros()).max();
+            && self.terms().partitions().is_some_and(|all| size <= all.unsigned_abs().into());
+        let latest = self
+            .0
+            .workers
+            .iter()
+            .map(|worker| granted_millis(worker) / self.terms().interval_millis())
+            .max();
         let since = latest.filter(|_| is_certain).unwrap_or(open);
         (since.max(open.saturating_sub(RECENT as u64))..open).collect()
     }
 
     pub(super) fn members(&self) -> Vec<Member> {
-        let owners = self.workers.iter().filter(|worker| worker.phase != Phase::StandsBy);
+        let owners =
+            (1..).zip(&self.0.workers).filter(|(_, worker)| worker.phase != Phase::Standby);
         let mut members: Vec<_> = owners
-            .map(|worker| Member {
-                place: worker.slot + 1,
-                name: worker.name.clone(),
-                for_ms: (self.now / 1000)
-                    .checked_sub(worker.token)
-                    .filter(|_| !worker.has.is_empty()),
-                partitions: Some(list(&worker.has)),
+            .map(|(place, worker)| Member {
+                place,
+                name: name(worker),
+                address: worker.note.as_ref().and_then(|note| Note::decode(note.text()).address),
+                for_ms: (self.now() / 1000)
+                    .checked_sub(granted_millis(worker))
+                    .filter(|_| !worker.partitions.is_empty()),
+                partitions: Some(list(&worker.partitions)),
                 is_spare: worker.target == Some(0),
-                leaves: worker.phase == Phase::Leaves,
-                gives: worker.target.map_or(0, |target| worker.has.len().saturating_sub(target)),
+                leaves: worker.phase == Phase::Leaving,
+                gives: worker
+                    .target
+                    .map_or(0, |target| worker.partitions.len().saturating_sub(target)),
                 is_silent: worker.is_silent,
             })
             .collect();
@@ -118,39 +107,34 @@ impl Leases {
 
     /// The names of the workers that stand by.
     pub(super) fn standing_by(&self) -> Vec<String> {
-        let waiting = self.with(Phase::StandsBy).filter(|worker| !worker.is_silent);
-        let mut names: Vec<_> = waiting.map(|worker| worker.name.clone()).collect();
+        let waiting = self.with(Phase::Standby).filter(|worker| !worker.is_silent);
+        let mut names: Vec<_> = waiting.map(name).collect();
         names.sort();
         names
     }
 
     pub(super) fn ownerless(&self) -> Vec<Ownerless> {
         let free =
-            if self.has_vacancies { OwnerlessReason::PlaceKept } else { OwnerlessReason::Free };
-        let both = [(&self.unknown, OwnerlessReason::PerhapsLeased), (&self.free, free)];
+            if self.0.vacancies > 0 { OwnerlessReason::PlaceKept } else { OwnerlessReason::Free };
+        let both = [(&self.0.unknown, OwnerlessReason::PerhapsLeased), (&self.0.free, free)];
         let some = both.into_iter().filter(|(partitions, _)| !partitions.is_empty());
         some.map(|(partitions, reason)| Ownerless { partitions: list(partitions), reason })
             .collect()
     }
 }
 
-impl Worker {
-    /// Returns whether the worker has its target partition count.
-    fn is_at_target(&self) -> bool {
-        self.phase == Phase::Member && self.target == Some(self.has.len())
-    }
+fn public_terms(terms: partitions::Terms) -> Terms {
+    let count = i32::try_from(terms.partitions).ok().filter(|&count| count > 0);
+    Terms::new(Duration::from_millis(terms.interval_millis.into()), count)
 }
 
-impl Phase {
-    /// Parses the phase letter, which is the same in both stores.
-    fn read(letter: &str) -> Option<Self> {
-        match letter {
-            "w" => Some(Self::StandsBy),
-            "m" => Some(Self::Member),
-            "l" => Some(Self::Leaves),
-            _ => None,
-        }
-    }
+fn name(worker: &WorkerView) -> String {
+    worker.name.clone().unwrap_or_default()
+}
+
+/// Returns the time of the worker's latest grant, which its fencing token records.
+fn granted_millis(worker: &WorkerView) -> u64 {
+    u64::try_from(worker.token).unwrap_or(0)
 }
 
 fn list(partitions: &PartitionSet) -> Vec<i32> {

@@ -9,8 +9,8 @@ use serde::Serialize;
 use crate::escape;
 use crate::inspect::group::{Closed, Open, RECENT, State, format_ranges};
 use crate::inspect::moving::Move;
+use crate::inspect::name::GroupName;
 use crate::inspect::owner::OwnerOf;
-use crate::inspect::similar::Similar;
 
 /// Serialized directly for `--json`, so the field names are public.
 #[derive(Debug, Default, Serialize)]
@@ -33,7 +33,7 @@ pub(super) struct Report {
     #[serde(rename = "move", skip_serializing_if = "Option::is_none")]
     pub(super) moving: Option<Move>,
     /// Suggestions for a group that does not exist.
-    pub(super) similar: Vec<Similar>,
+    pub(super) similar: Vec<GroupName>,
     /// Empty for pairs, where Redis stores only counts.
     pub(super) workers: Vec<Member>,
     /// The names of the standbys.
@@ -58,6 +58,8 @@ pub(super) struct Report {
 pub(super) struct Member {
     pub(super) place: u32,
     pub(super) name: String,
+    /// The address that the worker has published.
+    pub(super) address: Option<String>,
     /// The age of the current assignment. `None` without partitions, or if the server's clock was set back.
     pub(super) for_ms: Option<u64>,
     /// `None` while a legacy group rebalances.
@@ -98,6 +100,9 @@ impl fmt::Display for Member {
             f.write_str(
                 ", SILENT for over an interval: others get its partitions when its lease is over",
             )?;
+        }
+        if let Some(address) = &self.address {
+            write!(f, ", address {address}")?;
         }
         Ok(())
     }
@@ -173,7 +178,17 @@ impl Report {
         self.describe() + &waiting + &moving + &problems.collect::<String>()
     }
 
-    fn describe(&self) -> String {
+    /// Returns the group's name, prefix and parameters.
+    pub(super) fn title(&self) -> String {
+        let name = GroupName { prefix: self.prefix.clone(), group: self.group.clone() };
+        match (&self.sharing, self.interval_ms.map(Duration::from_millis)) {
+            (Some(sharing), Some(interval)) => format!("{name}, {sharing}, interval {interval:?}"),
+            _ => name.to_string(),
+        }
+    }
+
+    /// Returns the state and the number of workers.
+    pub(super) fn describe(&self) -> String {
         let recent = &self.closed[self.closed.len().saturating_sub(RECENT)..];
         if let Some(size) = self.size {
             return self.describe_leases(size);
@@ -222,13 +237,7 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "group      {}", escape::line(&self.group))?;
-        if !self.prefix.is_empty() {
-            write!(f, ", prefix {}", escape::line(&self.prefix))?;
-        }
-        if let (Some(sharing), Some(interval)) = (&self.sharing, self.interval_ms) {
-            write!(f, ", {sharing}, interval {:?}", Duration::from_millis(interval))?;
-        }
+        write!(f, "group      {}", escape::line(self.title()))?;
         let mut row =
             |label: &str, text: &dyn fmt::Display| write!(f, "\n{label:11}{}", escape::line(text));
         row("state", &self.describe())?;

@@ -1,49 +1,27 @@
 //! Groups that the user may have meant.
 
-use std::fmt;
-
 use n_and_i::Group;
-use serde::Serialize;
+
+use crate::inspect::name::GroupName;
 
 /// Keeps the list short.
 const MAX_SUGGESTIONS: usize = 3;
 /// From 0 to 1.
 const MIN_SIMILARITY: f64 = 0.85;
 
-/// A group with a similar name, or with the same one and another prefix.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
-pub(super) struct Similar {
-    pub(super) prefix: String,
-    pub(super) group: String,
-}
-
-impl fmt::Display for Similar {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.group)?;
-        if self.prefix.is_empty() { Ok(()) } else { write!(f, ", prefix {}", self.prefix) }
-    }
-}
-
 /// Returns the closest matches among `tags`, which look like `prod:{feeds}`.
-pub(super) fn similar(wanted: &Group, tags: &[String]) -> Vec<Similar> {
+pub(super) fn similar(wanted: &Group, tags: &[String]) -> Vec<GroupName> {
     let others = tags.iter().filter_map(|tag| {
-        let (prefix, name) = tag.strip_suffix('}')?.split_once('{')?;
-        // No group has such a name. Workers use these keys to compare two registries.
-        if name.contains(['{', '}']) {
-            return None;
-        }
-        let likeness = strsim::jaro_winkler(wanted.name(), name);
-        let is_itself = (prefix, name) == (wanted.prefix(), wanted.name());
-        (likeness >= MIN_SIMILARITY && !is_itself).then_some((likeness, prefix, name))
+        let other = GroupName::of_tag(tag)?;
+        let likeness = strsim::jaro_winkler(wanted.name(), &other.group);
+        let is_itself = other.prefix == wanted.prefix() && other.group == wanted.name();
+        (likeness >= MIN_SIMILARITY && !is_itself).then_some((likeness, other))
     });
     let mut others: Vec<_> = others.collect();
-    others.sort_by(|(one, prefix, name), (other, their_prefix, theirs)| {
-        other.total_cmp(one).then((name, prefix).cmp(&(theirs, their_prefix)))
+    others.sort_by(|(likeness, one), (theirs, other)| {
+        theirs.total_cmp(likeness).then(one.group.cmp(&other.group)).then(one.cmp(other))
     });
-    let nearest = others.into_iter().take(MAX_SUGGESTIONS);
-    nearest
-        .map(|(_, prefix, name)| Similar { prefix: prefix.to_owned(), group: name.to_owned() })
-        .collect()
+    others.into_iter().take(MAX_SUGGESTIONS).map(|(_, name)| name).collect()
 }
 
 #[cfg(test)]

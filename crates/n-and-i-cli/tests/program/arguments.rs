@@ -38,6 +38,7 @@ fn wrong_arguments_are_usage_errors() {
             &["--postgres", POSTGRES],
             &["postgres needs partitions: write --partitions 12"],
         ),
+        (INSPECT, &["--list"], &["'--name <NAME>'", "'--list'"]),
         (INSPECT, &["--owner-of", ""], &["owner-of is \"\", must be a task's name or number"]),
         (INSPECT, &["--owner-of", "a", "--watch"], &["'--owner-of <TASK>'", "'--watch'"]),
     ];

@@ -3,8 +3,10 @@
 mod escaping;
 mod group;
 mod leases;
+mod list;
 mod moves;
 mod postgres;
+mod scripted;
 mod server;
 mod service;
 mod similar;

@@ -14,7 +14,7 @@ use super::SERVER_TIMEOUT;
 use crate::connection::{Database, code};
 use crate::inspect::analyzer::Analyzer;
 use crate::inspect::group::State;
-use crate::inspect::partitions::{Leases, QUERY};
+use crate::inspect::partitions::Leases;
 use crate::inspect::report::{Finding, Report, Server};
 
 const RECOVERED: &str = "this server was promoted or recovered from a crash: if workers of the group are running, \
@@ -22,23 +22,9 @@ const RECOVERED: &str = "this server was promoted or recovered from a crash: if 
 
 /// A database and its cached connection.
 #[derive(Debug)]
-pub(super) struct PostgresSource {
+pub(in crate::inspect) struct PostgresSource {
     database: Database,
     connection: Option<PgConnection>,
-}
-
-/// Why a snapshot failed.
-enum Unanswered {
-    /// The server is unreachable, or rejected the connection or a query.
-    Error(Error),
-    /// The result could not be parsed.
-    Unreadable(serde_json::Error),
-}
-
-impl From<Error> for Unanswered {
-    fn from(error: Error) -> Self {
-        Self::Error(error)
-    }
 }
 
 impl PostgresSource {
@@ -47,27 +33,12 @@ impl PostgresSource {
     }
 
     pub(super) async fn snapshot(&mut self, analyzer: &mut Analyzer, report: &mut Report) {
-        let answer = timeout(SERVER_TIMEOUT, self.fetch(analyzer, report)).await;
-        let answer = answer.unwrap_or_else(|_| {
-            Err(Unanswered::Error(Error::Io(std::io::ErrorKind::TimedOut.into())))
-        });
-        match answer {
-            Ok(()) => {}
-            Err(Unanswered::Error(error)) => report.findings.push(self.unanswered(&error)),
-            Err(Unanswered::Unreadable(error)) => report.findings.push(Finding::new(
-                format!(
-                    "the tables of n-and-i have something that this program cannot read: {error}"
-                ),
-                "take the program of the version that the workers have",
-            )),
+        if let Err(error) = in_time(self.fetch(analyzer, report)).await {
+            report.findings.push(self.unanswered(&error));
         }
     }
 
-    async fn fetch(
-        &mut self,
-        analyzer: &mut Analyzer,
-        report: &mut Report,
-    ) -> Result<(), Unanswered> {
+    async fn fetch(&mut self, analyzer: &mut Analyzer, report: &mut Report) -> Result<(), Error> {
         // An error drops the connection, so the next snapshot reconnects.
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
@@ -91,12 +62,13 @@ impl PostgresSource {
             ));
         } else {
             let health = fetch(&mut connection, Health::QUERY).await?.unwrap_or_default();
-            let health: Health = serde_json::from_str(&health).map_err(Unanswered::Unreadable)?;
+            let health: Health =
+                serde_json::from_str(&health).map_err(|error| Error::Decode(error.into()))?;
             report.findings.extend(health.findings());
             let refusal = match PostgresRegistry::check(&mut connection).await {
                 // The connection was lost.
                 Err(ConnectError::Refused { source, .. }) if code(&source).is_empty() => {
-                    return Err(source.into());
+                    return Err(source);
                 }
                 checked => checked.err(),
             };
@@ -117,16 +89,34 @@ impl PostgresSource {
         Ok(())
     }
 
-    /// The tags of all groups.
-    pub(super) async fn groups(&mut self) -> Vec<String> {
-        const GROUPS: &str = "SELECT coalesce(json_agg(name), '[]')::text FROM n_and_i.groups_1
-            WHERE slots > 0 AND n_and_i.clock_1() - asked < interval_millis * 6000::bigint";
+    /// Returns the tags of the active groups, or none if the server does not tell.
+    pub(super) async fn some_tags(&mut self) -> Vec<String> {
         let Some(connection) = &mut self.connection else { return Vec::new() };
-        let names = fetch(connection, GROUPS).await.ok().flatten();
-        names.and_then(|names| serde_json::from_str(&names).ok()).unwrap_or_default()
+        in_time(tags(connection)).await.unwrap_or_default()
+    }
+
+    /// Connects, and returns the tags of the active groups.
+    pub(super) async fn all_tags(&mut self) -> Result<Vec<String>, Finding> {
+        let connection = self.database.connect().await.map_err(|error| self.unanswered(&error))?;
+        match in_time(tags(self.connection.insert(connection))).await {
+            Err(error) if is_missing(&error) => Ok(Vec::new()),
+            Err(Error::Database(error)) => Err(Finding::new(
+                format!("PostgreSQL refuses to list the groups: {}", error.message()),
+                "connect to the primary, as a user with USAGE on the schema n_and_i and SELECT on its tables",
+            )),
+            tags => tags.map_err(|error| self.unanswered(&error)),
+        }
     }
 
     fn unanswered(&self, error: &Error) -> Finding {
+        if let Error::Decode(cause) = error {
+            return Finding::new(
+                format!(
+                    "the tables of n-and-i have something that this program cannot read: {cause}"
+                ),
+                "take the program of the version that the workers have",
+            );
+        }
         let address = self.database.address();
         let remedy = match code(error).get(..2) {
             Some("28") => "see that the user and the password are right",
@@ -138,21 +128,32 @@ impl PostgresSource {
     }
 }
 
+async fn in_time<T>(query: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    timeout(SERVER_TIMEOUT, query)
+        .await
+        .map_err(|_| Error::Io(std::io::ErrorKind::TimedOut.into()))?
+}
+
+async fn tags(connection: &mut PgConnection) -> Result<Vec<String>, Error> {
+    const ACTIVE: &str = "SELECT name FROM n_and_i.groups_1
+        WHERE slots > 0 AND n_and_i.clock_1() - asked < interval_millis * 6000::bigint";
+    sqlx::raw_sql(ACTIVE).fetch_all(connection).await?.iter().map(|row| row.try_get(0)).collect()
+}
+
 /// Fills in the report from the group's rows.
 async fn read_group(
     connection: &mut PgConnection,
     analyzer: &mut Analyzer,
     report: &mut Report,
-) -> Result<(), Unanswered> {
+) -> Result<(), Error> {
     let name = literal(analyzer.config.group());
-    let question = QUERY.replace("$name", &name);
-    let answer = match fetch(connection, &question).await {
+    let view = match PostgresRegistry::read_view(connection, analyzer.config.group()).await {
         // A finding already reports the missing privileges or the schema version.
         Err(Error::Database(_)) if !report.findings.is_empty() => return Ok(()),
-        answer => answer?,
+        view => view?,
     };
     report.state = Some(State::Absent);
-    if let Some(answer) = answer {
+    if let Some(view) = view {
         if fetch(connection, &include_str!("postgres/restored.sql").replace("$name", &name))
             .await?
             .is_some()
@@ -163,9 +164,9 @@ async fn read_group(
                  dump with --exclude-schema=n_and_i",
             ));
         }
-        let leases = Leases::read_json(&answer).map_err(Unanswered::Unreadable)?;
+        let leases = Leases(view);
         analyzer.analyze_leases(report, &leases);
-        analyzer.analyze_terms(report, leases.terms, &leases.refused);
+        analyzer.analyze_terms(report, leases.terms(), &leases.refused());
     }
     Ok(())
 }

@@ -8,9 +8,9 @@
 --   the parameters of refused workers
 --   the keys without a TTL
 --   the checks that were skipped
---   the lease table's fields, followed by each worker's slot and record
+--   1 if the group has a lease table, otherwise 0
 local key, tag = KEYS[1], string.sub(KEYS[1], 1, -6)
-local counters, workers, waiting, strangers, lasting, unchecked, leases = {}, {}, {}, {}, {}, {}, {}
+local counters, workers, waiting, strangers, lasting, unchecked, is_table = {}, {}, {}, {}, {}, {}, false
 
 local function note(what, answer)
   local text = what .. ': ' .. answer.err
@@ -35,35 +35,6 @@ local function check_expiry(name)
     lasting[#lasting + 1] = name
   elseif type(left) == 'table' then
     note('times to live', left)
-  end
-end
-
--- Reads fields of the group's hash. Lua can unpack only a few thousand values at once.
-local function read(fields)
-  local values = {}
-  for first = 1, #fields, 1000 do
-    local part = ask('HMGET', key, unpack(fields, first, math.min(first + 999, #fields)))
-    for at = 1, part and #part or 0 do
-      values[first + at - 1] = part[at]
-    end
-  end
-  return values
-end
-
-local function read_leases()
-  leases = read({ 'table', 'more', 'free', 'unknown', 'refused' })
-  local slots, records = {}, {}
-  for slot = 1, tonumber(string.match(leases[2] or '', ' (%d+) %S+$') or 0) do
-    slots[slot] = 's' .. slot - 1
-  end
-  slots = read(slots)
-  for slot, worker in ipairs(slots) do
-    records[slot] = 'w' .. string.sub(worker or '', 1, 32)
-  end
-  records = read(records)
-  for slot, worker in ipairs(slots) do
-    leases[#leases + 1] = worker
-    leases[#leases + 1] = records[slot] or false
   end
 end
 
@@ -100,10 +71,7 @@ elseif guard then
       end
     end
   end
-  local is_table = is_hash and ask('HGET', key, 'table')
-  if is_table then
-    read_leases()
-  end
+  is_table = is_hash and ask('HGET', key, 'table')
   local position = not is_table and string.match(guard, '^places %d+ %d+ %d+ %S+ +%d+ +%d+ +%d+ +(%d+) ')
   local fields, all = {}, position and ask('HGETALL', key) or {}
   for field = 1, #all, 2 do
@@ -130,4 +98,4 @@ end
 
 local text = guard and string.gsub(guard, '[^%w -]', '?')
 return { now, guard == false and '' or text or false, counters, workers, waiting, strangers, lasting, unchecked,
-  leases }
+  is_table and 1 or 0 }

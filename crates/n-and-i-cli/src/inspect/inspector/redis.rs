@@ -1,5 +1,7 @@
 //! Reads a snapshot from Redis.
 
+mod table;
+
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
@@ -8,18 +10,18 @@ use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client, ErrorKind, FromRedisValue, InfoDict, RedisError};
 use redis::{RedisResult, ServerErrorKind, cmd};
 
+use self::table::Table;
 use super::trial::{Protocol, Trial, is_server_error, permissions};
 use super::{SERVER_TIMEOUT, server};
 use crate::inspect::analyzer::{Analyzer, NO_LOSS_DETECTION};
 use crate::inspect::group::State;
 use crate::inspect::legacy::members::members;
 use crate::inspect::pairs::counters::Guard;
-use crate::inspect::partitions::Leases;
 use crate::inspect::report::{Finding, Report, Server};
 
 /// A Redis client and its cached connection.
 #[derive(Debug)]
-pub(super) struct RedisSource {
+pub(in crate::inspect) struct RedisSource {
     client: Client,
     connection: Option<MultiplexedConnection>,
     trial: Option<Trial>,
@@ -35,7 +37,7 @@ type RawSnapshot = (
     Vec<String>,
     Vec<String>,
     Vec<String>,
-    Vec<Option<String>>,
+    bool,
 );
 
 impl RedisSource {
@@ -49,42 +51,46 @@ impl RedisSource {
         }
     }
 
-    /// Returns the group tags that a bounded scan finds.
-    pub(super) async fn groups(&mut self) -> Vec<String> {
+    /// Returns the group tags that a bounded scan finds, or none if the ACL denies `SCAN`.
+    pub(super) async fn some_tags(&mut self) -> Vec<String> {
         const ROUNDS: usize = 20;
-        let (mut tags, mut cursor) = (Vec::new(), "0".to_owned());
-        let Some(connection) = &mut self.connection else { return tags };
-        for _ in 0..ROUNDS {
-            let mut scan = cmd("SCAN");
-            scan.arg(&cursor).arg(&["MATCH", "*}:guard", "COUNT", "1000"]);
-            // The ACL may deny SCAN.
-            let Ok((next, keys)) = scan.query_async::<(String, Vec<String>)>(connection).await
-            else {
-                break;
-            };
-            tags.extend(keys.iter().filter_map(|key| Some(key.strip_suffix(":guard")?.to_owned())));
-            cursor = next;
-            if cursor == "0" {
-                break;
-            }
+        let Some(connection) = &mut self.connection else { return Vec::new() };
+        scan(connection, ROUNDS).await.unwrap_or_default()
+    }
+
+    /// Connects, and returns the tags of all groups on this server.
+    pub(super) async fn all_tags(&mut self) -> Result<Vec<String>, Finding> {
+        let connection = self.take_connection().await.map_err(|error| self.unreachable(&error))?;
+        match scan(self.connection.insert(connection), usize::MAX).await {
+            Err(error) if is_server_error(&error) => Err(Finding::new(
+                format!("Redis refuses to list the groups: {error}"),
+                "connect as a user who may run SCAN: ACL SETUSER with +scan",
+            )),
+            tags => tags.map_err(|error| self.unreachable(&error)),
         }
-        tags
+    }
+
+    async fn take_connection(&mut self) -> RedisResult<MultiplexedConnection> {
+        if let Some(connection) = self.connection.take() {
+            return Ok(connection);
+        }
+        let config = AsyncConnectionConfig::new()
+            .set_connection_timeout(Some(SERVER_TIMEOUT))
+            .set_response_timeout(Some(SERVER_TIMEOUT));
+        self.client.get_multiplexed_async_connection_with_config(&config).await
     }
 
     async fn fetch(&mut self, analyzer: &mut Analyzer, report: &mut Report) -> RedisResult<()> {
         // An error drops the connection, so the next snapshot reconnects.
-        let mut connection = if let Some(connection) = self.connection.take() {
-            connection
-        } else {
-            let config = AsyncConnectionConfig::new()
-                .set_connection_timeout(Some(SERVER_TIMEOUT))
-                .set_response_timeout(Some(SERVER_TIMEOUT));
-            self.client.get_multiplexed_async_connection_with_config(&config).await?
-        };
+        let mut connection = self.take_connection().await?;
         let notes = &mut report.unchecked;
         let key = scripts::guard_key(analyzer.config.group());
         let script = ["EVAL", include_str!("redis.lua"), "1", &key];
-        let raw = optional(&mut connection, &script, notes).await?;
+        let raw: Option<RawSnapshot> = optional(&mut connection, &script, notes).await?;
+        let table = match raw {
+            Some((.., true)) => Some(Table::read(&mut connection, analyzer.config.group()).await?),
+            _ => None,
+        };
         let mut about_server = Vec::new();
         if let Some(info) = optional::<InfoDict>(&mut connection, &["INFO"], notes).await? {
             let mut wanted = None;
@@ -98,7 +104,7 @@ impl RedisSource {
             report.server = Some(Server::read(&info));
         }
 
-        let terms = raw.and_then(|raw| examine(analyzer, report, raw));
+        let terms = raw.and_then(|raw| examine(analyzer, report, raw, table));
         let protocol = match analyzer.partitions.or(terms.and_then(Terms::partitions)) {
             Some(_) => Protocol::Partitions,
             None if terms.is_some() => Protocol::Pairs,
@@ -132,6 +138,10 @@ impl RedisSource {
             let remedy = permissions(analyzer.config.group(), analyzer.partitions.is_some());
             return Finding::new(format!("workers cannot register: {error}"), remedy);
         }
+        self.unreachable(error)
+    }
+
+    fn unreachable(&self, error: &RedisError) -> Finding {
         let address = self.client.get_connection_info().addr();
         let remedy = match error.kind() {
             ErrorKind::AuthenticationFailed => "see that the user and the password are right",
@@ -143,27 +153,53 @@ impl RedisSource {
     }
 }
 
+/// Returns the group tags that at most `rounds` calls of `SCAN` find.
+async fn scan(connection: &mut MultiplexedConnection, rounds: usize) -> RedisResult<Vec<String>> {
+    let tag = |key: Vec<u8>| String::from_utf8(key.strip_suffix(b":guard")?.to_vec()).ok();
+    let (mut tags, mut cursor) = (Vec::new(), "0".to_owned());
+    for _ in 0..rounds {
+        let mut scan = cmd("SCAN");
+        scan.arg(&cursor).arg(&["MATCH", "*}:guard", "COUNT", "1000"]);
+        let keys: Vec<Vec<u8>>;
+        (cursor, keys) = scan.query_async(connection).await?;
+        tags.extend(keys.into_iter().filter_map(tag));
+        if cursor == "0" {
+            break;
+        }
+    }
+    Ok(tags)
+}
+
 /// Fills in the report. Returns the group's parameters if the group exists.
-fn examine(analyzer: &mut Analyzer, report: &mut Report, raw: RawSnapshot) -> Option<Terms> {
-    let (now, text, counters, workers, standing_by, mismatched, without_ttl, unchecked, leases) =
-        raw;
+fn examine(
+    analyzer: &mut Analyzer,
+    report: &mut Report,
+    raw: RawSnapshot,
+    table: Option<Table>,
+) -> Option<Terms> {
+    let (now, text, counters, workers, standing_by, mismatched, without_ttl, unchecked, _) = raw;
     report.unchecked.extend(unchecked);
     report.state = text.as_ref().map(|_| State::Absent);
     let text = text.filter(|text| !text.is_empty())?;
     report.standing_by = standing_by;
-    let leases = (!leases.is_empty()).then(|| Leases::read(now, &leases));
-    let (terms, mut refused) = match (leases, Guard::read(&text)) {
-        (Some(Some(leases)), _) => {
+    let (terms, mut refused) = match (table, Guard::read(&text)) {
+        (Some(Table::Read(leases)), _) => {
             analyzer.analyze_leases(report, &leases);
-            (leases.terms, leases.refused)
+            (leases.terms(), leases.refused())
+        }
+        (Some(Table::Gone), _) => return None,
+        (Some(Table::Unchecked(reason)), guard) => {
+            report.state = None;
+            report.unchecked.push(reason);
+            return Some(guard?.terms());
         }
         (None, Some(guard)) => {
             let state = analyzer.analyze_counters(report, now, &guard, &counters);
             report.workers = members(&guard, now, state, &report.closed, workers);
             (guard.terms(), Vec::new())
         }
-        (leases, _) => {
-            let (problem, remedy) = if leases.is_some() {
+        (table, _) => {
+            let (problem, remedy) = if table.is_some() {
                 (
                     "the group is run by another version of n-and-i, which this program does not know",
                     "take the program of the version that the workers have",

@@ -50,10 +50,12 @@ impl OwnerOf {
         let Ok(config) = config.clone().with_partitions(count) else { return Vec::new() };
         let answer = |by, key: &[u8], described: String| {
             let partition = config.partition_of(key);
-            let task = format!("the task with the {described}, in partition {partition} of {count}");
+            let task =
+                format!("the task with the {described}, in partition {partition} of {count}");
             of_partition(report, by, partition, &task)
         };
-        let mut answers = vec![answer(By::Name, self.task.as_bytes(), format!("name {:?}", self.task))];
+        let mut answers =
+            vec![answer(By::Name, self.task.as_bytes(), format!("name {:?}", self.task))];
         if let Ok(uuid) = Uuid::try_parse(&self.task) {
             answers.push(answer(By::Uuid, uuid.as_bytes(), format!("UUID {uuid} (as 16 bytes)")));
         }
@@ -83,6 +85,7 @@ fn of_partition(report: &Report, by: By, partition: i32, task: &str) -> Answer {
         let none = Answer::none(by, format!("no worker has {task}: {reason}"));
         return Answer { partition: Some(partition), ..none };
     };
+    let address = owner.address.as_ref().map(|it| format!(", at {it}")).unwrap_or_default();
     let silent = if owner.is_silent { ". It has been SILENT for over an interval" } else { "" };
     Answer {
         by,
@@ -90,7 +93,8 @@ fn of_partition(report: &Report, by: By, partition: i32, task: &str) -> Answer {
         partition: Some(partition),
         index: None,
         worker: Some(owner.name.clone()),
-        text: format!("{} has {task}{silent}", owner.name),
+        address: owner.address.clone(),
+        text: format!("{} has {task}{address}{silent}", owner.name),
     }
 }
 
@@ -109,6 +113,7 @@ fn of_pair(report: &Report, number: i128) -> Answer {
             partition: None,
             index: Some(index),
             worker: None,
+            address: None,
             text: format!(
                 "worker {index} of {count} has {task}. Redis does not know its name: its latest event \"tasks changed\" \
                  has owned=\"{index} of {count}\""
@@ -120,6 +125,14 @@ fn of_pair(report: &Report, number: i128) -> Answer {
 
 impl Answer {
     fn none(by: By, text: String) -> Self {
-        Self { by, is_owned: false, partition: None, index: None, worker: None, text }
+        Self {
+            by,
+            is_owned: false,
+            partition: None,
+            index: None,
+            worker: None,
+            address: None,
+            text,
+        }
     }
 }

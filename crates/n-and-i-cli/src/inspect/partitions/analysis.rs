@@ -12,14 +12,14 @@ impl Analyzer {
         if leases.is_expired() {
             return;
         }
-        if self.is_guarded(leases.terms, &leases.refused) {
+        if self.is_guarded(leases.terms(), &leases.refused()) {
             let workers = leases.members().len() + leases.standing_by().len();
             report.state = Some(State::Moved);
             report.moving = Some(Move::Guarding { workers });
             return;
         }
-        let (length, size) = (leases.terms.interval_millis(), leases.size());
-        let open = leases.now / 1000 / length;
+        let (length, size) = (leases.terms().interval_millis(), leases.size());
+        let open = leases.now() / 1000 / length;
         let known = leases.same_since().into_iter().chain([open]).map(|interval| (interval, size));
         report.closed = self.history.learn(length, open, known);
         report.open = Some(Open { interval: open, count: size, rests: None });
@@ -37,7 +37,7 @@ impl Analyzer {
         } else {
             State::Changing
         });
-        if !leases.detects_data_loss {
+        if !leases.0.detects_data_loss {
             report.notes.push(NO_LOSS_DETECTION);
         }
         report.workers = leases.members();

@@ -2,105 +2,15 @@
 
 use std::time::Duration;
 
-use n_and_i::partitions::{Answer, Request, Says};
-use n_and_i::scripts::{Call, parse_lease};
-use n_and_i::{Config, Group, Partitions, Registry, WorkerId};
-use n_and_i_postgres::PostgresRegistry;
+use n_and_i::partitions::Says;
 use n_and_i_test_support::{RedisServer, eventually};
 use serde_json::{Value, json};
-use sqlx::PgPool;
 
+use super::scripted::{Store, Worker};
 use super::{has_problems, look, report};
-use crate::database::Database;
 
 /// The released version's standby script.
 const RELEASED: &str = include_str!("../../../../../tests/released/scripts/hand-off.lua");
-
-/// Where the group is kept.
-enum Store {
-    Redis(RedisServer),
-    Postgres(Database, PostgresRegistry),
-}
-
-impl Store {
-    fn both() -> [Self; 2] {
-        let database = Database::new();
-        let registry = database.runtime.block_on(async {
-            let pool = PgPool::connect(&database.url()).await.unwrap();
-            PostgresRegistry::connect(&pool).await.unwrap()
-        });
-        [Self::Redis(RedisServer::start()), Self::Postgres(database, registry)]
-    }
-
-    fn url(&self) -> String {
-        match self {
-            Self::Redis(server) => server.url(),
-            Self::Postgres(database, _) => database.url(),
-        }
-    }
-
-    fn answer(&self, group: &Group, request: &Request) -> Answer {
-        match self {
-            Self::Redis(server) => {
-                let call = Call::lease(group, request);
-                let mut words = vec!["EVAL", call.script.text, "1", &call.key];
-                words.extend(call.arguments.iter().map(String::as_str));
-                parse_lease(&server.command::<String>(&words)).unwrap()
-            }
-            Self::Postgres(database, registry) => {
-                database.runtime.block_on(registry.lease(group, request.clone())).unwrap()
-            }
-        }
-    }
-
-    fn lose_data(&self) {
-        match self {
-            Self::Redis(server) => drop(server.command::<String>(&["FLUSHALL"])),
-            Self::Postgres(database, _) => {
-                database.execute("TRUNCATE n_and_i.groups_1, n_and_i.workers_1");
-            }
-        }
-    }
-}
-
-struct Worker<'a> {
-    store: &'a Store,
-    config: Config<Partitions>,
-    request: Request,
-    /// The number of the latest answer.
-    latest: u64,
-}
-
-impl<'a> Worker<'a> {
-    /// Creates a worker that knows the era. No lease expires during the test.
-    fn new(store: &'a Store, name: &str, partitions: i32) -> Self {
-        Self::at_interval(Duration::from_hours(1), store, name, partitions)
-    }
-
-    fn at_interval(interval: Duration, store: &'a Store, name: &str, partitions: i32) -> Self {
-        let config = Config::new("x", interval).unwrap();
-        let config = config.with_partitions(partitions).unwrap().with_worker_name(name).unwrap();
-        let id = name.bytes().fold(1, |id, byte| id * 256 + u128::from(byte));
-        let request = Request::new(WorkerId::from_u128(id), Says::Stays);
-        let mut worker = Self { store, config, request, latest: 0 };
-        worker.ask(Says::Stays, "");
-        worker
-    }
-
-    fn ask(&mut self, says: Says, returns: &str) {
-        (self.request.says, self.request.returns) = (says, returns.parse().unwrap());
-        match self.store.answer(self.config.group(), &self.request) {
-            Answer::Renewed(renewed) => {
-                (self.request.revision, self.latest) = (renewed.revision, renewed.number);
-            }
-            Answer::NewEra { era, number, .. } => {
-                (self.request.era, self.request.revision, self.latest) = (Some(era), 0, number);
-            }
-            _ => {}
-        }
-        self.request.number += 1;
-    }
-}
 
 /// The state, the partitions of each worker, those that stand by, and the partitions without an owner.
 fn seen(store: &Store) -> Value {
@@ -312,4 +222,21 @@ fn a_running_group_is_never_to_be_deleted() {
     let seen = report(&store.url(), &[]);
     has_problems(&seen, &["run by another version of n-and-i, which this program does not know"]);
     assert!(!seen.to_string().contains("delete"), "{seen}");
+}
+
+#[test]
+fn addresses_are_shown_and_escaped() {
+    for store in Store::both() {
+        let mut first = Worker::new(&store, "first", 4);
+        first.request.over = 1;
+        first.ask(Says::Stays, "");
+        assert_eq!(report(&store.url(), &[])["workers"][0].get("address"), Some(&Value::Null));
+        let address = "é\u{202e}:80";
+        first.publish(address);
+        let seen = report(&store.url(), &["--owner-of=a"]);
+        assert_eq!(seen["workers"][0]["address"], address);
+        assert_eq!(seen["owner_of"]["answers"][0]["address"], address);
+        assert!(look(&store.url(), &[]).1.contains(" s, address é\\u{202e}:80\n"));
+        assert!(look(&store.url(), &["--owner-of=a"]).1.ends_with(r" of 4, at é\u{202e}:80"));
+    }
 }

@@ -141,7 +141,7 @@ fn revoked_execute_and_a_fence_are_named() {
         REVOKE EXECUTE ON ALL ROUTINES IN SCHEMA n_and_i FROM PUBLIC"
     ));
     let seen = report(&database.url_of(name), &[]);
-    has_problems(&seen, &["lacks EXECUTE on admit_1, "]);
+    has_problems(&seen, &["lacks EXECUTE on add_note_columns_1, admit_1, "]);
     database.execute(
         &seen["findings"][0]["remedy"].as_str().unwrap().replace("the workers' user", name),
     );

@@ -1,0 +1,77 @@
+//! The result of `--list`: the groups of a server.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use serde::Serialize;
+
+use crate::connection::Store;
+use crate::escape;
+use crate::inspect::analyzer::{Analyzer, trial_config};
+use crate::inspect::group::State;
+use crate::inspect::inspector::Source;
+use crate::inspect::name::GroupName;
+use crate::inspect::report::{Finding, Report};
+
+/// Serialized directly for `--json`, so the field names are public.
+#[derive(Debug, Serialize)]
+pub(super) struct GroupList {
+    groups: Vec<Entry>,
+}
+
+#[derive(Debug, Serialize)]
+struct Entry {
+    #[serde(flatten)]
+    name: GroupName,
+    state: Option<State>,
+    sharing: Option<String>,
+    interval_ms: Option<u64>,
+    members: Option<u64>,
+    #[serde(skip)]
+    text: String,
+}
+
+impl GroupList {
+    /// Takes a snapshot of each group with this prefix. An empty prefix selects all groups.
+    pub(super) async fn read(store: Store, prefix: &str) -> Result<Self, Finding> {
+        let mut source = Source::new(store);
+        let tags = source.all_tags().await?;
+        let names = tags.iter().filter_map(|tag| GroupName::of_tag(tag));
+        let names: BTreeSet<_> =
+            names.filter(|name| prefix.is_empty() || name.prefix == prefix).collect();
+        let mut groups = Vec::new();
+        for name in names {
+            // Another program's key may resemble a group's.
+            let Ok(config) = trial_config(&name.prefix, &name.group) else { continue };
+            let report = source.snapshot(&mut Analyzer::new(config, None)).await;
+            if report.state != Some(State::Absent) {
+                groups.push(Entry::new(name, report));
+            }
+        }
+        Ok(Self { groups })
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.groups.is_empty()
+    }
+}
+
+impl Entry {
+    fn new(name: GroupName, report: Report) -> Self {
+        let text = escape::line(format_args!("{}: {}", report.title(), report.describe()));
+        let members = report.size.or(report.closed.last().map(|closed| closed.count));
+        let Report { state, sharing, interval_ms, .. } = report;
+        Self { name, state, sharing, interval_ms, members, text }
+    }
+}
+
+/// One line for each group.
+impl fmt::Display for GroupList {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_empty() {
+            return f.write_str("no groups");
+        }
+        let lines: Vec<_> = self.groups.iter().map(|entry| entry.text.as_str()).collect();
+        f.write_str(&lines.join("\n"))
+    }
+}

@@ -1,0 +1,29 @@
+//! The name of a group that was found in a store.
+
+use std::fmt;
+
+use serde::Serialize;
+
+/// A group's prefix and name.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
+pub(super) struct GroupName {
+    pub(super) prefix: String,
+    pub(super) group: String,
+}
+
+impl GroupName {
+    /// Parses a tag such as `prod:{feeds}`.
+    pub(super) fn of_tag(tag: &str) -> Option<Self> {
+        let (prefix, name) = tag.strip_suffix('}')?.split_once('{')?;
+        // No group has braces in its name. Workers use such keys to compare two registries.
+        (!name.contains(['{', '}']))
+            .then(|| Self { prefix: prefix.to_owned(), group: name.to_owned() })
+    }
+}
+
+impl fmt::Display for GroupName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.group)?;
+        if self.prefix.is_empty() { Ok(()) } else { write!(f, ", prefix {}", self.prefix) }
+    }
+}
