@@ -17,7 +17,7 @@ use std::time::Duration;
 use futures_lite::future::block_on;
 use n_and_i::{Config, Group, Registry as _, ServerTime};
 use n_and_i_core::partitions::{
-    Answer, Note, Notes, Request, Table, Terms, ViewReply, ViewRequest, ViewVersion,
+    Answer, Note, Notes, Phase, Request, Table, Terms, ViewReply, ViewRequest, ViewVersion,
 };
 use n_and_i_postgres::PostgresRegistry;
 use sqlx::PgPool;
@@ -126,8 +126,11 @@ impl<const MIXED: bool> Both<MIXED> {
             }
             (ViewReply::View(rust), ViewReply::View(sql)) => {
                 self.versions.translate(&mut rust.version, sql.version);
-                // The reference stores no names.
-                sql.workers.iter_mut().for_each(|worker| worker.name = None);
+                for worker in rust.workers.iter_mut().chain(&mut sql.workers) {
+                    // The reference stores no names. A leaving worker's target is unused: only the SQL resets it.
+                    worker.name = None;
+                    worker.target.take_if(|_| worker.phase == Phase::Leaving);
+                }
             }
             _ => {}
         }
