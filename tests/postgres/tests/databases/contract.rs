@@ -8,7 +8,7 @@ use n_and_i_tokio::Tokio;
 use super::Database;
 
 /// All checks of groups that share by partitions.
-const ALL: usize = 14;
+const ALL: usize = 16;
 
 fn complete(report: &Report) {
     println!("{report}");
