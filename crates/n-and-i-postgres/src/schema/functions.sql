@@ -736,15 +736,18 @@ $$;
 
 -- The fast path. Nearly every request is a plain renewal in a stable group, which touches only two rows. Scalar arguments
 -- parse faster than a row, and the clock is read inline, because calling clock_1 would take a fifth of the time.
--- With `annotates`, the reply is that of `annotate_1`. Without it, the columns for notes may be missing.
+-- With `annotates`, the reply is that of `annotate_1`.
 CREATE OR REPLACE FUNCTION n_and_i.serve_renewal_1(
     in_group text, length int, count int, id uuid, request bigint, in_era text, known bigint, over bigint, annotates boolean
 ) RETURNS text LANGUAGE plpgsql AS $$
+#variable_conflict use_column
 DECLARE
+    -- These stand in for the columns of the same names, until an upgrade has added them.
+    note_stamp bigint;
+    note_number bigint;
     half bigint := length * 500::bigint;
     now bigint := date_part('epoch', clock_timestamp()) * 1000000;
     g record;
-    w record;
     reply text;
     -- As in lease_1.
     settings text := set_config('lock_timeout', '1s', true) || set_config('synchronous_commit', 'local', true);
@@ -756,18 +759,18 @@ BEGIN
     WHERE mine.name = in_group AND mine.generation >= (now - half) / 1000000 AND mine.era = in_era
         AND mine.calm IS NOT NULL AND mine.oldest > over
         AND date_part('epoch', clock_timestamp()) * 1000000 - mine.asked BETWEEN 0 AND half
-    RETURNING * INTO g;
+    RETURNING mine.answers, mine.asked, mine.calm, mine.members, mine.oldest, mine.token, note_stamp INTO g;
     IF FOUND THEN
         -- A restored row has an earlier generation than the live one, or an answer before the oldest if it was evicted.
         UPDATE n_and_i.workers_1 AS own
         SET generation = request / 128, number = request, answer = g.answers, asked = g.asked
         WHERE own.group_name = in_group AND own.worker = id AND own.generation = (request - 1) / 128
             AND own.settled = g.calm AND own.revision = known AND own.number < request AND own.answer >= g.oldest
-        RETURNING * INTO w;
+        RETURNING note_number INTO note_number;
         IF FOUND AND annotates THEN
             -- A stable group has no unowned partitions.
             RETURN concat_ws(' ', 'same', g.answers, known, g.members,
-                'v', n_and_i.version_1(in_era, g.shape, g.token, g.note_stamp, ''), coalesce(w.note_number, 0));
+                'v', n_and_i.version_1(in_era, g.calm, g.token, g.note_stamp, ''), coalesce(note_number, 0));
         ELSIF FOUND THEN
             RETURN concat_ws(' ', 'same', g.answers, known, g.members);
         END IF;
