@@ -122,7 +122,7 @@ impl<const MIXED: bool> Both<MIXED> {
         let mut found = block_on(self.registry.view(&group(terms), request.clone())).unwrap();
         match (&mut expected, &mut found) {
             (ViewReply::Version(rust), ViewReply::Version(sql)) => {
-                self.versions.translate(rust, *sql)
+                self.versions.translate(rust, *sql);
             }
             (ViewReply::View(rust), ViewReply::View(sql)) => {
                 self.versions.translate(&mut rust.version, sql.version);

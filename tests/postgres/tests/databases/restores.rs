@@ -55,7 +55,9 @@ impl Site {
             SELECT 'DROP ROUTINE ' || string_agg(oid::regprocedure::text, ', ') || ' CASCADE' FROM pg_proc
             WHERE pronamespace = 'n_and_i'::regnamespace AND proname NOT IN ('lease_1', 'renew_1', 'clock_1', 'server_1')
         ); END $$";
-        execute(&self.pool, &format!("{drop_routines}; {RELEASED_SCHEMA}")).await;
+        let drop_columns = "ALTER TABLE n_and_i.groups_1 DROP note_stamp;
+            ALTER TABLE n_and_i.workers_1 DROP note_number, DROP note";
+        execute(&self.pool, &format!("{drop_columns}; {drop_routines}; {RELEASED_SCHEMA}")).await;
     }
 
     /// Sends a worker's next request to a group that never expires during a test, and applies the answer.

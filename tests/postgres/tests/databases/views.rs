@@ -155,10 +155,10 @@ async fn stuck_reads_cost_a_renewal_neither_a_connection_nor_a_lock() {
     let mut owner = Owner::start(&pool).await;
     owner.assert_publishes(1, &"é".repeat(Note::MAX_LEN / 2)).await;
     // Reads call this function, and plain renewals do not.
-    let stick = "CREATE OR REPLACE FUNCTION n_and_i.clock_1() RETURNS bigint LANGUAGE sql
+    let slow_clock = "CREATE OR REPLACE FUNCTION n_and_i.clock_1() RETURNS bigint LANGUAGE sql
         AS 'SELECT 0::bigint FROM pg_sleep(60)'";
     let admin = database.pool(1);
-    execute(&admin, stick).await;
+    execute(&admin, slow_clock).await;
     let read = |owner: Owner| async move { owner.view(ViewRequest::Read).await };
     let mut reads: JoinSet<_> = (0..10).map(|_| read(owner.clone())).collect();
     let stuck = "SELECT count(*)::text FROM pg_stat_activity
