@@ -47,7 +47,11 @@ async fn postgres_finds_the_partitions_of_names_numbers_and_uuids() {
 }
 
 /// Compares the generated column that the page gives for this `argument` with the library.
-async fn check_uuids(database: &mut PgConnection, argument: &str, partition_of: impl Fn(Uuid) -> i32) {
+async fn check_uuids(
+    database: &mut PgConnection,
+    argument: &str,
+    partition_of: impl Fn(Uuid) -> i32,
+) {
     let hash = quoted(&format!("| `partition_of({argument})` | `"), "`");
     run(database, "DROP TABLE feeds; CREATE TABLE feeds (id uuid)").await;
     run(database, &quoted("-- PostgreSQL\n", ";").replace("md5(url)", hash)).await;
