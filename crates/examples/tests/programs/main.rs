@@ -190,5 +190,10 @@ fn the_registry_keeps_the_contract() {
     let directory = tempfile::tempdir().unwrap();
     let open = async || SqliteRegistry::open(directory.path().join("groups")).unwrap();
     let report = smol::block_on(Contract::new().check(Smol::new(), open)).unwrap();
-    assert!(report.passed.iter().any(|passed| passed.check == Check::Workers), "{report}");
+    for check in [Check::Workers, Check::View, Check::Listing] {
+        assert!(
+            report.passed.iter().any(|passed| passed.check == check && passed.note.is_none()),
+            "{report}"
+        );
+    }
 }

@@ -29,6 +29,13 @@ pub enum ViewRequest {
     Version,
 }
 
+impl ViewRequest {
+    /// Returns whether the request can change stored data.
+    pub const fn is_write(&self) -> bool {
+        matches!(self, Self::Publish { .. })
+    }
+}
+
 /// The registry's reply to a [`ViewRequest`].
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
@@ -138,7 +145,8 @@ pub struct WorkerView {
     pub is_silent: bool,
     /// The fencing token of the latest grant.
     pub token: i64,
-    /// How many partitions the worker should own; `None` until its first request after a membership change.
+    /// How many partitions a member should own; `None` until its first request after a membership change. It has no
+    /// meaning in the other phases.
     pub target: Option<u32>,
     /// The assigned partitions, including those that are draining.
     pub partitions: PartitionSet,

@@ -4,6 +4,7 @@
 mod answers;
 mod broken;
 mod machine;
+mod notes;
 mod scenarios;
 mod text;
 mod world;

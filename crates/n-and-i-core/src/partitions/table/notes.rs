@@ -28,7 +28,7 @@ pub struct Notes {
 
 impl Notes {
     /// Adds the view's version and the number of the worker's note to an answer, and deletes the notes of departed
-    /// workers. Call it after [`Table::answer`], in the same transaction.
+    /// workers. Call it after [`Table::answer`], in the same transaction. Saving the notes afterwards is optional.
     pub fn annotate(&mut self, table: Option<&Table>, worker: WorkerId, answer: &mut Answer) {
         let Some(table) = table else { return };
         self.prune(table);
@@ -37,7 +37,7 @@ impl Notes {
         }
     }
 
-    /// Applies a request, and returns the reply. The notes need saving only after [`ViewRequest::Publish`].
+    /// Applies a request, and returns the reply. The notes need saving only after [a write](ViewRequest::is_write).
     pub fn answer(
         &mut self,
         table: Option<&Table>,

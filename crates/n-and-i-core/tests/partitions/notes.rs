@@ -1,0 +1,81 @@
+//! Notes: their bounds, their text, and when they are lost.
+
+use n_and_i_core::partitions::{
+    Answer, InvalidNote, Note, Notes, Renewed, Request, Says, Table, ViewRequest,
+};
+use n_and_i_core::{ServerTime, WorkerId};
+
+const WORKER: WorkerId = WorkerId::from_u128(7);
+
+#[derive(Clone, Default)]
+struct Stored {
+    table: Option<Table>,
+    notes: Notes,
+}
+
+impl Stored {
+    /// Sends a request, and repeats it in the era that the table announces.
+    fn send(&mut self, says: Says, micros: u64) -> Renewed {
+        let (mut request, at) = (Request::new(WORKER, says), ServerTime::from_micros(micros));
+        (request.number, request.revision) = (micros, 1);
+        loop {
+            let mut answer =
+                Table::answer(&mut self.table, crate::world::terms(4), &request, at, Some(1));
+            self.notes.annotate(self.table.as_ref(), WORKER, &mut answer);
+            match answer {
+                Answer::NewEra { era, .. } => request.era = Some(era),
+                Answer::Renewed(renewed) => return renewed,
+                other => panic!("{other:?}"),
+            }
+        }
+    }
+
+    fn publish(&mut self, text: &str, micros: u64) {
+        let request = ViewRequest::Publish { worker: WORKER, note: Note::new(1, text).unwrap() };
+        self.notes.answer(self.table.as_ref(), &request, ServerTime::from_micros(micros));
+    }
+
+    fn with_note(text: &str) -> Self {
+        let mut stored = Self::default();
+        stored.send(Says::Stays, 1);
+        stored.publish(text, 2);
+        assert_eq!(stored.send(Says::Stays, 3).note, 1);
+        stored
+    }
+}
+
+#[test]
+fn a_note_is_one_bounded_line() {
+    assert_eq!(Note::new(0, ""), Err(InvalidNote::Number(0)));
+    assert_eq!(Note::new(u64::MAX, ""), Err(InvalidNote::Number(u64::MAX)));
+    assert_eq!(Note::new(1, "x".repeat(65_537)), Err(InvalidNote::Length(65_537)));
+    let error = Note::new(1, "a\nb").unwrap_err().to_string();
+    assert_eq!(error, r"note contains '\n', must have no control characters");
+}
+
+#[test]
+fn notes_survive_as_text() {
+    for stored in [Stored::default(), Stored::with_note(""), Stored::with_note(" a  ü ")] {
+        assert_eq!(stored.notes.to_string().parse(), Ok(stored.notes));
+    }
+    assert!("0-1 2\nno note".parse::<Notes>().is_err());
+}
+
+#[test]
+fn a_worker_learns_that_its_note_went_with_its_record_or_its_era() {
+    let mut readmitted = Stored::with_note("a");
+    readmitted.send(Says::Leaves, 4);
+    assert_eq!(readmitted.send(Says::Stays, 5).note, 0);
+    let mut emptied = Stored { table: None, ..Stored::with_note("a") };
+    assert_eq!(emptied.send(Says::Stays, 5).note, 0);
+}
+
+#[test]
+fn a_note_after_a_rollback_does_not_repeat_the_version() {
+    let mut stored = Stored::default();
+    stored.send(Says::Stays, 1);
+    let mut restored = stored.clone();
+    stored.publish("lost", 2);
+    restored.publish("other", 4);
+    assert_ne!(stored.send(Says::Stays, 3).version, restored.send(Says::Stays, 5).version);
+}
