@@ -67,12 +67,7 @@ impl<const MIXED: bool> Both<MIXED> {
     ) -> Answer {
         let call = Call::lease(&group(terms), request);
         let is_released = MIXED && self.rollout.is_released(request.worker);
-        let text = if is_released {
-            include_str!("../../../released/scripts/leases.lua")
-        } else {
-            &crate::text_arguments::enforce(call.script.text)
-        };
-        let said = Staged { connection: &mut self.connection, at, server }.eval(text, &call);
+        let said = Staged { connection: &mut self.connection, at, server }.eval(&call, is_released);
         scripts::parse_lease(&said).unwrap()
     }
 }

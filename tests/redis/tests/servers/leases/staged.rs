@@ -1,5 +1,7 @@
 //! Runs scripts on a server that is told what the time is and which server it is.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
@@ -10,6 +12,13 @@ use redis::Connection;
 
 use crate::text_arguments::enforce;
 
+const RELEASED: &str = include_str!("../../../../released/scripts/leases.lua");
+
+thread_local! {
+    /// The hashes of the scripts on this thread's server.
+    static LOADED: RefCell<BTreeMap<(&'static str, bool), String>> = RefCell::default();
+}
+
 pub(super) struct Staged<'a> {
     pub(super) connection: &'a mut Connection,
     pub(super) at: ServerTime,
@@ -17,14 +26,27 @@ pub(super) struct Staged<'a> {
 }
 
 impl Staged<'_> {
-    pub(super) fn eval(&mut self, text: &str, call: &Call) -> String {
+    /// Loads a script that takes the time and the server's id from its keys. Returns its hash.
+    fn load(connection: &mut Connection, text: &str) -> String {
         let text = text.replace("call('TIME')", "{ KEYS[2], KEYS[3] }");
         let text = text.replace("try('INFO', 'replication')", "('master_replid:' .. KEYS[4])");
+        redis::cmd("SCRIPT").arg("LOAD").arg(text).query(connection).unwrap()
+    }
+
+    /// Runs the call's script, or else the lease script of release 601fc46.
+    pub(super) fn eval(&mut self, call: &Call, is_released: bool) -> String {
+        let hash = LOADED.with_borrow_mut(|loaded| {
+            let load = || {
+                let text = if is_released { RELEASED } else { &enforce(call.script.text) };
+                Self::load(self.connection, text)
+            };
+            loaded.entry((call.script.sha1, is_released)).or_insert_with(load).clone()
+        });
         let micros = self.at.as_micros();
         let run = redis::pipe()
             .atomic()
-            .cmd("EVAL")
-            .arg(text)
+            .cmd("EVALSHA")
+            .arg(hash)
             .arg(4)
             .arg(&call.key)
             .arg(micros / 1_000_000)
@@ -54,6 +76,6 @@ impl Client for Staged<'_> {
         _: &'static str,
         call: &Call,
     ) -> Result<Answer, RegistrationError> {
-        Ok(Answer::Text(self.eval(&enforce(call.script.text), call)))
+        Ok(Answer::Text(self.eval(call, false)))
     }
 }
