@@ -13,6 +13,7 @@ pub(super) const LEASE: Script = Script {
         include_str!("partitions/request.lua"),
         include_str!("partitions/layout.lua"),
         include_str!("partitions/renewal.lua"),
+        include_str!("partitions/codecs.lua"),
         include_str!("partitions/sets.lua"),
         include_str!("partitions/storage.lua"),
         include_str!("partitions/era.lua"),
@@ -21,7 +22,7 @@ pub(super) const LEASE: Script = Script {
         include_str!("partitions/expiry.lua"),
         include_str!("partitions/main.lua")
     ),
-    sha1: "3850c559c789ea0a71754a7196ec45fcac59eb22",
+    sha1: "f8076f66693a026efa937393583f1180a9fd87da",
 };
 
 impl Call {

@@ -15,11 +15,12 @@ pub(super) const VIEW: Script = Script {
     text: concat!(
         include_str!("view/request.lua"),
         include_str!("partitions/layout.lua"),
+        include_str!("partitions/codecs.lua"),
         include_str!("view/publish.lua"),
         include_str!("view/read.lua"),
         include_str!("view/main.lua")
     ),
-    sha1: "739e255ecd9d0b213d34a762366b6941a7f9c797",
+    sha1: "8096228263dab900bf2e165f6f74d4e18360450d",
 };
 
 /// Serves [`Registry::view`](crate::Registry::view). It reads a large view in pages, so that renewals run in between.

@@ -8,38 +8,31 @@ local caller_field = 'w' .. request.worker
 local first_read = try('HMGET', key, 'table', caller_field, 'more', 'stamp', 'v' .. request.worker)
 local stored_header, stored_caller, stored_more, stored_stamp, stored_receipt = unpack(first_read)
 
--- Renews the lease and returns the reply. Returns nil, without writing, if any step of main.lua has more to do.
-local function renew()
+-- Renews the lease and replies, unless any step of main.lua has more to do. This is no function, because Lua would allocate
+-- a cell for each variable that the function captures.
+if request.is_plain and request.intent == 'stays' and stored_header and stored_caller then
   local terms, era, stable_generation, oldest_answer, members, watermark, answers, last_request, trailer =
     split_header(stored_header)
   local caller_generation, revision, number, _, rest = split_record(stored_caller)
-  -- Only workers on the table's terms learn its era, so the terms need no check.
-  local is_current = request.era == era and request.revision == revision + 0 and request.number > number
-  if not is_current or caller_generation ~= stable_generation then
-    return nil
-  end
   local interval, idle = interval_of(terms), now - last_request
   local trailer_deadline, refused_summary = split_trailer(trailer)
+  -- Only workers on the table's terms learn its era, so the terms need no check.
+  local is_current = request.era == era and request.revision == revision + 0 and request.number > number
+  local is_stable = caller_generation == stable_generation and now < trailer_deadline
   local needs_sweep, needs_grace_period = request.watermark >= oldest_answer, idle < 0 or idle > interval / 2
-  if needs_sweep or needs_grace_period or now >= trailer_deadline then
-    return nil
-  end
 
-  local is_first_of_interval = now % interval < idle
-  if is_first_of_interval then
-    call('PEXPIRE', key, format('%.0f', TTL_INTERVALS * interval / 1000))
+  if is_current and is_stable and not (needs_sweep or needs_grace_period) then
+    local is_first_of_interval = now % interval < idle
+    if is_first_of_interval then
+      call('PEXPIRE', key, format('%.0f', TTL_INTERVALS * interval / 1000))
+    end
+    local answer, at = format(PADDED, answers + 1), format(PADDED, now)
+    watermark = request.watermark > watermark and request.watermark or watermark
+    call('HSET', key,
+      'table', join_header(terms, era, stable_generation, oldest_answer, members, watermark, answer, at, trailer),
+      caller_field, join_record(caller_generation, revision, request.number, answer, rest))
+    return 'same ' .. answer .. ' ' .. revision .. ' ' .. members .. refused_summary .. ' v '
+      .. join_version(era, stable_generation, token_of(stored_more), stored_stamp) .. ' ' .. note_number_of(stored_receipt)
   end
-  local answer = format(PADDED, answers + 1)
-  watermark = request.watermark > watermark and request.watermark or watermark
-  call('HSET', key,
-    'table', join_header(terms, era, stable_generation, oldest_answer, members, watermark, answer, format(PADDED, now), trailer),
-    caller_field, join_record(caller_generation, revision, request.number, answer, rest))
-  return 'same ' .. answer .. ' ' .. revision .. ' ' .. members .. refused_summary
-    .. ' v ' .. join_version(era, stable_generation, token_of(stored_more), stored_stamp) .. ' ' .. note_number_of(stored_receipt)
-end
-
-local renewed = request.is_plain and request.intent == 'stays' and stored_header and stored_caller and renew()
-if renewed then
-  return renewed
 end
 

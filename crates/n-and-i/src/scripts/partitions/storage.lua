@@ -1,5 +1,4 @@
 -- Loads and saves the table. The steps change it in memory only, so a request can still discard its changes.
-local layout = full_layout()
 
 -- The table, and its parts as they were loaded. `loaded` is nil once a new table replaces the stored one.
 local state, loaded

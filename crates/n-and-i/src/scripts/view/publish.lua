@@ -1,6 +1,5 @@
 -- Publishing. The lease script deletes a note with its worker, but the script of release 601fc46 does not. So each note
 -- also has a ticket in a queue, and each worker's first note pays for checking the oldest tickets.
-local layout = full_layout()
 
 -- More than one, so that abandoned notes are deleted faster than they arise.
 local TICKETS_TO_CHECK = 8

@@ -1,7 +1,7 @@
 -- The view: publishes a worker's note, or reads the group. It never changes the lease table or the key's time to live.
 --
--- ../view.rs concatenates this file, ../partitions/layout.lua and the other files of this folder. `Notes` in n-and-i-core
--- is the reference implementation.
+-- ../view.rs concatenates this file, the lease table's layout.lua and codecs.lua, and the other files of this folder.
+-- `Notes` in n-and-i-core is the reference implementation.
 local call, try = redis.call, redis.pcall
 local format, match, sub = string.format, string.match, string.sub
 
