@@ -9,6 +9,7 @@
 //! | an operation | `OPERATIONS` in `release.rs` |
 //! | a documented limit of the guarantees | `history.rs` |
 
+mod catalog;
 mod consumer;
 mod deployment;
 mod history;

@@ -11,7 +11,7 @@ use support::{config, lease};
 struct Global;
 
 impl AnyRuntime for Global {
-    fn discover<R: Registry>(registry: R, config: Config) -> Peers {
+    fn discover<R: Registry, S>(registry: R, config: Config<S>) -> Peers<S> {
         discover(registry, config)
     }
 

@@ -16,14 +16,14 @@ use n_and_i::{
     boot_time,
 };
 
-use crate::{Members, eventually, unique_name};
+use crate::{Members, changing_tasks, eventually, unique_name};
 
 const INTERVAL: Duration = Duration::from_millis(150);
 
 /// A runtime, as its adapter has it.
 pub trait AnyRuntime {
     /// Joins a group.
-    fn discover<R: Registry>(registry: R, config: Config) -> Peers;
+    fn discover<R: Registry, S>(registry: R, config: Config<S>) -> Peers<S>;
 
     /// Runs a task to its end.
     fn spawn(task: impl Future<Output = ()> + Send + 'static);
@@ -41,6 +41,8 @@ macro_rules! any_runtime {
             a_registry_that_panics_ends_its_own_worker_only
             a_consumer_that_blocks_a_thread_of_its_own_does_not_matter_to_others
             the_consumer_may_live_on_any_thread
+            a_singleton_is_handed_over
+            tasks_follow_their_source
         );
     };
     ($runtime:ty: $($test:ident)+) => {
@@ -163,6 +165,22 @@ pub fn the_consumer_may_live_on_any_thread<T: AnyRuntime>() {
     let mut peers = T::discover(MemoryRegistry::new(), config());
     let consumer = thread::spawn(move || drop(lease(&mut peers)));
     consumer.join().expect("a lease is handed over");
+}
+
+pub fn tasks_follow_their_source<T: AnyRuntime>() {
+    let registry = MemoryRegistry::new();
+    changing_tasks::tasks_follow_their_source(
+        |config| T::discover(registry.clone(), config),
+        T::spawn,
+    );
+}
+
+pub fn a_singleton_is_handed_over<T: AnyRuntime>() {
+    let registry = MemoryRegistry::new();
+    changing_tasks::a_singleton_is_handed_over(
+        |config| T::discover(registry.clone(), config),
+        T::spawn,
+    );
 }
 
 /// A registry with a bug.

@@ -2,6 +2,7 @@
 #![allow(clippy::missing_panics_doc, clippy::missing_errors_doc, reason = "a test wants to fail")]
 
 pub mod any_runtime;
+pub mod changing_tasks;
 mod cluster;
 mod example;
 #[cfg(feature = "tokio")]

@@ -12,21 +12,26 @@ use n_and_i::{Lease, Partition, Partitions, Peers, Reason};
 use n_and_i_tokio::spawned;
 use tokio::task::JoinSet;
 
-use super::TASKS;
 use super::profile::{Consumer, FanOut, Gate, Loop};
 use super::task::{InjectedPanic, Outcome, Worker};
+use super::{TASKS, catalog};
 
 /// Runs the consumer of a worker that shares by partitions.
 pub(super) async fn by_partition(peers: Peers<Partitions>, worker: Arc<Worker>) {
     let shared = Arc::clone(&worker);
     let work = move |partition| serve_partition(partition, shared);
     let outcome = match worker.release.consumer.main_loop {
-        Loop::RunEach => peers.run_each(work).await,
+        Loop::RunTasks => catalog::run_tasks(peers, Arc::clone(&worker)).await,
+        Loop::Singleton if worker.release.partitions == Some(1) => {
+            worker.ledger.lock().count("singletons", 1);
+            peers.run_singleton(work).await
+        }
+        Loop::RunEach | Loop::Singleton => peers.run_each(work).await,
         Loop::Spawned => peers.run_each(spawned(work)).await,
         Loop::Next | Loop::Stream | Loop::Run => return by_lease(peers, worker).await,
     };
-    worker.note(format_args!("run_each returns {outcome:?}"));
-    worker.check(worker.is_stopping(), "run_each returned without a stop");
+    worker.note(format_args!("the loop returns {outcome:?}"));
+    worker.check(worker.is_stopping(), "the loop returned without a stop");
 }
 
 /// Runs a consumer that works on whole leases. A failure ends the worker, and the deployment replaces its process.
@@ -35,7 +40,7 @@ pub(super) async fn by_lease<S>(peers: Peers<S>, worker: Arc<Worker>) {
         match worker.release.consumer.main_loop {
             Loop::Next => next_loop(peers, &worker).await,
             Loop::Stream => stream_loop(peers, &worker).await,
-            Loop::Run | Loop::RunEach | Loop::Spawned => {
+            Loop::Run | Loop::RunEach | Loop::Spawned | Loop::RunTasks | Loop::Singleton => {
                 peers.run(async |lease| serve_lease(&lease, &worker).await).await
             }
         }

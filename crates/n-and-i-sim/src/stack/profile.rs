@@ -25,6 +25,10 @@ pub(super) enum Loop {
     RunEach,
     /// `run_each` with `spawned`. Pairs use `run` instead.
     Spawned,
+    /// `run_tasks`. Pairs use `run` instead.
+    RunTasks,
+    /// `run_singleton` if the group has one partition, and otherwise like `RunEach`.
+    Singleton,
 }
 
 /// How the tasks of one partition share the `Partition`.
@@ -53,8 +57,10 @@ impl Consumer {
                 Loop::Stream,
                 Loop::Run,
                 Loop::RunEach,
-                Loop::RunEach,
+                Loop::Singleton,
                 Loop::Spawned,
+                Loop::RunTasks,
+                Loop::RunTasks,
             ]),
             fan_out: random.pick(&[
                 FanOut::Reference,

@@ -39,8 +39,20 @@ fn generated_services_keep_the_guarantees() {
 
     let faults = Fault::ALL.iter().map(|fault| fault.as_str());
     let operations = OPERATIONS.iter().map(|(name, _)| *name);
-    let events =
-        ["owner changes", "recoveries", "failures", "panics", "resumed in live()", "spawned"];
+    let events = [
+        "owner changes",
+        "recoveries",
+        "failures",
+        "panics",
+        "resumed in live()",
+        "spawned",
+        "singletons",
+        "added tasks",
+        "changed tasks",
+        "removed tasks",
+        "failed loads",
+        "reloads",
+    ];
     for name in faults.chain(operations).chain(events) {
         assert!(coverage.contains_key(name), "the search never reached {name:?}");
     }

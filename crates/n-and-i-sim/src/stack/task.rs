@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 use futures_util::FutureExt;
-use n_and_i::{DrainWindow, Lease, Partition};
+use n_and_i::{DrainWindow, Lease, Partition, Task};
 
 use super::ledger::{CLEAN_UP, Job, Owner, SharedLedger};
 use super::profile::Gate;
@@ -194,16 +194,16 @@ impl Worker {
         self.random.lock().unwrap()
     }
 
-    fn chance_in_storm(&self, probability: f64) -> bool {
+    pub(super) fn chance_in_storm(&self, probability: f64) -> bool {
         self.random().chance(probability) && self.ledger.lock().history.is_storming
     }
 
-    fn up_to(&self, longest: Duration) -> Duration {
+    pub(super) fn up_to(&self, longest: Duration) -> Duration {
         longest.mul_f64(self.random().unit())
     }
 }
 
-/// The methods that `Lease` and `Partition` have in common.
+/// The methods that `Lease`, `Partition` and `Task` have in common.
 pub(super) trait Ownership: Sync {
     fn is_live(&self) -> bool;
     fn may_finish(&self) -> bool;
@@ -245,5 +245,9 @@ impl<S> Ownership for Lease<S> {
 }
 
 impl Ownership for Partition {
+    forward_to_inherent_methods!();
+}
+
+impl Ownership for Task<u8, u32> {
     forward_to_inherent_methods!();
 }

@@ -1,6 +1,10 @@
 //! Ownership as the user's code sees it, through the driver and the consumer loops, on Tokio's paused clock.
 
+mod loads;
 mod moved;
 mod outages;
+mod service;
 mod shapes;
+mod singleton;
+mod tasks;
 mod world;

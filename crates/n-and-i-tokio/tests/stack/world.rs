@@ -138,12 +138,17 @@ impl Ledger {
         Job(self.clone(), task)
     }
 
+    /// Fails on any violation so far.
+    pub(crate) fn check(&self) {
+        let violation = self.0.lock().unwrap().violations.first().cloned();
+        assert_eq!(violation, None);
+    }
+
     /// Returns how many tasks are served in the next `seconds`, and by whom. Fails on any violation so far.
     pub(crate) async fn served_within(&self, seconds: f64) -> (usize, Vec<u32>) {
         self.0.lock().unwrap().served.clear();
         pass(seconds).await;
-        let violation = self.0.lock().unwrap().violations.first().cloned();
-        assert_eq!(violation, None);
+        self.check();
         let (tasks, workers): (BTreeSet<_>, BTreeSet<_>) =
             self.0.lock().unwrap().served.iter().copied().unzip();
         (tasks.len(), workers.into_iter().collect())

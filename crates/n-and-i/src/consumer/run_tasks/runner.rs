@@ -5,7 +5,7 @@ use std::fmt::{Debug, Display};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use futures_core::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -94,18 +94,16 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
             while let Poll::Ready(Some((task, outcome))) = runs.poll_next_unpin(cx) {
                 self.handle_end(Arc::as_ref(&task), outcome);
             }
-            if self.subscription.is_none() && runs.is_empty() {
-                return Poll::Ready(());
-            }
             let spent = budget.refill() + self.poll_deliveries(cx);
             self.poll_timer(cx);
             self.poll_outputs(cx, |task, receipt| {
                 runs.push(run(task, work.clone(), budget, receipt))
             });
             if spent > 0 {
-                _ = self.shared.budget.poll_spend(cx, spent);
+                ready!(self.shared.budget.poll_spend(cx, spent));
             }
-            Poll::Pending
+            let is_drained = self.subscription.is_none() && runs.is_empty();
+            if is_drained { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
     }

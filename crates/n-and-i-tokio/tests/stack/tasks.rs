@@ -1,0 +1,122 @@
+//! `run_tasks`: how runs start, end and restart.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use n_and_i_tokio::{ReloadError, TaskSource};
+
+use crate::service::Service;
+use crate::world::{Server, join, partitions, pass};
+
+#[tokio::test(start_paused = true)]
+async fn a_periodic_load_adds_changes_and_removes_tasks() {
+    let (service, _) = Service::start(Server::new().link(), &[(0, "a"), (4, "a"), (8, "a")]).await;
+    service.set(&[(0, "a"), (4, "b"), (12, "a")]);
+    pass(9.5).await;
+    assert_eq!(service.live(), [(0, "a"), (4, "a"), (8, "a")]);
+    pass(1.0).await;
+    assert_eq!(service.live(), [(0, "a"), (4, "b"), (12, "a")]);
+    assert_eq!([0, 4, 8, 12].map(|key| service.starts(key)), [1, 2, 1, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_run_waits_until_the_old_one_returns_or_is_cancelled() {
+    for (behaviour, seconds) in [("takes 3 s at the end", 3.0), ("hangs", 20.0)] {
+        let (service, worker) = Service::start(Server::new().link(), &[(0, behaviour)]).await;
+        let old = service.state().runs[0].clone();
+        let closed = tokio::spawn(old.drain_window().closed());
+        for rows in [&[(0, "b")][..], &[], &[(0, "c")]] {
+            service.set(rows);
+            worker.reloader.reload().await.unwrap();
+        }
+        pass(seconds - 0.1).await;
+        assert_eq!((service.live(), old.may_finish(), closed.is_finished()), (vec![], true, false));
+        pass(0.2).await;
+        assert_eq!((service.live(), service.starts(0)), (vec![(0, "c")], 2));
+        assert!(!old.may_finish() && closed.is_finished());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_restarts_alone_with_backoff_and_at_once_when_it_changes() {
+    let rows = [(0, "a"), (4, "fails"), (8, "panics"), (12, "returns")];
+    let (service, worker) = Service::start(Server::new().link(), &rows).await;
+    // After 1, 2, 4 and 8 seconds, each with up to half as much jitter.
+    pass(25.0).await;
+    assert_eq!(rows.map(|(key, _)| service.starts(key)), [1, 5, 5, 5]);
+    service.set(&[(0, "a"), (4, "repaired")]);
+    worker.reloader.reload().await.unwrap();
+    assert_eq!(service.live(), [(0, "a"), (4, "repaired")]);
+    pass(100.0).await;
+    assert_eq!(rows.map(|(key, _)| service.starts(key)), [1, 6, 5, 5]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_partition_moves_when_all_its_tasks_have_ended() {
+    let server = Server::new();
+    let rows =
+        [(0, "a"), (1, "fails at the end"), (2, "a"), (4, "hangs"), (6, "takes 3 s at the end")];
+    let (service, old) = Service::start(server.link(), &rows).await;
+    service.join(server.link(), 1, 4);
+    pass(1.0).await;
+    old.handle.stop();
+    pass(2.9).await;
+    assert_eq!([0, 2].map(|key| service.starts(key)), [1, 1]);
+    pass(15.0).await;
+    assert_eq!([0, 1, 2].map(|key| service.starts(key)), [1, 2, 2]);
+    pass(10.0).await;
+    assert_eq!(service.live(), rows);
+    assert_eq!(old.result.await.unwrap(), Err("no connection"));
+    assert_eq!(old.reloader.reload().await, Err(ReloadError::Stopped));
+}
+
+#[tokio::test(start_paused = true)]
+async fn tasks_outlast_a_short_outage_and_need_a_new_load_after_a_long_one() {
+    let (link, rows) = (Server::new().link(), [(0, "a"), (1, "hangs")]);
+    let (service, _) = Service::start(link.clone(), &rows).await;
+    link.cut_for(5.0).await;
+    pass(10.0).await;
+    assert_eq!((service.live(), service.starts(0)), (rows.into(), 1));
+    service.state().loader = "fails";
+    link.cut_for(30.0).await;
+    pass(30.0).await;
+    assert_eq!(service.live(), []);
+    service.state().loader = "works";
+    pass(10.1).await;
+    assert_eq!((service.live(), service.starts(0)), (rows.into(), 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_tasks_that_wake_together_leave_turns_for_the_driver() {
+    const TASKS: u32 = 10_000;
+    for count in [1, 251] {
+        let jobs = Arc::new(AtomicU32::new(0));
+        let counter = Arc::clone(&jobs);
+        let source =
+            TaskSource::new(async |_| std::io::Result::Ok((0..TASKS).map(|key| (key, ()))));
+        let peers = join(Server::new().link(), partitions(count));
+        let handle = peers.handle();
+        let tasks = peers.run_tasks(source, async move |task| {
+            counter.fetch_add(1, Ordering::Relaxed);
+            while task.live().await {
+                task.pause(Duration::from_secs(5)).await;
+                if counter.fetch_add(1, Ordering::Relaxed) + 1 == 2 * TASKS {
+                    handle.stop();
+                }
+            }
+            std::io::Result::Ok(())
+        });
+        // Other runtimes have no cooperative budget to rely on.
+        let mut tasks = Box::pin(tokio::task::unconstrained(tasks));
+        let watched = std::future::poll_fn(|cx| {
+            let before = jobs.load(Ordering::Relaxed);
+            let polled = tasks.as_mut().poll(cx);
+            let in_one_poll = jobs.load(Ordering::Relaxed) - before;
+            assert!(in_one_poll <= 512, "{in_one_poll} jobs after {before}, {count} partitions");
+            polled
+        });
+        watched.await.unwrap();
+        assert_eq!(jobs.load(Ordering::Relaxed), 3 * TASKS);
+    }
+}
