@@ -7,7 +7,7 @@ use std::time::Duration;
 use fred::prelude::ClientLike;
 use n_and_i::{Config, RegistrationError};
 use n_and_i_fred::FredRegistry;
-use n_and_i_test_support::{Group, RedisServer};
+use n_and_i_test_support::{Group, RedisServer, changing_tasks};
 use support::{builder, builder_at, connected, counted, group, register};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -169,4 +169,11 @@ async fn a_client_that_has_quit_says_so_at_once() {
     tokio::time::timeout(MINUTE, fails).await.unwrap();
     client.init().await.unwrap();
     support::recovers(&registry, &group(MINUTE)).await;
+}
+
+#[tokio::test]
+async fn tasks_and_singletons_move_between_workers() {
+    let server = RedisServer::start();
+    let (_client, registry) = connected(&builder(server.port())).await;
+    changing_tasks::check_on_tokio(registry).await;
 }

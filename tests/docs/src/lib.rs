@@ -12,6 +12,7 @@ mod snippets {
         Readme: "README.md",
         GettingStarted: "docs/getting-started.md",
         Sharing: "docs/sharing.md",
+        Tasks: "docs/tasks.md",
         Pairs: "docs/pairs.md",
         Testing: "docs/testing.md",
         Upgrading: "docs/upgrading.md",

@@ -1,4 +1,4 @@
-//! The SQL of the guide to sharing does what the guide says.
+//! The SQL of the guides to sharing and to tasks does what they say.
 
 use std::time::Duration;
 
@@ -12,7 +12,11 @@ const PAGE: &str = include_str!("../../../docs/sharing.md");
 
 /// What stands between two texts on the page.
 fn quoted(start: &str, end: &str) -> &'static str {
-    let (_, rest) = PAGE.split_once(start).unwrap_or_else(|| panic!("no {start:?}"));
+    between(PAGE, start, end)
+}
+
+fn between(page: &'static str, start: &str, end: &str) -> &'static str {
+    let (_, rest) = page.split_once(start).unwrap_or_else(|| panic!("no {start:?}"));
     rest.split_once(end).unwrap_or_else(|| panic!("no {end:?} after {start:?}")).0
 }
 
@@ -95,4 +99,25 @@ fn sqlite_finds_the_partitions_of_numbers() {
     let mut statement = database.prepare(&select).unwrap();
     let rows = statement.query_map([format!("{:?}", [3, 7, 12])], |row| row.get(0)).unwrap();
     assert_eq!(rows.collect::<Result<Vec<i32>, _>>().unwrap(), [3, 263]);
+}
+
+#[tokio::test]
+async fn postgres_catches_up_each_missed_run_once() {
+    let guide = include_str!("../../../docs/tasks.md");
+    let [select, update] =
+        ["DUE", "DONE"].map(|name| between(guide, &format!("{name}: &str = \""), "\""));
+    let server = PostgresServer::start();
+    let mut database = PgConnection::connect(&server.url("postgres")).await.unwrap();
+    run(&mut database, between(guide, "```sql\n", ";")).await;
+    assert_eq!(run(&mut database, select).await, 0, "the first run is due tomorrow");
+    run(&mut database, "UPDATE nightly SET due = now() - interval '60 hours'").await;
+    for _ in 0..3 {
+        let due: String = sqlx::query_scalar(select).fetch_one(&mut database).await.unwrap();
+        // The second write is that of a late owner.
+        for rows in [1, 0] {
+            let result = sqlx::query(update).bind(&due).execute(&mut database).await.unwrap();
+            assert_eq!(result.rows_affected(), rows);
+        }
+    }
+    assert_eq!(run(&mut database, select).await, 0);
 }

@@ -10,6 +10,7 @@ mod operations;
 mod pooler;
 mod refusals;
 mod restores;
+mod tasks;
 mod upgrade;
 mod url;
 mod views;

@@ -1,4 +1,4 @@
-//! The `run_each` example of docs/sharing.md, with fewer devices and shorter times. It prints when each poll ran.
+//! A worker on `run_each` that spawns a loop per device. It prints when each poll ran.
 //!
 //! Usage: `device-watcher INTERVAL_MILLIS REDIS_URL [OLD_REDIS_URL]`
 

@@ -18,6 +18,7 @@ mod refusals;
 mod released;
 mod run_loop;
 mod scripts;
+mod tasks;
 mod terms;
 mod text_arguments;
 mod unfit;
