@@ -27,9 +27,10 @@ impl Supervisor {
             // Listen before reading the state, so that no change is missed.
             let (changed, timeout) = (pin!(self.0.shared.changed.listen()), pin!(self.timeout()));
             let mut alarm = pin!(first_of(changed, timeout));
-            let end = poll_fn(|cx| match self.poll_work(cx, &mut probe, work.as_mut()) {
-                Poll::Ready(output) => Poll::Ready(Some(output)),
-                Poll::Pending => alarm.as_mut().poll(cx).map(|()| None),
+            // The alarm comes first, so that work which yields is not polled again in the same turn.
+            let end = poll_fn(|cx| match alarm.as_mut().poll(cx) {
+                Poll::Ready(()) => Poll::Ready(None),
+                Poll::Pending => self.poll_work(cx, &mut probe, work.as_mut()).map(Some),
             });
             if let Some(output) = end.await {
                 return output;
