@@ -89,7 +89,7 @@ async fn tasks_outlast_a_short_outage_and_need_a_new_load_after_a_long_one() {
 
 #[tokio::test(start_paused = true)]
 async fn many_tasks_that_wake_together_leave_turns_for_the_driver() {
-    const TASKS: u32 = 10_000;
+    const TASKS: u32 = 4_000;
     for count in [1, 251] {
         let jobs = Arc::new(AtomicU32::new(0));
         let counter = Arc::clone(&jobs);

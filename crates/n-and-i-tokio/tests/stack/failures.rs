@@ -1,0 +1,66 @@
+//! The failing work in a worker's status.
+
+use n_and_i_tokio::Handle;
+use tokio::time::Instant;
+
+use crate::service::Service;
+use crate::world::{Server, join, partitions, pass};
+
+fn failing(handle: &Handle) -> Vec<String> {
+    handle.status().failing.iter().map(ToString::to_string).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_is_listed_until_it_recovers_is_removed_or_is_lost() {
+    let (link, rows) = (Server::new().link(), [(0, "fails"), (1, "fails twice"), (6, "panics")]);
+    let (service, worker) = Service::start(link.clone(), &rows).await;
+    pass(5.0).await;
+    let expected = [
+        "task 0 of partition 0, failure 3: no connection",
+        "task 1 of partition 1, failure 2: not yet",
+        "task 6 of partition 2, failure 3: panicked: a bug",
+    ];
+    assert_eq!(failing(&worker.handle), expected);
+    service.set(&rows[..2]);
+    pass(80.0).await;
+    assert_eq!(failing(&worker.handle), ["task 0 of partition 0, failure 7: no connection"]);
+    link.cut_for(15.0).await;
+    assert_eq!(worker.handle.status().failing, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bad_load_is_listed_until_the_next_good_one() {
+    let (service, worker) = Service::start(Server::new().link(), &[(5, "a"), (5, "a")]).await;
+    let duplicate = "partition 1, failure 1: duplicate task key 5, each key must be loaded once";
+    assert_eq!(failing(&worker.handle), [duplicate]);
+    service.state().loader = "fails";
+    worker.reloader.reload_key(&5).await.unwrap_err();
+    assert_eq!(
+        failing(&worker.handle),
+        ["partition 1, failure 2: loading tasks failed: no connection"]
+    );
+    service.state().loader = "works";
+    service.set(&[(5, "a")]);
+    pass(2.0).await;
+    assert_eq!(worker.handle.status().failing, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_partition_is_listed_until_it_recovers_or_is_lost() {
+    let (peers, origin) = (join(Server::new().link(), partitions(2)), Instant::now());
+    let handle = peers.handle();
+    tokio::spawn(peers.run_each(async move |partition| {
+        if partition.number() == 0 || origin.elapsed().as_secs() < 22 {
+            return Err("down");
+        }
+        partition.ended().await;
+        Ok(())
+    }));
+    pass(22.0).await;
+    assert_eq!(failing(&handle), ["partition 0, failure 4: down", "partition 1, failure 4: down"]);
+    pass(80.0).await;
+    assert_eq!(failing(&handle), ["partition 0, failure 7: down"]);
+    handle.stop();
+    pass(5.0).await;
+    assert_eq!(handle.status().failing, []);
+}
