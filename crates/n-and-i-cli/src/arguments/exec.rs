@@ -65,6 +65,11 @@ pub(super) struct ExecArguments {
     /// Other workers wait up to this long. The grace period is shorter if the server is unreachable.
     #[arg(long, value_name = "DURATION", value_parser = duration, requires = "partitions")]
     time_to_finish: Option<Duration>,
+    /// With --partitions, where the program takes requests, such as 10.0.0.7:8080
+    ///
+    /// Owner lookups and inspect return this address. exec does not listen on it or connect to it.
+    #[arg(long, value_hint = ValueHint::Other, requires = "partitions")]
+    address: Option<String>,
     #[command(flatten)]
     registry: RegistryArguments,
     /// The program and its arguments
@@ -138,7 +143,10 @@ impl ExecArguments {
         let group = self.registry.config(&self.name, self.interval).and_then(|config| {
             Ok(match self.sharing.partitions {
                 Some(count) => {
-                    let config = config.with_partitions(count)?;
+                    let mut config = config.with_partitions(count)?;
+                    if let Some(address) = &self.address {
+                        config = config.with_address(address)?;
+                    }
                     let at_most = self.time_to_finish.unwrap_or(config.group().time_to_finish());
                     let config = config.with_time_to_finish(at_most);
                     if self.each {

@@ -1,5 +1,9 @@
 //! Groups in PostgreSQL.
 
+use std::time::Duration;
+
+use n_and_i::Config;
+use n_and_i_postgres::PostgresRegistry;
 use n_and_i_test_support::{PostgresServer, eventually};
 use rustix::process::Signal;
 
@@ -24,6 +28,26 @@ fn workers_share_the_partitions() {
     for partition in ["has 2", "has 3"] {
         each.wait_for(partition);
     }
+}
+
+#[test]
+fn a_gateway_finds_the_address_and_a_bad_one_is_refused() {
+    let database = Database::new();
+    let mut refused = start(&database.url(), &["--address=a\x1bb", "--", "true"]);
+    assert_eq!(refused.end().code(), Some(2));
+    refused.wait_for_error(r#"address is "a\u{1b}b", must have"#);
+
+    let _worker = start(&database.url(), &["--address=127.0.0.1:8080", "--", "sleep", "600"]);
+    let gateway = database.runtime.block_on(async {
+        let pool = sqlx::PgPool::connect(&database.url()).await.unwrap();
+        let config = Config::new("x", Duration::from_secs(1)).unwrap().with_partitions(4).unwrap();
+        n_and_i_tokio::gateway(PostgresRegistry::connect(&pool).await.unwrap(), config).unwrap()
+    });
+    let owner = eventually("the key has an owner", || {
+        database.runtime.block_on(gateway.refresh_owners()).ok()?;
+        database.runtime.block_on(gateway.owner_of(&"key")).ok()?
+    });
+    assert_eq!(owner.address(), Some("127.0.0.1:8080"));
 }
 
 #[test]
