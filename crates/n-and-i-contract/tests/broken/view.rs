@@ -29,7 +29,7 @@ impl LeaseStore for BrokenView {
             match self.1 {
                 ViewFault::ConstantVersion => renewed.version = Some(ViewVersion::of(0)),
                 ViewFault::RestlessVersion => {
-                    renewed.version = Some(ViewVersion::of(renewed.number))
+                    renewed.version = Some(ViewVersion::of(renewed.number));
                 }
                 ViewFault::HidesNoteNumber => renewed.note = 0,
                 _ => {}
