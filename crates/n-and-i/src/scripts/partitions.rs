@@ -22,7 +22,7 @@ pub(super) const LEASE: Script = Script {
         include_str!("partitions/expiry.lua"),
         include_str!("partitions/main.lua")
     ),
-    sha1: "f8076f66693a026efa937393583f1180a9fd87da",
+    sha1: "8e8ad737470cfb4e656c5d45fe948b461c5306cb",
 };
 
 impl Call {

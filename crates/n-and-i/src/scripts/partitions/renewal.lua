@@ -26,7 +26,9 @@ if request.is_plain and request.intent == 'stays' and stored_header and stored_c
     if is_first_of_interval then
       call('PEXPIRE', key, format('%.0f', TTL_INTERVALS * interval / 1000))
     end
-    local answer, at = format(PADDED, answers + 1), format(PADDED, now)
+    local answer = format(PADDED, answers + 1)
+    -- Formatting a number is slow, and the time rarely needs padding.
+    local at = #time[1] == 10 and #time[2] == 6 and time[1] .. time[2] or format(PADDED, now)
     watermark = request.watermark > watermark and request.watermark or watermark
     call('HSET', key,
       'table', join_header(terms, era, stable_generation, oldest_answer, members, watermark, answer, at, trailer),
