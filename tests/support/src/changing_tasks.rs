@@ -48,7 +48,7 @@ pub fn tasks_follow_their_source(
         let handles = (peers.handle(), source.reloader());
         spawn(Box::pin(async move {
             let tasks = peers.run_tasks(source, async move |task| {
-                let (key, version) = (task.key().clone(), *task.value());
+                let (key, version) = (task.key(), *task.value());
                 let lease = task.clone();
                 board.begin(key, worker, version, task.token(), move || lease.may_finish());
                 while task.live().await {
@@ -85,7 +85,7 @@ pub fn a_singleton_is_handed_over(
         spawn(Box::pin(async move {
             let singleton = peers.run_singleton(async move |lease| {
                 let window = lease.drain_window();
-                board.begin("job".into(), worker, 0, lease.token(), move || window.is_open());
+                board.begin("job", worker, 0, lease.token(), move || window.is_open());
                 lease.ended().await;
                 io::Result::Ok(())
             });
@@ -121,7 +121,7 @@ struct Run {
 impl Board {
     fn begin(
         &self,
-        key: String,
+        key: &str,
         worker: u32,
         version: u32,
         token: i64,
@@ -133,7 +133,7 @@ impl Board {
             return;
         }
         let run = Run { worker, version, token, may_finish: Box::new(may_finish) };
-        let Some(old) = state.latest.insert(key.clone(), run) else { return };
+        let Some(old) = state.latest.insert(key.to_owned(), run) else { return };
         if (old.may_finish)() {
             state.violation = Some(format!("two runs of {key}"));
         } else if old.worker != worker && old.token >= token {

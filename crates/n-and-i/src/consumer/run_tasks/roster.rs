@@ -33,7 +33,7 @@ impl<K: Ord + Clone, V: PartialEq> List<K, V> {
         match self.tasks.entry(key) {
             MapEntry::Vacant(entry) => _ = entry.insert(value),
             MapEntry::Occupied(entry) => {
-                self.duplicates.entry(entry.key().clone()).or_default().push(value)
+                self.duplicates.entry(entry.key().clone()).or_default().push(value);
             }
         }
     }

@@ -97,7 +97,7 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
             let spent = budget.refill() + self.poll_deliveries(cx);
             self.poll_timer(cx);
             self.poll_outputs(cx, |task, receipt| {
-                runs.push(run(task, work.clone(), budget, receipt))
+                runs.push(run(task, work.clone(), budget, receipt));
             });
             if spent > 0 {
                 ready!(self.shared.budget.poll_spend(cx, spent));
@@ -154,7 +154,7 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
         for _ in 0..Budget::POLLS {
             match self.roster.poll_output() {
                 Some(Output::Start(definition)) => {
-                    start(self.begin(definition), self.receipt.clone())
+                    start(self.begin(definition), self.receipt.clone());
                 }
                 Some(Output::Stop(key, deadline)) => {
                     self.failing_tasks.remove(&key);
