@@ -4,6 +4,7 @@
 mod connections;
 mod postgres;
 mod tutorial;
+mod uptime_monitor;
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,0 +1,116 @@
+//! An uptime monitor whose replicas share the checks. `docs/uptime-monitor.md` explains it.
+
+use std::{collections::HashMap, env, sync::Arc, sync::Mutex, time::Duration};
+
+use axum::extract::{Path, State};
+use axum::http::{Method, Request, StatusCode, Uri, request::Parts};
+use axum::response::{IntoResponse, Response, Result};
+use axum::{BoxError, Router, routing::get};
+use hyper_util::client::legacy::{Client, connect::HttpConnector};
+use n_and_i_tokio::{Config, Handle, Owner, Reloader, Task, TaskSource, discover, shutdown_signal};
+use tokio::{net::TcpListener, time::timeout};
+use uuid::Uuid;
+
+const LOAD: &str = "SELECT uuid_send(id), url FROM monitors WHERE partition = ANY($1)";
+const FIND: &str = "SELECT FROM monitors WHERE id = $1::uuid";
+const SAVE: &str =
+    "INSERT INTO monitors VALUES ($1::uuid, $2) ON CONFLICT (id) DO UPDATE SET url = $2";
+const DELETE: &str = "DELETE FROM monitors WHERE id = $1::uuid";
+const TIMEOUT: Duration = Duration::from_secs(5);
+const MISDIRECTED: StatusCode = StatusCode::MISDIRECTED_REQUEST;
+
+#[derive(Clone)]
+struct App {
+    db: sqlx::PgPool,
+    http: Client<HttpConnector, String>,
+    worker: Handle,
+    tasks: Reloader,
+    latest: Arc<Mutex<HashMap<Uuid, String>>>,
+}
+
+#[tokio::main]
+async fn main() -> Result<(), BoxError> {
+    tracing_subscriber::fmt::init();
+    let var = |name| env::var(name).map_err(|error| format!("{name}: {error}"));
+    let (address, db) = (var("ADDRESS")?, sqlx::PgPool::connect_lazy(&var("POSTGRES_URL")?)?);
+    let listener = TcpListener::bind(&address).await?;
+    let redis = n_and_i_redis::RedisRegistry::connect(var("REDIS_URL")?).await?;
+    let config = Config::new("uptime-monitor", Duration::from_secs(5))?.with_partitions(251)?;
+    let peers = discover(redis, config.with_address(&address)?)?;
+    let pool = db.clone();
+    let monitors = TaskSource::new(async move |partitions: Vec<i32>| {
+        let rows = sqlx::query_as(LOAD).bind(partitions).fetch_all(&pool).await;
+        rows.map(|rows| rows.into_iter().map(|(id, url)| (Uuid::from_bytes(id), url)))
+    });
+    let http = Client::builder(hyper_util::rt::TokioExecutor::new()).build_http();
+    let (worker, tasks) = (peers.handle(), monitors.reloader());
+    let app = App { db, http, worker, tasks, latest: Arc::default() };
+    let router = Router::new()
+        .route("/monitors/{id}", get(route).put(route).delete(route))
+        .route("/health", get(async |app: State<App>| app.worker.status().to_string()))
+        .with_state(app.clone());
+    let peers = peers.with_graceful_shutdown(shutdown_signal());
+    let work = peers.run_tasks(monitors, async move |task| check(&app, &address, task).await);
+    // The server stops last: it forwards requests while the worker hands its monitors over.
+    let stopped = async { work.await.unwrap_or_else(|error| eprintln!("{error}")) };
+    Ok(axum::serve(listener, router).with_graceful_shutdown(stopped).await?)
+}
+
+/// Checks one URL until its monitor is changed, deleted or moved to another replica.
+async fn check(app: &App, address: &str, task: Task<Uuid, String>) -> Result<(), BoxError> {
+    scopeguard::defer! { app.latest.lock().unwrap().remove(task.key()); }
+    let checker = format!("{address} {}", task.token());
+    while task.live().await {
+        let request = Request::get(task.value()).header("x-checked-by", &checker);
+        let result = match timeout(TIMEOUT, app.http.request(request.body(String::new())?)).await {
+            Ok(Ok(response)) => response.status().to_string(),
+            Ok(Err(_)) | Err(_) => "unreachable".into(),
+        };
+        app.latest.lock().unwrap().insert(*task.key(), result);
+        task.pause(Duration::from_secs(5)).await;
+    }
+    Ok(())
+}
+
+/// Gets the answer of the monitor's owner. All three methods are idempotent, so retries are safe.
+async fn route(app: State<App>, Path(id): Path<Uuid>, head: Parts, url: String) -> Response {
+    let attempt = async || match app.worker.owner_of(&id).await.ok()? {
+        Owner::Local(_permit) => Some(serve(&app, id, &head.method, &url).await.into_response()),
+        _ if head.headers.contains_key("x-hop") => Some(MISDIRECTED.into_response()),
+        Owner::Remote(peer) => {
+            let uri = format!("http://{}/monitors/{id}", peer.address()?);
+            let request = Request::builder().method(&head.method).uri(uri).header("x-hop", 1);
+            let response = app.http.request(request.body(url.clone()).ok()?).await.ok()?;
+            (response.status() != MISDIRECTED).then(|| response.into_response())
+        }
+        Owner::Unassigned => None,
+    };
+    let retries = timeout(TIMEOUT, async {
+        loop {
+            match attempt().await {
+                Some(response) => return response,
+                None => _ = app.worker.refresh_owners().await,
+            }
+        }
+    });
+    retries.await.map_err(|_| StatusCode::SERVICE_UNAVAILABLE).into_response()
+}
+
+/// Answers on the replica that owns the monitor.
+async fn serve(app: &App, id: Uuid, method: &Method, url: &str) -> Result<Response> {
+    let query = |sql: &'static str| sqlx::query(sql).bind(id.to_string());
+    let is_valid = url.starts_with("http://") && url.parse::<Uri>().is_ok();
+    let (query, status) = match (method, app.latest.lock().unwrap().get(&id)) {
+        (&Method::PUT, _) if is_valid => (query(SAVE).bind(url), StatusCode::NO_CONTENT),
+        (&Method::PUT, _) => Err((StatusCode::BAD_REQUEST, "the body must be an http:// URL"))?,
+        (&Method::DELETE, _) => (query(DELETE), StatusCode::NO_CONTENT),
+        (_, Some(result)) => return Ok(result.clone().into_response()),
+        (_, None) => (query(FIND), StatusCode::ACCEPTED), // not checked here yet
+    };
+    let failed = |error: sqlx::Error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string());
+    let exists = query.execute(&app.db).await.map_err(failed)?.rows_affected() > 0;
+    if !method.is_safe() {
+        _ = app.tasks.reload_key(&id).await; // if this fails, the periodic load catches up
+    }
+    Ok(if exists { status } else { StatusCode::NOT_FOUND }.into_response())
+}

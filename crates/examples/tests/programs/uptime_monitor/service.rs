@@ -1,0 +1,124 @@
+//! The replicas of the example and their servers, set up as in the guide.
+
+use std::process::Command;
+use std::sync::Arc;
+use std::{env, thread};
+
+use n_and_i_test_support::{
+    Port, PostgresServer, Process, RedisServer, eventually, example, unique_name,
+};
+use uuid::Uuid;
+
+use super::http;
+use super::site::Site;
+
+const GUIDE: &str = include_str!("../../../../../docs/uptime-monitor.md");
+
+pub(super) struct Service {
+    pub(super) replicas: Vec<Replica>,
+    pub(super) monitors: Vec<Uuid>,
+    pub(super) site: Site,
+    pub(super) redis: RedisServer,
+    postgres: Arc<PostgresServer>,
+    database: String,
+    /// Ports outlive their replicas, so that a stale address never leads to another test's process.
+    ports: Vec<Port>,
+}
+
+pub(super) struct Replica {
+    pub(super) address: String,
+    pub(super) process: Process,
+}
+
+impl Service {
+    /// Starts four replicas, creates the monitors through them, and waits until all are checked.
+    pub(super) fn start() -> Self {
+        // A prime, so that round robin sends each monitor's requests to every replica.
+        let count =
+            env::var("MONITORS").map_or(101, |it| it.parse().expect("MONITORS is a number"));
+        let postgres = PostgresServer::shared();
+        let mut service = Self {
+            replicas: Vec::new(),
+            monitors: (0..count).map(Uuid::from_u128).collect(),
+            site: Site::start(),
+            redis: RedisServer::start(),
+            database: create_database(&postgres),
+            postgres,
+            ports: Vec::new(),
+        };
+        (0..4).for_each(|_| service.add_replica());
+        service.share_partitions();
+        service.create_monitors();
+        service.settle();
+        service
+    }
+
+    fn create_monitors(&self) {
+        let batches = self.monitors.chunks(self.monitors.len().div_ceil(8));
+        thread::scope(|scope| {
+            for (batch, replica) in batches.zip(self.replicas.iter().cycle()) {
+                scope.spawn(move || {
+                    for &id in batch {
+                        let (path, url) = (format!("/monitors/{id}"), self.site.url(id, 200));
+                        let reply = http::call(&replica.address, "PUT", &path, &url).unwrap();
+                        assert_eq!(reply.status, 204, "{reply:?}");
+                    }
+                });
+            }
+        });
+    }
+
+    /// Starts a replica, and waits until its health endpoint answers.
+    pub(super) fn add_replica(&mut self) {
+        let port = Port::claim();
+        let address = format!("127.0.0.1:{}", port.number());
+        let mut command = Command::new(example("uptime-monitor"));
+        command.env("ADDRESS", &address).env("REDIS_URL", self.redis.url()).env("NO_COLOR", "1");
+        command.env("POSTGRES_URL", self.postgres.url(&self.database));
+        let replica = Replica { address, process: Process::start(&mut command) };
+        eventually("the replica listens", || replica.partitions());
+        self.replicas.push(replica);
+        self.ports.push(port);
+    }
+
+    /// Waits until the replicas have equal shares, and check all monitors.
+    pub(super) fn settle(&self) {
+        self.share_partitions();
+        eventually("running replicas check all monitors", || {
+            let checkers = self.site.checkers();
+            let count = |it: &Replica| checkers.values().filter(|by| **by == it.address).count();
+            let counts: Vec<_> = self.replicas.iter().map(count).collect();
+            (!counts.contains(&0) && self.monitors.len() == counts.iter().sum()).then_some(())
+        });
+    }
+
+    fn share_partitions(&self) {
+        eventually("the partitions are shared", || {
+            let is_fair = |owned: &usize| owned.abs_diff(251 / self.replicas.len()) <= 1;
+            let shares = self.replicas.iter().map(|replica| replica.partitions().filter(is_fair));
+            (shares.sum::<Option<usize>>()? == 251).then_some(())
+        });
+    }
+}
+
+impl Replica {
+    /// Returns the number of partitions that the health endpoint reports.
+    fn partitions(&self) -> Option<usize> {
+        let health = http::call(&self.address, "GET", "/health", "").ok()?.body;
+        let (_, rest) = health.split_once("partitions: ").expect(&health);
+        Some(rest.split(',').next()?.parse().expect(&health))
+    }
+}
+
+/// Creates a database with the guide's table, and returns its name.
+fn create_database(postgres: &PostgresServer) -> String {
+    let name = unique_name("monitors");
+    let (_, schema) = GUIDE.split_once("<<'SQL'\n").unwrap();
+    let (schema, _) = schema.split_once("\nSQL\n").unwrap();
+    for (database, sql) in [("postgres", &*format!("CREATE DATABASE \"{name}\"")), (&name, schema)]
+    {
+        let output = postgres.client("psql", database).args(["-c", sql]).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
+    name
+}

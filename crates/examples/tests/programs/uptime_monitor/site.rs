@@ -1,0 +1,92 @@
+//! The monitored web site. It records who checks what, and when.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use axum::Router;
+use axum::extract::{Path, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::routing::get;
+use tokio::net::TcpListener;
+use tokio::runtime::{Builder, Runtime};
+use uuid::Uuid;
+
+/// The site is slow, so that checks are in flight during every hand-off.
+const LATENCY: Duration = Duration::from_millis(500);
+
+type Log = Arc<Mutex<BTreeMap<Uuid, Vec<Check>>>>;
+
+pub(super) struct Site {
+    address: SocketAddr,
+    log: Log,
+    _runtime: Runtime,
+}
+
+#[derive(Debug)]
+struct Check {
+    replica: String,
+    token: i64,
+    began: Instant,
+}
+
+impl Site {
+    pub(super) fn start() -> Self {
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+        let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
+        let (address, log) = (listener.local_addr().unwrap(), Log::default());
+        let router = Router::new().route("/{id}/{status}", get(answer)).with_state(log.clone());
+        runtime.spawn(axum::serve(listener, router).into_future());
+        Self { address, log, _runtime: runtime }
+    }
+
+    /// Returns a URL for this monitor that answers with `status`.
+    pub(super) fn url(&self, id: Uuid, status: u16) -> String {
+        format!("http://{}/{id}/{status}", self.address)
+    }
+
+    /// Returns how often a monitor was checked.
+    pub(super) fn count(&self, id: Uuid) -> usize {
+        self.log.lock().unwrap().get(&id).map_or(0, Vec::len)
+    }
+
+    /// Returns the address of the replica that last checked each monitor.
+    pub(super) fn checkers(&self) -> BTreeMap<Uuid, String> {
+        let log = self.log.lock().unwrap();
+        log.iter().filter_map(|(id, checks)| Some((*id, checks.last()?.replica.clone()))).collect()
+    }
+
+    /// Returns whether a new owner began its first check of a monitor within two seconds of a request.
+    pub(super) fn changed_hands_around(&self, id: Uuid, request: Range<Instant>) -> bool {
+        let (log, slack) = (self.log.lock().unwrap(), Duration::from_secs(2));
+        let mut tenures = log[&id].chunk_by(|old, new| old.token == new.token);
+        tenures.any(|checks| {
+            checks[0].began < request.end + slack && request.start < checks[0].began + slack
+        })
+    }
+
+    /// Asserts that checks by different replicas neither overlap nor alternate.
+    pub(super) fn assert_exclusive(&self) {
+        for (id, checks) in self.log.lock().unwrap().iter() {
+            for (old, new) in checks.iter().zip(&checks[1..]) {
+                let is_hand_off = old.began + LATENCY <= new.began && old.token < new.token;
+                assert!(old.replica == new.replica || is_hand_off, "{id}: {old:?}, then {new:?}");
+            }
+        }
+    }
+}
+
+async fn answer(
+    State(log): State<Log>,
+    Path((id, status)): Path<(Uuid, u16)>,
+    headers: HeaderMap,
+) -> StatusCode {
+    let (replica, token) = headers["x-checked-by"].to_str().unwrap().split_once(' ').unwrap();
+    let (replica, token) = (replica.to_owned(), token.parse().unwrap());
+    let check = Check { replica, token, began: Instant::now() };
+    log.lock().unwrap().entry(id).or_default().push(check);
+    tokio::time::sleep(LATENCY).await;
+    StatusCode::from_u16(status).unwrap()
+}
