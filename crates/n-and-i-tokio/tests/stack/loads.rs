@@ -12,7 +12,7 @@ async fn one_load_covers_a_large_grant() {
     let service = Service::default();
     service.join(Server::new().link(), 0, 1_000);
     pass(15.0).await;
-    assert_eq!(service.state().loads, [Vec::from_iter(0..1_000)]);
+    assert_eq!(service.state().loads, [(0..1_000).collect::<Vec<_>>()]);
 }
 
 #[tokio::test(start_paused = true)]
