@@ -35,3 +35,14 @@ fn hundreds_of_workers_share_the_executor() {
     assert!(members.settled().iter().all(|lease| lease.n() == WORKERS));
     members.check();
 }
+
+#[test]
+fn workers_and_a_gateway_find_the_owners() {
+    let registry = MemoryRegistry::new();
+    let gateway = |config| n_and_i_async_std::gateway(registry.clone(), config);
+    n_and_i_test_support::check_routing(
+        |_, config| discover(registry.clone(), config),
+        gateway,
+        || {},
+    );
+}

@@ -61,6 +61,11 @@ pub(crate) enum Request {
         attempt: AttemptId,
         request: Box<partitions::Request>,
     },
+    /// Publishes a note or reads the view.
+    View {
+        attempt: AttemptId,
+        request: Box<partitions::ViewRequest>,
+    },
 }
 
 /// The server's reply, or a client-side error.
@@ -69,6 +74,7 @@ pub(crate) enum Answer {
     Counted(Reply),
     HandOff(HandOffReply),
     Leased(Box<partitions::Answer>),
+    Viewed(partitions::ViewReply),
     Failed(Failure),
 }
 
@@ -142,7 +148,8 @@ impl Server {
             return match request {
                 Request::Register { attempt, .. }
                 | Request::HandOff { attempt, .. }
-                | Request::Lease { attempt, .. } => {
+                | Request::Lease { attempt, .. }
+                | Request::View { attempt, .. } => {
                     Some((attempt, Answer::Failed(Failure::NotExecuted)))
                 }
                 Request::Release(_) => None,
@@ -164,6 +171,9 @@ impl Server {
                 let has_place = matches!(result, Ok(HandOffReply { news: News::Place { .. }, .. }));
                 self.hand_offs += u64::from(has_place);
                 Some((attempt, result.map_or_else(failed, Answer::HandOff)))
+            }
+            Request::View { attempt, request } => {
+                Some((attempt, Answer::Viewed(self.store.view(at, &request))))
             }
             Request::Release(left) => {
                 self.store.release(at, timing, worker, left);

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | a consumer loop | `Loop` in `profile.rs`, and `consumer.rs` |
 //! | something that a task does | `task.rs` |
+//! | something that a request handler does | `requests.rs` |
 //! | an operation | `OPERATIONS` in `release.rs` |
 //! | a documented limit of the guarantees | `history.rs` |
 
@@ -17,6 +18,7 @@ mod ledger;
 mod pod;
 mod profile;
 mod release;
+mod requests;
 mod search;
 mod task;
 mod watchdog;

@@ -50,3 +50,14 @@ fn the_consumer_may_live_on_any_executor() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
     runtime.block_on(lease(&mut peers));
 }
+
+#[test]
+fn workers_and_a_gateway_find_the_owners() {
+    let registry = MemoryRegistry::new();
+    let gateway = |config| n_and_i_smol::gateway(registry.clone(), config);
+    n_and_i_test_support::check_routing(
+        |_, config| discover(registry.clone(), config),
+        gateway,
+        || {},
+    );
+}

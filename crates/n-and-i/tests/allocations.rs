@@ -9,7 +9,10 @@ use std::time::Duration;
 
 use allocation_counter::{AllocationInfo, measure};
 use futures_lite::Stream;
-use n_and_i::{Config, Instant, Lease, MemoryRegistry, Peers, Runtime, ServerTime, discover};
+use futures_lite::future::{block_on, or};
+use n_and_i::{
+    Config, Instant, Lease, MemoryRegistry, Owner, Peers, Runtime, ServerTime, discover,
+};
 
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The budget in bytes. Metric handles are cached to avoid lookups.
@@ -115,6 +118,24 @@ fn a_worker_takes_no_more_than_its_limit() {
     assert!(lease.is_live());
     let taken = usize::try_from(bytes_current).unwrap() + size_of_val(&peers);
     assert!(taken <= LIMIT, "{taken} bytes");
+}
+
+#[test]
+fn a_cached_lookup_makes_no_request_and_no_allocation() {
+    let time = Virtual::new();
+    let (registry, calls) = registry(&time);
+    let config = Config::new("lookups", INTERVAL).unwrap().with_partitions(251).unwrap();
+    let (owner, _driver, _lease) = settled(&registry, &time, &config);
+    let (standby, driver) = discover(registry, time, config);
+    let (owner, standby, mut driver) = (owner.handle(), standby.handle(), pin!(driver));
+    let look_up = async |id: u32| {
+        assert!(matches!(owner.owner_of(&id).await, Ok(Owner::Local(_))));
+        assert!(matches!(standby.owner_of(&id.to_be_bytes()).await, Ok(Owner::Remote(_))));
+    };
+    block_on(or(&mut driver, look_up(0)));
+    let before = calls.load(Ordering::Relaxed);
+    let allocated = measure(|| (0..1_000).for_each(|id| block_on(or(&mut driver, look_up(id)))));
+    assert_eq!((allocated.count_total, calls.load(Ordering::Relaxed)), (0, before));
 }
 
 /// With a recorder that is there, and takes nothing itself.

@@ -1,4 +1,4 @@
-//! What asking a lease costs, and how late a consumer learns that its lease is over.
+//! What asking a lease or looking up an owner costs, and how late a consumer learns that its lease is over.
 //!
 //! `cargo bench -p n-and-i-performance --bench latency` takes about a minute.
 
@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use divan::Bencher;
-use n_and_i::{Config, Instant, Lease, MemoryRegistry, boot_time};
+use futures_util::FutureExt;
+use n_and_i::{Config, Instant, Lease, MemoryRegistry, Owner, Peers, boot_time};
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{RedisServer, any_runtime, eventually};
 use tokio::runtime::Runtime;
@@ -33,6 +34,27 @@ fn is_live(bencher: Bencher<'_, '_>) {
     let lease = any_runtime::lease(&mut peers);
     bencher.bench_local(|| lease.is_live());
     assert!(lease.is_live(), "the lease ended while it was asked");
+}
+
+/// Looks up integer ids, which need no hashing. The time includes dropping the answer.
+#[divan::bench(sample_size = 1_000, args = ["local", "remote"])]
+fn owner_of(bencher: Bencher<'_, '_>, kind: &str) {
+    let config =
+        Config::new("routed", Duration::from_secs(1)).and_then(|it| it.with_partitions(251));
+    let (config, registry) = (config.expect("a valid group"), MemoryRegistry::new());
+    let join = |()| n_and_i_tokio::discover(registry.clone(), config.clone()).expect("a runtime");
+    let workers = [(); 2].map(join);
+    let [local, remote] = workers.each_ref().map(Peers::handle);
+    let ids = eventually("the group settles", || {
+        let [own, other] = [&local, &remote].map(|handle| handle.status().partitions);
+        (own.len().min(other.len()) == 125).then_some(if kind == "local" { own } else { other })
+    });
+    tokio::runtime::Handle::current().block_on(local.refresh_owners()).expect("a view");
+    let mut ids = ids.iter().cycle();
+    bencher.bench_local(|| {
+        let owner = local.owner_of(ids.next().expect("a cycle")).now_or_never();
+        assert!(matches!(owner, Some(Ok(Owner::Local(_) | Owner::Remote(_)))));
+    });
 }
 
 /// In each round the group settles, the server stops answering, and every lease runs out.

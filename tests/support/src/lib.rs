@@ -15,6 +15,7 @@ mod process;
 mod proxy;
 mod redis_server;
 mod retry;
+mod routing;
 #[cfg(feature = "tokio")]
 mod scene;
 mod sentinel;
@@ -35,6 +36,7 @@ pub use process::Process;
 pub use proxy::FaultProxy;
 pub use redis_server::RedisServer;
 pub use retry::{retry_after_stall, retry_after_stall_async};
+pub use routing::check_routing;
 #[cfg(feature = "tokio")]
 pub use scene::Scene;
 pub use sentinel::SentinelSetup;

@@ -71,7 +71,7 @@ impl Process for Peer {
                     self.id = worker.unwrap_or(self.id);
                 })
             }
-            Answer::Leased(_) => Ok(()),
+            Answer::Leased(_) | Answer::Viewed(_) => Ok(()),
         };
     }
 

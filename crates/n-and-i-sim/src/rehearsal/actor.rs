@@ -15,6 +15,7 @@ const MAX_POLLS: u32 = 100_000;
 /// Workers that share a clock and a connection.
 pub(crate) struct Actor {
     who: Incarnation,
+    /// Each worker's driver, followed by its consumer.
     tasks: Vec<Task>,
     handles: Vec<Handle>,
     registry: SimulatedRegistry,
@@ -72,6 +73,10 @@ impl Process for Actor {
                 self.tasks.iter_mut().rev().for_each(Task::run);
             } else {
                 self.tasks.iter_mut().for_each(Task::run);
+            }
+            if self.tasks.iter().skip(1).step_by(2).all(Task::is_done) {
+                // A driver serves lookups while a handle remains.
+                self.handles.clear();
             }
             polls += 1;
             self.spins = polls == MAX_POLLS;

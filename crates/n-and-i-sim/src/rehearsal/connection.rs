@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_channel::oneshot;
-use n_and_i::partitions;
+use n_and_i::partitions::{self, ViewReply, ViewRequest};
 use n_and_i::{
     Group, HandOff, HandOffReply, Left, Registered, RegistrationError, Registry, Request, Terms,
     WorkerId,
@@ -72,6 +72,12 @@ impl SimulatedRegistry {
             known.len() - 1
         });
         WorkerId::from_u128(self.id.as_u128() | (index as u128) << 80)
+    }
+
+    /// Reverses [`Self::stable_id`], so that a driver recognizes itself in a view.
+    fn random_id(&self, stable: WorkerId) -> WorkerId {
+        let known = self.connection().random_ids.clone();
+        known.into_iter().find(|&id| self.stable_id(id) == stable).unwrap_or(stable)
     }
 
     fn envelope(&self, group: &Group, worker: WorkerId) -> Envelope {
@@ -146,6 +152,27 @@ impl Registry for SimulatedRegistry {
             .await
         {
             Answer::Leased(answer) => Ok(*answer),
+            other => Err(error(group, &other)),
+        }
+    }
+
+    async fn view(
+        &self,
+        group: &Group,
+        mut request: ViewRequest,
+    ) -> Result<ViewReply, RegistrationError> {
+        if let ViewRequest::Publish { worker, .. } = &mut request {
+            *worker = self.stable_id(*worker);
+        }
+        let send = |attempt| server::Request::View { attempt, request: Box::new(request) };
+        match self.exchange(group, self.id, send).await {
+            Answer::Viewed(ViewReply::View(mut view)) => {
+                for worker in &mut view.workers {
+                    worker.id = self.random_id(worker.id);
+                }
+                Ok(ViewReply::View(view))
+            }
+            Answer::Viewed(reply) => Ok(reply),
             other => Err(error(group, &other)),
         }
     }

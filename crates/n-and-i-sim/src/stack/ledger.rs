@@ -144,6 +144,13 @@ impl Ledger {
         }
     }
 
+    /// Returns the worker that runs a task in a recovered group, if it has owned the task for `at_least`.
+    pub(super) fn settled_owner(&self, task: u8, at_least: Duration) -> Option<Owner> {
+        let record = &self.tasks[usize::from(task)];
+        let (owner, _, since) = record.fence.filter(|_| !record.running.is_empty())?;
+        (self.history.now() > since + at_least && self.history.is_recovery_due()).then_some(owner)
+    }
+
     fn check_exclusive(&mut self, task: usize, owner: Owner) {
         let mut running = std::mem::take(&mut self.tasks[task].running);
         for job in running.iter_mut().filter(|job| job.owner != owner) {

@@ -13,6 +13,7 @@ use super::consumer;
 use super::ledger::{Owner, SharedLedger};
 use super::profile::Loop;
 use super::release::Release;
+use super::requests;
 use super::task::Worker;
 use super::watchdog::Watchdog;
 use crate::process::{Grant, Output, Process};
@@ -92,6 +93,7 @@ impl Pod {
                 continue;
             };
             let mut config = config.with_partitions(count).unwrap();
+            config = config.with_address(requests::address(worker.owner)).unwrap();
             if let Some(standby) = release.standby {
                 config = config.with_standby(standby);
             }
@@ -99,7 +101,13 @@ impl Pod {
                 config = config.with_time_to_finish(limit);
             }
             let (peers, driver) = discover(registry, time, config);
-            self.actor.add_worker(peers.handle(), driver, consumer::by_partition(peers, worker));
+            let handle = peers.handle();
+            let consumer = consumer::by_partition(peers, Arc::clone(&worker));
+            self.actor.add_worker(
+                handle.clone(),
+                driver,
+                requests::beside(consumer, handle, worker),
+            );
         }
     }
 

@@ -52,6 +52,8 @@ fn generated_services_keep_the_guarantees() {
         "removed tasks",
         "failed loads",
         "reloads",
+        "permits",
+        "settled lookups",
     ];
     for name in faults.chain(operations).chain(events) {
         assert!(coverage.contains_key(name), "the search never reached {name:?}");

@@ -64,7 +64,7 @@ impl<P: Program> World<P> {
             Answer::Failed(failure) => {
                 self.ambush(server, worker, true, matches!(failure, Failure::Mismatch { .. }));
             }
-            Answer::HandOff(_) => {}
+            Answer::HandOff(_) | Answer::Viewed(_) => {}
         }
         if self.servers[server].hand_offs > hand_offs {
             self.ambush_hand_off(worker);

@@ -4,6 +4,7 @@ mod failures;
 mod loads;
 mod moved;
 mod outages;
+mod routing;
 mod service;
 mod shapes;
 mod singleton;

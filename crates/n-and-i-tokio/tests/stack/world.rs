@@ -80,7 +80,7 @@ impl<R: Clone> Link<R> {
         self.is_cut.store(false, Ordering::Relaxed);
     }
 
-    fn target(&self) -> Result<R, RegistrationError> {
+    pub(crate) fn target(&self) -> Result<R, RegistrationError> {
         if self.is_cut.load(Ordering::Relaxed) {
             return Err(RegistrationError::NotExecuted("the link is cut".into()));
         }

@@ -1,0 +1,297 @@
+//! Owner lookups, permits and the status.
+
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use n_and_i::partitions::{Answer, Request, ViewReply, ViewRequest};
+use n_and_i::{Group, RegistrationError, Registry};
+use n_and_i_tokio::{
+    Gateway, Handle, LookupError, MemoryRegistry, Owner, Partitions, Peers, Permit, Tokio,
+    WorkerState,
+};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::world::{Link, Server, join, pairs, partitions, pass};
+
+/// A link that also forwards view requests, which it records and can delay.
+#[derive(Clone)]
+struct Viewing {
+    link: Link<MemoryRegistry>,
+    sent: Arc<Mutex<Vec<ViewRequest>>>,
+    latency: f64,
+}
+
+impl Viewing {
+    fn of(server: &Server) -> Self {
+        Self { link: server.link(), sent: Arc::default(), latency: 0.001 }
+    }
+
+    fn take_sent(&self) -> Vec<ViewRequest> {
+        std::mem::take(&mut self.sent.lock().unwrap())
+    }
+
+    fn join(&self, address: &str) -> Peers<Partitions> {
+        join(self.clone(), partitions(4).with_address(address).unwrap())
+    }
+
+    fn gateway(&self, count: i32) -> Gateway {
+        let (gateway, driver) =
+            n_and_i::gateway(self.clone(), Tokio::with_tokio_clock(), partitions(count));
+        tokio::spawn(driver);
+        gateway
+    }
+
+    /// Starts worker `a` with partitions 0 and 1, and worker `b` with 2 and 3.
+    async fn two_workers(&self) -> (Handle, Handle) {
+        let a = run_each(self.join("a"));
+        pass(15.0).await;
+        let b = run_each(self.join("b"));
+        pass(15.0).await;
+        (a, b)
+    }
+}
+
+impl Registry for Viewing {
+    fn kind(&self) -> &'static str {
+        "viewing"
+    }
+
+    fn keeps_leases(&self) -> bool {
+        true
+    }
+
+    async fn lease(&self, group: &Group, request: Request) -> Result<Answer, RegistrationError> {
+        self.link.lease(group, request).await
+    }
+
+    async fn view(
+        &self,
+        group: &Group,
+        request: ViewRequest,
+    ) -> Result<ViewReply, RegistrationError> {
+        self.sent.lock().unwrap().push(request.clone());
+        pass(self.latency).await;
+        self.link.target()?.view(group, request).await
+    }
+}
+
+fn run_each(peers: Peers<Partitions>) -> Handle {
+    let handle = peers.handle();
+    tokio::spawn(peers.run_each(async |partition| {
+        partition.ended().await;
+        Ok::<_, Infallible>(())
+    }));
+    handle
+}
+
+fn read_changes(mut peers: Peers<Partitions>) -> Handle {
+    let handle = peers.handle();
+    tokio::spawn(async move { while peers.next().await.is_some() {} });
+    handle
+}
+
+/// One character per partition: the address, `?` for none, `*` for local, and `-` for unassigned.
+async fn owners(handle: &Handle) -> String {
+    let mut text = String::new();
+    for id in 0..4 {
+        text += match &handle.owner_of(&id).await.unwrap() {
+            Owner::Local(_) => "*",
+            Owner::Remote(peer) => peer.address().unwrap_or("?"),
+            Owner::Unassigned => "-",
+        };
+    }
+    text
+}
+
+async fn permit(handle: &Handle, id: i32) -> Permit {
+    match handle.owner_of(&id).await {
+        Ok(Owner::Local(permit)) => permit,
+        other => panic!("{id} is {other:?}"),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_lookups_read_the_view_and_a_settled_group_sends_nothing() {
+    let registry = Viewing::of(&Server::new());
+    let (a, _) = registry.two_workers().await;
+    assert!(matches!(
+        registry.take_sent()[..],
+        [ViewRequest::Publish { .. }, ViewRequest::Publish { .. }]
+    ));
+    for _ in 0..100 {
+        assert_eq!(owners(&a).await, "**bb");
+        pass(1.0).await;
+    }
+    assert_eq!(registry.take_sent(), [ViewRequest::Read]);
+    run_each(join(registry, partitions(4)));
+    pass(15.0).await;
+    assert!(owners(&a).await.contains('?'));
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_map_as_in_the_group_even_if_a_gateway_has_another_count() {
+    let registry = Viewing::of(&Server::new());
+    let gateway = registry.gateway(251);
+    assert_eq!(gateway.owner_of("key").await.unwrap(), None);
+    let (a, _) = registry.two_workers().await;
+    for key in (0..20).map(|number| format!("key-{number}")) {
+        let expected = if partitions(4).partition_of(&key) < 2 { "a" } else { "b" };
+        assert_eq!(gateway.owner_of(&key).await.unwrap().unwrap().address(), Some(expected));
+        assert_eq!(
+            matches!(a.owner_of(key.as_bytes()).await, Ok(Owner::Local(_))),
+            expected == "a"
+        );
+    }
+    assert_eq!(permit(&a, 4_001).await.partition(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_misses_share_rate_limited_requests() {
+    let registry = Viewing::of(&Server::new());
+    let (a, _) = registry.two_workers().await;
+    a.refresh_owners().await.unwrap();
+    registry.take_sent();
+    let began = Instant::now();
+    let retry = async |a: Handle| {
+        for _ in 0..8 {
+            a.refresh_owners().await.unwrap();
+        }
+    };
+    (0..200).map(|_| retry(a.clone())).collect::<JoinSet<_>>().join_all().await;
+    assert_eq!(registry.take_sent(), vec![ViewRequest::Version; 8]);
+    assert!((1_250..1_300).contains(&began.elapsed().as_millis()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_cache_survives_an_outage_and_an_empty_restart() {
+    let server = Server::new();
+    let registry = Viewing::of(&server);
+    let (a, b) = registry.two_workers().await;
+    assert_eq!([owners(&a).await, owners(&b).await], ["**bb", "aa**"]);
+    let gateway = Viewing::of(&server).gateway(4);
+    gateway.refresh_owners().await.unwrap();
+    for outage in [0.0, 3.0] {
+        server.restart();
+        let lookups = async {
+            for _ in 0..40 {
+                let _ =
+                    tokio::join!(a.refresh_owners(), b.refresh_owners(), gateway.refresh_owners());
+                assert_eq!([owners(&a).await, owners(&b).await], ["**bb", "aa**"]);
+                assert_eq!(gateway.owner_of(&3).await.unwrap().unwrap().address(), Some("b"));
+            }
+        };
+        tokio::join!(registry.link.cut_for(outage), lookups);
+    }
+    assert_eq!(registry.gateway(4).owner_of(&3).await.unwrap().unwrap().address(), Some("b"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_expired_lease_is_neither_local_nor_remote() {
+    let registry = Viewing::of(&Server::new());
+    let (a, _) = registry.two_workers().await;
+    let permit = permit(&a, 0).await;
+    pass(0.1).await;
+    tokio::join!(registry.link.cut_for(11.0), async {
+        permit.expired().await;
+        assert_eq!(owners(&a).await, "--bb");
+        assert!(matches!(a.refresh_owners().await, Err(LookupError::Unavailable(_))));
+    });
+    pass(5.0).await;
+    assert_eq!(owners(&a).await, "**bb");
+    assert!(!permit.may_finish());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hanging_view_delays_no_renewal_and_no_caller_for_long() {
+    let registry = Viewing { latency: 1e6, ..Viewing::of(&Server::new()) };
+    let (a, _) = registry.two_workers().await;
+    for _ in 0..30 {
+        let began = Instant::now();
+        assert!(a.refresh_owners().await.is_err());
+        assert!(began.elapsed() <= Duration::from_secs(1));
+        assert!(a.status().since_renewal.unwrap() <= Duration::from_millis(1_250));
+    }
+    assert!(a.owner_of(&3).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rebalance_waits_for_a_permit() {
+    for (consume, meanwhile) in [(run_each as fn(_) -> _, "aa*a"), (read_changes, "aaaa")] {
+        let registry = Viewing::of(&Server::new());
+        let a = consume(registry.join("a"));
+        pass(15.0).await;
+        let (held, b) = (permit(&a, 3).await, run_each(registry.join("b")));
+        pass(12.0).await;
+        assert_eq!(owners(&b).await, meanwhile);
+        assert!(held.may_finish() && owners(&a).await.ends_with('-'));
+        let token = held.token();
+        drop(held);
+        pass(0.4).await;
+        assert!(permit(&b, 3).await.token() > token);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_waits_for_a_permit_until_the_drain_timeout_and_lookups_outlast_it() {
+    let (a, b) = Viewing::of(&Server::new()).two_workers().await;
+    let (held, token) = (permit(&a, 0).await, permit(&b, 3).await.token());
+    a.stop();
+    pass(19.9).await;
+    assert!(held.may_finish());
+    assert_eq!((a.status().state, &*owners(&b).await), (WorkerState::Stopping, "a***"));
+    pass(1.5).await;
+    assert!(!held.may_finish());
+    a.refresh_owners().await.unwrap();
+    assert_eq!((a.status().state, &*owners(&a).await), (WorkerState::Stopped, "bbbb"));
+    assert_eq!(permit(&b, 3).await.token(), token, "that of the task, which has kept running");
+    pass(30.0).await;
+    assert!(matches!(a.owner_of(&0).await, Err(LookupError::Stopped)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn drivers_end_with_their_last_handle() {
+    let registry = Viewing::of(&Server::new());
+    let handles = (run_each(registry.join("a")), registry.gateway(4));
+    pass(15.0).await;
+    handles.0.stop();
+    drop(handles);
+    pass(0.1).await;
+    assert_eq!(Arc::strong_count(&registry.sent), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn mistakes_get_typed_errors_and_work_goes_on() {
+    for address in ["", "a\nb", &"a".repeat(256)] {
+        let error = partitions(4).with_address(address).unwrap_err().to_string();
+        assert!(error.starts_with(&format!("address is {address:?}, must have 1 to 255 bytes")));
+    }
+    let by_pairs = join(Server::new().link(), pairs("feeds"));
+    assert!(matches!(by_pairs.handle().owner_of(&1).await, Err(LookupError::Pairs)));
+    let a = run_each(join(Server::new().link(), partitions(4).with_address("a").unwrap()));
+    assert!(matches!(a.owner_of(&1).await, Err(LookupError::NoView { registry: "link" })));
+    assert!(matches!(a.owner_of(&-5).await, Err(LookupError::NoPartition { partition: -1 })));
+    pass(15.0).await;
+    assert_eq!(owners(&a).await, "****");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_status_follows_the_worker() {
+    let link = Server::new().link();
+    let (a, by_pairs) =
+        (run_each(join(link.clone(), partitions(4))), join(link.clone(), pairs("other")));
+    assert_eq!(a.status().to_string(), "starting, partitions: 0");
+    pass(0.1).await;
+    assert_eq!(a.status().to_string(), "idle, partitions: 0, members: 1, renewed: 0.1 s ago");
+    pass(30.0).await;
+    let status = by_pairs.handle().status();
+    assert_eq!((status.state, status.members), (WorkerState::Active, Some(1)));
+    link.cut_for(3.0).await;
+    assert!(a.status().is_healthy() && a.status().to_string().ends_with("the link is cut"));
+    link.cut_for(7.0).await;
+    assert_eq!((a.status().state, a.status().is_healthy()), (WorkerState::Disconnected, false));
+    pass(2.0).await;
+    assert!(a.status().last_error.is_none());
+    assert_eq!(a.status().partitions, [0, 1, 2, 3]);
+}
