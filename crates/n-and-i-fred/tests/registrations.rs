@@ -177,3 +177,14 @@ async fn tasks_and_singletons_move_between_workers() {
     let (_client, registry) = connected(&builder(server.port())).await;
     changing_tasks::check_on_tokio(registry).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn workers_and_a_gateway_find_the_owners() {
+    let mut server = RedisServer::start();
+    let (_client, registry) = connected(&builder(server.port())).await;
+    n_and_i_test_support::check_routing(
+        |_, config| n_and_i_tokio::discover(registry.clone(), config).unwrap(),
+        |config| n_and_i_tokio::gateway(registry.clone(), config).unwrap(),
+        || server.restart(),
+    );
+}

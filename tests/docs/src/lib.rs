@@ -14,6 +14,7 @@ mod snippets {
         Sharing: "docs/sharing.md",
         Tasks: "docs/tasks.md",
         Pairs: "docs/pairs.md",
+        Routing: "docs/routing.md",
         Testing: "docs/testing.md",
         Upgrading: "docs/upgrading.md",
         Deploying: "docs/deploying.md",

@@ -24,13 +24,13 @@ pub fn check_routing(
     let config = Config::new(unique_name("routing"), Duration::from_millis(400)).unwrap();
     let config = config.with_partitions(PARTITIONS).unwrap();
     let first = gateway(config.clone());
-    let start = |(index, address): (usize, &Option<&str>)| {
+    let start = |(index, address): (usize, Option<&str>)| {
         let own =
             address.map_or(Ok(config.clone()), |address| config.clone().with_address(address));
         let peers = join(index, own.unwrap());
         (peers.handle(), thread::spawn(|| block_on(peers.run_each(hold))))
     };
-    let (workers, threads): (Vec<_>, Vec<_>) = ADDRESSES.iter().enumerate().map(start).unzip();
+    let (workers, threads): (Vec<_>, Vec<_>) = ADDRESSES.into_iter().enumerate().map(start).unzip();
     let agree = |what, gateway: &Gateway, owners: &[usize]| {
         eventually(what, || {
             let found = (0..PARTITIONS).map(|id| agreed_owner(id, &workers, gateway));

@@ -10,6 +10,7 @@ mod operations;
 mod pooler;
 mod refusals;
 mod restores;
+mod routing;
 mod tasks;
 mod upgrade;
 mod url;

@@ -16,6 +16,7 @@ mod metrics;
 mod processes;
 mod refusals;
 mod released;
+mod routing;
 mod run_loop;
 mod scripts;
 mod tasks;

@@ -1,0 +1,39 @@
+//! Owner lookups through Redis, in a group that includes a worker of release 601fc46.
+
+use n_and_i::partitions::{Answer, Request};
+use n_and_i::scripts::{self, Call};
+use n_and_i::{Group, LeaseStore, RegistrationError};
+use n_and_i_redis::RedisRegistry;
+use n_and_i_test_support::{RedisServer, check_routing};
+use n_and_i_tokio::{discover, gateway};
+use redis::aio::MultiplexedConnection;
+
+/// Runs the released script, which knows nothing of notes and versions.
+struct Released(MultiplexedConnection);
+
+impl LeaseStore for Released {
+    const KIND: &'static str = "released";
+
+    async fn execute(&self, group: &Group, request: Request) -> Result<Answer, RegistrationError> {
+        let (call, mut eval) = (Call::lease(group, &request), redis::cmd("EVAL"));
+        eval.arg(include_str!("../../../released/scripts/leases.lua"));
+        eval.arg(1).arg(&call.key).arg(&call.arguments);
+        let reply = eval.query_async::<String>(&mut self.0.clone()).await;
+        scripts::parse_lease(&reply.map_err(|error| RegistrationError::Unknown(error.into()))?)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn workers_and_a_gateway_find_the_owners() {
+    let server = RedisServer::start();
+    let registry = RedisRegistry::from_client(server.client());
+    let connection = server.client().get_multiplexed_async_connection().await.unwrap();
+    check_routing(
+        |index, config| match index {
+            0 => discover(Released(connection.clone()), config).unwrap(),
+            _ => discover(registry.clone(), config).unwrap(),
+        },
+        |config| gateway(registry.clone(), config).unwrap(),
+        || server.command(&["FLUSHALL"]),
+    );
+}
