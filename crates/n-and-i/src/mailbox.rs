@@ -35,6 +35,7 @@ pub(crate) struct Mailbox {
 }
 
 #[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 struct State {
     unread: Option<Change>,
     /// The current lease, even if the consumer has not read it yet.

@@ -39,7 +39,7 @@ async fn request(handle: &Handle, worker: &Worker) {
     match answer {
         // Only in storms, so that requests do not hide a task that the consumer fails to serve.
         Ok(Owner::Local(permit)) if worker.chance_in_storm(1.0) => {
-            serve(permit, task, worker).await
+            serve(permit, task, worker).await;
         }
         _ if worker.chance_in_storm(0.3) => drop(handle.refresh_owners().await),
         _ => {}
@@ -70,10 +70,9 @@ fn check_hint(answer: &Result<Owner, LookupError>, task: u8, worker: &Worker) {
     // During a move, some processes use a wrapper that offers no view.
     let may_lack_view = worker.release.moved_from.is_some();
     let is_right = match answer {
-        Ok(Owner::Local(_)) => owner == worker.owner,
         Ok(Owner::Remote(peer)) => peer.address().map_or(may_lack_view, |it| it == address(owner)),
         // A late rebalance may just have revoked the partition.
-        Ok(Owner::Unassigned) => owner == worker.owner,
+        Ok(Owner::Local(_) | Owner::Unassigned) => owner == worker.owner,
         Err(error) => may_lack_view && matches!(error, LookupError::NoView { .. }),
     };
     worker.ledger.lock().count("settled lookups", 1);

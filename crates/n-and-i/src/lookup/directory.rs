@@ -118,7 +118,7 @@ impl Directory {
     pub(crate) fn handle_renewal(&self, now: Instant, renewed: &Renewed) {
         let lacks_note = self.note.as_ref().is_some_and(|note| note.number() != renewed.note);
         self.input(self.lock(), |schedule| {
-            schedule.handle_renewal(now, renewed.version, lacks_note)
+            schedule.handle_renewal(now, renewed.version, lacks_note);
         });
     }
 
