@@ -13,7 +13,7 @@ pub(super) struct Reply {
 /// Sends one request on a new connection.
 pub(super) fn call(address: &str, method: &str, path: &str, body: &str) -> io::Result<Reply> {
     let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(Duration::from_secs(60)))?;
+    stream.set_read_timeout(Some(Duration::from_mins(1)))?;
     let headers = format!("host: {address}\r\ncontent-length: {}", body.len());
     stream.write_all(format!("{method} {path} HTTP/1.0\r\n{headers}\r\n\r\n{body}").as_bytes())?;
     let text = io::read_to_string(stream)?;

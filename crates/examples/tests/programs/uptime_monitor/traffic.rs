@@ -36,7 +36,7 @@ impl Traffic {
             let (mut due, mut clients) = (Instant::now(), Vec::new());
             loop {
                 match updates.recv_timeout(due.saturating_duration_since(Instant::now())) {
-                    Ok(updated) => current = updated,
+                    Ok(next) => current = next,
                     Err(RecvTimeoutError::Timeout) => {
                         let n = clients.len();
                         let (id, to) = (ids[n % ids.len()], current[n % current.len()].clone());
