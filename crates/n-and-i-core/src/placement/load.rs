@@ -1,0 +1,118 @@
+//! A partition's smoothed load, with an estimate of its noise.
+
+/// The decay per planning period, for a half-life of two periods.
+const DECAY: f64 = core::f64::consts::LN_2 / 2.0;
+/// Greater rates are clamped, so that rates and their errors fit an `f32`.
+const MAX_RATE: f64 = 1e36;
+
+/// An exponentially weighted moving average of a partition's load, in any unit.
+///
+/// No absolute threshold can tell noise from load, because the unit is unknown. So the average carries its own
+/// standard error. Both belong to the partition, and move with it to the next owner.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Load {
+    rate: f32,
+    /// The standard error of `rate`. Its lowest byte is zero, to leave room for `history` in the encoding.
+    error: f32,
+    /// The total weight of the samples so far, in 255ths. It keeps a young average from being biased towards zero.
+    history: u8,
+}
+
+// No constructor admits a NaN.
+impl Eq for Load {}
+
+impl Load {
+    /// The load before the first sample. The planner assumes an average partition.
+    pub const UNKNOWN: Self = Self { rate: 0.0, error: 0.0, history: 0 };
+
+    /// Returns a load that has always been `rate`, or [`Self::UNKNOWN`] if `rate` is negative or not finite.
+    pub fn steady(rate: f64) -> Self {
+        Self::new(rate, 0.0, u8::MAX)
+    }
+
+    /// Adds a sample: the mean `rate` over the last `periods` planning periods. Call it about once per period.
+    ///
+    /// Ignores a sample that covers no time, or has a value that is negative or not finite.
+    pub fn observe(&mut self, rate: f64, periods: f64) {
+        if !is_valid(rate) || !is_valid(periods) || periods < 1e-9 {
+            return;
+        }
+        let kept = exp_of_negative(DECAY * periods);
+        let history = 1.0 - kept * (1.0 - f64::from(self.history) / 255.0);
+        let gain = ((1.0 - kept) / history).min(1.0);
+        let surprise = rate.min(MAX_RATE) - self.rate();
+        // For independent samples, the average's variance is `gain / 2` times the mean squared surprise.
+        let sampled = surprise * surprise * gain / 2.0;
+        // The first sample is all surprise, so a young average forgets its variance faster.
+        let memory = (1.0 - gain) * f64::from(self.history) / 255.0;
+        let variance = memory * self.variance() + (1.0 - memory) * sampled;
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "rounds up, and saturates"
+        )]
+        let history = (history * 255.0 + 1.0) as u8;
+        *self = Self::new((self.rate() + gain * surprise).max(0.0), square_root(variance), history);
+    }
+
+    /// Returns the smoothed rate, in the unit of the samples. It is zero before the first sample.
+    pub fn rate(self) -> f64 {
+        f64::from(self.rate)
+    }
+
+    /// Returns whether there has been a sample.
+    pub fn is_known(self) -> bool {
+        self.history > 0
+    }
+
+    /// Encodes the load without loss. [`Self::UNKNOWN`] is zero, and an idle partition is below 256.
+    pub fn to_bits(self) -> u64 {
+        u64::from(self.rate.to_bits()) << 32
+            | u64::from(self.error.to_bits())
+            | u64::from(self.history)
+    }
+
+    /// Decodes [`Self::to_bits`]. Invalid bits give [`Self::UNKNOWN`].
+    #[expect(clippy::cast_possible_truncation, reason = "selects the fields")]
+    pub fn from_bits(bits: u64) -> Self {
+        let [rate, error] = [(bits >> 32) as u32, bits as u32 & !0xff].map(f32::from_bits);
+        Self::new(rate.into(), error.into(), bits as u8)
+    }
+
+    pub(super) fn error(self) -> f64 {
+        f64::from(self.error)
+    }
+
+    pub(super) fn variance(self) -> f64 {
+        self.error() * self.error()
+    }
+
+    fn new(rate: f64, error: f64, history: u8) -> Self {
+        if !is_valid(rate) || !is_valid(error) || history == 0 {
+            return Self::UNKNOWN;
+        }
+        // A subnormal number would stop decaying, and then look like a steady load.
+        #[expect(clippy::cast_possible_truncation, reason = "seven digits are enough")]
+        let [rate, error] =
+            [rate, error].map(|value| if value < 1e-36 { 0.0 } else { value.min(MAX_RATE) as f32 });
+        Self { rate, error: f32::from_bits(error.to_bits() & !0xff), history }
+    }
+}
+
+fn is_valid(value: f64) -> bool {
+    value.is_finite() && value >= 0.0
+}
+
+/// Approximates `exp(-x)`, which `core` lacks, by its Taylor series.
+fn exp_of_negative(x: f64) -> f64 {
+    1.0 / (1.0 + x * (1.0 + x / 2.0 * (1.0 + x / 3.0)))
+}
+
+/// Computes the square root, which `core` lacks, by Newton's method from half the exponent.
+pub(super) fn square_root(value: f64) -> f64 {
+    if value <= 0.0 {
+        return 0.0;
+    }
+    let guess = f64::from_bits(value.to_bits().midpoint(1.0_f64.to_bits()));
+    (0..3).fold(guess, |root, _| root.midpoint(value / root))
+}

@@ -1,0 +1,52 @@
+//! Computes the next owners of a group's partitions from their loads, the workers' weights and the current owners.
+//!
+//! 1. Partitions that need an owner go, heaviest first, to the worker that is least busy with them.
+//! 2. A worker outside a tolerance band around its fair share sheds or takes partitions, unless noise explains the
+//!    difference.
+//! 3. If no single move helps such a worker, it exchanges a heavy partition for lighter ones.
+//!
+//! Steps 2 and 3 only ever lower the sum of `load² / weight` over the workers, so constant load reaches a fixed
+//! point. Their work per plan is bounded, and the next plan continues where one has stopped.
+
+mod assignment;
+mod balance;
+mod demand;
+mod problem;
+mod tolerance;
+mod transfer;
+
+use alloc::vec::Vec;
+
+use assignment::Assignment;
+use demand::Demand;
+pub use problem::{Move, Outcome, Partition, Reason, Worker};
+
+/// The most workers for which planning time is measured. [`plan`] accepts more.
+pub const MAX_WORKERS: usize = 1_000;
+/// The most partitions for which planning time is measured. [`plan`] accepts more.
+pub const MAX_PARTITIONS: usize = 16_384;
+
+/// Gives each partition an owner, and evens out the load with few moves. Accepts any input, and is deterministic.
+pub fn plan(workers: &[Worker], partitions: &[Partition]) -> Outcome {
+    if workers.is_empty() || partitions.is_empty() {
+        return Outcome::default();
+    }
+    let demand = Demand::new(workers, partitions);
+    let mut assignment = Assignment::new(workers, partitions, &demand.costs);
+    let tolerances = tolerance::of_workers(&assignment, &demand);
+    balance::run(&mut assignment, demand.level, &tolerances);
+    let (owners, moves) = assignment.finish();
+    Outcome { owners, moves, too_hot: too_hot(workers, partitions) }
+}
+
+/// Returns the partitions whose lasting load alone exceeds the biggest worker's fair share by over 10 %, in ascending
+/// order. With fewer partitions than workers, only as many workers count as there are partitions.
+pub fn too_hot(workers: &[Worker], partitions: &[Partition]) -> Vec<usize> {
+    let capacities = demand::descending(workers.iter().map(|worker| worker.capacity()));
+    let Some(biggest) = capacities.first() else {
+        return Vec::new();
+    };
+    let total: f64 = demand::rates(partitions).iter().sum();
+    let limit = 1.1 * total * biggest / capacities.iter().take(partitions.len()).sum::<f64>();
+    (0..partitions.len()).filter(|&index| demand::lasting(partitions[index].load) > limit).collect()
+}

@@ -1,0 +1,139 @@
+//! The assignment under construction, indexed for the planner's searches.
+
+use alloc::vec;
+use alloc::vec::Vec;
+
+use super::problem::{Move, Partition, Reason, Worker};
+
+pub(super) struct Assignment<'a> {
+    pub(super) partitions: &'a [Partition],
+    pub(super) costs: &'a [f64],
+    pub(super) bins: Vec<Bin>,
+    /// The workers, idlest first.
+    pub(super) ranking: Vec<usize>,
+    pub(super) owners: Vec<usize>,
+    /// Why each partition first moved.
+    reasons: Vec<Option<Reason>>,
+}
+
+/// What one worker carries.
+pub(super) struct Bin {
+    /// The cost of its partitions per unit of weight.
+    pub(super) busy: f64,
+    /// The reciprocal of its weight.
+    pub(super) per_cost: f64,
+    pub(super) is_closed: bool,
+    /// Its partitions that are not pinned, lightest first.
+    pub(super) movable: Vec<usize>,
+}
+
+impl<'a> Assignment<'a> {
+    /// Keeps the current owners where allowed, and places the other partitions. There must be a worker.
+    pub(super) fn new(workers: &[Worker], partitions: &'a [Partition], costs: &'a [f64]) -> Self {
+        let empty = |worker: &Worker| Bin {
+            busy: 0.0,
+            per_cost: 1.0 / worker.capacity(),
+            is_closed: worker.is_closed,
+            movable: Vec::new(),
+        };
+        let mut this = Self {
+            partitions,
+            costs,
+            bins: workers.iter().map(empty).collect(),
+            ranking: (0..workers.len()).collect(),
+            owners: vec![0; partitions.len()],
+            reasons: vec![None; partitions.len()],
+        };
+        let mut by_cost: Vec<usize> = (0..partitions.len()).collect();
+        by_cost.sort_by_key(|&index| costs[index].to_bits());
+        for &index in &by_cost {
+            match this.current_owner(index) {
+                None => this.reasons[index] = Some(Reason::Unowned),
+                Some(owner) if partitions[index].must_leave(owner) => {
+                    this.reasons[index] = Some(Reason::Avoided)
+                }
+                Some(owner) => this.assign(index, owner),
+            }
+        }
+        let mut scratch = Vec::new();
+        for &index in by_cost.iter().rev() {
+            if this.reasons[index].is_some() {
+                this.assign(index, this.best_home(index, &mut scratch));
+            }
+        }
+        for index in by_cost.into_iter().filter(|&index| !partitions[index].is_pinned) {
+            this.bins[this.owners[index]].movable.push(index);
+        }
+        this.ranking.sort_by(|&a, &b| this.bins[a].busy.total_cmp(&this.bins[b].busy));
+        this
+    }
+
+    /// Moves a partition that is not pinned.
+    pub(super) fn shift(&mut self, partition: usize, to: usize, reason: Reason) {
+        let (from, costs) = (self.owners[partition], self.costs);
+        let position = |bin: &Bin| {
+            bin.movable
+                .partition_point(|&other| (costs[other], other) < (costs[partition], partition))
+        };
+        let (old, new) = (position(&self.bins[from]), position(&self.bins[to]));
+        self.bins[from].movable.remove(old);
+        self.bins[to].movable.insert(new, partition);
+        self.add_and_rank(from, -costs[partition]);
+        self.add_and_rank(to, costs[partition]);
+        self.owners[partition] = to;
+        self.reasons[partition].get_or_insert(reason);
+    }
+
+    /// Returns the owners, and how they differ from the current ones.
+    pub(super) fn finish(self) -> (Vec<usize>, Vec<Move>) {
+        let moves = self.owners.iter().enumerate().filter_map(|(partition, &to)| {
+            let (from, reason) = (self.current_owner(partition), self.reasons[partition]?);
+            (from != Some(to)).then_some(Move { partition, from, to, reason })
+        });
+        let moves = moves.collect();
+        (self.owners, moves)
+    }
+
+    fn current_owner(&self, partition: usize) -> Option<usize> {
+        self.partitions[partition].owner.filter(|&owner| owner < self.bins.len())
+    }
+
+    fn assign(&mut self, partition: usize, worker: usize) {
+        self.owners[partition] = worker;
+        self.bins[worker].busy += self.costs[partition] * self.bins[worker].per_cost;
+    }
+
+    /// Returns the allowed worker that is least busy with the partition. Falls back on the current owner, then on a
+    /// closed worker, then on an avoided one.
+    fn best_home(&self, partition: usize, is_avoided: &mut Vec<bool>) -> usize {
+        is_avoided.clear();
+        is_avoided.resize(self.bins.len(), false);
+        for &worker in &self.partitions[partition].avoid {
+            if let Some(flag) = is_avoided.get_mut(worker) {
+                *flag = true;
+            }
+        }
+        let cost = self.costs[partition];
+        let (mut least, mut best) = ([f64::INFINITY; 4], [None; 4]);
+        for (worker, (bin, &is_avoided)) in self.bins.iter().zip(&*is_avoided).enumerate() {
+            let tier = 2 * usize::from(is_avoided) + usize::from(bin.is_closed);
+            let busy = bin.busy + cost * bin.per_cost;
+            if busy < least[tier] {
+                (least[tier], best[tier]) = (busy, Some(worker));
+            }
+        }
+        best[0].or(self.current_owner(partition)).or(best.into_iter().flatten().next()).unwrap_or(0)
+    }
+
+    fn add_and_rank(&mut self, worker: usize, cost: f64) {
+        self.ranking.remove(self.rank(worker));
+        self.bins[worker].busy += cost * self.bins[worker].per_cost;
+        self.ranking.insert(self.rank(worker), worker);
+    }
+
+    fn rank(&self, worker: usize) -> usize {
+        self.ranking.partition_point(|&other| {
+            (self.bins[other].busy, other) < (self.bins[worker].busy, worker)
+        })
+    }
+}

@@ -1,0 +1,102 @@
+//! The local search that brings workers back to their fair share.
+
+use super::assignment::Assignment;
+use super::problem::Reason;
+use super::tolerance::{STEADY, Tolerance};
+use super::transfer::{self, Pair, Transfer};
+
+/// The search steps allowed per plan, and in addition per partition. A step takes a few nanoseconds.
+const BASE_BUDGET: usize = 200_000;
+const BUDGET_PER_PARTITION: usize = 150;
+/// How many partners' offers a worker compares.
+const OFFERS: usize = 4;
+
+#[derive(Clone, Copy)]
+enum Search {
+    Single,
+    Exchange,
+}
+
+struct Balancer<'a, 'b> {
+    assignment: &'a mut Assignment<'b>,
+    level: f64,
+    tolerances: &'a [Tolerance],
+    budget: usize,
+}
+
+/// Moves partitions until no move helps a worker outside its tolerance, or the budget is spent.
+pub(super) fn run(assignment: &mut Assignment<'_>, level: f64, tolerances: &[Tolerance]) {
+    let budget =
+        BUDGET_PER_PARTITION.saturating_mul(assignment.owners.len()).saturating_add(BASE_BUDGET);
+    let mut balancer = Balancer { assignment, level, tolerances, budget };
+    while balancer.sweep(Search::Single) || balancer.sweep(Search::Exchange) {}
+}
+
+impl Balancer<'_, '_> {
+    /// Corrects each worker, busiest first. Returns whether anything moved.
+    fn sweep(&mut self, search: Search) -> bool {
+        let mut has_moved = false;
+        self.budget = self.budget.saturating_sub(self.tolerances.len());
+        for worker in self.assignment.ranking.clone().into_iter().rev() {
+            has_moved |= self.correct(worker, search);
+        }
+        has_moved
+    }
+
+    fn correct(&mut self, worker: usize, search: Search) -> bool {
+        let tolerance = &self.tolerances[worker];
+        let (reason, sign, band) = if self.assignment.bins[worker].busy > self.level {
+            (Reason::Overloaded, 1.0, tolerance.above)
+        } else {
+            (Reason::Underloaded, -1.0, tolerance.below)
+        };
+        let mut limit = match search {
+            Search::Single => band,
+            Search::Exchange => band.max(tolerance.certain),
+        };
+        let mut has_moved = false;
+        while sign * (self.assignment.bins[worker].busy - self.level) > limit {
+            let Some(transfer) = self.find(worker, reason, search) else { break };
+            self.apply(transfer, reason);
+            has_moved = true;
+            match search {
+                // Hysteresis: a worker left at the edge of its tolerance would soon cross it again.
+                Search::Single => limit = tolerance.margin.max(STEADY / 2.0 * self.level),
+                Search::Exchange => break,
+            }
+        }
+        has_moved
+    }
+
+    /// Searches for a partner from the other end of the ranking.
+    fn find(&mut self, worker: usize, reason: Reason, search: Search) -> Option<Transfer> {
+        let assignment = &*self.assignment;
+        let (ranking, bins) = (&assignment.ranking, &assignment.bins);
+        let (margin, ceiling) = (self.tolerances[worker].margin, self.level * (1.0 + STEADY));
+        let offers = ranking.iter().zip(ranking.iter().rev()).map_while(|(&idle, &busy)| {
+            let (from, to) =
+                if reason == Reason::Overloaded { (worker, idle) } else { (busy, worker) };
+            if self.budget == 0 || bins[from].busy - bins[to].busy <= margin {
+                return None;
+            }
+            let (pair, mut work) = (Pair { assignment, from, to, margin, ceiling }, 1);
+            let offer = match search {
+                _ if bins[to].is_closed => None,
+                Search::Single => pair.single(&mut work),
+                Search::Exchange => pair.exchange(&mut work),
+            };
+            self.budget = self.budget.saturating_sub(work);
+            Some(offer)
+        });
+        transfer::best(offers.flatten().take(OFFERS))
+    }
+
+    fn apply(&mut self, transfer: Transfer, reason: Reason) {
+        self.budget = self.budget.saturating_sub(40 * (1 + transfer.returned.len()));
+        let from = self.assignment.owners[transfer.partition];
+        self.assignment.shift(transfer.partition, transfer.to, reason);
+        for partition in transfer.returned {
+            self.assignment.shift(partition, from, reason);
+        }
+    }
+}

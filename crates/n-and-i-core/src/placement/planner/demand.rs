@@ -1,0 +1,120 @@
+//! What each partition costs, and what a fair share is.
+
+use alloc::vec::Vec;
+
+use super::problem::{Partition, Worker};
+use crate::placement::load::Load;
+
+/// Each partition also costs this fraction of the mean load, so that idle partitions are spread too.
+const BASE_COST: f64 = 0.02;
+/// The standard errors by which a load must exceed zero to be more than a burst. A step takes three periods.
+pub(super) const LASTING: f64 = 2.5;
+
+pub(super) struct Demand {
+    /// The cost of each partition, which is positive and finite.
+    pub(super) costs: Vec<f64>,
+    /// The fair cost per unit of weight.
+    pub(super) level: f64,
+    /// Whether the costs differ by more than noise, so that any imbalance is worth correcting.
+    pub(super) is_reliable: bool,
+    /// Whether a worker has joined or changed its weight.
+    pub(super) has_new_worker: bool,
+}
+
+impl Demand {
+    pub(super) fn new(workers: &[Worker], partitions: &[Partition]) -> Self {
+        let mut costs = rates(partitions);
+        let is_reliable = is_skewed(partitions, workers.len());
+        let has_new_worker = workers.iter().any(|worker| worker.is_new);
+        let has_orphan = partitions
+            .iter()
+            .any(|partition| partition.owner.is_none_or(|owner| owner >= workers.len()));
+        if !is_reliable && (has_new_worker || has_orphan) {
+            spread_bursts(&mut costs, partitions);
+        }
+        let average = mean(costs.iter().copied());
+        let base = if average > 0.0 { BASE_COST * average } else { 1.0 };
+        for cost in &mut costs {
+            *cost += base;
+        }
+        Self { level: fair_level(workers, partitions, &costs), costs, is_reliable, has_new_worker }
+    }
+}
+
+/// Returns each partition's rate, or the mean rate where it is unknown.
+pub(super) fn rates(partitions: &[Partition]) -> Vec<f64> {
+    let average = mean(known_loads(partitions).map(Load::rate));
+    let rate = |load: Load| if load.is_known() { load.rate() } else { average };
+    partitions.iter().map(|partition| rate(partition.load)).collect()
+}
+
+/// Returns the part of a load that no burst explains.
+pub(super) fn lasting(load: Load) -> f64 {
+    (load.rate() - LASTING * load.error()).max(0.0)
+}
+
+pub(super) fn descending(values: impl Iterator<Item = f64>) -> Vec<f64> {
+    let mut values: Vec<f64> = values.collect();
+    values.sort_unstable_by(|a, b| b.total_cmp(a));
+    values
+}
+
+fn known_loads(partitions: &[Partition]) -> impl Iterator<Item = Load> {
+    partitions.iter().map(|partition| partition.load).filter(|load| load.is_known())
+}
+
+fn mean(values: impl Iterator<Item = f64>) -> f64 {
+    let (sum, count) = values.fold((0.0, 0.0), |(sum, count), value| (sum + value, count + 1.0));
+    sum / f64::max(count, 1.0)
+}
+
+/// Tests whether loads vary much more between partitions than over time, as an analysis of variance does.
+///
+/// Leaves out the heaviest partitions, so that neither a few bursts nor a few busy partitions speak for all others.
+fn is_skewed(partitions: &[Partition], workers: usize) -> bool {
+    let mut loads: Vec<Load> = known_loads(partitions).collect();
+    loads.sort_unstable_by_key(|load| load.to_bits());
+    loads.truncate(loads.len().saturating_sub(workers.div_ceil(2)));
+    let average = mean(loads.iter().map(|load| load.rate()));
+    let between = mean(loads.iter().map(|load| (load.rate() - average) * (load.rate() - average)));
+    between > LASTING * LASTING * mean(loads.iter().map(|load| load.variance()))
+}
+
+/// Spreads the load that may be noise over all partitions, because the next burst can hit any of them.
+fn spread_bursts(rates: &mut [f64], partitions: &[Partition]) {
+    let bursts = mean(known_loads(partitions).map(|load| load.rate() - lasting(load)));
+    for (rate, partition) in rates.iter_mut().zip(partitions) {
+        if partition.load.is_known() {
+            *rate = lasting(partition.load) + bursts;
+        }
+    }
+}
+
+/// Returns the cost per weight if all open workers were even. A partition above that gets a worker to itself.
+fn fair_level(workers: &[Worker], partitions: &[Partition], costs: &[f64]) -> f64 {
+    let stays_on_closed = |partition: &Partition| {
+        partition.owner.is_some_and(|owner| {
+            workers.get(owner).is_some_and(|worker| worker.is_closed)
+                && !partition.must_leave(owner)
+        })
+    };
+    let shared = partitions.iter().zip(costs).filter(|(partition, _)| !stays_on_closed(partition));
+    let shared = descending(shared.map(|(_, &cost)| cost));
+    let open = descending(
+        workers.iter().filter(|worker| !worker.is_closed).map(|worker| worker.capacity()),
+    );
+    let (mut cost, mut capacity): (f64, f64) = (shared.iter().sum(), open.iter().sum());
+    for (heavy, big) in
+        shared.iter().zip(&open).take(shared.len().min(open.len()).saturating_sub(1))
+    {
+        if heavy / big <= cost / capacity {
+            break;
+        }
+        (cost, capacity) = (cost - heavy, capacity - big);
+    }
+    if cost > 0.0 && capacity > 0.0 {
+        cost / capacity
+    } else {
+        costs.iter().sum::<f64>() / workers.iter().map(|worker| worker.capacity()).sum::<f64>()
+    }
+}

@@ -1,0 +1,83 @@
+//! The planner's input and output.
+
+use alloc::vec::Vec;
+
+use crate::placement::load::Load;
+
+/// A worker that may own partitions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Worker {
+    /// Its relative capacity. Zero counts as one.
+    pub weight: u32,
+    /// Whether it has joined or changed its weight since the last plan. Then even an idle group is rebalanced.
+    pub is_new: bool,
+    /// Whether to give it no further partitions, except those that would otherwise have no owner.
+    pub is_closed: bool,
+}
+
+impl Worker {
+    /// Returns an established, healthy worker.
+    pub const fn new(weight: u32) -> Self {
+        Self { weight, is_new: false, is_closed: false }
+    }
+
+    pub(super) fn capacity(self) -> f64 {
+        f64::from(self.weight.max(1))
+    }
+}
+
+/// A partition to place. Workers are named by their index, and indices out of range are ignored.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Partition {
+    /// Its smoothed load.
+    pub load: Load,
+    /// Its current owner.
+    pub owner: Option<usize>,
+    /// Workers that must not own it, unless no other worker can.
+    pub avoid: Vec<usize>,
+    /// Whether it stays with its current owner, even one that it should avoid.
+    pub is_pinned: bool,
+}
+
+impl Partition {
+    pub(super) fn must_leave(&self, owner: usize) -> bool {
+        !self.is_pinned && self.avoid.contains(&owner)
+    }
+}
+
+/// The result of [`plan`](super::plan).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Outcome {
+    /// The next owner of each partition. Empty if there are no workers.
+    pub owners: Vec<usize>,
+    /// The partitions whose owner changes, in ascending order.
+    pub moves: Vec<Move>,
+    /// The result of [`too_hot`](super::too_hot).
+    pub too_hot: Vec<usize>,
+}
+
+/// A change of owner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Move {
+    /// The partition's index.
+    pub partition: usize,
+    /// The current owner.
+    pub from: Option<usize>,
+    /// The next owner.
+    pub to: usize,
+    /// Why the partition moves.
+    pub reason: Reason,
+}
+
+/// Why a partition moves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    /// It had no owner.
+    Unowned,
+    /// It must avoid its owner.
+    Avoided,
+    /// A worker had more than its fair share.
+    Overloaded,
+    /// A worker had less than its fair share.
+    Underloaded,
+}

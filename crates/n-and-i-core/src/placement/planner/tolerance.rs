@@ -1,0 +1,60 @@
+//! How far each worker may be from its fair share before partitions move.
+
+use alloc::vec;
+use alloc::vec::Vec;
+
+use super::assignment::Assignment;
+use super::demand::{Demand, LASTING, descending};
+use crate::placement::load::square_root;
+
+/// The tolerance under steady load, as a fraction of the fair share.
+pub(super) const STEADY: f64 = 0.08;
+/// Fluctuating load widens the tolerance up to these fractions. Too little load does less harm than too much.
+const MAX_ABOVE: f64 = 0.1;
+const MAX_BELOW: f64 = 0.2;
+/// The standard errors of a typical worker that chance practically never exceeds.
+const BEYOND_CHANCE: f64 = 5.0;
+
+/// Distances in cost per unit of weight.
+pub(super) struct Tolerance {
+    /// The excess at which the worker sheds partitions.
+    pub(super) above: f64,
+    /// The deficit at which the worker takes partitions.
+    pub(super) below: f64,
+    /// The distance that noise cannot explain. Only that justifies an exchange, which takes several moves.
+    pub(super) certain: f64,
+    /// The least improvement that is worth a move.
+    pub(super) margin: f64,
+}
+
+pub(super) fn of_workers(assignment: &Assignment<'_>, demand: &Demand) -> Vec<Tolerance> {
+    let mut variances = vec![0.0; assignment.bins.len()];
+    for (partition, &owner) in assignment.partitions.iter().zip(&assignment.owners) {
+        variances[owner] += partition.load.variance() * assignment.bins[owner].per_cost;
+    }
+    let median = descending(variances.iter().copied())[variances.len() / 2];
+    let capacity: f64 = assignment.bins.iter().map(|bin| 1.0 / bin.per_cost).sum();
+    let total: f64 = assignment.partitions.iter().map(|partition| partition.load.variance()).sum();
+    let level = demand.level;
+    let tolerances = assignment.bins.iter().zip(variances).map(|(bin, own)| {
+        let typical = square_root(median * bin.per_cost);
+        let chance = LASTING * LASTING * (own * bin.per_cost + total / (capacity * capacity))
+            + BEYOND_CHANCE * BEYOND_CHANCE * typical * typical;
+        let certain = square_root(chance).max(STEADY * level);
+        let noise = if demand.has_new_worker { 0.0 } else { 2.0 * typical / level };
+        let band = |widest: f64| {
+            if demand.is_reliable || demand.has_new_worker {
+                level * (STEADY + noise).min(widest)
+            } else {
+                certain
+            }
+        };
+        Tolerance {
+            above: band(MAX_ABOVE),
+            below: band(MAX_BELOW),
+            certain,
+            margin: level * (0.01 + noise).min(MAX_ABOVE),
+        }
+    });
+    tolerances.collect()
+}

@@ -1,0 +1,115 @@
+//! Finds the partitions to move between two workers.
+
+use alloc::vec::Vec;
+
+use super::assignment::{Assignment, Bin};
+
+/// How many of the donor's heaviest partitions an exchange considers.
+const EXCHANGE_CANDIDATES: usize = 8;
+
+/// One partition for the receiver, and possibly lighter ones in return.
+pub(super) struct Transfer {
+    pub(super) partition: usize,
+    pub(super) to: usize,
+    pub(super) returned: Vec<usize>,
+    /// Half the decrease in the sum of `cost² / weight`, per partition moved.
+    pub(super) gain: f64,
+}
+
+/// A donor and a less busy receiver. Its searches add the steps that they take to `work`.
+pub(super) struct Pair<'a> {
+    pub(super) assignment: &'a Assignment<'a>,
+    pub(super) from: usize,
+    pub(super) to: usize,
+    /// The least improvement that is worth a move.
+    pub(super) margin: f64,
+    /// The receiver may end up busier than the donor was only below this level.
+    pub(super) ceiling: f64,
+}
+
+impl Pair<'_> {
+    /// Returns the best move of one partition.
+    pub(super) fn single(&self, work: &mut usize) -> Option<Transfer> {
+        let (costs, movable) = (self.assignment.costs, &self.donor().movable);
+        self.gain(costs[*movable.first()?])?;
+        let ideal = self.ideal();
+        let (lighter, heavier) =
+            movable.split_at(movable.partition_point(|&index| costs[index] <= ideal));
+        *work += 8;
+        let nearest = [
+            lighter.iter().rev().find(|&&index| self.allows(index, self.to, work)),
+            heavier.iter().find(|&&index| self.allows(index, self.to, work)),
+        ];
+        best(nearest.into_iter().flatten().filter_map(|&partition| {
+            Some(Transfer {
+                partition,
+                to: self.to,
+                returned: Vec::new(),
+                gain: self.gain(costs[partition])?,
+            })
+        }))
+    }
+
+    /// Returns the best exchange of one partition for lighter ones.
+    pub(super) fn exchange(&self, work: &mut usize) -> Option<Transfer> {
+        if self.donor().is_closed {
+            return None;
+        }
+        let candidates = self.donor().movable.iter().rev().take(EXCHANGE_CANDIDATES);
+        best(candidates.filter_map(|&partition| self.exchange_of(partition, work)))
+    }
+
+    fn exchange_of(&self, partition: usize, work: &mut usize) -> Option<Transfer> {
+        let (costs, ideal) = (self.assignment.costs, self.ideal());
+        let (mut net, mut moves, mut returned) = (costs[partition], 1.0, Vec::new());
+        if !self.allows(partition, self.to, work)
+            || net * self.receiver().per_cost + self.margin >= self.donor().busy
+        {
+            return None;
+        }
+        *work += 4 + self.receiver().movable.len();
+        // Any net cost within half of the ideal gives three quarters of its gain.
+        for &other in self.receiver().movable.iter().rev() {
+            if net > 1.25 * ideal
+                && net - costs[other] >= 0.5 * ideal
+                && self.allows(other, self.from, work)
+            {
+                (net, moves) = (net - costs[other], moves + 1.0);
+                returned.push(other);
+            }
+        }
+        Some(Transfer { partition, to: self.to, returned, gain: self.gain(net)? / moves })
+    }
+
+    /// Returns the cost whose transfer would make both workers equally busy.
+    fn ideal(&self) -> f64 {
+        (self.donor().busy - self.receiver().busy)
+            / (self.donor().per_cost + self.receiver().per_cost)
+    }
+
+    /// Returns the gain from transferring `cost`, if that is worthwhile.
+    fn gain(&self, cost: f64) -> Option<f64> {
+        let (donor, receiver) = (self.donor(), self.receiver());
+        let relief = donor.busy - receiver.busy - 0.5 * cost * (donor.per_cost + receiver.per_cost);
+        let fits = receiver.busy + cost * receiver.per_cost <= donor.busy.max(self.ceiling);
+        (relief > self.margin && fits).then_some(cost * relief)
+    }
+
+    fn allows(&self, partition: usize, worker: usize, work: &mut usize) -> bool {
+        let avoid = &self.assignment.partitions[partition].avoid;
+        *work += 1 + avoid.len() / 8;
+        !avoid.contains(&worker)
+    }
+
+    fn donor(&self) -> &Bin {
+        &self.assignment.bins[self.from]
+    }
+
+    fn receiver(&self) -> &Bin {
+        &self.assignment.bins[self.to]
+    }
+}
+
+pub(super) fn best(transfers: impl Iterator<Item = Transfer>) -> Option<Transfer> {
+    transfers.reduce(|best, next| if next.gain > best.gain { next } else { best })
+}
