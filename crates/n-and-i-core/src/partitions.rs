@@ -13,6 +13,7 @@
 //!   or [`Machine::handle_finished_on`]. Otherwise their next owner waits for the drain timeout.
 //! - **Shut down with [`Machine::handle_leave`]**, and keep running until [`Machine::is_stopped`].
 
+mod advice;
 mod checksum;
 mod machine;
 mod messages;
@@ -22,6 +23,7 @@ mod table;
 mod terms;
 mod view;
 
+pub use advice::{Advice, Command, InvalidProposal, Proposal, Stamped};
 pub use machine::{Diagnostic, Lease, Machine, Output, Reason};
 pub use messages::{Answer, Era, Granted, InvalidAnswer, Renewed, Request, Says, Seen};
 pub use note::{InvalidNote, Note};

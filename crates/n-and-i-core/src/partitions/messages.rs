@@ -4,6 +4,7 @@ use core::fmt;
 use core::num::ParseIntError;
 use core::str::FromStr;
 
+use super::advice::Advice;
 use super::set::PartitionSet;
 use super::terms::Terms;
 use super::view::ViewVersion;
@@ -220,6 +221,8 @@ pub struct Renewed {
     pub version: Option<ViewVersion>,
     /// The number of the worker's stored note; 0 for none. If its latest note has another, the worker publishes it again.
     pub note: u64,
+    /// The plan's header, and what the registry holds for this worker.
+    pub advice: Advice,
 }
 
 /// A worker's complete assignment.

@@ -5,7 +5,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::{self, Write};
 
+use super::advice::{Command, Proposal, Stamped};
 use super::checksum::Checksum;
+use super::messages::Era;
 use super::note::Note;
 use super::set::PartitionSet;
 use super::terms::Terms;
@@ -23,6 +25,32 @@ pub enum ViewRequest {
         /// The note. The registry deletes it when the worker leaves the table.
         note: Note,
     },
+    /// Stores a note like `Publish`, but keeps the view's version, so that no cached view is outdated.
+    Report {
+        /// The author.
+        worker: WorkerId,
+        /// The note.
+        note: Note,
+    },
+    /// Changes the plan, by compare-and-set on its stamp. Keeps the view's version.
+    Propose(Proposal),
+    /// Stores a command, by compare-and-set on the group's latest command. So of two operators who have read the same
+    /// view, only one succeeds. Keeps the view's version.
+    Command {
+        /// The [era](View::era) in which the command applies.
+        era: Era,
+        /// The [stamp of the group's latest command](View::command_stamp).
+        expected: u64,
+        /// The recipient, which must be in the lease table.
+        worker: WorkerId,
+        /// Whether to drain or to resume.
+        drain: bool,
+    },
+    /// Reads one worker's part of the plan.
+    ReadPart {
+        /// The worker.
+        worker: WorkerId,
+    },
     /// Reads the view.
     Read,
     /// Reads only the view's version.
@@ -32,7 +60,7 @@ pub enum ViewRequest {
 impl ViewRequest {
     /// Returns whether the request can change stored data.
     pub const fn is_write(&self) -> bool {
-        matches!(self, Self::Publish { .. })
+        !matches!(self, Self::ReadPart { .. } | Self::Read | Self::Version)
     }
 }
 
@@ -40,11 +68,23 @@ impl ViewRequest {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub enum ViewReply {
-    /// The reply to [`ViewRequest::Publish`].
+    /// The reply to [`ViewRequest::Publish`] and [`ViewRequest::Report`].
     Published {
         /// The number of the worker's stored note; 0 if the worker is not in the lease table.
         note: u64,
     },
+    /// The proposal or command was stored.
+    Accepted {
+        /// Its stamp.
+        stamp: u64,
+    },
+    /// The proposal or command is outdated, or a duplicate. Nothing has changed.
+    Conflict {
+        /// The stamp of the current plan, or of the group's latest command.
+        stamp: u64,
+    },
+    /// The reply to [`ViewRequest::ReadPart`].
+    Part(Stamped),
     /// The reply to [`ViewRequest::Read`].
     View(Box<View>),
     /// The reply to [`ViewRequest::Version`].
@@ -66,6 +106,13 @@ impl ViewVersion {
         // Writing to a checksum cannot fail.
         let _ = write!(sum, "{state}");
         Self(sum)
+    }
+}
+
+/// Formats as 16 hexadecimal digits.
+impl fmt::Display for ViewVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
     }
 }
 
@@ -94,6 +141,14 @@ pub struct View {
     pub refused: Vec<Terms>,
     /// The workers, in the table's order. No partition is listed for two of them.
     pub workers: Vec<WorkerView>,
+    /// The lease table's epoch.
+    pub era: Era,
+    /// The plan's header.
+    pub plan: Stamped,
+    /// The plan's body.
+    pub plan_body: String,
+    /// The stamp of the latest command to any worker; 0 for none.
+    pub command_stamp: u64,
 }
 
 impl View {
@@ -110,6 +165,10 @@ impl View {
             unknown: PartitionSet::new(),
             refused: Vec::new(),
             workers: Vec::new(),
+            era: Era { by: 0, at },
+            plan: Stamped { stamp: 0, text: String::new() },
+            plan_body: String::new(),
+            command_stamp: 0,
         }
     }
 
@@ -152,6 +211,10 @@ pub struct WorkerView {
     pub partitions: PartitionSet,
     /// The latest note, if the worker has published one.
     pub note: Option<Note>,
+    /// The worker's part of the plan.
+    pub part: Stamped,
+    /// The latest command to the worker.
+    pub command: Option<Command>,
 }
 
 impl WorkerView {
@@ -166,6 +229,8 @@ impl WorkerView {
             target: None,
             partitions: PartitionSet::new(),
             note: None,
+            part: Stamped { stamp: 0, text: String::new() },
+            command: None,
         }
     }
 }

@@ -161,8 +161,14 @@ impl Registry for SimulatedRegistry {
         group: &Group,
         mut request: ViewRequest,
     ) -> Result<ViewReply, RegistrationError> {
-        if let ViewRequest::Publish { worker, .. } = &mut request {
-            *worker = self.stable_id(*worker);
+        let translate = |worker: &mut WorkerId| *worker = self.stable_id(*worker);
+        match &mut request {
+            ViewRequest::Publish { worker, .. }
+            | ViewRequest::Report { worker, .. }
+            | ViewRequest::Command { worker, .. }
+            | ViewRequest::ReadPart { worker } => translate(worker),
+            ViewRequest::Propose(proposal) => proposal.workers_mut().for_each(translate),
+            _ => {}
         }
         let send = |attempt| server::Request::View { attempt, request: Box::new(request) };
         match self.exchange(group, self.id, send).await {

@@ -1,39 +1,57 @@
-//! The workers' notes, and the view that joins them with the lease table.
+//! The workers' notes, the plan and the commands, and the view that joins them with the lease table.
+
+mod text;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
-use core::fmt;
-use core::str::FromStr;
+use alloc::string::String;
 
 use super::state::Table;
-use super::text::InvalidTable;
+use crate::partitions::advice::{Advice, Command, Proposal, Stamped};
 use crate::partitions::messages::{Answer, Era};
 use crate::partitions::note::Note;
 use crate::partitions::view::{View, ViewReply, ViewRequest, ViewVersion, WorkerView};
 use crate::time::ServerTime;
 use crate::worker_id::WorkerId;
 
-/// The notes of one group. A registry that offers a [`View`] stores them beside the group's [`Table`].
+/// The notes, plan and commands of one group. A registry that offers a [`View`] stores them beside the group's [`Table`].
 ///
 /// `Display` and `FromStr` convert them to and from text. Replace missing or damaged notes with the default: the workers
 /// then publish theirs again. It is safe for other processes to update the table without the notes.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Notes {
-    /// The era of the notes, once one is published.
+    /// The era of the notes, once anything is stored.
     era: Option<Era>,
-    /// Rises with each stored note. It follows the clock, so that a rollback does not repeat a value.
+    /// Rises with each published note.
     stamp: u64,
-    by_worker: BTreeMap<WorkerId, Note>,
+    plan: Stamped,
+    plan_body: String,
+    command_stamp: u64,
+    by_worker: BTreeMap<WorkerId, Entry>,
+}
+
+/// Everything that is deleted with a worker.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+struct Entry {
+    note: Option<Note>,
+    part: Stamped,
+    command: Option<Command>,
 }
 
 impl Notes {
-    /// Adds the view's version and the number of the worker's note to an answer, and deletes the notes of departed
+    /// Adds the view's version, the number of the worker's note and its advice to an answer, and forgets departed
     /// workers. Call it after [`Table::answer`], in the same transaction. Saving the notes afterwards is optional.
     pub fn annotate(&mut self, table: Option<&Table>, worker: WorkerId, answer: &mut Answer) {
         let Some(table) = table else { return };
         self.prune(table);
         if let Answer::Renewed(renewed) = answer {
             (renewed.version, renewed.note) = (Some(self.version(table)), self.number(worker));
+            let entry = self.by_worker.get(&worker);
+            renewed.advice = Advice {
+                plan: self.plan.clone(),
+                part: entry.map_or(0, |entry| entry.part.stamp),
+                command: entry.and_then(|entry| entry.command),
+            };
         }
     }
 
@@ -46,11 +64,27 @@ impl Notes {
     ) -> ViewReply {
         let Some(table) = table else { return ViewReply::NoGroup };
         self.prune(table);
+        if request.is_write() {
+            self.era = Some(table.era);
+        }
         match request {
-            ViewRequest::Publish { worker, note } => {
-                self.publish(table, *worker, note, at);
+            ViewRequest::Publish { worker, note } | ViewRequest::Report { worker, note } => {
+                let is_stored = self.publish(table, *worker, note);
+                if is_stored && matches!(request, ViewRequest::Publish { .. }) {
+                    self.stamp = next_stamp(self.stamp, at);
+                }
                 ViewReply::Published { note: self.number(*worker) }
             }
+            ViewRequest::Propose(proposal) => self.propose(table, proposal, at),
+            &ViewRequest::Command { era, expected, worker, drain } => {
+                let is_current = era == table.era && expected == self.command_stamp;
+                if is_current && table.records.contains_key(&worker) {
+                    self.command(worker, drain, at)
+                } else {
+                    ViewReply::Conflict { stamp: self.command_stamp }
+                }
+            }
+            ViewRequest::ReadPart { worker } => ViewReply::Part(self.entry(*worker).part),
             ViewRequest::Read => ViewReply::View(Box::new(self.view(table, at))),
             ViewRequest::Version => ViewReply::Version(self.version(table)),
         }
@@ -65,15 +99,45 @@ impl Notes {
     }
 
     fn number(&self, worker: WorkerId) -> u64 {
-        self.by_worker.get(&worker).map_or(0, Note::number)
+        self.by_worker.get(&worker).and_then(|entry| entry.note.as_ref()).map_or(0, Note::number)
     }
 
-    fn publish(&mut self, table: &Table, worker: WorkerId, note: &Note, at: ServerTime) {
-        if table.records.contains_key(&worker) && note.number() > self.number(worker) {
-            self.by_worker.insert(worker, note.clone());
-            self.era = Some(table.era);
-            self.stamp = self.stamp.saturating_add(1).max(at.as_micros());
+    fn entry(&self, worker: WorkerId) -> Entry {
+        self.by_worker.get(&worker).cloned().unwrap_or_default()
+    }
+
+    /// Returns whether the note was stored.
+    fn publish(&mut self, table: &Table, worker: WorkerId, note: &Note) -> bool {
+        let is_new = table.records.contains_key(&worker) && note.number() > self.number(worker);
+        if is_new {
+            self.by_worker.entry(worker).or_default().note = Some(note.clone());
         }
+        is_new
+    }
+
+    fn propose(&mut self, table: &Table, proposal: &Proposal, at: ServerTime) -> ViewReply {
+        if proposal.expected() != self.plan.stamp {
+            return ViewReply::Conflict { stamp: self.plan.stamp };
+        }
+        let stamp = next_stamp(self.plan.stamp, at);
+        self.plan = Stamped { stamp, text: proposal.header().into() };
+        if let Some(body) = proposal.body() {
+            self.plan_body = body.into();
+        }
+        for (worker, text) in proposal.parts() {
+            if table.records.contains_key(worker) {
+                self.by_worker.entry(*worker).or_default().part =
+                    Stamped { stamp, text: text.clone() };
+            }
+        }
+        ViewReply::Accepted { stamp }
+    }
+
+    fn command(&mut self, worker: WorkerId, drain: bool, at: ServerTime) -> ViewReply {
+        let stamp = next_stamp(self.command_stamp, at);
+        self.command_stamp = stamp;
+        self.by_worker.entry(worker).or_default().command = Some(Command { stamp, drain });
+        ViewReply::Accepted { stamp }
     }
 
     /// Derives the version from the table, because workers of earlier releases would not raise a counter. A grant raises
@@ -92,51 +156,32 @@ impl Notes {
             free: table.free.clone(),
             unknown: table.unknown.clone(),
             refused: refused.map(|(_, terms, _)| *terms).collect(),
+            era: table.era,
+            plan: self.plan.clone(),
+            plan_body: self.plan_body.clone(),
+            command_stamp: self.command_stamp,
             ..View::new(self.version(table), table.terms, at)
         };
         let workers = table.slots.iter().filter_map(|id| {
             let record = table.records.get(id)?;
             let has_target = record.target.generation == table.generation;
+            let Entry { note, part, command } = self.entry(*id);
             Some(WorkerView {
                 is_silent: view.is_overdue(record.phase, record.last_request),
                 token: record.token,
                 target: has_target.then_some(record.target.count),
                 partitions: record.assigned.clone(),
-                note: self.by_worker.get(id).cloned(),
+                note,
+                part,
+                command,
                 ..WorkerView::new(*id, record.phase)
             })
         });
         View { workers: workers.collect(), ..view }
     }
-
-    fn parse(text: &str) -> Option<Self> {
-        let mut lines = text.lines();
-        let Some(header) = lines.next() else { return Some(Self::default()) };
-        let (era, stamp) = header.split_once(' ')?;
-        let notes = lines.map(|line| {
-            let mut words = line.splitn(3, ' ');
-            let worker = WorkerId::from_u128(u128::from_str_radix(words.next()?, 16).ok()?);
-            Some((worker, Note::new(words.next()?.parse().ok()?, words.next()?).ok()?))
-        });
-        let by_worker = notes.collect::<Option<_>>()?;
-        Some(Self { era: Some(era.parse().ok()?), stamp: stamp.parse().ok()?, by_worker })
-    }
 }
 
-/// Writes a header and a line for each note, or nothing if no note was ever published.
-impl fmt::Display for Notes {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some(era) = self.era else { return Ok(()) };
-        writeln!(f, "{era} {}", self.stamp)?;
-        let mut notes = self.by_worker.iter();
-        notes.try_for_each(|(id, note)| writeln!(f, "{id} {} {}", note.number(), note.text()))
-    }
-}
-
-impl FromStr for Notes {
-    type Err = InvalidTable;
-
-    fn from_str(text: &str) -> Result<Self, InvalidTable> {
-        Self::parse(text).ok_or(InvalidTable::Damaged { part: "notes" })
-    }
+/// A stamp follows the clock, so that a rollback does not repeat a value.
+fn next_stamp(previous: u64, at: ServerTime) -> u64 {
+    previous.saturating_add(1).max(at.as_micros())
 }

@@ -1,0 +1,159 @@
+//! What a registry stores for workers to follow: the plan, each worker's part of it, and drain commands.
+//!
+//! Each write gets a *stamp*: the registry's time in microseconds, or the previous stamp plus one if that is greater. So
+//! a stamp does not repeat after data loss. The registry parses no text, and exclusivity depends on none of this.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt;
+
+use crate::worker_id::WorkerId;
+
+/// What each renewal tells a worker about the plan and about commands.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+#[non_exhaustive]
+pub struct Advice {
+    /// The plan's header.
+    pub plan: Stamped,
+    /// The stamp of the worker's part of the plan; 0 for none.
+    pub part: u64,
+    /// The latest command to the worker. An eviction or a new era deletes it.
+    pub command: Option<Command>,
+}
+
+/// A stored text. The default stands for none.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub struct Stamped {
+    /// Identifies the write; 0 if nothing is stored.
+    pub stamp: u64,
+    /// The text, as it was proposed.
+    pub text: String,
+}
+
+/// An operator's command. A worker obeys each stamp once.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct Command {
+    /// Identifies the command.
+    pub stamp: u64,
+    /// Whether to drain or to resume.
+    pub drain: bool,
+}
+
+impl Command {
+    /// Returns the stored form: the stamp, negated for a resume.
+    pub fn to_signed(self) -> i64 {
+        let stamp = i64::try_from(self.stamp).unwrap_or(i64::MAX);
+        if self.drain { stamp } else { -stamp }
+    }
+
+    /// Reverses [`Self::to_signed`]. Returns `None` for 0.
+    pub fn from_signed(stored: i64) -> Option<Self> {
+        (stored != 0).then_some(Self { stamp: stored.unsigned_abs(), drain: stored > 0 })
+    }
+}
+
+/// An atomic change to the plan.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct Proposal {
+    expected: u64,
+    header: String,
+    body: Option<String>,
+    parts: Vec<(WorkerId, String)>,
+}
+
+impl Proposal {
+    /// The maximum length of the header, in bytes. Every renewal carries the header.
+    pub const MAX_HEADER_LEN: usize = 96;
+    /// The maximum length of a part, in bytes.
+    pub const MAX_PART_LEN: usize = 65_536;
+    /// The maximum number of parts.
+    pub const MAX_PARTS: usize = 2_048;
+    /// The maximum length of the body and the parts together, in bytes.
+    pub const MAX_LEN: usize = 2 << 20;
+
+    /// Creates a proposal that applies only while the plan's stamp is `expected`. It keeps the parts of unlisted
+    /// workers, and the body if that is `None`. If a worker is listed twice, its last part counts.
+    ///
+    /// # Errors
+    /// If a limit is exceeded, or a text is not printable ASCII.
+    pub fn new(
+        expected: u64,
+        header: String,
+        body: Option<String>,
+        parts: Vec<(WorkerId, String)>,
+    ) -> Result<Self, InvalidProposal> {
+        let texts = || parts.iter().map(|(_, text)| text);
+        for (field, size, limit) in [
+            ("header length", header.len(), Self::MAX_HEADER_LEN),
+            ("part length", texts().map(String::len).max().unwrap_or(0), Self::MAX_PART_LEN),
+            ("part count", parts.len(), Self::MAX_PARTS),
+            ("length", texts().chain(&body).map(String::len).sum(), Self::MAX_LEN),
+        ] {
+            if size > limit {
+                return Err(InvalidProposal::TooLarge { field, size, limit });
+            }
+        }
+        let characters = || texts().chain(&body).chain([&header]).flat_map(|text| text.chars());
+        if let Some(character) = characters().find(|character| !matches!(character, ' '..='~')) {
+            return Err(InvalidProposal::Character(character));
+        }
+        Ok(Self { expected, header, body, parts })
+    }
+
+    /// Returns the stamp of the plan to replace; 0 for none.
+    pub const fn expected(&self) -> u64 {
+        self.expected
+    }
+
+    /// Returns the new header.
+    pub fn header(&self) -> &str {
+        &self.header
+    }
+
+    /// Returns the new body, if it changes.
+    pub fn body(&self) -> Option<&str> {
+        self.body.as_deref()
+    }
+
+    /// Returns the parts that change. A registry skips those of workers that are not in the lease table.
+    pub fn parts(&self) -> &[(WorkerId, String)] {
+        &self.parts
+    }
+
+    /// Returns the parts' workers, for a registry that translates ids.
+    pub fn workers_mut(&mut self) -> impl Iterator<Item = &mut WorkerId> {
+        self.parts.iter_mut().map(|(worker, _)| worker)
+    }
+}
+
+/// An argument of [`Proposal::new`] is invalid.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum InvalidProposal {
+    /// A size exceeds its limit.
+    TooLarge {
+        /// What was measured.
+        field: &'static str,
+        /// Its value.
+        size: usize,
+        /// The greatest valid value.
+        limit: usize,
+    },
+    /// A text contains this character, which is not printable ASCII.
+    Character(char),
+}
+
+impl fmt::Display for InvalidProposal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::TooLarge { field, size, limit } => {
+                write!(f, "the plan's {field} is {size}, must be at most {limit}")
+            }
+            Self::Character(found) => {
+                write!(f, "the plan contains {found:?}, must be printable ASCII")
+            }
+        }
+    }
+}
+
+impl core::error::Error for InvalidProposal {}

@@ -1,0 +1,59 @@
+//! The stored form of [`Notes`]: three lines for the group, and three for each worker.
+
+use alloc::borrow::ToOwned;
+use core::fmt;
+use core::str::{FromStr, Lines};
+
+use super::{Entry, Notes};
+use crate::partitions::advice::{Command, Stamped};
+use crate::partitions::note::Note;
+use crate::partitions::table::text::InvalidTable;
+use crate::worker_id::WorkerId;
+
+/// Writes nothing if nothing was ever stored.
+impl fmt::Display for Notes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Some(era) = self.era else { return Ok(()) };
+        writeln!(f, "{era} {} {}", self.stamp, self.command_stamp)?;
+        writeln!(f, "{} {}\n{}", self.plan.stamp, self.plan.text, self.plan_body)?;
+        self.by_worker.iter().try_for_each(|(id, Entry { note, part, command })| {
+            let (number, text) = note.as_ref().map_or((0, ""), |note| (note.number(), note.text()));
+            writeln!(f, "{id} {}", command.map_or(0, Command::to_signed))?;
+            writeln!(f, "{number} {text}\n{} {}", part.stamp, part.text)
+        })
+    }
+}
+
+impl FromStr for Notes {
+    type Err = InvalidTable;
+
+    fn from_str(text: &str) -> Result<Self, InvalidTable> {
+        parse(&mut text.lines()).ok_or(InvalidTable::Damaged { part: "notes" })
+    }
+}
+
+fn parse(lines: &mut Lines<'_>) -> Option<Notes> {
+    let Some(header) = lines.next() else { return Some(Notes::default()) };
+    let mut words = header.split(' ');
+    let mut notes = Notes {
+        era: Some(words.next()?.parse().ok()?),
+        stamp: words.next()?.parse().ok()?,
+        command_stamp: words.next()?.parse().ok()?,
+        plan: parse_stamped(lines)?,
+        plan_body: lines.next()?.to_owned(),
+        ..Notes::default()
+    };
+    while let Some(line) = lines.next() {
+        let (id, command) = line.split_once(' ')?;
+        let (note, part) = (parse_stamped(lines)?, parse_stamped(lines)?);
+        let note = Note::new(note.stamp, note.text).ok();
+        let entry = Entry { note, part, command: Command::from_signed(command.parse().ok()?) };
+        notes.by_worker.insert(WorkerId::from_u128(u128::from_str_radix(id, 16).ok()?), entry);
+    }
+    Some(notes)
+}
+
+fn parse_stamped(lines: &mut Lines<'_>) -> Option<Stamped> {
+    let (stamp, text) = lines.next()?.split_once(' ')?;
+    Some(Stamped { stamp: stamp.parse().ok()?, text: text.to_owned() })
+}
