@@ -1,5 +1,6 @@
 //! A group's name, timing and way of sharing tasks.
 
+mod balancing;
 mod error;
 mod group;
 mod key;
@@ -17,6 +18,7 @@ use n_and_i_core::placement::Note;
 use crate::runtime::WorkerClock;
 use group::{MAX_WORKER_NAME, default_worker_name};
 
+pub(crate) use balancing::Balancing;
 pub use error::ConfigError;
 pub use group::Group;
 pub use key::Key;
@@ -42,6 +44,7 @@ pub struct Config<S = Pairs> {
     pub(crate) group: Group,
     /// What the worker publishes about itself.
     pub(crate) note: Option<Arc<Note>>,
+    pub(crate) balancing: Option<Balancing>,
     sharing: PhantomData<fn() -> S>,
 }
 
@@ -74,7 +77,7 @@ impl Config {
             worker: default_worker_name().into(),
             clock: WorkerClock::default(),
         };
-        Ok(Self { group, note: None, sharing: PhantomData })
+        Ok(Self { group, note: None, balancing: None, sharing: PhantomData })
     }
 
     /// Divides the tasks into `count` partitions, numbered from 0. Each worker owns some of them.
@@ -90,10 +93,12 @@ impl Config {
             return Err(ConfigError::PartitionsOutOfRange { count });
         }
         let group = Group { partitions: Some(count), ..self.group };
-        Ok(Config { group, note: self.note, sharing: PhantomData })
+        Ok(Config { group, note: self.note, balancing: None, sharing: PhantomData })
     }
 
     /// Configures a group with one partition, for [`run_singleton`](crate::Peers::run_singleton).
+    ///
+    /// Work that keeps failing moves to another worker, unless you [opt out](Config::without_load_balancing).
     ///
     /// # Errors
     /// As for [`Config::new`].
@@ -101,7 +106,8 @@ impl Config {
         name: impl AsRef<str>,
         interval: Duration,
     ) -> Result<Config<Partitions>, ConfigError> {
-        Self::new(name, interval)?.with_partitions(1)
+        let config = Self::new(name, interval)?.with_partitions(1)?;
+        Ok(Config { balancing: Some(Balancing::DEFAULT), ..config })
     }
 
     /// The maximum number of partitions in a group.
@@ -228,7 +234,12 @@ impl<S> Config<S> {
 
 impl<S> Clone for Config<S> {
     fn clone(&self) -> Self {
-        Self { group: self.group.clone(), note: self.note.clone(), sharing: PhantomData }
+        Self {
+            group: self.group.clone(),
+            note: self.note.clone(),
+            balancing: self.balancing,
+            sharing: PhantomData,
+        }
     }
 }
 
@@ -261,7 +272,8 @@ mod tests {
     fn bad_parts_are_refused_by_name() {
         let good = || Config::new("a", SECOND).unwrap();
         let partitioned = |count| good().with_partitions(count).map(|_| good());
-        let cases: [(Result<Config, ConfigError>, &str); 13] = [
+        let weighted = |weight| good().with_partitions(1)?.with_weight(weight).map(|_| good());
+        let cases: [(Result<Config, ConfigError>, &str); 15] = [
             (Config::new("", SECOND), "name is empty"),
             (Config::new("a{b", SECOND), "name is \"a{b\""),
             (Config::new("}", SECOND), "name is \"}\""),
@@ -271,6 +283,8 @@ mod tests {
             (good().with_gap(0.0), "gap is 0, must be greater than 0 and less than 0.5"),
             (good().with_gap(0.5), "gap is 0.5, must be"),
             (good().with_gap(f64::NAN), "gap is NaN, must be"),
+            (weighted(0), "weight is 0, must be from 1 to 1000"),
+            (weighted(1_001), "weight is 1001, must be"),
             (partitioned(0), "partitions is 0, must be from 1 to 65536"),
             (partitioned(65_537), "partitions is 65537, must be"),
             (good().with_worker_name(""), "worker name is \"\", must have 1 to 100 bytes"),

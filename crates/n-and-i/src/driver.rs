@@ -14,6 +14,7 @@ use n_and_i_core::partitions::PartitionSet;
 use crate::config::Config;
 use crate::consumer::Peers;
 use crate::mailbox::{Command, Mailbox};
+use crate::ownership::Loads;
 use crate::registry::{RegistrationError, Registry};
 use crate::runtime::{Runtime, Time};
 use worker::Worker;
@@ -58,7 +59,8 @@ pub fn discover<R: Registry, T: Runtime, S>(
     config: Config<S>,
 ) -> (Peers<S>, impl Future<Output = ()> + Send + 'static) {
     let runtime = Arc::new(runtime);
-    let mailbox = Arc::new(Mailbox::new(config.group, Time::of(&runtime)));
+    let loads = config.balancing.map(|_| Loads::new(&config.group)).unwrap_or_default();
+    let mailbox = Arc::new(Mailbox::new(config.group, Time::of(&runtime), loads));
     if let Some(note) = &config.note {
         mailbox.open_directory(Some(note));
     }

@@ -57,7 +57,8 @@ mod telemetry;
 
 pub use config::{Config, ConfigError, Group, Key, Pairs, Partitions, Terms};
 pub use consumer::{
-    Handle, Owner, Peers, Permit, ReloadError, Reloader, Status, TaskSource, WorkerState,
+    FailureReport, Handle, Owner, Peers, Permit, ReloadError, Reloader, Status, TaskSource,
+    WorkerState,
 };
 pub use driver::discover;
 pub use legacy::partitions_of;
@@ -70,7 +71,7 @@ pub use n_and_i_core::{
 };
 #[doc(hidden)]
 pub use ownership::Supervisor;
-pub use ownership::{Change, DrainWindow, Failure, Lease, Partition, Reason, Task};
+pub use ownership::{Change, DrainWindow, Failure, Lease, Load, Partition, Reason, Task};
 #[doc(hidden)]
 pub use registry::wire;
 pub use registry::{

@@ -15,7 +15,7 @@ use n_and_i_core::Instant;
 use n_and_i_core::partitions::PartitionSet;
 
 use crate::config::Group;
-use crate::ownership::{Failure, Failures, Reason, Running, SharedLife};
+use crate::ownership::{Failure, Failures, Loads, Reason, Running, SharedLife};
 use crate::registry::RegistrationError;
 use crate::runtime::{Time, WorkerClock};
 use routing::Routing;
@@ -31,6 +31,7 @@ pub(crate) type Signal = Pin<Box<dyn Future<Output = ()> + Send>>;
 pub(crate) struct Mailbox {
     pub(crate) group: Group,
     pub(crate) time: Time,
+    pub(crate) loads: Loads,
     state: Mutex<State>,
 }
 
@@ -67,6 +68,7 @@ struct State {
 struct Extras {
     signals: Vec<Signal>,
     routing: Option<Routing>,
+    failures: Option<Failures>,
 }
 
 /// A command to the driver, in ascending order of priority.
@@ -103,9 +105,9 @@ impl StopReason {
 }
 
 impl Mailbox {
-    pub(crate) fn new(mut group: Group, time: Time) -> Self {
+    pub(crate) fn new(mut group: Group, time: Time, loads: Loads) -> Self {
         group.clock = WorkerClock::of(&time);
-        Self { group, time, state: Mutex::default() }
+        Self { group, time, loads, state: Mutex::default() }
     }
 
     // ---- the driver's side ----
@@ -295,7 +297,7 @@ impl Mailbox {
             let lease = self.lease_on(number)?;
             let mut state = self.lock();
             if state.lease.as_ref().is_some_and(|latest| latest.is(&lease)) {
-                let life = SharedLife::new(number, lease, self.time.clone());
+                let life = SharedLife::new(number, lease, self.time.clone(), self.loads.clone());
                 state.running.get_or_insert_default().insert(Arc::clone(&life), is_working);
                 state.is_drained &= !is_working;
                 return Some(life);
@@ -315,12 +317,13 @@ impl Mailbox {
 
     /// Returns the record in which the consumer loops keep their failures.
     pub(crate) fn failures(&self) -> Failures {
-        self.lock().running.as_ref().map(|running| running.failures.clone()).unwrap_or_default()
+        self.lock().extras.get_or_insert_default().failures.get_or_insert_default().clone()
     }
 
     /// Returns the work that has failed and not yet recovered.
     pub(crate) fn failing(&self) -> Vec<Failure> {
-        self.failures().snapshot(self.time.now())
+        let failures = self.lock().extras.as_ref().and_then(|extras| extras.failures.clone());
+        failures.map(|failures| failures.snapshot(self.time.now())).unwrap_or_default()
     }
 
     /// Returns whether any partition task is running.

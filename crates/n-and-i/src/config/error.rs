@@ -62,6 +62,12 @@ pub enum ConfigError {
         /// The rejected address.
         address: String,
     },
+    /// The worker's weight is zero or too large.
+    #[error("weight is {weight}, must be from 1 to {}", Config::MAX_WEIGHT)]
+    Weight {
+        /// The rejected weight.
+        weight: u32,
+    },
 }
 
 impl fmt::Debug for ConfigError {

@@ -7,6 +7,7 @@ use super::handle::Handle;
 use crate::config::Key;
 use crate::lookup::{LookupError, Peer};
 use crate::mailbox::{Mailbox, Route};
+use crate::ownership::Load;
 
 /// The owner of a key, from [`Handle::owner_of`].
 #[derive(Debug)]
@@ -122,6 +123,11 @@ impl Permit {
         let granted = self.mailbox.lease_of_permit(self.slot).token();
         // Never borrow the greater token of a later grant: another worker may have come in between.
         self.mailbox.token_of_task(self.partition).map_or(granted, |token| token.min(granted))
+    }
+
+    /// Adds to the load of the key's partition, like [`Partition::record_load`](crate::Partition::record_load).
+    pub fn record_load(&self, load: impl Load) {
+        self.mailbox.loads.record(self.partition, load.amount());
     }
 
     /// Returns whether the permit still excludes other workers. Check it immediately before a side effect.

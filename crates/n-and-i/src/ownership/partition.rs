@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::drain::DrainWindow;
+use super::load::Load;
 use crate::config::partition_of_key;
 use crate::runtime::{Time, first_of, poll_while};
 use holders::{Caller, Holder};
@@ -76,6 +77,21 @@ impl Partition {
     #[doc(alias = "fencing_token")]
     pub fn token(&self) -> i64 {
         self.hold.ask(|life| life.token())
+    }
+
+    /// Adds to the partition's load, for [load balancing](crate::Config::with_load_balancing). Without that setting it
+    /// does nothing.
+    ///
+    /// Record work as you do it, in any unit that all workers share: requests, bytes, or CPU time. A call is one atomic
+    /// update, without a lock or an allocation. A negative or non-finite load is ignored, with one warning per worker.
+    ///
+    /// ```
+    /// # fn example(partition: n_and_i::Partition, body: &[u8]) {
+    /// partition.record_load(body.len());
+    /// # }
+    /// ```
+    pub fn record_load(&self, load: impl Load) {
+        self.hold.shared.loads.record(self.number(), load.amount());
     }
 
     /// Returns whether the lease is still valid. Check it before you start a job.

@@ -14,6 +14,7 @@ use futures_util::task::AtomicWaker;
 use n_and_i_core::Instant;
 
 use super::drain::{DrainWindow, MovingDeadline};
+use super::load::Load;
 use super::partition::Partition;
 use crate::runtime::{first_of, poll_while};
 
@@ -48,6 +49,12 @@ impl<K, V> Task<K, V> {
     #[doc(alias = "fencing_token")]
     pub fn token(&self) -> i64 {
         self.lease.partition.token()
+    }
+
+    /// Adds to the load of the task's partition, like [`Partition::record_load`]. In a group that records no load, a
+    /// partition's load is its number of tasks.
+    pub fn record_load(&self, load: impl Load) {
+        self.lease.partition.record_load(load);
     }
 
     /// Returns whether this run may start a job. `false` is final.

@@ -38,6 +38,10 @@ impl<K: Ord + Clone, V: PartialEq> List<K, V> {
         }
     }
 
+    pub(super) fn task_count(&self) -> usize {
+        self.tasks.len()
+    }
+
     /// Returns one of the keys that were loaded more than once.
     pub(super) fn duplicate(&self) -> Option<&K> {
         self.duplicates.keys().next()

@@ -110,6 +110,7 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
 
     fn close(&mut self) {
         self.subscription = None;
+        self.set_task_count(None);
         self.roster.handle_close();
         self.leases.values().for_each(|lease| lease.wake());
     }
@@ -124,6 +125,7 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
             let streak = self.failing_load.take();
             self.failing_load = error.map(|error| self.record_failure(streak, None, error));
             if let Some(list) = list {
+                self.set_task_count(Some(list.task_count()));
                 self.roster.handle_list(self.now(), list);
                 effort += self.leases.len();
             }
@@ -215,6 +217,10 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
         });
         streak.fail(self.now(), error);
         streak
+    }
+
+    fn set_task_count(&self, count: Option<usize>) {
+        self.shared.mailbox.loads.set_task_count(self.partition.number(), count);
     }
 
     fn now(&self) -> Instant {

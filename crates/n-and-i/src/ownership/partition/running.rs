@@ -6,11 +6,9 @@ use std::sync::Arc;
 use n_and_i_core::partitions::PartitionSet;
 
 use super::shared::SharedLife;
-use crate::ownership::failures::Failures;
 
 #[derive(Default)]
 pub(crate) struct Running {
-    pub(crate) failures: Failures,
     lives: BTreeMap<i32, Arc<SharedLife>>,
     /// The partitions whose work is running. The others are in backoff.
     working: BTreeSet<i32>,

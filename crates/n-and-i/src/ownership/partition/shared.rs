@@ -9,6 +9,7 @@ use n_and_i_core::Instant;
 use super::holders::{Holder, HolderId};
 use super::life::{Grant, Life, State};
 use crate::ownership::drain::{DrainWindow, MovingDeadline};
+use crate::ownership::load::Loads;
 use crate::ownership::reason::Reason;
 use crate::runtime::{Time, poll_while};
 
@@ -20,15 +21,16 @@ pub(crate) struct SharedLife {
     /// How many partitions the group has.
     pub(super) partition_count: i32,
     pub(super) time: Time,
+    pub(super) loads: Loads,
     life: Mutex<Life<Lease>>,
     /// Notified when the state changes.
     pub(super) changed: Event,
 }
 
 impl SharedLife {
-    pub(crate) fn new(number: i32, lease: Lease, time: Time) -> Arc<Self> {
+    pub(crate) fn new(number: i32, lease: Lease, time: Time, loads: Loads) -> Arc<Self> {
         let (partition_count, life) = (lease.tasks().partition_count, Mutex::new(Life::new(lease)));
-        Arc::new(Self { number, partition_count, time, life, changed: Event::new() })
+        Arc::new(Self { number, partition_count, time, loads, life, changed: Event::new() })
     }
 
     pub(crate) fn is_live(&self) -> bool {

@@ -1,0 +1,63 @@
+//! The settings of placement by load.
+
+use std::num::NonZeroU32;
+
+use super::{Config, ConfigError, Partitions};
+
+/// How a worker takes part in placement by load.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Balancing {
+    pub(crate) weight: NonZeroU32,
+    /// Whether the user asked for it, and so must be warned if it is unavailable.
+    pub(crate) is_explicit: bool,
+}
+
+impl Balancing {
+    pub(super) const DEFAULT: Self = Self { weight: NonZeroU32::MIN, is_explicit: false };
+}
+
+impl Config {
+    /// The maximum [weight](Config::with_weight) of a worker.
+    pub const MAX_WEIGHT: u32 = 1_000;
+}
+
+impl Config<Partitions> {
+    /// Balances partitions by their [load](crate::Partition::record_load) instead of their number, and moves them
+    /// off workers on which their work keeps failing.
+    ///
+    /// It takes effect once all members have it, so a rolling update turns it on or off. Until then, and on a
+    /// registry that cannot store plans, the group shares by count and logs why.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// let config = n_and_i::Config::new("feeds", Duration::from_secs(5))?.with_partitions(251)?.with_load_balancing();
+    /// # Ok::<(), n_and_i::ConfigError>(())
+    /// ```
+    #[must_use]
+    #[doc(alias = "placement")]
+    pub fn with_load_balancing(mut self) -> Self {
+        self.balancing.get_or_insert(Balancing::DEFAULT).is_explicit = true;
+        self
+    }
+
+    /// Shares by count, and leaves failing work where it is. That is the default, except for a
+    /// [singleton](Config::singleton). It also undoes [`with_weight`](Config::with_weight).
+    #[must_use]
+    pub fn without_load_balancing(mut self) -> Self {
+        self.balancing = None;
+        self
+    }
+
+    /// Sets this worker's relative capacity, and turns [load balancing](Config::with_load_balancing) on. A worker of
+    /// weight 2 gets twice the load of one with the default weight, 1.
+    ///
+    /// # Errors
+    /// If the weight is zero or above [`Config::MAX_WEIGHT`]. To give a worker nothing, [drain](crate::Handle::drain) it.
+    #[doc(alias = "capacity")]
+    pub fn with_weight(mut self, weight: u32) -> Result<Self, ConfigError> {
+        let valid = NonZeroU32::new(weight).filter(|_| weight <= Config::MAX_WEIGHT);
+        let weight = valid.ok_or(ConfigError::Weight { weight })?;
+        self.balancing = Some(Balancing { weight, is_explicit: true });
+        Ok(self)
+    }
+}

@@ -1,0 +1,98 @@
+//! The load that work records on a worker's partitions.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use crate::config::Group;
+use crate::log_target::TARGET;
+
+/// An amount of work for [`record_load`](crate::Partition::record_load): an integer, a float, or a [`Duration`], which
+/// counts in seconds.
+pub trait Load {
+    /// Returns the amount, in the unit that the whole group uses.
+    fn amount(self) -> f64;
+}
+
+macro_rules! numeric_loads {
+    ($($number:ty)+) => {$(
+        impl Load for $number {
+            #[allow(clippy::cast_precision_loss, clippy::cast_lossless, reason = "a load is an estimate")]
+            fn amount(self) -> f64 {
+                self as f64
+            }
+        }
+    )+};
+}
+
+numeric_loads!(u8 u16 u32 u64 u128 usize i8 i16 i32 i64 i128 isize f32);
+
+impl Load for f64 {
+    fn amount(self) -> f64 {
+        self
+    }
+}
+
+impl Load for Duration {
+    fn amount(self) -> f64 {
+        self.as_secs_f64()
+    }
+}
+
+/// A worker's load counters. The default, for a worker that shares by count, records nothing.
+#[derive(Clone, Default)]
+pub(crate) struct Loads(Option<Arc<Counters>>);
+
+struct Counters {
+    group: Group,
+    /// For each partition, the bits of an `f64`: no fixed point would suit every unit.
+    sums: Box<[AtomicU64]>,
+    tasks: Mutex<BTreeMap<i32, usize>>,
+    has_warned: AtomicBool,
+}
+
+impl Loads {
+    pub(crate) fn new(group: &Group) -> Self {
+        let sums = (0..group.partitions().unwrap_or(0)).map(|_| AtomicU64::new(0)).collect();
+        let (tasks, has_warned) = Default::default();
+        Self(Some(Arc::new(Counters { group: group.clone(), sums, tasks, has_warned })))
+    }
+
+    pub(crate) fn record(&self, partition: i32, load: f64) {
+        let Some(counters) = &self.0 else { return };
+        if let Some(sum) = self.sum(partition).filter(|_| (0.0..=f64::MAX).contains(&load)) {
+            let add = |bits| Some((f64::from_bits(bits) + load).min(f64::MAX).to_bits());
+            sum.fetch_update(Relaxed, Relaxed, add).ok();
+        } else if !counters.has_warned.swap(true, Relaxed) {
+            tracing::warn!(target: TARGET, group = counters.group.name(), partition, load, "load ignored");
+        }
+    }
+
+    /// Returns the load that was recorded since the previous call.
+    pub(crate) fn take(&self, partition: i32) -> f64 {
+        self.sum(partition).map_or(0.0, |sum| f64::from_bits(sum.swap(0, Relaxed)))
+    }
+
+    /// Records how many tasks `run_tasks` has loaded for a partition. `None` forgets the number.
+    pub(crate) fn set_task_count(&self, partition: i32, count: Option<usize>) {
+        let Some(mut tasks) = self.tasks() else { return };
+        match count {
+            Some(count) => tasks.insert(partition, count),
+            None => tasks.remove(&partition),
+        };
+    }
+
+    pub(crate) fn task_count(&self, partition: i32) -> Option<usize> {
+        self.tasks()?.get(&partition).copied()
+    }
+
+    fn sum(&self, partition: i32) -> Option<&AtomicU64> {
+        self.0.as_ref()?.sums.get(usize::try_from(partition).ok()?)
+    }
+
+    fn tasks(&self) -> Option<MutexGuard<'_, BTreeMap<i32, usize>>> {
+        Some(self.0.as_ref()?.tasks.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
