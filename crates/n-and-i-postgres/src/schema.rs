@@ -13,6 +13,7 @@ macro_rules! routines {
         concat!(
             include_str!("schema/functions.sql"),
             include_str!("schema/notes.sql"),
+            include_str!("schema/advice.sql"),
             include_str!("schema/install.sql")
         )
     };

@@ -4,9 +4,10 @@ use std::collections::HashSet;
 use std::str::{FromStr, Split};
 
 use n_and_i::partitions::{
-    Note, Phase, Terms, View, ViewReply, ViewRequest, ViewVersion, WorkerView,
+    Command, Note, Phase, Proposal, Stamped, Terms, View, ViewReply, ViewRequest, ViewVersion,
+    WorkerView,
 };
-use n_and_i::{Group, ServerTime, WorkerId};
+use n_and_i::{Group, ServerTime, WorkerId, wire};
 use sqlx::Error;
 
 use crate::request::{Format, literal, partitions, stored_name};
@@ -15,46 +16,73 @@ use crate::request::{Format, literal, partitions, stored_name};
 pub(crate) fn statement(group: &Group, request: &ViewRequest) -> Option<String> {
     let name = literal(stored_name(group));
     Some(match request {
-        ViewRequest::Publish { worker, note } => {
+        ViewRequest::Publish { worker, note } | ViewRequest::Report { worker, note } => {
             let (number, text) = (note.number(), hex::encode(note.text()));
+            let changes_version = matches!(request, ViewRequest::Publish { .. });
             format!(
-                "SELECT n_and_i.publish_1({name},'{worker}',{number},decode('{text}','hex'))::text"
+                "SELECT 'published ' || n_and_i.publish_1({name},'{worker}',{number},decode('{text}','hex'),{changes_version})"
             )
         }
+        ViewRequest::Propose(proposal) => propose(&name, proposal),
+        ViewRequest::Command { era, expected, worker, drain } => {
+            let expected = bigint(*expected);
+            format!("SELECT n_and_i.command_1({name},'{era}',{expected},'{worker}',{drain})")
+        }
+        ViewRequest::ReadPart { worker } => {
+            format!("SELECT n_and_i.read_part_1({name},'{worker}')")
+        }
         ViewRequest::Read => read(group, Format::Annotated),
-        ViewRequest::Version => format!("SELECT n_and_i.read_version_1({name})"),
+        ViewRequest::Version => format!("SELECT 'version ' || n_and_i.read_version_1({name})"),
         _ => return None,
     })
 }
 
+fn propose(name: &str, proposal: &Proposal) -> String {
+    let (expected, header) = (bigint(proposal.expected()), literal(proposal.header()));
+    let body = proposal.body().map_or_else(|| "NULL".into(), literal);
+    let (ids, parts): (Vec<_>, Vec<_>) =
+        proposal.parts().iter().map(|(id, part)| (format!("'{id}'"), literal(part))).unzip();
+    let (ids, parts) = (ids.join(","), parts.join(","));
+    format!(
+        "SELECT n_and_i.propose_1({name},{expected},{header},{body},ARRAY[{ids}]::uuid[],ARRAY[{parts}]::text[])"
+    )
+}
+
+/// A stamp that is out of range matches no stored one.
+fn bigint(stamp: u64) -> i64 {
+    i64::try_from(stamp).unwrap_or(-1)
+}
+
 /// Returns the SQL that reads the view. The basic format has no notes, and its version changes with every answer.
 pub(crate) fn read(group: &Group, format: Format) -> String {
-    let (version, note) = match format {
-        Format::Basic => ("mine.era || '/' || mine.answers", "NULL"),
+    let (version, plan, note) = match format {
+        Format::Basic => ("mine.era || '/' || mine.answers", "NULL", "NULL"),
         Format::Annotated => (
             "n_and_i.version_1(mine.era, mine.shape, mine.token, mine.note_stamp, mine.free || mine.unknown)",
-            "own.note_number, encode(own.note, 'hex')",
+            "coalesce(mine.command_stamp, 0), mine.plan_stamp, encode(convert_to(mine.plan_header, 'UTF8'), 'hex'), \
+             encode(convert_to(mine.plan_body, 'UTF8'), 'hex')",
+            "concat(own.note_number, ' ', encode(own.note, 'hex'), ' ', own.command), \
+             own.part_stamp, encode(convert_to(own.part, 'UTF8'), 'hex')",
         ),
     };
     let name = literal(stored_name(group));
-    format!(include_str!("view/read.sql"), version = version, note = note, name = name)
+    format!(include_str!("view/read.sql"), version = version, plan = plan, note = note, name = name)
 }
 
 /// Parses the reply to `request`.
 pub(crate) fn parse(request: &ViewRequest, reply: &str) -> sqlx::Result<ViewReply> {
-    Ok(match request {
-        ViewRequest::Publish { .. } => {
-            ViewReply::Published { note: reply.parse().map_err(|_| malformed(reply))? }
-        }
-        ViewRequest::Version => ViewReply::Version(ViewVersion::of(reply)),
-        _ => ViewReply::View(Box::new(parse_view(reply)?)),
-    })
+    match request {
+        ViewRequest::Read => Ok(ViewReply::View(Box::new(parse_view(reply)?))),
+        _ => wire::parse_view_reply(reply).ok_or_else(|| malformed(reply)),
+    }
 }
 
 /// Parses the result of [`read`]. Where restored rows contradict each other, the latest request wins.
 pub(crate) fn parse_view(reply: &str) -> sqlx::Result<View> {
     let (header, lines) = reply.split_once('\n').unwrap_or((reply, ""));
     let mut view = parse_group(&mut header.split(' ')).ok_or_else(|| malformed(header))?;
+    let (plan, lines) = lines.split_once('\n').unwrap_or((lines, ""));
+    parse_plan(&mut view, &mut plan.split(' '));
     let (mut ids, mut workers) = (HashSet::new(), Vec::new());
     let mut listed: HashSet<_> = view.free.iter().chain(view.unknown.iter()).collect();
     for line in lines.lines() {
@@ -85,6 +113,13 @@ fn parse_group(words: &mut Words<'_>) -> Option<View> {
     Some(view)
 }
 
+/// Fills in the group's second line. Missing or damaged values count as none.
+fn parse_plan(view: &mut View, words: &mut Words<'_>) {
+    view.era = number(words).unwrap_or(view.era);
+    view.command_stamp = number(words).unwrap_or(0);
+    (view.plan, view.plan_body) = (stamped(words), text(words).unwrap_or_default());
+}
+
 /// Returns a worker and its slot. A damaged note counts as none.
 fn parse_worker(view: &View, words: &mut Words<'_>) -> Option<(u32, WorkerView)> {
     let slot = number(words)?;
@@ -100,7 +135,10 @@ fn parse_worker(view: &View, words: &mut Words<'_>) -> Option<(u32, WorkerView)>
     (worker.token, worker.target) = (number(words)?, number(words));
     worker.partitions = partitions(words.next()?)?;
     worker.name = text(words).filter(|name| !name.is_empty());
-    worker.note = number(words).and_then(|number| Note::new(number, text(words)?).ok());
+    worker.note =
+        number(words).zip(text(words)).and_then(|(number, text)| Note::new(number, text).ok());
+    worker.command = number(words).and_then(Command::from_signed);
+    worker.part = stamped(words);
     Some((slot, worker))
 }
 
@@ -118,6 +156,10 @@ fn terms(words: &mut Words<'_>) -> Option<Terms> {
 
 fn text(words: &mut Words<'_>) -> Option<String> {
     String::from_utf8(hex::decode(words.next()?).ok()?).ok()
+}
+
+fn stamped(words: &mut Words<'_>) -> Stamped {
+    Stamped { stamp: number(words).unwrap_or(0), text: text(words).unwrap_or_default() }
 }
 
 fn malformed(line: &str) -> Error {

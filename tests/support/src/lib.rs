@@ -1,6 +1,7 @@
 //! What the tests of several crates share.
 #![allow(clippy::missing_panics_doc, clippy::missing_errors_doc, reason = "a test wants to fail")]
 
+mod advice;
 pub mod any_runtime;
 pub mod changing_tasks;
 mod cluster;
@@ -24,6 +25,7 @@ mod stall;
 mod tasks;
 mod wait;
 
+pub use advice::advice_request;
 pub use cluster::{RedisCluster, SlotMigration};
 pub use example::example;
 #[cfg(feature = "tokio")]

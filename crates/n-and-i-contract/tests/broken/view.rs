@@ -14,6 +14,8 @@ enum ViewFault {
     RestlessVersion,
     HidesNoteNumber,
     TrimsNotes,
+    HidesCommand,
+    PublishesReports,
     ListsNothing,
 }
 
@@ -32,6 +34,7 @@ impl LeaseStore for BrokenView {
                     renewed.version = Some(ViewVersion::of(renewed.number));
                 }
                 ViewFault::HidesNoteNumber => renewed.note = 0,
+                ViewFault::HidesCommand => renewed.advice.command = None,
                 _ => {}
             }
         }
@@ -45,6 +48,11 @@ impl LeaseStore for BrokenView {
     ) -> Result<ViewReply, RegistrationError> {
         if let (ViewFault::TrimsNotes, ViewRequest::Publish { note, .. }) = (self.1, &mut request) {
             *note = Note::new(note.number(), note.text().trim()).unwrap();
+        }
+        if let (ViewFault::PublishesReports, ViewRequest::Report { worker, note }) =
+            (self.1, &request)
+        {
+            request = ViewRequest::Publish { worker: *worker, note: note.clone() };
         }
         self.0.view(group, request).await
     }
@@ -62,6 +70,8 @@ async fn each_fault_in_views_is_found_by_its_check() {
         (ViewFault::RestlessVersion, Check::View),
         (ViewFault::HidesNoteNumber, Check::View),
         (ViewFault::TrimsNotes, Check::View),
+        (ViewFault::HidesCommand, Check::View),
+        (ViewFault::PublishesReports, Check::View),
         (ViewFault::ListsNothing, Check::Listing),
     ] {
         // The inner registry is sound, and runs on Tokio's paused clock.

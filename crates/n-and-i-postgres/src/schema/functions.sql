@@ -745,6 +745,10 @@ DECLARE
     -- These stand in for the columns of the same names, until an upgrade has added them.
     note_stamp bigint;
     note_number bigint;
+    plan_stamp bigint;
+    plan_header text;
+    part_stamp bigint;
+    command bigint;
     half bigint := length * 500::bigint;
     now bigint := date_part('epoch', clock_timestamp()) * 1000000;
     g record;
@@ -759,18 +763,20 @@ BEGIN
     WHERE mine.name = in_group AND mine.generation >= (now - half) / 1000000 AND mine.era = in_era
         AND mine.calm IS NOT NULL AND mine.oldest > over
         AND date_part('epoch', clock_timestamp()) * 1000000 - mine.asked BETWEEN 0 AND half
-    RETURNING mine.answers, mine.asked, mine.calm, mine.members, mine.oldest, mine.token, note_stamp INTO g;
+    RETURNING mine.answers, mine.asked, mine.calm, mine.members, mine.oldest, mine.token, note_stamp, plan_stamp, plan_header
+    INTO g;
     IF FOUND THEN
         -- A restored row has an earlier generation than the live one, or an answer before the oldest if it was evicted.
         UPDATE n_and_i.workers_1 AS own
         SET generation = request / 128, number = request, answer = g.answers, asked = g.asked
         WHERE own.group_name = in_group AND own.worker = id AND own.generation = (request - 1) / 128
             AND own.settled = g.calm AND own.revision = known AND own.number < request AND own.answer >= g.oldest
-        RETURNING note_number INTO note_number;
+        RETURNING note_number, part_stamp, command INTO note_number, part_stamp, command;
         IF FOUND AND annotates THEN
             -- A stable group has no unowned partitions.
             RETURN concat_ws(' ', 'same', g.answers, known, g.members,
-                'v', n_and_i.version_1(in_era, g.calm, g.token, g.note_stamp, ''), coalesce(note_number, 0));
+                'v', n_and_i.version_1(in_era, g.calm, g.token, g.note_stamp, ''),
+                concat(note_number, '/', part_stamp, '/', command), 'p ' || g.plan_stamp || ' ' || g.plan_header);
         ELSIF FOUND THEN
             RETURN concat_ws(' ', 'same', g.answers, known, g.members);
         END IF;

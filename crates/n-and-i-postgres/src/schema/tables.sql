@@ -1,5 +1,5 @@
 -- The lease tables of n-and-i: which worker owns which partition of which group. functions.sql has the logic. Every name
--- ends in its format version. Times are in microseconds. notes.sql adds three columns.
+-- ends in its format version. Times are in microseconds. notes.sql adds further columns.
 DO $$
 BEGIN
     -- Even with IF NOT EXISTS, the statement needs CREATE on the database, which the owner of a prepared schema may lack.

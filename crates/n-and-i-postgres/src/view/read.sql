@@ -1,4 +1,4 @@
--- Selects a consistent snapshot as text: a line for the group, then one for each worker, the latest request first.
+-- Selects a consistent snapshot as text: two lines for the group, then one for each worker, the latest request first.
 -- This is no function of the schema, so that it also works on older revisions. The caller fills in the braces.
 SELECT concat_ws(E'\n',
     concat_ws(' ', {version}, mine.interval_millis, mine.partitions, n_and_i.clock_1(), mine.asked,
@@ -6,6 +6,7 @@ SELECT concat_ws(E'\n',
         -- The first eight digits are the number of bits.
         substr(encode(varbit_send(mine.free), 'hex'), 9), substr(encode(varbit_send(mine.unknown), 'hex'), 9),
         nullif(array_to_string(mine.refused, ' '), '')),
+    concat_ws(' ', mine.era, {plan}),
     (SELECT string_agg(
         concat_ws(' ', own.slot, replace(own.worker::text, '-', ''), own.phase, own.asked, own.token,
             CASE WHEN own.shape = mine.shape THEN own.target::text ELSE '-' END,

@@ -3,7 +3,8 @@
 
 use n_and_i_core::ServerTime;
 use n_and_i_core::partitions::{
-    Answer, Era, Granted, PartitionSet, Renewed, Seen, Terms, ViewVersion,
+    Answer, Command, Era, Granted, PartitionSet, Renewed, Seen, Stamped, Terms, ViewReply,
+    ViewVersion,
 };
 
 use super::error::RegistrationError;
@@ -14,8 +15,10 @@ use crate::config::Group;
 /// # Errors
 /// [`RegistrationError::Unknown`] if the reply is malformed.
 pub fn parse_answer(answer: &str) -> Result<Answer, RegistrationError> {
-    let mut words = answer.split_ascii_whitespace();
-    let parsed = match words.next() {
+    // The plan's header comes last, because it may contain spaces.
+    let (start, plan) = answer.split_once(" p ").unwrap_or((answer, ""));
+    let mut words = start.split_ascii_whitespace();
+    let mut parsed = match words.next() {
         Some("same") => parse_same(&mut words),
         Some("ok") => parse_renewed(&mut words),
         Some("era") => parse_era(&mut words),
@@ -23,11 +26,52 @@ pub fn parse_answer(answer: &str) -> Result<Answer, RegistrationError> {
         Some("other") => parse_other(&mut words),
         _ => None,
     };
+    if let Some(Answer::Renewed(renewed)) = &mut parsed {
+        renewed.advice.plan = parse_stamped(plan);
+    }
     parsed.filter(|_| words.next().is_none()).ok_or_else(|| {
         RegistrationError::Unknown(
             format!("answer is {answer:?}, must be one of the script's").into(),
         )
     })
+}
+
+/// Parses the reply to any view request but a read of the whole view.
+pub fn parse_view_reply(reply: &str) -> Option<ViewReply> {
+    Some(match reply.split_once(' ').unwrap_or((reply, "")) {
+        ("none", "") => ViewReply::NoGroup,
+        ("published", note) => ViewReply::Published { note: note.parse().ok()? },
+        ("accepted", stamp) => ViewReply::Accepted { stamp: stamp.parse().ok()? },
+        ("conflict", stamp) => ViewReply::Conflict { stamp: stamp.parse().ok()? },
+        ("part", part) => ViewReply::Part(parse_stamped(part)),
+        ("version", state) => ViewReply::Version(ViewVersion::of(state)),
+        _ => return None,
+    })
+}
+
+/// Parses `<stamp> <text>`. A damaged value counts as none, so that it cannot fail a renewal.
+pub(crate) fn parse_stamped(stored: &str) -> Stamped {
+    let (stamp, text) = stored.split_once(' ').unwrap_or_default();
+    stamp.parse().map(|stamp| Stamped { stamp, text: text.into() }).unwrap_or_default()
+}
+
+/// Identifies what the store holds for one worker.
+pub(crate) struct Receipt {
+    pub(crate) note: u64,
+    pub(crate) part: u64,
+    pub(crate) command: Option<Command>,
+}
+
+impl Receipt {
+    /// Parses `<note number>/<part stamp>/<command>`. A missing or damaged value counts as none.
+    pub(crate) fn parse(word: &str) -> Self {
+        let values = &mut word.split('/');
+        Self {
+            note: next(values).unwrap_or(0),
+            part: next(values).unwrap_or(0),
+            command: next(values).and_then(Command::from_signed),
+        }
+    }
 }
 
 /// Returns the sorted names of the groups with this prefix, given the [tags](Group::tag) in a store.
@@ -68,14 +112,16 @@ fn parse_renewed<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer
     Some(Answer::Renewed(renewed))
 }
 
-/// Parses a renewal's optional parts: the refused workers, and `v <view version> <note number>`.
+/// Parses a renewal's optional parts: the refused workers, and `v <view version> <receipt>`.
 fn parse_optional<'a>(
     words: &mut impl Iterator<Item = &'a str>,
     renewed: &mut Renewed,
 ) -> Option<()> {
     while let Some(word) = words.next() {
         if word == "v" {
-            (renewed.version, renewed.note) = (Some(ViewVersion::of(words.next()?)), next(words)?);
+            renewed.version = Some(ViewVersion::of(words.next()?));
+            let Receipt { note, part, command } = Receipt::parse(words.next().unwrap_or_default());
+            (renewed.note, renewed.advice.part, renewed.advice.command) = (note, part, command);
         } else {
             let terms = Terms { interval_millis: next(words)?, partitions: next(words)? };
             renewed.refused = Some((word.parse().ok()?, terms));

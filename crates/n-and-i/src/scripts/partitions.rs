@@ -22,7 +22,7 @@ pub(super) const LEASE: Script = Script {
         include_str!("partitions/expiry.lua"),
         include_str!("partitions/main.lua")
     ),
-    sha1: "8e8ad737470cfb4e656c5d45fe948b461c5306cb",
+    sha1: "6b77f23817271a8ffda2958dc41e29f466b9f1d9",
 };
 
 impl Call {

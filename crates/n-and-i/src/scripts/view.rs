@@ -2,25 +2,28 @@
 
 mod pages;
 
-use n_and_i_core::partitions::{ViewReply, ViewRequest, ViewVersion};
+use n_and_i_core::WorkerId;
+use n_and_i_core::partitions::{Note, ViewReply, ViewRequest};
 
 use super::call::{Answer, Call, Client, Script, guard_key, run};
 use super::error::server_error;
 use crate::config::Group;
-use crate::registry::RegistrationError;
+use crate::registry::{RegistrationError, wire};
 use pages::Pages;
 
-/// Reading uses TIME and HMGET. Publishing also uses HGET, HSET and HDEL.
+/// Reading uses TIME and HMGET. Writing also uses HGET, HSET and HDEL.
 pub(super) const VIEW: Script = Script {
     text: concat!(
         include_str!("view/request.lua"),
         include_str!("partitions/layout.lua"),
         include_str!("partitions/codecs.lua"),
-        include_str!("view/publish.lua"),
+        include_str!("view/codecs.lua"),
+        include_str!("view/receipts.lua"),
+        include_str!("view/write.lua"),
         include_str!("view/read.lua"),
         include_str!("view/main.lua")
     ),
-    sha1: "8096228263dab900bf2e165f6f74d4e18360450d",
+    sha1: "aa275d606444be342553f65ab51d8c0d55af6230",
 };
 
 /// Serves [`Registry::view`](crate::Registry::view). It reads a large view in pages, so that renewals run in between.
@@ -32,23 +35,45 @@ pub async fn view(
     group: &Group,
     request: &ViewRequest,
 ) -> Result<ViewReply, RegistrationError> {
-    let arguments = match request {
-        ViewRequest::Publish { worker, note } => {
-            let number = format!("{:015}", note.number());
-            vec!["publish".into(), worker.to_string(), number, note.text().into()]
+    let arguments = arguments(request).ok_or(RegistrationError::NoView { registry: "redis" })?;
+    let reply = send(client, group, arguments).await?;
+    match wire::parse_view_reply(&reply) {
+        Some(reply) => Ok(reply),
+        None => read_remaining(client, group, &reply).await,
+    }
+}
+
+/// Returns `None` for an unknown kind of request.
+fn arguments(request: &ViewRequest) -> Option<Vec<String>> {
+    let store_note = |verb: &str, worker: &WorkerId, note: &Note| {
+        vec![verb.into(), worker.to_string(), format!("{:015}", note.number()), note.text().into()]
+    };
+    Some(match request {
+        ViewRequest::Publish { worker, note } => store_note("publish", worker, note),
+        ViewRequest::Report { worker, note } => store_note("report", worker, note),
+        ViewRequest::Propose(proposal) => {
+            let (expected, body) = (proposal.expected().to_string(), proposal.body());
+            let mut arguments = vec!["propose".into(), expected, proposal.header().into()];
+            arguments.extend([body.is_some().to_string(), body.unwrap_or_default().into()]);
+            for (worker, part) in proposal.parts() {
+                arguments.extend([worker.to_string(), part.clone()]);
+            }
+            arguments
         }
+        ViewRequest::Command { era, expected, worker, drain } => {
+            vec![
+                "command".into(),
+                era.to_string(),
+                expected.to_string(),
+                worker.to_string(),
+                drain.to_string(),
+            ]
+        }
+        ViewRequest::ReadPart { worker } => vec!["part".into(), worker.to_string()],
         ViewRequest::Read => vec!["read".into()],
         ViewRequest::Version => vec!["version".into()],
-        _ => return Err(RegistrationError::NoView { registry: "redis" }),
-    };
-    let reply = send(client, group, arguments).await?;
-    let parsed = match reply.split_once(' ').unwrap_or((&reply, "")) {
-        ("none", "") => Some(ViewReply::NoGroup),
-        ("published", number) => number.parse().ok().map(|note| ViewReply::Published { note }),
-        ("version", state) => Some(ViewReply::Version(ViewVersion::of(state))),
-        _ => return read_remaining(client, group, &reply).await,
-    };
-    parsed.ok_or_else(|| malformed(&reply))
+        _ => return None,
+    })
 }
 
 async fn read_remaining(

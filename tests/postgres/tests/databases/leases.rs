@@ -20,6 +20,7 @@ use n_and_i_core::partitions::{
     Answer, Note, Notes, Phase, Request, Table, Terms, ViewReply, ViewRequest, ViewVersion,
 };
 use n_and_i_postgres::PostgresRegistry;
+use n_and_i_test_support::advice_request;
 use sqlx::PgPool;
 
 use self::stores::Rollout;
@@ -113,6 +114,10 @@ impl<const MIXED: bool> Both<MIXED> {
             0 | 1 => Some(ViewRequest::Publish { worker: after.worker, note }),
             2 | 3 => Some(ViewRequest::Read),
             4 => Some(ViewRequest::Version),
+            5..=7 => {
+                let seed = self.random.below(1 << 32);
+                advice_request(&mut self.notes, self.table.as_ref(), after, seed)
+            }
             _ => None,
         }
     }
@@ -190,7 +195,7 @@ impl<const MIXED: bool> Registry for Both<MIXED> {
         for table in ["groups", "workers"] {
             let sql = format!(
                 "DELETE FROM n_and_i.{table}_1; INSERT INTO n_and_i.{table}_1
-                SELECT * FROM json_populate_recordset(NULL::n_and_i.{table}_1, '{rows}'::json -> '{table}')"
+                SELECT * FROM json_populate_recordset(NULL::n_and_i.{table}_1, $${rows}$$::json -> '{table}')"
             );
             block_on(execute(&self.pool, &sql));
         }

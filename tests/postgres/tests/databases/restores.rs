@@ -55,8 +55,9 @@ impl Site {
             SELECT 'DROP ROUTINE ' || string_agg(oid::regprocedure::text, ', ') || ' CASCADE' FROM pg_proc
             WHERE pronamespace = 'n_and_i'::regnamespace AND proname NOT IN ('lease_1', 'renew_1', 'clock_1', 'server_1')
         ); END $$";
-        let drop_columns = "ALTER TABLE n_and_i.groups_1 DROP note_stamp;
-            ALTER TABLE n_and_i.workers_1 DROP note_number, DROP note";
+        let drop_columns = "ALTER TABLE n_and_i.groups_1 DROP note_stamp, DROP command_stamp,
+                DROP plan_stamp, DROP plan_header, DROP plan_body;
+            ALTER TABLE n_and_i.workers_1 DROP note_number, DROP note, DROP command, DROP part_stamp, DROP part";
         execute(&self.pool, &format!("{drop_columns}; {drop_routines}; {RELEASED_SCHEMA}")).await;
     }
 

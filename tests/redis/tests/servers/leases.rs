@@ -18,7 +18,7 @@ use std::time::Duration;
 use n_and_i::scripts::{self, Call};
 use n_and_i::{Config, Group, ServerTime, WorkerId};
 use n_and_i_core::partitions::{Answer, Notes, Request, Says, Table, Terms};
-use n_and_i_test_support::RedisServer;
+use n_and_i_test_support::{RedisServer, advice_request};
 use redis::Connection;
 
 use self::staged::Staged;
@@ -100,7 +100,12 @@ impl<const MIXED: bool> Registry for Both<MIXED> {
             self.views.align_version(&found, &mut expected);
             assert_eq!(found, expected, "{request:?} at {at}: {before:#?}");
         }
-        if let Some(request) = views::following(request) {
+        let following = if request.number % 13 == 7 {
+            advice_request(&mut self.notes, self.table.as_ref(), request, at.as_micros())
+        } else {
+            views::following(request)
+        };
+        if let Some(request) = following {
             let reply = redis.view(&group, &request);
             if !MIXED {
                 views::compare(

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use n_and_i::partitions::{Answer, Note, Request, Says, View, ViewReply, ViewRequest};
+use n_and_i::partitions::{Answer, Note, Proposal, Request, Says, View, ViewReply, ViewRequest};
 use n_and_i::scripts::{self, Call, Client};
 use n_and_i::{Config, Group, RegistrationError, Registry, WorkerId};
 use n_and_i_redis::RedisRegistry;
@@ -90,15 +90,21 @@ async fn notes_need_no_new_permission_and_do_not_accumulate_beside_released_work
     let server = RedisServer::start();
     let registry = user(&server, "worker", &super::refusals::PARTITIONS);
     let mut workers = Workers::start(&server);
+    let mut plan = 0;
     for worker in 1..=200 {
         workers.send(worker, Says::Stays);
         publish(&registry, worker, "10.0.0.7:8080").await;
+        let parts = vec![(WorkerId::from_u128(worker), "0-3".into())];
+        let proposal = Proposal::new(plan, String::new(), None, parts).unwrap();
+        let reply = registry.view(&group(), ViewRequest::Propose(proposal)).await;
+        let Ok(ViewReply::Accepted { stamp }) = reply else { panic!("{reply:?}") };
+        plan = stamp;
         if worker > 20 {
             workers.send(worker, Says::Leaves);
         }
     }
     let fields: Vec<String> = server.command(&["HKEYS", "{viewed}:guard"]);
-    for kind in ['n', 'v', 't'] {
+    for kind in ['n', 'p', 'v', 't'] {
         let count = fields.iter().filter(|field| field.starts_with(kind)).count();
         assert!((20..30).contains(&count), "{fields:?}");
     }

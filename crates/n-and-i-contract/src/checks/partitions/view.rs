@@ -1,8 +1,10 @@
 //! Checks of notes, views and the list of groups.
 
+mod advice;
+
 use std::fmt::Debug;
 
-use n_and_i::partitions::{Note, Says, ViewReply, ViewRequest};
+use n_and_i::partitions::{Note, Says, View, ViewReply, ViewRequest};
 use n_and_i::{Config, RegistrationError, Registry, Runtime};
 
 use super::scripted::{ScriptedGroup, ScriptedWorker};
@@ -43,6 +45,7 @@ pub(crate) async fn view<R: Registry, T: Runtime>(group: &mut Group<'_, R, T>) -
     all.renew(&mut second).await?;
     all.publish(&second, 11, "departed", 0).await?;
     all.expect_workers(&[(&first, None)]).await?;
+    all.check_advice(&mut first).await?;
     Ok(None)
 }
 
@@ -107,6 +110,18 @@ impl<R: Registry, T: Runtime> ScriptedGroup<'_, '_, R, T> {
         group.subject.answer(&named, reply).await?.map_err(|error| group.failure(asked, &error))
     }
 
+    async fn read(&self) -> Result<View, Stop> {
+        match self.view(ViewRequest::Read).await? {
+            ViewReply::View(view) => Ok(*view),
+            _ if self.may_have_expired() => Err(Stop::Missed),
+            other => Err(self.group.breach_of(
+                "for the view".to_owned(),
+                format!("{other:?}"),
+                "a view".to_owned(),
+            )),
+        }
+    }
+
     async fn publish(
         &self,
         author: &ScriptedWorker,
@@ -124,10 +139,7 @@ impl<R: Registry, T: Runtime> ScriptedGroup<'_, '_, R, T> {
         &self,
         workers: &[(&ScriptedWorker, Option<&str>)],
     ) -> Result<(), Stop> {
-        let listed = match self.view(ViewRequest::Read).await? {
-            ViewReply::View(view) => view.workers,
-            _ => Vec::new(),
-        };
+        let listed = self.read().await?.workers;
         let found = listed.iter().map(|worker| {
             (worker.id, &worker.partitions, worker.token, worker.note.as_ref().map(Note::text))
         });

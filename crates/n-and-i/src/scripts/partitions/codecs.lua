@@ -113,23 +113,6 @@ function layout.name_in_slot(line)
   return sub(line, 34)
 end
 
-function layout.encode_receipt(number, ticket)
-  return format('%s %.0f', number, ticket)
-end
-
-function layout.ticket_of(receipt)
-  return sub(receipt, 17) + 0
-end
-
-function layout.encode_tickets(head, tail)
-  return format('%.0f %.0f', head, tail)
-end
-
-function layout.decode_tickets(tickets)
-  local head, tail = match(tickets, '(%d+) (%d+)')
-  return head + 0, tail + 0
-end
-
 -- A grant raises the token. A release, an eviction or a claim changes the stored texts `free` or `unknown`. Those can
 -- be very long, so only their lengths and their starts count. The next grant reveals any change that this misses.
 function layout.encode_version(state, stamp, free, unknown)

@@ -11,13 +11,17 @@
 --   q<ticket>  the id of a worker in the standby queue
 --   group      a constant that makes workers of the other protocols refuse the group
 --
--- Only a group whose workers publish notes has these. ../view/publish.lua explains the tickets.
+-- Only a group with notes, a plan or commands has these. ../view/receipts.lua explains receipts and tickets.
 --
 --   n<worker>  the text of a worker's note
---   v<worker>  the note's receipt: its number and its ticket
+--   p<worker>  the text of a worker's part of the plan
+--   v<worker>  a worker's receipt: its ticket, its note's number, its part's stamp and its command
 --   t<ticket>  the id of the worker that got this ticket
 --   tickets    the oldest ticket, and the next one to issue
---   stamp      rises with each stored note
+--   stamp      rises with each published note
+--   plan       the plan's stamp and header
+--   body       the plan's body
+--   command    the stamp of the latest command
 --
 -- `split_` and `join_` functions keep values as text, which is cheaper than converting them.
 
@@ -80,8 +84,10 @@ local function token_of(more)
   return match(more, '^%S+ (%d+)')
 end
 
-local function note_number_of(receipt)
-  return receipt and sub(receipt, 1, 15) or '0'
+-- The end of a reply: the receipt without its ticket, and the plan's stamp and header.
+local function join_advice(receipt, plan)
+  local numbers = receipt and sub(receipt, 17) or '0'
+  return plan and numbers .. ' p ' .. plan or numbers
 end
 
 -- The view's version while every partition has an owner. It derives from values that released workers maintain too.

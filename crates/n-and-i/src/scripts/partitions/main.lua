@@ -16,10 +16,11 @@ local function build_reply(caller)
     refused_summary)
 end
 
--- Adds the view's version and the number of the caller's note.
+-- Adds the view's version, the caller's receipt and the plan's header.
 local function annotate(reply)
   local version = layout.encode_version(state, loaded and stored_stamp, saved_text('free'), saved_text('unknown'))
-  return reply .. ' v ' .. version .. ' ' .. note_number_of(loaded and find_record(request.worker) and stored_receipt)
+  return reply .. ' v ' .. version .. ' '
+    .. join_advice(loaded and find_record(request.worker) and stored_receipt, loaded and stored_plan)
 end
 
 -- Applies the request and returns the reply. Returns nil after data loss; `answer` then starts a new era.

@@ -5,8 +5,8 @@
 local TTL_INTERVALS, EMPTY_TTL_INTERVALS = 7, 4
 
 local caller_field = 'w' .. request.worker
-local first_read = try('HMGET', key, 'table', caller_field, 'more', 'stamp', 'v' .. request.worker)
-local stored_header, stored_caller, stored_more, stored_stamp, stored_receipt = unpack(first_read)
+local first_read = try('HMGET', key, 'table', caller_field, 'more', 'stamp', 'v' .. request.worker, 'plan')
+local stored_header, stored_caller, stored_more, stored_stamp, stored_receipt, stored_plan = unpack(first_read)
 
 -- Renews the lease and replies, unless any step of main.lua has more to do. This is no function, because Lua would allocate
 -- a cell for each variable that the function captures.
@@ -34,7 +34,8 @@ if request.is_plain and request.intent == 'stays' and stored_header and stored_c
       'table', join_header(terms, era, stable_generation, oldest_answer, members, watermark, answer, at, trailer),
       caller_field, join_record(caller_generation, revision, request.number, answer, rest))
     return 'same ' .. answer .. ' ' .. revision .. ' ' .. members .. refused_summary .. ' v '
-      .. join_version(era, stable_generation, token_of(stored_more), stored_stamp) .. ' ' .. note_number_of(stored_receipt)
+      .. join_version(era, stable_generation, token_of(stored_more), stored_stamp) .. ' '
+      .. join_advice(stored_receipt, stored_plan)
   end
 end
 

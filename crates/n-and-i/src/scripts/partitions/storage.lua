@@ -81,7 +81,7 @@ local function stage_records()
     elseif loaded then
       changed_fields['w' .. id] = false
       if stored_stamp then
-        changed_fields['v' .. id], changed_fields['n' .. id] = false, false
+        changed_fields['v' .. id], changed_fields['n' .. id], changed_fields['p' .. id] = false, false, false
       end
     end
   end

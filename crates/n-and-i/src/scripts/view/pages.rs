@@ -5,11 +5,11 @@ use std::mem;
 use std::str::Lines;
 
 use n_and_i_core::partitions::{
-    Era, Note, PartitionSet, Phase, Terms, View, ViewVersion, WorkerView,
+    Era, Note, PartitionSet, Phase, Stamped, Terms, View, ViewVersion, WorkerView,
 };
 use n_and_i_core::{ServerTime, WorkerId};
 
-use crate::registry::wire::next;
+use crate::registry::wire::{Receipt, next, parse_stamped};
 
 /// A partly read view. Its parsers return `None` for a malformed page.
 pub(super) struct Pages {
@@ -33,7 +33,10 @@ struct Record {
 impl Pages {
     pub(super) fn start(page: &str) -> Option<Self> {
         let (era, remaining, mut lines) = split_page(page)?;
-        let (view, answers) = parse_group(lines.next()?)?;
+        let texts = &mut lines.next()?.split('\t');
+        let (mut view, answers) = parse_group(texts.next()?)?;
+        (view.era, view.command_stamp) = (era, next(texts)?);
+        (view.plan, view.plan_body) = (parse_stamped(texts.next()?), next(texts)?);
         let records = lines.map(Record::parse).collect::<Option<_>>()?;
         Some(Self { era, remaining, view, answers, records })
     }
@@ -92,8 +95,8 @@ impl Pages {
 
 impl Record {
     fn parse(line: &str) -> Option<Self> {
-        // The last value is the note, which may contain spaces.
-        let words = &mut line.splitn(10, ' ');
+        let texts = &mut line.split('\t');
+        let words = &mut texts.next()?.split(' ');
         let id = WorkerId::from_u128(u128::from_str_radix(words.next()?, 16).ok()?);
         let phase = match words.next()? {
             "w" => Phase::Standby,
@@ -106,7 +109,9 @@ impl Record {
         (worker.token, worker.target, worker.partitions) =
             (next(words)?, next(words), next(words)?);
         worker.name = next(words);
-        worker.note = Note::new(next(words)?, words.next()?).ok();
+        let Receipt { note, part, command } = Receipt::parse(words.next()?);
+        worker.note = Note::new(note, texts.next()?).ok();
+        (worker.part, worker.command) = (Stamped { stamp: part, text: next(texts)? }, command);
         Some(Self { worker, answer, last_request })
     }
 

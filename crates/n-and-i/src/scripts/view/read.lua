@@ -1,4 +1,4 @@
--- Reading. pages.rs parses these replies. Values are separated by single spaces, and may be empty.
+-- Reading. pages.rs parses these replies. Values are separated by single spaces, and may be empty. A tab precedes each text.
 
 -- A page ends at either limit. They bound how long the script blocks the server, and the reply blocks the connection.
 local PAGE_WORKERS, PAGE_BYTES = 100, 65536
@@ -8,26 +8,32 @@ local function read_version(state)
   return layout.encode_version(state, stamp, free, unknown), free, unknown
 end
 
+local function read_part(worker)
+  local record, receipt, part = unpack(call('HMGET', key, 'w' .. worker, 'v' .. worker, 'p' .. worker))
+  return 'part ' .. decode_receipt(record and receipt).part .. ' ' .. (record and part or '')
+end
+
 local function describe_group(state)
   local version, free, unknown = read_version(state)
   local words = { version, layout.without_version(state.terms),
     format('%.0f %.0f %.0f %d', now, state.last_request, state.answers, #state.vacancies),
     state.server == NO_SERVER_ID and '0' or '1', free, unknown }
-  for _, entry in ipairs(layout.decode_refused(call('HMGET', key, 'refused')[1] or '')) do
+  local refused, command_stamp, plan, body = unpack(call('HMGET', key, 'refused', 'command', 'plan', 'body'))
+  for _, entry in ipairs(layout.decode_refused(refused or '')) do
     if now < entry.deadline then
       words[#words + 1] = entry.terms
     end
   end
-  return table.concat(words, ' ')
+  return table.concat({ table.concat(words, ' '), command_stamp or '0', plan or '', body or '' }, '\t')
 end
 
 local function describe_worker(state, slot)
   local id = layout.worker_in_slot(slot)
-  local line, receipt, note = unpack(call('HMGET', key, 'w' .. id, 'v' .. id, 'n' .. id))
+  local line, receipt, note, part = unpack(call('HMGET', key, 'w' .. id, 'v' .. id, 'n' .. id, 'p' .. id))
   local record, partitions = layout.decode_record(id, line)
   local target = record.generation == state.generation and format('%.0f', record.target) or '-'
   return table.concat({ id, record.phase, format('%.0f %.0f %.0f', record.answer, record.last_request, record.token),
-    target, partitions, layout.name_in_slot(slot), note_number_of(receipt), note or '' }, ' ')
+    target, partitions, layout.name_in_slot(slot), join_advice(receipt) }, ' ') .. '\t' .. (note or '') .. '\t' .. (part or '')
 end
 
 -- Returns the page below a slot, or the first page. Pages run from the last slot down, like a sweep, so a worker that
