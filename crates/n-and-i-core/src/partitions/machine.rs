@@ -8,7 +8,9 @@ mod holdings;
 mod lease;
 mod outbox;
 mod output;
+mod plan;
 mod rules;
+mod steering;
 
 use core::time::Duration;
 
@@ -24,6 +26,7 @@ use expiry::ExpiryTracker;
 use holdings::Holdings;
 use lease::LeaseTimer;
 use outbox::Outbox;
+use plan::Plan;
 
 pub use output::{Diagnostic, Lease, Output, Reason};
 
@@ -31,7 +34,7 @@ pub use output::{Diagnostic, Lease, Output, Reason};
 ///
 /// | kind | methods | |
 /// |---|---|---|
-/// | inputs | [`handle_answer`], [`handle_failure`], [`handle_timeout`], [`handle_hurry`], [`handle_finished`], [`handle_finished_on`], [`handle_leave`], [`handle_stop`] | take the current time, which must not decrease |
+/// | inputs | [`handle_answer`], [`handle_failure`], [`handle_timeout`], [`handle_hurry`], [`handle_finished`], [`handle_finished_on`], [`handle_plan`], [`handle_drain`], [`handle_resume`], [`handle_leave`], [`handle_stop`] | take the current time, which must not decrease |
 /// | outputs | [`poll_output`] | drain until `None` after every input |
 /// | deadline | [`poll_timeout`] | when to call `handle_timeout` at the latest |
 /// | getters | [`lease`], [`finish_by`], [`in_flight`], [`is_stopped`] | |
@@ -45,6 +48,9 @@ pub use output::{Diagnostic, Lease, Output, Reason};
 /// [`handle_hurry`]: Machine::handle_hurry
 /// [`handle_finished`]: Machine::handle_finished
 /// [`handle_finished_on`]: Machine::handle_finished_on
+/// [`handle_plan`]: Machine::handle_plan
+/// [`handle_drain`]: Machine::handle_drain
+/// [`handle_resume`]: Machine::handle_resume
 /// [`handle_leave`]: Machine::handle_leave
 /// [`handle_stop`]: Machine::handle_stop
 /// [`poll_output`]: Machine::poll_output
@@ -71,6 +77,7 @@ pub struct Machine {
     era: KnownEra,
     lease: LeaseTimer,
     holdings: Holdings,
+    plan: Plan,
     expiry: ExpiryTracker,
     outbox: Outbox,
 }
@@ -79,8 +86,15 @@ pub struct Machine {
 enum Phase {
     Standby { until: Instant },
     Member,
+    Drained,
     Leaving,
     Stopped,
+}
+
+impl Phase {
+    const fn takes_partitions(self) -> bool {
+        matches!(self, Self::Standby { .. } | Self::Member)
+    }
 }
 
 impl Machine {
@@ -109,6 +123,7 @@ impl Machine {
             era: KnownEra::new(),
             lease: LeaseTimer::default(),
             holdings: Holdings::new(time_to_finish),
+            plan: Plan::default(),
             expiry: ExpiryTracker::new(durations.lease),
             outbox: Outbox::new(),
         }
@@ -236,13 +251,11 @@ impl Machine {
     pub fn handle_leave(&mut self, now: Instant) {
         let now = self.advance(now);
         match self.phase {
-            // A standby may already have been promoted.
-            Phase::Member | Phase::Standby { .. } if self.era.id().is_some() => {
-                self.start_leaving(now);
-            }
-            // The registry has no record of the worker.
-            Phase::Member | Phase::Standby { .. } => self.stop(),
             Phase::Leaving | Phase::Stopped => {}
+            // A standby may already have been promoted.
+            _ if self.era.id().is_some() => self.start_leaving(now),
+            // The registry has no record of the worker.
+            _ => self.stop(),
         }
     }
 

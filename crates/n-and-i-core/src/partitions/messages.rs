@@ -82,6 +82,14 @@ pub struct Request {
     /// fingerprint still matches, the worker takes over the group's name.
     #[doc(alias = "takeover")]
     pub silent: Option<Seen>,
+    /// The partitions that the worker's plan assigns to it and that it lacks. The registry grants those that are free and
+    /// no others, and revokes none. `None` shares by count.
+    pub planned: Option<PartitionSet>,
+    /// Whether a worker that [leaves](Says::Leaves) keeps running. It then keeps its record, and leaves no vacancy.
+    pub is_drained: bool,
+    /// The number of an answer since which every healthy worker has renewed; 0 for none. A standby that asks to
+    /// [join](Says::Stays) keeps waiting while a worker has not, because it may soon replace that worker.
+    pub overdue: u64,
 }
 
 impl Request {
@@ -99,6 +107,9 @@ impl Request {
             returns: PartitionSet::new(),
             had: PartitionSet::new(),
             silent: None,
+            planned: None,
+            is_drained: false,
+            overdue: 0,
         }
     }
 }

@@ -82,6 +82,7 @@ impl Table {
         if !expiry::is_pending(self.grace_until, at, self.terms) {
             // An eviction may promote the caller or move it to another slot.
             self.records.insert(request.worker, caller);
+            self.check_overdue(request, at);
             self.evict_expired(request.worker, at);
             caller = self.records.remove(&request.worker)?;
             self.finish_recovery();
@@ -95,13 +96,15 @@ impl Table {
             return None;
         }
         let reply = self.build_reply(&caller, request);
-        self.save_caller(request.worker, caller);
+        self.save_caller(caller, request);
         Some(reply)
     }
 
-    /// The reply carries the assignment only if the caller's revision is outdated. A recovering table does not rebalance.
+    /// The reply carries the assignment only if the caller's revision is outdated. A recovering table does not rebalance,
+    /// and a worker with a plan rebalances by itself.
     fn build_reply(&self, caller: &Record, request: &Request) -> Answer {
         let is_recovering = !self.unknown.is_empty();
+        let rebalances = !is_recovering && request.planned.is_none();
         let target = if caller.phase == Phase::Member { caller.target.count } else { 0 };
         let owned = caller.assigned.len();
         Answer::Renewed(Renewed {
@@ -109,8 +112,8 @@ impl Table {
             revision: caller.revision,
             has: (caller.revision != request.revision)
                 .then(|| Granted { partitions: caller.assigned.clone(), token: caller.token }),
-            give: if is_recovering { 0 } else { owned.saturating_sub(target) },
-            more: !is_recovering && owned < target,
+            give: if rebalances { owned.saturating_sub(target) } else { 0 },
+            more: rebalances && owned < target,
             waits: caller.phase == Phase::Standby,
             is_filling: is_recovering,
             members: self.members,

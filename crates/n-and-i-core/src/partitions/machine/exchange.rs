@@ -17,6 +17,8 @@ pub(super) struct Exchange {
     sent_at: Instant,
     timeout: Duration,
     consecutive_failures: u32,
+    /// Whether the worker's intent or plan has changed since it sent the request.
+    is_outdated: bool,
     /// The parts of the request that a renewal acknowledges.
     sent_intent: Says,
     sent_revision: u64,
@@ -44,6 +46,7 @@ impl Exchange {
             sent_at: now,
             timeout,
             consecutive_failures: 0,
+            is_outdated: false,
             sent_intent: Says::Stays,
             sent_revision: 0,
             sent_released: PartitionSet::new(),
@@ -64,6 +67,14 @@ impl Exchange {
 
     pub(super) const fn sent_revision(&self) -> u64 {
         self.sent_revision
+    }
+
+    pub(super) const fn is_outdated(&self) -> bool {
+        self.is_outdated
+    }
+
+    pub(super) const fn mark_outdated(&mut self) {
+        self.is_outdated = true;
     }
 
     pub(super) const fn is_queued(&self) -> bool {
@@ -101,6 +112,7 @@ impl Exchange {
 
     pub(super) fn mark_sent(&mut self, request: &Request) {
         self.state = State::Sent;
+        self.is_outdated = false;
         self.sent_intent = request.says;
         self.sent_revision = request.revision;
         self.sent_released = request.returns.clone();

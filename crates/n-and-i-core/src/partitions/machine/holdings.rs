@@ -94,6 +94,12 @@ impl Holdings {
         self.released = self.released.union(&unused);
     }
 
+    /// Like `decline`, but leaves the active and the planned partitions for `accept`.
+    pub(super) fn decline_unplanned(&mut self, granted: &Granted, planned: &PartitionSet) {
+        let unused = self.reconcile(&granted.partitions).difference(&self.active);
+        self.released = self.released.union(&unused.difference(planned));
+    }
+
     /// Drops the draining and released partitions that are no longer assigned. Returns the rest of the assignment.
     fn reconcile(&mut self, assigned: &PartitionSet) -> PartitionSet {
         self.draining = self.draining.intersection(assigned);
@@ -119,10 +125,23 @@ impl Holdings {
 
     /// Drains all active partitions, and releases the unconfirmed ones, which the consumer never saw.
     pub(super) fn revoke_all(&mut self, now: Instant) {
-        for (_, grant) in self.unconfirmed.drain(..) {
-            self.released = self.released.union(&grant);
+        self.revoke_except(now, &PartitionSet::new());
+    }
+
+    /// Like `revoke_all`, but keeps the partitions in `kept`.
+    pub(super) fn revoke_except(&mut self, now: Instant, kept: &PartitionSet) {
+        for (_, grant) in &mut self.unconfirmed {
+            self.released = self.released.union(&grant.difference(kept));
+            *grant = grant.intersection(kept);
         }
-        self.drain(now, &self.active.clone());
+        self.unconfirmed.retain(|(_, grant)| !grant.is_empty());
+        self.drain(now, &self.active.difference(kept));
+    }
+
+    /// Returns the partitions of `planned` that the registry has yet to grant, or to grant again after their release.
+    pub(super) fn missing(&self, planned: &PartitionSet) -> PartitionSet {
+        let unused = planned.difference(&self.active).difference(&self.draining);
+        self.unconfirmed.iter().fold(unused, |missing, (_, grant)| missing.difference(grant))
     }
 
     fn drain(&mut self, now: Instant, revoked: &PartitionSet) {

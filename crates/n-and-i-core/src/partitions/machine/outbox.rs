@@ -29,7 +29,7 @@ impl Outbox {
     }
 
     /// Returns an output if ownership has changed. While the worker owns nothing, a new reason counts as a change
-    /// only if it replaces `Expired` or is the long-lasting `NoPartition`.
+    /// only if it replaces `Expired` or `Drained`, or is the long-lasting `NoPartition` or `Drained`.
     pub(super) fn poll_ownership(
         &mut self,
         lease: Option<Lease>,
@@ -39,7 +39,8 @@ impl Outbox {
             (Some(lease), Ok(announced)) => lease.partitions != *announced,
             (None, &Err(announced)) => {
                 announced != reason
-                    && (announced == Reason::Expired || reason == Reason::NoPartition)
+                    && (matches!(announced, Reason::Expired | Reason::Drained)
+                        || matches!(reason, Reason::NoPartition | Reason::Drained))
             }
             _ => true,
         };

@@ -48,12 +48,14 @@ pub enum Reason {
     Starting,
     /// A rebalance revoked all of the worker's partitions. It will be granted others soon.
     Rebalancing,
-    /// There are more workers than partitions.
+    /// There are more workers than partitions, or the plan assigns none to this worker.
     NoPartition,
     /// The lease expired before it was renewed.
     Expired,
     /// The worker was asked to stop.
     Stopped,
+    /// The worker is drained, and owns nothing until it is resumed.
+    Drained,
 }
 
 /// An event worth logging.

@@ -24,7 +24,9 @@ impl Machine {
         if let Some(after) = self.lease.close_if_due(now, &self.durations)
             && self.holdings.is_in_use()
         {
-            self.idle_reason = Reason::Expired;
+            if !self.is_drained() {
+                self.idle_reason = Reason::Expired;
+            }
             self.outbox.report(Diagnostic::LeaseExpired { after });
         }
         if self.lease.end().is_some_and(|end| now >= end) {
@@ -64,7 +66,7 @@ impl Machine {
         let intent = match self.phase {
             _ if self.must_claim => Says::Claims,
             Phase::Standby { .. } => Says::StandsBy,
-            Phase::Leaving => Says::Leaves,
+            Phase::Drained | Phase::Leaving => Says::Leaves,
             Phase::Member | Phase::Stopped => Says::Stays,
         };
         let mut request = Request::new(self.worker, intent);
@@ -72,6 +74,10 @@ impl Machine {
         self.era.write_to(&mut request, self.holdings.token());
         self.expiry.write_to(&mut request, self.exchange.sent_at());
         self.holdings.write_to(&mut request);
+        request.is_drained = self.is_drained();
+        if self.phase.takes_partitions() {
+            request.planned = self.plan.wanted().map(|planned| self.holdings.missing(planned));
+        }
         request
     }
 
@@ -83,14 +89,15 @@ impl Machine {
             self.apply_assignment(now, granted);
         }
         if self.phase != Phase::Leaving {
-            self.holdings.confirm(self.exchange.sent_at(), self.durations.confirmation);
-            self.holdings.revoke(now, renewed.give);
+            self.rebalance(now, renewed.give);
             self.update_idle_reason(renewed);
         } else if self.holdings.is_handed_over() {
             return self.finish_leaving(now);
         }
         self.lease.open(now, &self.durations);
-        if self.holdings.has_pending_release() {
+        // A claim makes even a drained worker a member.
+        let must_leave = self.is_drained() && self.exchange.sent_intent() != Says::Leaves;
+        if self.holdings.has_pending_release() || self.exchange.is_outdated() || must_leave {
             self.queue_request(now);
         } else {
             self.exchange.schedule(now.saturating_add(self.next_request_delay(now, renewed)));
@@ -104,6 +111,7 @@ impl Machine {
         self.expiry.record_answer(now, renewed.number);
         self.lease.renew(renewal, self.era.detects_data_loss(), &self.durations);
         self.holdings.acknowledge_release(&self.exchange.take_released());
+        self.plan.record_renewal(renewed);
         self.must_claim = false;
         self.outbox.report(Diagnostic::Renewed { members: renewed.members });
         if renewed.waits && !mem::replace(&mut self.was_standby, true) {
@@ -116,10 +124,22 @@ impl Machine {
             self.phase = Phase::Member;
             self.outbox.report(Diagnostic::TookOver);
         }
-        if self.phase == Phase::Leaving {
-            self.holdings.decline(granted);
-        } else {
-            self.holdings.accept(now, granted, self.era.detects_data_loss());
+        // The answer to a request from before a resume carries no fresh fencing token.
+        if !self.phase.takes_partitions() || self.exchange.sent_intent() == Says::Leaves {
+            return self.holdings.decline(granted);
+        }
+        if let Some(planned) = self.plan.enforced() {
+            self.holdings.decline_unplanned(granted, planned);
+        }
+        self.holdings.accept(now, granted, self.era.detects_data_loss());
+    }
+
+    /// Activates confirmed grants, and revokes the partitions outside the plan, or else the surplus by count.
+    fn rebalance(&mut self, now: Instant, surplus: u32) {
+        self.holdings.confirm(self.exchange.sent_at(), self.durations.confirmation);
+        match self.plan.enforced() {
+            Some(planned) => self.holdings.revoke_except(now, planned),
+            None => self.holdings.revoke(now, surplus),
         }
     }
 
@@ -128,13 +148,14 @@ impl Machine {
         let may_recover = self.idle_reason == Reason::Expired
             && (renewed.is_filling || self.holdings.has_unconfirmed());
         if self.holdings.active().is_empty() && self.phase == Phase::Member && !may_recover {
-            let is_surplus = renewed.members > self.terms.partitions && !renewed.is_filling;
+            let is_crowded = renewed.members > self.terms.partitions && !renewed.is_filling;
+            let is_surplus = self.plan.enforced().map_or(is_crowded, PartitionSet::is_empty);
             self.idle_reason = if is_surplus { Reason::NoPartition } else { Reason::Rebalancing };
         }
     }
 
     fn next_request_delay(&self, now: Instant, renewed: &Renewed) -> Duration {
-        if renewed.more || matches!(self.phase, Phase::Standby { .. }) {
+        if renewed.more || self.lacks_planned() || matches!(self.phase, Phase::Standby { .. }) {
             self.durations.poll(renewed.members)
         } else if self.holdings.has_unconfirmed() {
             self.durations.confirmation
@@ -219,6 +240,10 @@ impl Machine {
     }
 
     pub(super) fn start_leaving(&mut self, now: Instant) {
+        if self.is_drained() {
+            // The request in flight keeps the worker's record.
+            self.exchange.mark_outdated();
+        }
         self.phase = Phase::Leaving;
         self.idle_reason = Reason::Stopped;
         self.holdings.revoke_all(now);
@@ -229,7 +254,7 @@ impl Machine {
 
     /// Stops once the registry has acknowledged that the worker leaves.
     fn finish_leaving(&mut self, now: Instant) {
-        if self.exchange.sent_intent() != Says::Leaves {
+        if self.exchange.sent_intent() != Says::Leaves || self.exchange.is_outdated() {
             return self.queue_request(now);
         }
         let was_never_promoted = self.was_standby && self.holdings.token() == 0;

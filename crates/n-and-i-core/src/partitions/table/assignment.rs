@@ -3,6 +3,7 @@
 
 use super::state::{Record, Table, Target};
 use crate::partitions::messages::{Request, Says};
+use crate::partitions::set::PartitionSet;
 use crate::time::ServerTime;
 
 impl Table {
@@ -48,12 +49,20 @@ impl Table {
         member.target = Target { generation: self.generation, count: base + u32::from(has_extra) };
     }
 
-    /// Grants the caller free partitions up to its target, preferring its previous ones, with a new fencing token.
-    pub(super) fn grant(&mut self, caller: &mut Record, request: &Request, at: ServerTime) {
+    /// Returns the free partitions of the caller's plan, or else enough for its target, preferring its previous ones.
+    fn pick_free(&self, caller: &Record, request: &Request) -> PartitionSet {
+        if let Some(planned) = &request.planned {
+            return self.free.intersection(planned);
+        }
         let wanted = caller.target.count.saturating_sub(caller.assigned.len());
         let preferred = self.free.intersection(&request.had).lowest(wanted);
         let others = self.free.difference(&preferred).lowest(wanted - preferred.len());
-        let granted = preferred.union(&others);
+        preferred.union(&others)
+    }
+
+    /// Grants the caller free partitions, with a new fencing token.
+    pub(super) fn grant(&mut self, caller: &mut Record, request: &Request, at: ServerTime) {
+        let granted = self.pick_free(caller, request);
         if !granted.is_empty() {
             self.free = self.free.difference(&granted);
             caller.assigned = caller.assigned.union(&granted);

@@ -42,6 +42,21 @@ impl Table {
         }
     }
 
+    /// Whether a worker was overdue, by the caller's measure, at the latest sweep.
+    pub(super) const fn may_be_overdue(&self, request: &Request) -> bool {
+        request.overdue > 0 && self.oldest_answer <= request.overdue
+    }
+
+    /// Starts a sweep to update `oldest_answer` for a standby. All standbys together start at most eight per interval.
+    pub(super) fn check_overdue(&mut self, request: &Request, at: ServerTime) {
+        let is_due =
+            at.as_micros().abs_diff(self.grace_until.as_micros()) >= self.terms.micros() / 8;
+        if is_due && self.may_be_overdue(request) && self.sweep.is_none() {
+            self.grace_until = at;
+            self.sweep = Some((self.slots.len(), self.answers));
+        }
+    }
+
     /// Starts or continues a sweep. It runs from the last slot down, so `remove_worker` never moves an unchecked worker out
     /// of its reach.
     pub(super) fn evict_expired(&mut self, caller: WorkerId, at: ServerTime) {

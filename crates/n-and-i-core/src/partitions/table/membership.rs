@@ -1,5 +1,6 @@
 //! Membership. A worker starts as a standby, becomes a member, and finally leaves. A departing member passes its target to
 //! a standby, or leaves a vacancy for the next newcomer, so that a rolling deploy moves no other member's partitions.
+//! A drained worker stays in the leaving phase until it joins again.
 
 use super::state::{Record, Table, Target};
 use crate::partitions::messages::{Request, Says};
@@ -39,16 +40,20 @@ impl Table {
 
     /// Moves the caller to the phase that it asks for. A standby joins at once if it is needed or cannot be queued.
     pub(super) fn apply_intent(&mut self, caller: &mut Record, request: &Request, is_queued: bool) {
+        let stands_by = request.says == Says::StandsBy
+            || (request.says == Says::Stays && self.may_be_overdue(request));
         match (request.says, caller.phase) {
-            (Says::StandsBy, Phase::Standby) => {
+            (_, Phase::Standby) if stands_by => {
                 let is_needed = !self.vacancies.is_empty() || self.members == 0;
                 if is_needed || !(is_queued || self.enqueue_standby(request.worker)) {
                     self.join(caller);
                 }
             }
-            (Says::Stays | Says::Claims, Phase::Standby) => self.join(caller),
+            (Says::Stays | Says::Claims, Phase::Standby) | (Says::Stays, Phase::Leaving) => {
+                self.join(caller)
+            }
             (Says::Leaves, Phase::Standby) => caller.phase = Phase::Leaving,
-            (Says::Leaves, Phase::Member) => self.leave(caller),
+            (Says::Leaves, Phase::Member) => self.leave(caller, request),
             _ => {}
         }
     }
@@ -79,10 +84,15 @@ impl Table {
     }
 
     /// Passes the caller's target on. The caller keeps its partitions until it releases them.
-    fn leave(&mut self, caller: &mut Record) {
+    fn leave(&mut self, caller: &mut Record, request: &Request) {
         self.assign_target(caller);
         caller.phase = Phase::Leaving;
-        if !self.promote_standby(caller.target, caller.last_request) {
+        if self.promote_standby(caller.target, caller.last_request) {
+            return;
+        }
+        if request.is_drained {
+            self.resize(-1);
+        } else {
             let deadline = caller.last_request.as_micros() + self.terms.micros() / 2;
             self.vacancies.push((ServerTime::from_micros(deadline), caller.target));
         }
@@ -122,12 +132,12 @@ impl Table {
         }
     }
 
-    /// Stores the caller's record, or removes a leaving caller that has released all of its partitions.
-    pub(super) fn save_caller(&mut self, worker: WorkerId, caller: Record) {
-        if caller.phase == Phase::Leaving && caller.assigned.is_empty() {
+    /// Stores the caller's record, or removes a caller that shuts down and has released all of its partitions.
+    pub(super) fn save_caller(&mut self, caller: Record, request: &Request) {
+        if caller.phase == Phase::Leaving && caller.assigned.is_empty() && !request.is_drained {
             self.remove_worker(caller.slot);
         } else {
-            self.records.insert(worker, caller);
+            self.records.insert(request.worker, caller);
         }
     }
 }

@@ -66,7 +66,8 @@ pub struct Table {
     /// The greatest fencing token.
     pub(super) token: i64,
     pub(super) last_request: ServerTime,
-    /// The end of the grace period, which suspends evictions after an outage.
+    /// The end of the grace period, which suspends evictions after an outage. A past time suspends nothing, so
+    /// `check_overdue` records its latest sweep here, within the format that every release reads.
     pub(super) grace_until: ServerTime,
 
     pub(super) records: BTreeMap<WorkerId, Record>,

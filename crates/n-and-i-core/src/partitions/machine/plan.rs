@@ -1,0 +1,38 @@
+//! The partitions that a plan assigns to the worker (rule 11).
+
+use crate::partitions::messages::Renewed;
+use crate::partitions::set::PartitionSet;
+
+/// The worker's part of the plan, and whether the registry's state lets the worker follow it.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub(super) struct Plan {
+    partitions: Option<PartitionSet>,
+    is_recovering: bool,
+    had_view: bool,
+    /// A registry that stops offering a view was rolled back to a release without plans. It would grant again whatever
+    /// the worker releases.
+    is_suspended: bool,
+}
+
+impl Plan {
+    /// Returns the partitions to acquire, or `None` to share by count.
+    pub(super) fn wanted(&self) -> Option<&PartitionSet> {
+        self.partitions.as_ref().filter(|_| !self.is_suspended)
+    }
+
+    /// Returns the only partitions to keep. A recovering table does not rebalance, so the worker then keeps all.
+    pub(super) fn enforced(&self) -> Option<&PartitionSet> {
+        self.wanted().filter(|_| !self.is_recovering)
+    }
+
+    /// Returns whether the plan has changed.
+    pub(super) fn replace(&mut self, partitions: Option<PartitionSet>) -> bool {
+        core::mem::replace(&mut self.partitions, partitions) != self.partitions
+    }
+
+    pub(super) const fn record_renewal(&mut self, renewed: &Renewed) {
+        self.is_recovering = renewed.is_filling;
+        self.had_view |= renewed.version.is_some();
+        self.is_suspended = self.had_view && renewed.version.is_none();
+    }
+}
