@@ -1,8 +1,26 @@
 //! What workers tell each other through the registry. All of it is advice: only the lease table grants ownership.
 
+mod census;
+mod diagnostic;
+mod fields;
+mod header;
+mod incidents;
 mod load;
+mod next;
 mod note;
+mod part;
+mod periods;
+mod placer;
+mod plan;
 pub mod planner;
+mod report;
+mod summary;
 
+pub use diagnostic::{ByCount, Cause, Diagnostic};
 pub use load::Load;
 pub use note::Note;
+pub use part::Part;
+pub use placer::Placer;
+pub use plan::{MAX_PARTITIONS, MAX_WORKERS, Move};
+pub use report::{Failing, Unit};
+pub use summary::{PartitionLoad, Summary, WorkerLoad};

@@ -35,7 +35,7 @@ impl Terms {
         Ok(Self { interval_millis: millis, partitions })
     }
 
-    pub(super) const fn micros(self) -> u64 {
+    pub(crate) const fn micros(self) -> u64 {
         self.interval_millis as u64 * 1_000
     }
 }

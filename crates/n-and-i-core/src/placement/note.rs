@@ -1,8 +1,8 @@
 //! The content of a worker's note, which registries store without parsing it.
 
 use alloc::string::String;
-use alloc::vec::Vec;
-use core::fmt::Write;
+
+use super::fields::{escape, unescape};
 
 const ADDRESS: &str = "address=";
 
@@ -52,26 +52,6 @@ impl Note {
         }
         text
     }
-}
-
-fn escape(value: &str, text: &mut String) {
-    for byte in value.bytes() {
-        if byte.is_ascii_graphic() && !matches!(byte, b'%' | b'&') {
-            text.push(byte.into());
-        } else {
-            // Writing to a string cannot fail.
-            let _ = write!(text, "%{byte:02X}");
-        }
-    }
-}
-
-fn unescape(value: &[u8]) -> Option<String> {
-    let (mut input, mut bytes) = (value.iter().copied(), Vec::new());
-    while let Some(byte) = input.next() {
-        let mut digit = || u8::try_from(char::from(input.next()?).to_digit(16)?).ok();
-        bytes.push(if byte == b'%' { digit()? * 16 + digit()? } else { byte });
-    }
-    String::from_utf8(bytes).ok()
 }
 
 #[cfg(test)]

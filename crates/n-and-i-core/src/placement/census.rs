@@ -1,0 +1,88 @@
+//! A view with its notes and its plan decoded.
+
+use alloc::vec::Vec;
+
+use super::header::{Header, Mode};
+use super::load::Load;
+use super::part::Part;
+use super::plan::{Plan, is_too_large};
+use super::planner::Partition;
+use super::report::{Failing, Report, Unit};
+use crate::partitions::{Phase, View, WorkerView};
+
+pub(super) struct Census<'a> {
+    pub(super) view: &'a View,
+    pub(super) mode: Option<Mode>,
+    /// The stored plan, or an empty one if that is missing or damaged.
+    pub(super) plan: Plan,
+    pub(super) is_damaged: bool,
+    pub(super) members: Vec<Worker<'a>>,
+    /// Standbys, and workers that leave or are drained.
+    pub(super) others: Vec<Worker<'a>>,
+    pub(super) unit: Unit,
+}
+
+pub(super) struct Worker<'a> {
+    pub(super) view: &'a WorkerView,
+    pub(super) report: Report,
+    pub(super) part: Option<Part>,
+}
+
+impl Worker<'_> {
+    pub(super) fn weight(&self) -> u32 {
+        self.report.weight.map_or(1, u32::from)
+    }
+
+    /// Returns the reported failures of partitions that the worker still owns.
+    pub(super) fn failing(&self) -> impl Iterator<Item = &Failing> {
+        self.report.failing.iter().filter(|it| self.view.partitions.contains(it.partition))
+    }
+}
+
+impl<'a> Census<'a> {
+    pub(super) fn of(view: &'a View) -> Self {
+        let workers = view.workers.iter().map(|worker| Worker {
+            view: worker,
+            report: worker.note.as_ref().map(|it| Report::decode(it.text())).unwrap_or_default(),
+            part: Part::decode(&worker.part.text, view.terms.partitions),
+        });
+        let (members, others): (Vec<_>, _) = workers.partition(|it| it.view.phase == Phase::Member);
+        let plan = Plan::decode(&view.plan_body);
+        let is_damaged = plan.is_none() && !view.plan_body.is_empty();
+        let plan = plan.unwrap_or_default();
+        let reports = members.iter().map(|it| &it.report).filter(|it| !it.loads.is_empty());
+        let unit = reports.map(|it| it.unit).max_by_key(|unit| *unit == Unit::Recorded);
+        let (unit, mode) = (unit.unwrap_or(plan.unit), Header::decode(&view.plan.text).mode);
+        Self { view, mode, plan, is_damaged, members, others, unit }
+    }
+
+    pub(super) fn workers(&self) -> impl Iterator<Item = &Worker<'a>> {
+        self.members.iter().chain(&self.others)
+    }
+
+    pub(super) fn is_too_large(&self) -> bool {
+        let members = u32::try_from(self.members.len()).unwrap_or(u32::MAX);
+        is_too_large(members.saturating_add(self.view.vacancies), self.view.terms.partitions)
+    }
+
+    /// Returns every partition with its load: as its owner reports it, or else as the plan remembers it.
+    pub(super) fn partitions(&self) -> Vec<Partition> {
+        let mut all = alloc::vec![Partition::default(); self.view.terms.partitions as usize];
+        let mut set = |partition: u16, load: Load| {
+            if let Some(entry) = all.get_mut(usize::from(partition)) {
+                entry.load = load;
+            }
+        };
+        if self.plan.unit == self.unit {
+            self.plan.loads.iter().for_each(|(partition, load)| set(*partition, *load));
+        }
+        for Worker { view, report, .. } in self.workers() {
+            for partition in view.partitions.iter() {
+                if let Some(load) = report.loads.get(&partition).copied().or(report.rest) {
+                    set(partition, if report.unit == self.unit { load } else { Load::steady(0.0) });
+                }
+            }
+        }
+        all
+    }
+}

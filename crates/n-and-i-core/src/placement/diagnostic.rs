@@ -1,0 +1,108 @@
+//! What placement tells operators.
+
+use core::fmt;
+
+use crate::partitions::PartitionSet;
+
+/// An event for logs and metrics. It requires no action.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Diagnostic {
+    /// The worker has started to follow the plan.
+    FollowsPlan,
+    /// The worker shares by count, although it would follow a plan.
+    SharesByCount(ByCount),
+    /// The plan has moved partitions to this worker.
+    Assigned {
+        /// The partitions.
+        partitions: PartitionSet,
+        /// Why they moved.
+        cause: Cause,
+    },
+    /// Partitions of this worker have become heavier than any worker's fair share.
+    TooHot {
+        /// The partitions.
+        partitions: PartitionSet,
+    },
+    /// The registry has accepted this worker's plan.
+    Planned {
+        /// How many partitions the plan moves; at least one.
+        moves: usize,
+    },
+    /// This worker has replaced a damaged plan.
+    ReplacedDamagedPlan,
+}
+
+/// Why a partition moved.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[non_exhaustive]
+pub enum Cause {
+    /// A worker joined or left.
+    Membership,
+    /// The load was uneven.
+    Load,
+    /// The partition's work kept failing.
+    Failure,
+}
+
+impl Cause {
+    /// Returns a label for metrics and JSON.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Membership => "membership",
+            Self::Load => "load",
+            Self::Failure => "failure",
+        }
+    }
+
+    pub(super) fn parse(label: &str) -> Option<Self> {
+        [Self::Membership, Self::Load, Self::Failure].into_iter().find(|it| it.as_str() == label)
+    }
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Membership => "a worker joined or left",
+            Self::Load => "the load was uneven",
+            Self::Failure => "its work kept failing",
+        })
+    }
+}
+
+/// Why workers that would follow a plan share by count.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[non_exhaustive]
+pub enum ByCount {
+    /// A member does not follow plans.
+    MixedGroup,
+    /// The group exceeds [`MAX_WORKERS`](super::MAX_WORKERS) or [`MAX_PARTITIONS`](super::MAX_PARTITIONS).
+    TooLarge,
+    /// The registry does not store plans.
+    NoView,
+    /// No plan was written in time, or a member could not read its part.
+    NoPlan,
+}
+
+impl ByCount {
+    /// Returns a label for metrics and JSON.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::MixedGroup => "mixed_group",
+            Self::TooLarge => "too_large",
+            Self::NoView => "no_view",
+            Self::NoPlan => "no_plan",
+        }
+    }
+}
+
+impl fmt::Display for ByCount {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::MixedGroup => "a member does not have load balancing turned on",
+            Self::TooLarge => "the group has more than 1000 workers or 8192 partitions",
+            Self::NoView => "the registry does not store plans",
+            Self::NoPlan => "no current plan has reached every member",
+        })
+    }
+}

@@ -1,0 +1,76 @@
+//! The text format of notes and plans: `name=value` fields separated by `&`, with list items separated by `;`.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt::{Display, Write};
+
+use super::load::Load;
+use crate::worker_id::WorkerId;
+
+/// Appends a field that lists `items`, unless there are none.
+pub(super) fn put(text: &mut String, name: &str, items: impl IntoIterator<Item = impl Display>) {
+    for (index, item) in items.into_iter().enumerate() {
+        // Writing to a string cannot fail.
+        let _ = match index {
+            0 if text.is_empty() => write!(text, "{name}={item}"),
+            0 => write!(text, "&{name}={item}"),
+            _ => write!(text, ";{item}"),
+        };
+    }
+}
+
+pub(super) fn get<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+    text.split('&').find_map(|field| field.strip_prefix(name)?.strip_prefix('='))
+}
+
+/// Parses a list whose items have `N` words separated by `:`. Skips damaged items.
+pub(super) fn list<'a, const N: usize, T, C: FromIterator<T>>(
+    text: &'a str,
+    name: &str,
+    parse: impl Fn([&'a str; N]) -> Option<T>,
+) -> C {
+    let items = get(text, name).into_iter().flat_map(|value| value.split(';'));
+    let words = items.map(|item| item.splitn(N, ':'));
+    words.filter_map(|mut words| parse([(); N].map(|()| words.next().unwrap_or("")))).collect()
+}
+
+pub(super) fn worker(word: &str) -> Option<WorkerId> {
+    u128::from_str_radix(word, 16).ok().map(WorkerId::from_u128)
+}
+
+pub(super) fn load(word: &str) -> Option<Load> {
+    u64::from_str_radix(word, 16).ok().map(Load::from_bits).filter(|load| load.is_known())
+}
+
+/// The most loads in a note or a part, so that it fits in 64 KiB.
+pub(super) const MAX_LOADS: usize = 1_100;
+
+pub(super) fn put_loads(text: &mut String, loads: &BTreeMap<u16, Load>) {
+    put(text, "loads", loads.iter().map(|(key, load)| format!("{key}:{:x}", load.to_bits())));
+}
+
+pub(super) fn get_loads(text: &str) -> BTreeMap<u16, Load> {
+    list(text, "loads", |[partition, bits]| Some((partition.parse().ok()?, load(bits)?)))
+}
+
+pub(super) fn escape(value: &str, text: &mut String) {
+    for byte in value.bytes() {
+        if byte.is_ascii_graphic() && !matches!(byte, b'%' | b'&' | b';') {
+            text.push(byte.into());
+        } else {
+            // Writing to a string cannot fail.
+            let _ = write!(text, "%{byte:02X}");
+        }
+    }
+}
+
+pub(super) fn unescape(value: &[u8]) -> Option<String> {
+    let (mut input, mut bytes) = (value.iter().copied(), Vec::new());
+    while let Some(byte) = input.next() {
+        let mut digit = || u8::try_from(char::from(input.next()?).to_digit(16)?).ok();
+        bytes.push(if byte == b'%' { digit()? * 16 + digit()? } else { byte });
+    }
+    String::from_utf8(bytes).ok()
+}

@@ -1,0 +1,56 @@
+//! The plan's header, which every lease answer carries.
+
+use alloc::string::String;
+
+use super::diagnostic::ByCount;
+use super::fields::{get, put};
+
+/// How a group shares its partitions.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Mode {
+    Planned,
+    ByCount(ByCount),
+}
+
+impl Mode {
+    const fn as_str(self) -> &'static str {
+        match self {
+            Self::Planned => "planned",
+            Self::ByCount(reason) => reason.as_str(),
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Header {
+    /// `None` before the era's first plan, or if the header is damaged.
+    pub(super) mode: Option<Mode>,
+    /// The version of the view from which the plan was computed.
+    pub(super) version: Option<String>,
+    /// Whether a worker has taken the turn to compute the next plan.
+    pub(super) is_taken: bool,
+    /// Whether a grace period is running, so that the plan needs another look soon.
+    pub(super) is_provisional: bool,
+}
+
+impl Header {
+    pub(super) fn decode(text: &str) -> Self {
+        let reasons = [ByCount::MixedGroup, ByCount::TooLarge, ByCount::NoPlan];
+        let mut modes = [Mode::Planned].into_iter().chain(reasons.map(Mode::ByCount));
+        Self {
+            mode: modes.find(|mode| get(text, "mode") == Some(mode.as_str())),
+            version: get(text, "view").map(String::from),
+            is_taken: get(text, "taken").is_some(),
+            is_provisional: get(text, "provisional").is_some(),
+        }
+    }
+
+    pub(super) fn encode(&self) -> String {
+        let mut text = String::new();
+        put(&mut text, "mode", self.mode.map(Mode::as_str));
+        put(&mut text, "view", self.version.as_ref());
+        put(&mut text, "taken", self.is_taken.then_some(1));
+        put(&mut text, "provisional", self.is_provisional.then_some(1));
+        text
+    }
+}

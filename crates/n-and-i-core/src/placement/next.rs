@@ -1,0 +1,70 @@
+//! The pure function from a view to the next plan.
+
+mod draft;
+mod failover;
+mod mode;
+mod parts;
+
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use super::census::Census;
+use super::header::{Header, Mode};
+use super::plan::Plan;
+use super::planner;
+use crate::partitions::View;
+use crate::worker_id::WorkerId;
+use draft::Draft;
+
+/// How many moves a plan remembers.
+const HISTORY: usize = 32;
+
+/// What a planner proposes.
+pub(super) struct Next {
+    pub(super) header: Header,
+    /// The body, if it has changed.
+    pub(super) body: Option<String>,
+    /// The parts that have changed.
+    pub(super) parts: Vec<(WorkerId, String)>,
+    pub(super) moves: usize,
+    pub(super) replaces_damaged: bool,
+}
+
+/// Returns `None` while the table recovers from data loss, because not all workers have said what they own.
+pub(super) fn next_plan(view: &View) -> Option<Next> {
+    if !view.unknown.is_empty() {
+        return None;
+    }
+    let census = Census::of(view);
+    let mut plan = census.plan.clone();
+    let mode = mode::decide(&census, &mut plan);
+    let version = Some(view.version.to_string());
+    let is_provisional = !plan.unannounced.is_empty();
+    let mut next = Next {
+        header: Header { mode, version, is_taken: false, is_provisional },
+        body: None,
+        parts: Vec::new(),
+        moves: 0,
+        replaces_damaged: census.is_damaged,
+    };
+    if mode != Some(Mode::Planned) {
+        plan.shares.clear();
+    } else if !census.members.is_empty() {
+        assign(&census, &mut plan, &mut next);
+    }
+    next.body = Some(plan.encode()).filter(|body| *body != view.plan_body);
+    Some(next)
+}
+
+fn assign(census: &Census<'_>, plan: &mut Plan, next: &mut Next) {
+    let mut draft = Draft::new(census);
+    next.header.is_provisional |= failover::apply(census, &mut plan.incidents, &mut draft);
+    let outcome = planner::plan(&draft.workers, &draft.partitions);
+    let moves = draft.moves(census, &outcome);
+    let loads = (0..=u16::MAX).zip(draft.partitions.iter().map(|it| it.load));
+    (plan.unit, plan.loads) = (census.unit, loads.filter(|(_, load)| load.is_known()).collect());
+    plan.shares = draft.into_shares(census.members.len(), &outcome);
+    next.parts = parts::changed(census, plan, &moves, &outcome.too_hot);
+    next.moves = moves.len();
+    plan.moves = moves.iter().chain(&plan.moves).take(HISTORY).copied().collect();
+}

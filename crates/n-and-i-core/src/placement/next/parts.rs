@@ -1,0 +1,45 @@
+//! Derives the workers' parts from a plan.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use crate::partitions::PartitionSet;
+use crate::placement::census::Census;
+use crate::placement::diagnostic::Cause;
+use crate::placement::fields::MAX_LOADS;
+use crate::placement::header::Mode;
+use crate::placement::part::Part;
+use crate::placement::plan::{Move, Plan};
+use crate::worker_id::WorkerId;
+
+/// Returns the parts that differ from the stored ones, which also repairs damaged parts.
+pub(super) fn changed(
+    census: &Census<'_>,
+    plan: &Plan,
+    moves: &[Move],
+    too_hot: &[usize],
+) -> Vec<(WorkerId, String)> {
+    let too_hot: PartitionSet = too_hot.iter().filter_map(|it| u16::try_from(*it).ok()).collect();
+    let sets: BTreeMap<_, _> = plan.shares.iter().map(|it| (it.worker, &it.partitions)).collect();
+    let causes = [Cause::Load, Cause::Failure].map(|cause| {
+        let moved = moves.iter().filter(|it| it.cause == cause);
+        (cause, moved.map(|it| it.partition).collect::<PartitionSet>())
+    });
+    let parts = census.members.iter().filter_map(|member| {
+        let set = *sets.get(&member.view.id)?;
+        let too_hot = too_hot.intersection(set);
+        let is_current = |stored: &Part| stored.partitions == *set && stored.too_hot == too_hot;
+        if census.mode == Some(Mode::Planned) && member.part.as_ref().is_some_and(is_current) {
+            return None;
+        }
+        let arriving = set.difference(&member.view.partitions);
+        let arriving = arriving.lowest(u32::try_from(MAX_LOADS).unwrap_or(u32::MAX));
+        let loads = arriving.iter().filter_map(|it| Some((it, *plan.loads.get(&it)?))).collect();
+        let causes = causes.iter().map(|(cause, moved)| (*cause, moved.intersection(&arriving)));
+        let causes = causes.filter(|(_, moved)| !moved.is_empty()).collect();
+        let part = Part { partitions: set.clone(), too_hot, causes, unit: plan.unit, loads };
+        Some((member.view.id, part.encode()))
+    });
+    parts.collect()
+}

@@ -1,0 +1,53 @@
+//! One worker's part of the plan.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+
+use super::diagnostic::Cause;
+use super::fields::{self, get, list, put};
+use super::load::Load;
+use super::report::Unit;
+use crate::partitions::PartitionSet;
+
+/// The partitions that the plan assigns to one worker.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Part {
+    pub(super) partitions: PartitionSet,
+    pub(super) too_hot: PartitionSet,
+    /// The partitions that arrive for another cause than membership.
+    pub(super) causes: BTreeMap<Cause, PartitionSet>,
+    pub(super) unit: Unit,
+    /// The smoothed loads of the arriving partitions.
+    pub(super) loads: BTreeMap<u16, Load>,
+}
+
+impl Part {
+    /// Creates a part that assigns `partitions`.
+    pub fn new(partitions: PartitionSet) -> Self {
+        Self { partitions, ..Self::default() }
+    }
+
+    /// Returns the text to store.
+    pub fn encode(&self) -> String {
+        let mut text = format!("set={}", self.partitions);
+        put(&mut text, "hot", Some(&self.too_hot).filter(|set| !set.is_empty()));
+        let causes = self.causes.iter().map(|(cause, set)| format!("{}:{set}", cause.as_str()));
+        put(&mut text, "causes", causes);
+        self.unit.encode(&mut text);
+        fields::put_loads(&mut text, &self.loads);
+        text
+    }
+
+    /// Returns `None` unless the text names a set within the group's `count` partitions.
+    pub(super) fn decode(text: &str, count: u32) -> Option<Self> {
+        let partitions: PartitionSet = get(text, "set")?.parse().ok()?;
+        partitions.last().is_none_or(|last| u32::from(last) < count).then(|| Self {
+            partitions,
+            too_hot: get(text, "hot").and_then(|set| set.parse().ok()).unwrap_or_default(),
+            causes: list(text, "causes", |[cause, set]| Cause::parse(cause).zip(set.parse().ok())),
+            unit: Unit::decode(text),
+            loads: fields::get_loads(text),
+        })
+    }
+}

@@ -1,0 +1,247 @@
+//! One worker's side of placement, as a sans-IO state machine.
+
+mod author;
+mod follower;
+mod meter;
+
+use alloc::string::String;
+use core::num::NonZeroU32;
+use core::time::Duration;
+
+use super::diagnostic::Diagnostic;
+use super::header::{Header, Mode};
+use super::next::{Next, next_plan};
+use super::periods::Periods;
+use super::report::{Failing, Report, Unit};
+use crate::partitions::{PartitionSet, Proposal, Renewed, Terms, View, ViewReply, ViewRequest};
+use crate::time::Instant;
+use crate::worker_id::WorkerId;
+use author::{Author, Urgency};
+use follower::Follower;
+use meter::Meter;
+
+/// Publishes a worker's note, follows the group's plan, and computes the next plan when it wins the turn.
+///
+/// It runs beside the worker's [`Machine`](crate::partitions::Machine), and needs no timer because renewals drive it.
+/// After each `handle_*` call, pass [`planned`](Self::planned) to the machine, and call the `poll_*` methods.
+#[derive(Clone, Debug)]
+pub struct Placer {
+    id: WorkerId,
+    periods: Periods,
+    follows_plans: bool,
+    author: Author,
+    meter: Meter,
+    follower: Follower,
+    sampled_at: Option<Instant>,
+    /// How much of the current report period has been sampled.
+    sampled: Duration,
+    /// The next request of an attempt to plan.
+    queued: Option<(Step, ViewRequest)>,
+    in_flight: Option<Step>,
+    failures: u32,
+    /// Whether requests may be sent. After a failure, only a later renewal allows that again.
+    is_ready: bool,
+    retry_at: Instant,
+    /// Whether the worker has an address, and has not yet tried to publish it.
+    must_probe: bool,
+}
+
+#[derive(Clone, Debug)]
+enum Step {
+    Publish,
+    ReadPart,
+    TakeTurn,
+    ReadView { turn: u64 },
+    Propose { header: Header, has_part: bool, moves: usize, replaces_damaged: bool },
+}
+
+impl Placer {
+    /// Creates the machine. A worker without a `weight` follows no plan, and only publishes its address and failures.
+    pub fn new(
+        id: WorkerId,
+        terms: Terms,
+        address: Option<String>,
+        weight: Option<NonZeroU32>,
+    ) -> Self {
+        Self {
+            id,
+            periods: Periods::new(terms),
+            follows_plans: weight.is_some(),
+            must_probe: address.is_some(),
+            author: Author::new(address, weight),
+            meter: Meter::default(),
+            follower: Follower::new(terms, weight.is_some()),
+            sampled_at: None,
+            sampled: Duration::ZERO,
+            queued: None,
+            in_flight: None,
+            failures: 0,
+            is_ready: false,
+            retry_at: Instant::ORIGIN,
+        }
+    }
+
+    /// Returns the partitions that the worker should own, or `None` if it shares by count.
+    pub const fn planned(&self) -> Option<&PartitionSet> {
+        self.follower.planned.as_ref()
+    }
+
+    /// Returns the worker's smoothed load per second.
+    pub fn load(&self) -> f64 {
+        self.loads().fold(0.0, |sum, (_, load)| sum + load)
+    }
+
+    /// Returns the smoothed load per second of each owned partition that has been measured.
+    pub fn loads(&self) -> impl Iterator<Item = (u16, f64)> {
+        self.meter.loads().map(|(partition, load)| (partition, load.rate()))
+    }
+
+    /// Returns this worker's partitions whose load exceeds every worker's fair share.
+    pub const fn too_hot(&self) -> &PartitionSet {
+        &self.follower.too_hot
+    }
+
+    /// Returns whether [`handle_sample`](Self::handle_sample) is due. Check this after each renewal.
+    pub fn wants_sample(&self, now: Instant) -> bool {
+        self.sampled_at
+            .is_none_or(|at| now.saturating_duration_since(at) >= self.periods.report / 16)
+    }
+
+    /// Handles a renewal. `is_leaving` says whether the worker is leaving or drained.
+    pub fn handle_renewal(&mut self, now: Instant, renewed: &Renewed, is_leaving: bool) {
+        // Without a view, one attempt to publish an address gets the cause into the log.
+        self.is_ready = now >= self.retry_at && (renewed.version.is_some() || self.must_probe);
+        self.queued.take_if(|(step, _)| matches!(step, Step::TakeTurn));
+        if is_leaving {
+            return self.follower.handle_leaving();
+        }
+        self.author.handle_renewal(renewed.note, matches!(self.in_flight, Some(Step::Publish)));
+        if !self.follows_plans {
+            return;
+        }
+        let is_failing = self.author.failing().iter().any(|it| !it.is_partial);
+        let was_planned = self.follower.mode == Some(Mode::Planned);
+        let turn = self.follower.handle_renewal(now, renewed, is_failing);
+        if was_planned != (self.follower.mode == Some(Mode::Planned)) {
+            // This also replaces a damaged note, which makes the group look mixed.
+            self.author.schedule(Urgency::Loud);
+        }
+        if self.queued.is_none()
+            && matches!(self.in_flight, None | Some(Step::Publish | Step::ReadPart))
+        {
+            self.queued = turn.map(|turn| (Step::TakeTurn, ViewRequest::Propose(turn)));
+        }
+    }
+
+    /// Takes every owned partition with the amount recorded since the previous sample, and all current failures.
+    pub fn handle_sample(
+        &mut self,
+        now: Instant,
+        unit: Unit,
+        loads: impl IntoIterator<Item = (u16, f64)>,
+        failures: impl IntoIterator<Item = Failing>,
+    ) {
+        let time = now.saturating_duration_since(self.sampled_at.replace(now).unwrap_or(now));
+        self.author.set_failures(failures);
+        if self.follows_plans {
+            self.meter.add(unit, time, loads);
+        }
+        self.sampled += time;
+        if self.sampled + time / 2 >= self.periods.report {
+            self.sampled = Duration::ZERO;
+            self.meter.end_period(self.periods.report);
+            if self.follower.mode.is_some() || !self.author.failing().is_empty() {
+                self.author.schedule(Urgency::Quiet);
+            }
+        }
+    }
+
+    /// Handles the reply to the request in flight. A view makes it plan, which takes milliseconds in a large group.
+    pub fn handle_reply(&mut self, now: Instant, reply: ViewReply) {
+        let Some(step) = self.in_flight.take() else { return };
+        match (step, reply) {
+            (Step::Publish, ViewReply::Published { note }) => self.author.handle_published(note),
+            (Step::ReadPart, ViewReply::Part(stored)) => {
+                if let Some(part) = self.follower.handle_part(stored.stamp, &stored.text) {
+                    self.meter.inherit(part);
+                    self.author.schedule(Urgency::Quiet);
+                }
+            }
+            // The backoff lasts until a whole attempt succeeds, or a worker that cannot finish would hog the turn.
+            (Step::TakeTurn, ViewReply::Accepted { stamp }) => {
+                self.queued = Some((Step::ReadView { turn: stamp }, ViewRequest::Read));
+                return;
+            }
+            (Step::ReadView { turn }, ViewReply::View(view)) => {
+                self.queued = self.propose(turn, &view);
+                return;
+            }
+            (
+                Step::Propose { header, has_part, moves, replaces_damaged },
+                ViewReply::Accepted { stamp },
+            ) => {
+                self.follower.handle_accepted(now, stamp, header, has_part);
+                if replaces_damaged {
+                    self.follower.report(Diagnostic::ReplacedDamagedPlan);
+                }
+                if moves > 0 {
+                    self.follower.report(Diagnostic::Planned { moves });
+                }
+            }
+            // Another worker was faster, or the registry has lost the group.
+            _ => self.is_ready = false,
+        }
+        self.failures = 0;
+    }
+
+    /// Handles an error or a timeout of the request in flight. Returns the number of consecutive failures.
+    pub fn handle_failure(&mut self, now: Instant) -> u32 {
+        if matches!(self.in_flight.take(), Some(Step::Publish)) {
+            self.author.schedule(Urgency::Loud);
+        }
+        self.retry_at =
+            now.saturating_add(self.periods.interval / 16 * (1 << self.failures.min(6)));
+        (self.is_ready, self.queued) = (false, None);
+        self.failures = self.failures.saturating_add(1);
+        self.failures
+    }
+
+    /// Returns the next request, unless one is in flight.
+    #[must_use]
+    pub fn poll_request(&mut self, now: Instant) -> Option<ViewRequest> {
+        if self.in_flight.is_some() || !self.is_ready || now < self.retry_at {
+            return None;
+        }
+        let (step, request) = if self.follower.must_read_part() {
+            (Step::ReadPart, ViewRequest::ReadPart { worker: self.id })
+        } else if let Some(request) = self.poll_note() {
+            (Step::Publish, request)
+        } else {
+            self.queued.take()?
+        };
+        (self.in_flight, self.must_probe) = (Some(step), false);
+        Some(request)
+    }
+
+    /// Returns the next event for logs and metrics.
+    #[must_use]
+    pub fn poll_diagnostic(&mut self) -> Option<Diagnostic> {
+        self.follower.diagnostics.pop_front()
+    }
+
+    fn poll_note(&mut self) -> Option<ViewRequest> {
+        let Follower { planned, mode, .. } = &self.follower;
+        self.author.poll_request(self.id, || {
+            let planned = planned.clone().filter(|_| *mode == Some(Mode::Planned));
+            Report { planned, ..self.meter.report() }
+        })
+    }
+
+    fn propose(&self, turn: u64, view: &View) -> Option<(Step, ViewRequest)> {
+        let Next { header, body, parts, moves, replaces_damaged } = next_plan(view)?;
+        let has_part = parts.iter().any(|(worker, _)| *worker == self.id);
+        let proposal = Proposal::new(turn, header.encode(), body, parts).ok()?;
+        let step = Step::Propose { header, has_part, moves, replaces_damaged };
+        Some((step, ViewRequest::Propose(proposal)))
+    }
+}

@@ -1,0 +1,101 @@
+//! Decides what the worker's note says, and when to publish it.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+use core::num::NonZeroU32;
+
+use crate::partitions::{self, ViewRequest};
+use crate::placement::note::Note;
+use crate::placement::report::{Failing, MAX_FAILING, Report};
+use crate::worker_id::WorkerId;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Urgency {
+    /// Planners see the note when they next read the view.
+    Quiet,
+    /// The note changes the view's version, so that lookups and planners react.
+    Loud,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Author {
+    address: Option<String>,
+    weight: Option<NonZeroU32>,
+    failing: Vec<Failing>,
+    /// The number of the latest note that was sent.
+    number: u64,
+    /// The number that the registry had acknowledged at the previous renewal, and the one that it has by now.
+    settled: u64,
+    acknowledged: u64,
+    due: Option<Urgency>,
+}
+
+impl Author {
+    pub(super) const fn new(address: Option<String>, weight: Option<NonZeroU32>) -> Self {
+        Self {
+            address,
+            weight,
+            failing: Vec::new(),
+            number: 0,
+            settled: 0,
+            acknowledged: 0,
+            due: None,
+        }
+    }
+
+    pub(super) fn failing(&self) -> &[Failing] {
+        &self.failing
+    }
+
+    pub(super) fn schedule(&mut self, urgency: Urgency) {
+        self.due = self.due.max(Some(urgency));
+    }
+
+    /// Publishes again if the registry has lost the note. A renewal may have overtaken the latest note, but not one
+    /// that was acknowledged before the previous renewal.
+    pub(super) fn handle_renewal(&mut self, stored: u64, is_publishing: bool) {
+        let has_content =
+            self.address.is_some() || self.weight.is_some() || !self.failing.is_empty();
+        let is_missing = stored == 0 && has_content && self.settled == self.acknowledged;
+        let is_wrong = stored > 0 && !(self.settled..=self.number).contains(&stored);
+        if !is_publishing && (is_missing || is_wrong) {
+            self.schedule(Urgency::Loud);
+        }
+        (self.settled, self.number) = (self.acknowledged, self.number.max(stored));
+    }
+
+    pub(super) const fn handle_published(&mut self, stored: u64) {
+        self.acknowledged = stored;
+    }
+
+    /// Keeps the worst persistent failure of each partition.
+    pub(super) fn set_failures(&mut self, failures: impl IntoIterator<Item = Failing>) {
+        let persistent = failures.into_iter().filter(|it| it.count >= Failing::PERSISTENT);
+        let mut failing: Vec<_> = persistent.collect();
+        failing.sort_by_key(|it| (it.partition, it.is_partial, Reverse(it.count)));
+        failing.dedup_by_key(|it| it.partition);
+        failing.truncate(MAX_FAILING);
+        let key = |it: &Failing| (it.partition, it.is_partial);
+        if failing.iter().map(key).ne(self.failing.iter().map(key)) {
+            self.schedule(if self.weight.is_some() { Urgency::Loud } else { Urgency::Quiet });
+        }
+        self.failing = failing;
+    }
+
+    pub(super) fn poll_request(
+        &mut self,
+        worker: WorkerId,
+        report: impl FnOnce() -> Report,
+    ) -> Option<ViewRequest> {
+        let urgency = self.due.take()?;
+        let mut text = Note { address: self.address.clone() }.encode();
+        Report { weight: self.weight, failing: self.failing.clone(), ..report() }.encode(&mut text);
+        self.number = self.number.saturating_add(1);
+        let note = partitions::Note::new(self.number, text).ok()?;
+        Some(match urgency {
+            Urgency::Quiet => ViewRequest::Report { worker, note },
+            Urgency::Loud => ViewRequest::Publish { worker, note },
+        })
+    }
+}

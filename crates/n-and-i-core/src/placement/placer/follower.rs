@@ -1,0 +1,229 @@
+//! Decides which set a worker follows, and when it tries to plan.
+
+use alloc::collections::VecDeque;
+use alloc::string::ToString;
+use core::mem;
+use core::time::Duration;
+
+use crate::partitions::{PartitionSet, Proposal, Renewed, Terms};
+use crate::placement::diagnostic::{ByCount, Cause, Diagnostic};
+use crate::placement::header::{Header, Mode};
+use crate::placement::part::Part;
+use crate::placement::periods::Periods;
+use crate::placement::plan::is_too_large;
+use crate::time::Instant;
+
+/// Up to this many members, a stale plan is replaced at once. Larger groups pause between plans.
+const SMALL_GROUP: u32 = 32;
+/// How many diagnostics wait for a caller that does not poll them.
+const MAX_DIAGNOSTICS: usize = 32;
+
+#[derive(Clone, Debug)]
+pub(super) struct Follower {
+    terms: Terms,
+    header: Header,
+    /// The header's stamp, and when this worker first saw it.
+    stamp: u64,
+    seen_at: Instant,
+    renewed_at: Instant,
+    /// For how long renewals have shown that the worker needs a plan, without one arriving.
+    waited: Duration,
+    was_member: bool,
+    /// The stamps of the part that was read, and of the stored one.
+    read_part: u64,
+    stored_part: u64,
+    part: Option<Part>,
+    /// What the worker does, which lags behind the header.
+    pub(super) mode: Option<Mode>,
+    pub(super) planned: Option<PartitionSet>,
+    pub(super) too_hot: PartitionSet,
+    pub(super) diagnostics: VecDeque<Diagnostic>,
+}
+
+impl Follower {
+    pub(super) fn new(terms: Terms, follows_plans: bool) -> Self {
+        let awaits_plan =
+            follows_plans && terms.partitions > 1 && !is_too_large(0, terms.partitions);
+        Self {
+            terms,
+            header: Header::default(),
+            stamp: 0,
+            seen_at: Instant::ORIGIN,
+            renewed_at: Instant::ORIGIN,
+            waited: Duration::ZERO,
+            was_member: false,
+            read_part: 0,
+            stored_part: 0,
+            part: None,
+            mode: None,
+            planned: awaits_plan.then(PartitionSet::new),
+            too_hot: PartitionSet::new(),
+            diagnostics: VecDeque::new(),
+        }
+    }
+
+    pub(super) fn must_read_part(&self) -> bool {
+        self.header.mode == Some(Mode::Planned) && self.stored_part != self.read_part
+    }
+
+    /// Returns the proposal that takes the turn to plan, if the worker should try that.
+    pub(super) fn handle_renewal(
+        &mut self,
+        now: Instant,
+        renewed: &Renewed,
+        is_failing: bool,
+    ) -> Option<Proposal> {
+        let interval = Periods::new(self.terms).interval;
+        // An outage of the whole registry is no reason to give up the plan.
+        let step = now
+            .saturating_duration_since(mem::replace(&mut self.renewed_at, now))
+            .min(interval / 4);
+        let is_new = self.observe(now, renewed);
+        let has_joined = !mem::replace(&mut self.was_member, !renewed.waits) && !renewed.waits;
+        let is_planned = self.header.mode == Some(Mode::Planned);
+        if self.terms.partitions == 1 && !is_failing && !is_planned && self.planned.is_none() {
+            return None;
+        }
+        let Some(version) = renewed.version else {
+            self.share_by_count(ByCount::NoView);
+            return None;
+        };
+        if is_too_large(renewed.members, self.terms.partitions) {
+            self.header.mode = None;
+            self.share_by_count(ByCount::TooLarge);
+            return None;
+        } else if renewed.is_filling {
+            return None;
+        }
+        let lacks_plan =
+            self.header.mode.is_none() || (is_planned && !renewed.waits && self.part.is_none());
+        let is_outdated = self.header.version != Some(version.to_string());
+        let is_stalled = is_outdated && (!is_new || self.header.is_taken);
+        let is_waiting = lacks_plan || is_stalled || self.must_read_part();
+        self.waited = if is_waiting { self.waited + step } else { Duration::ZERO };
+        match self.header.mode {
+            Some(Mode::ByCount(reason)) => self.share_by_count(reason),
+            _ if self.waited > 3 * interval => self.share_by_count(ByCount::NoPlan),
+            Some(Mode::Planned) if renewed.waits => self.planned = Some(PartitionSet::new()),
+            _ => self.follow(),
+        }
+        let is_stale = is_outdated || ((lacks_plan || has_joined) && !self.must_read_part());
+        if now.saturating_duration_since(self.seen_at) < self.pause(renewed, is_stale) {
+            return None;
+        }
+        let taken = Header { mode: self.header.mode, is_taken: true, ..Header::default() };
+        Proposal::new(self.stamp, taken.encode(), None, [].into()).ok()
+    }
+
+    /// Returns whether the header is new.
+    fn observe(&mut self, now: Instant, renewed: &Renewed) -> bool {
+        let advice = &renewed.advice;
+        (self.header, self.stored_part) = (Header::decode(&advice.plan.text), advice.part);
+        if advice.part == 0 {
+            (self.read_part, self.part) = (0, None);
+        }
+        let is_new = mem::replace(&mut self.stamp, advice.plan.stamp) != advice.plan.stamp;
+        if is_new {
+            self.seen_at = now;
+        }
+        is_new
+    }
+
+    /// Returns how long a header must have stood before this worker tries to plan.
+    fn pause(&self, renewed: &Renewed, is_stale: bool) -> Duration {
+        let Periods { interval, report } = Periods::new(self.terms);
+        // A read costs the registry in proportion to the group's size.
+        let shortest = Duration::from_millis(renewed.members.saturating_sub(SMALL_GROUP).into());
+        if self.header.is_taken {
+            interval / 2
+        } else if is_stale {
+            shortest.min(interval)
+        } else if self.header.is_provisional {
+            interval / 2
+        } else {
+            report / 2
+        }
+    }
+
+    /// A drained worker must not take its former partitions when it resumes.
+    pub(super) fn handle_leaving(&mut self) {
+        (self.was_member, self.waited) = (false, Duration::ZERO);
+        self.planned = self.planned.take().map(|_| PartitionSet::new());
+        self.too_hot = PartitionSet::new();
+    }
+
+    /// The registry has accepted this worker's plan.
+    pub(super) fn handle_accepted(
+        &mut self,
+        now: Instant,
+        stamp: u64,
+        header: Header,
+        has_part: bool,
+    ) {
+        (self.stamp, self.seen_at, self.header) = (stamp, now, header);
+        if has_part {
+            self.stored_part = stamp;
+        }
+        match self.header.mode {
+            Some(Mode::ByCount(reason)) => self.share_by_count(reason),
+            Some(Mode::Planned) if self.part.is_some() && !self.must_read_part() => {
+                self.waited = Duration::ZERO;
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn handle_part(&mut self, stamp: u64, text: &str) -> Option<&Part> {
+        (self.read_part, self.stored_part) = (stamp, stamp);
+        self.part = Part::decode(text, self.terms.partitions);
+        if self.part.is_some() {
+            self.waited = Duration::ZERO;
+            self.follow();
+        }
+        self.part.as_ref()
+    }
+
+    fn follow(&mut self) {
+        let is_current = self.header.mode == Some(Mode::Planned) && !self.must_read_part();
+        let Some(part) = self.part.take_if(|_| is_current) else { return };
+        if self.mode.replace(Mode::Planned) != Some(Mode::Planned) {
+            self.report(Diagnostic::FollowsPlan);
+        }
+        if self.planned.as_ref() != Some(&part.partitions) {
+            self.report_arrivals(&part);
+            self.planned = Some(part.partitions.clone());
+        }
+        let partitions = part.too_hot.difference(&self.too_hot);
+        if !partitions.is_empty() {
+            self.report(Diagnostic::TooHot { partitions });
+        }
+        (self.too_hot, self.part) = (part.too_hot.clone(), Some(part));
+    }
+
+    fn report_arrivals(&mut self, part: &Part) {
+        let explained = part.causes.values().fold(PartitionSet::new(), |all, set| all.union(set));
+        let others = part.partitions.difference(&explained);
+        // A worker that has shared by count already owns the others.
+        let before = self.planned.clone().unwrap_or_else(|| others.clone());
+        for (&cause, set) in part.causes.iter().chain([(&Cause::Membership, &others)]) {
+            let partitions = set.difference(&before);
+            if !partitions.is_empty() {
+                self.report(Diagnostic::Assigned { partitions, cause });
+            }
+        }
+    }
+
+    fn share_by_count(&mut self, reason: ByCount) {
+        (self.planned, self.too_hot) = (None, PartitionSet::new());
+        if self.mode.replace(Mode::ByCount(reason)) != Some(Mode::ByCount(reason)) {
+            self.report(Diagnostic::SharesByCount(reason));
+        }
+    }
+
+    pub(super) fn report(&mut self, diagnostic: Diagnostic) {
+        if self.diagnostics.len() == MAX_DIAGNOSTICS {
+            self.diagnostics.pop_front();
+        }
+        self.diagnostics.push_back(diagnostic);
+    }
+}

@@ -1,0 +1,86 @@
+//! Turns a worker's samples into smoothed loads.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::mem;
+use core::time::Duration;
+
+use crate::placement::fields::MAX_LOADS;
+use crate::placement::load::Load;
+use crate::placement::part::Part;
+use crate::placement::report::{Report, Unit};
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Meter {
+    unit: Unit,
+    owned: BTreeMap<u16, Gauge>,
+    /// The loads of partitions that are planned for this worker, but not owned.
+    awaited: BTreeMap<u16, (Unit, Load)>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Gauge {
+    load: Load,
+    /// What was recorded in the current period, and over how long.
+    amount: f64,
+    time: Duration,
+}
+
+impl Meter {
+    pub(super) fn loads(&self) -> impl Iterator<Item = (u16, Load)> {
+        self.owned.iter().map(|(key, gauge)| (*key, gauge.load)).filter(|(_, it)| it.is_known())
+    }
+
+    pub(super) fn inherit(&mut self, part: &Part) {
+        self.awaited.extend(part.loads.iter().map(|(key, load)| (*key, (part.unit, *load))));
+        self.awaited.retain(|partition, _| part.partitions.contains(*partition));
+    }
+
+    /// Adds the amounts that the owned partitions have recorded within `time`.
+    pub(super) fn add(
+        &mut self,
+        unit: Unit,
+        time: Duration,
+        amounts: impl IntoIterator<Item = (u16, f64)>,
+    ) {
+        let mut before = mem::take(&mut self.owned);
+        if mem::replace(&mut self.unit, unit) != unit {
+            before.clear();
+        }
+        for (partition, amount) in amounts {
+            let gauge = match before.remove(&partition) {
+                Some(it) => Gauge { amount: it.amount + amount, time: it.time + time, ..it },
+                // The first sample covers an unknown time, and includes the backlog of the move.
+                None => Gauge { load: self.take_awaited(partition), ..Gauge::default() },
+            };
+            self.owned.insert(partition, gauge);
+        }
+        // After an expired lease, the same partitions come back.
+        self.awaited.extend(before.into_iter().map(|(key, gauge)| (key, (unit, gauge.load))));
+    }
+
+    fn take_awaited(&mut self, partition: u16) -> Load {
+        if self.awaited.get(&partition).is_none_or(|(unit, _)| *unit != self.unit) {
+            return Load::UNKNOWN;
+        }
+        self.awaited.remove(&partition).map_or(Load::UNKNOWN, |(_, load)| load)
+    }
+
+    pub(super) fn end_period(&mut self, period: Duration) {
+        for gauge in self.owned.values_mut().filter(|it| it.time >= period / 4) {
+            let (amount, time) = (mem::take(&mut gauge.amount), mem::take(&mut gauge.time));
+            gauge.load.observe(amount / time.as_secs_f64(), time.div_duration_f64(period));
+        }
+    }
+
+    /// Returns a report with the heaviest loads, and the mean of the others.
+    pub(super) fn report(&self) -> Report {
+        let mut loads: Vec<_> = self.loads().collect();
+        loads.sort_by(|(_, a), (_, b)| b.rate().total_cmp(&a.rate()));
+        let rest = loads.split_off(loads.len().min(MAX_LOADS));
+        let (sum, count) =
+            rest.iter().fold((0.0, 0.0), |(sum, n), (_, it)| (sum + it.rate(), n + 1.0));
+        let rest = (!rest.is_empty()).then(|| Load::steady(sum / count));
+        Report { unit: self.unit, loads: loads.into_iter().collect(), rest, ..Report::default() }
+    }
+}

@@ -1,0 +1,121 @@
+//! The fields of a worker's note that planners read.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::num::NonZeroU32;
+
+use super::fields::{self, get, list, put};
+use super::load::Load;
+use crate::partitions::PartitionSet;
+
+/// The most failing partitions in a note.
+pub(super) const MAX_FAILING: usize = 400;
+/// How many of them come with their error message.
+const MAX_ERRORS: usize = 8;
+const MAX_ERROR_LEN: usize = 160;
+
+/// What a worker's loads measure.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Unit {
+    /// The number of tasks. It counts only while no member has recorded a load.
+    #[default]
+    Tasks,
+    /// Whatever the work records.
+    Recorded,
+}
+
+impl Unit {
+    pub(super) fn decode(text: &str) -> Self {
+        if get(text, "unit") == Some("recorded") { Self::Recorded } else { Self::Tasks }
+    }
+
+    pub(super) fn encode(self, text: &mut String) {
+        put(text, "unit", (self == Self::Recorded).then_some("recorded"));
+    }
+}
+
+/// A partition whose work has failed and not yet recovered.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Failing {
+    /// The partition.
+    pub partition: u16,
+    /// The number of consecutive failures.
+    pub count: u32,
+    /// The start of the latest error message. In a note, it is empty for all but the first eight partitions.
+    pub error: String,
+    /// Whether the partition's other tasks are healthy, so that the partition stays with its worker.
+    pub is_partial: bool,
+}
+
+impl Failing {
+    /// From this many consecutive failures on, a worker publishes the failure.
+    pub const PERSISTENT: u32 = 3;
+
+    /// Describes a failure. Keeps 160 bytes of `error`, with blanks for control characters.
+    pub fn new(partition: u16, count: u32, error: &str) -> Self {
+        let kept = error.char_indices().take_while(|(at, it)| at + it.len_utf8() <= MAX_ERROR_LEN);
+        let error = kept.map(|(_, it)| if it.is_control() { ' ' } else { it }).collect();
+        Self { partition, count, error, is_partial: false }
+    }
+
+    /// Marks the failure as [partial](Self::is_partial).
+    #[must_use]
+    pub fn partial(self) -> Self {
+        Self { is_partial: true, ..self }
+    }
+
+    fn decode([partition, count, partial, error]: [&str; 4]) -> Option<Self> {
+        let error = fields::unescape(error.as_bytes())?;
+        let failing = Self::new(partition.parse().ok()?, count.parse().ok()?, &error);
+        Some(Self { is_partial: partial == "1", ..failing })
+    }
+
+    fn encode(&self, has_error: bool) -> String {
+        let mut item = format!("{}:{}:{}:", self.partition, self.count, u8::from(self.is_partial));
+        if has_error {
+            fields::escape(&self.error, &mut item);
+        }
+        item
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Report {
+    /// Present if the worker follows plans.
+    pub(super) weight: Option<NonZeroU32>,
+    /// The set that the worker follows, from which the plan is rebuilt after data loss.
+    pub(super) planned: Option<PartitionSet>,
+    pub(super) unit: Unit,
+    pub(super) loads: BTreeMap<u16, Load>,
+    /// The mean load of the partitions for which `loads` has no room.
+    pub(super) rest: Option<Load>,
+    pub(super) failing: Vec<Failing>,
+}
+
+impl Report {
+    /// Parses a note. Skips unknown and damaged fields.
+    pub(super) fn decode(text: &str) -> Self {
+        Self {
+            weight: get(text, "weight").and_then(|weight| weight.parse().ok()),
+            planned: get(text, "planned").and_then(|set| set.parse().ok()),
+            unit: Unit::decode(text),
+            loads: fields::get_loads(text),
+            rest: get(text, "rest").and_then(fields::load),
+            failing: list(text, "failing", Failing::decode),
+        }
+    }
+
+    /// Appends the fields to a note.
+    pub(super) fn encode(&self, text: &mut String) {
+        put(text, "weight", self.weight);
+        put(text, "planned", self.planned.as_ref());
+        self.unit.encode(text);
+        fields::put_loads(text, &self.loads);
+        put(text, "rest", self.rest.map(|load| format!("{:x}", load.to_bits())));
+        let failing = self.failing.iter().enumerate();
+        put(text, "failing", failing.map(|(index, it)| it.encode(index < MAX_ERRORS)));
+    }
+}

@@ -1,0 +1,122 @@
+//! What a view says about load, failures and moves.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use super::census::{Census, Worker};
+use super::diagnostic::ByCount;
+use super::header::Mode;
+use super::plan::Move;
+use super::planner::{self, Partition};
+use super::report::Failing;
+use crate::partitions::{PartitionSet, Phase, View};
+use crate::worker_id::WorkerId;
+
+/// A group's placement, for operators. Loads are smoothed, and per second.
+#[derive(Clone, PartialEq, Debug, Default)]
+#[non_exhaustive]
+pub struct Summary {
+    /// Whether the group follows a plan.
+    pub is_planned: bool,
+    /// Why the group shares by count, if any member would follow a plan.
+    pub by_count: Option<ByCount>,
+    /// Every worker, members first.
+    pub workers: Vec<WorkerLoad>,
+    /// The partitions that have any load, heaviest first.
+    pub hottest: Vec<PartitionLoad>,
+    /// The partitions whose work keeps failing, with their owners.
+    pub failing: Vec<(WorkerId, Failing)>,
+    /// The latest 32 moves, newest first.
+    pub moves: Vec<Move>,
+}
+
+/// One worker in a [`Summary`].
+#[derive(Clone, PartialEq, Debug)]
+#[non_exhaustive]
+pub struct WorkerLoad {
+    /// The worker.
+    pub id: WorkerId,
+    /// The weight, if the worker follows plans.
+    pub weight: Option<u32>,
+    /// The load of the partitions that the worker owns.
+    pub load: f64,
+    /// The worker's share of the group's load, by weight. Zero unless it is a member.
+    pub fair_share: f64,
+    /// The worker's part, if the group follows a plan.
+    pub planned: Option<PartitionSet>,
+}
+
+/// One partition in a [`Summary`].
+#[derive(Clone, Copy, PartialEq, Debug)]
+#[non_exhaustive]
+pub struct PartitionLoad {
+    /// The partition.
+    pub partition: u16,
+    /// The current owner.
+    pub owner: Option<WorkerId>,
+    /// The partition's load.
+    pub load: f64,
+    /// Whether this load alone exceeds every worker's fair share.
+    pub is_too_hot: bool,
+}
+
+impl Summary {
+    /// Summarizes a view. Skips damaged notes and plans.
+    pub fn of(view: &View) -> Self {
+        let mut census = Census::of(view);
+        let mode = if census.members.iter().all(|it| it.report.weight.is_none()) {
+            // Nobody maintains the plan after placement was turned off.
+            census.plan = super::plan::Plan::default();
+            None
+        } else if census.is_too_large() {
+            Some(Mode::ByCount(ByCount::TooLarge))
+        } else {
+            census.mode
+        };
+        let (partitions, is_planned) = (census.partitions(), mode == Some(Mode::Planned));
+        let failing =
+            census.workers().flat_map(|by| by.failing().map(|it| (by.view.id, it.clone())));
+        Self {
+            is_planned,
+            by_count: if let Some(Mode::ByCount(reason)) = mode { Some(reason) } else { None },
+            workers: workers(&census, &partitions, is_planned),
+            hottest: hottest(&census, &partitions),
+            failing: failing.collect(),
+            moves: census.plan.moves,
+        }
+    }
+}
+
+fn workers(census: &Census<'_>, partitions: &[Partition], is_planned: bool) -> Vec<WorkerLoad> {
+    let weights: f64 = census.members.iter().map(|it| f64::from(it.weight())).sum();
+    let level = partitions.iter().map(|it| it.load.rate()).sum::<f64>() / weights;
+    let summarize = |worker: &Worker<'_>| {
+        let owned = worker.view.partitions.iter().filter_map(|it| partitions.get(usize::from(it)));
+        let is_member = worker.view.phase == Phase::Member;
+        WorkerLoad {
+            id: worker.view.id,
+            weight: worker.report.weight.map(u32::from),
+            load: owned.fold(0.0, |sum, it| sum + it.load.rate()),
+            fair_share: if is_member { level * f64::from(worker.weight()) } else { 0.0 },
+            planned: worker.part.as_ref().filter(|_| is_planned).map(|it| it.partitions.clone()),
+        }
+    };
+    census.workers().map(summarize).collect()
+}
+
+fn hottest(census: &Census<'_>, partitions: &[Partition]) -> Vec<PartitionLoad> {
+    let members = census.members.iter().map(|it| planner::Worker::new(it.weight()));
+    let too_hot = planner::too_hot(&members.collect::<Vec<_>>(), partitions);
+    let workers = census.view.workers.iter();
+    let owners: BTreeMap<_, _> =
+        workers.flat_map(|by| by.partitions.iter().map(|it| (it, by.id))).collect();
+    let all = (0..=u16::MAX).zip(partitions).map(|(partition, entry)| PartitionLoad {
+        partition,
+        owner: owners.get(&partition).copied(),
+        load: entry.load.rate(),
+        is_too_hot: too_hot.binary_search(&partition.into()).is_ok(),
+    });
+    let mut loaded: Vec<_> = all.filter(|it| it.load > 0.0).collect();
+    loaded.sort_by(|a, b| b.load.total_cmp(&a.load));
+    loaded
+}
