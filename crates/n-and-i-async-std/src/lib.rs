@@ -47,9 +47,10 @@ use std::time::Duration;
 use n_and_i::{Registry, Runtime};
 
 pub use n_and_i::{
-    Change, Config, ConfigError, DrainWindow, Failure, FailureReport, Gateway, Handle, Key, Lease,
-    Load, LookupError, MemoryRegistry, Owner, Pairs, Partition, Partitions, Peer, Peers, Permit,
-    Reason, RegistrationError, ReloadError, Reloader, Status, Task, TaskSource, WorkerState,
+    Change, Config, ConfigError, DrainError, DrainWindow, Failure, FailureReport, Gateway, Handle,
+    Key, Lease, Load, LookupError, MemoryRegistry, Owner, Pairs, Partition, Partitions, Peer,
+    Peers, Permit, Reason, RegistrationError, ReloadError, Reloader, Status, Task, TaskSource,
+    WorkerState,
 };
 
 /// Joins a group and spawns the worker's driver on async-std's executor, which needs no set-up.

@@ -46,9 +46,10 @@ use tokio::runtime::Handle as TokioHandle;
 use tokio::task::JoinSet;
 
 pub use n_and_i::{
-    Change, Config, ConfigError, DrainWindow, Failure, FailureReport, Gateway, Handle, Key, Lease,
-    Load, LookupError, MemoryRegistry, Owner, Pairs, Partition, Partitions, Peer, Peers, Permit,
-    Reason, RegistrationError, ReloadError, Reloader, Status, Task, TaskSource, WorkerState,
+    Change, Config, ConfigError, DrainError, DrainWindow, Failure, FailureReport, Gateway, Handle,
+    Key, Lease, Load, LookupError, MemoryRegistry, Owner, Pairs, Partition, Partitions, Peer,
+    Peers, Permit, Reason, RegistrationError, ReloadError, Reloader, Status, Task, TaskSource,
+    WorkerState,
 };
 
 /// Joins a group and spawns the worker's driver on the current Tokio runtime.

@@ -9,7 +9,6 @@ mod terms;
 
 use std::fmt;
 use std::marker::PhantomData;
-use std::sync::Arc;
 use std::time::Duration;
 
 use n_and_i_core::Timing;
@@ -18,7 +17,7 @@ use n_and_i_core::placement::Note;
 use crate::runtime::WorkerClock;
 use group::{MAX_WORKER_NAME, default_worker_name};
 
-pub(crate) use balancing::Balancing;
+pub(crate) use balancing::{Balancing, Profile};
 pub use error::ConfigError;
 pub use group::Group;
 pub use key::Key;
@@ -42,9 +41,7 @@ pub use terms::{Refused, Terms};
 /// ```
 pub struct Config<S = Pairs> {
     pub(crate) group: Group,
-    /// What the worker publishes about itself.
-    pub(crate) note: Option<Arc<Note>>,
-    pub(crate) balancing: Option<Balancing>,
+    pub(crate) profile: Profile,
     sharing: PhantomData<fn() -> S>,
 }
 
@@ -77,7 +74,7 @@ impl Config {
             worker: default_worker_name().into(),
             clock: WorkerClock::default(),
         };
-        Ok(Self { group, note: None, balancing: None, sharing: PhantomData })
+        Ok(Self { group, profile: Profile::default(), sharing: PhantomData })
     }
 
     /// Divides the tasks into `count` partitions, numbered from 0. Each worker owns some of them.
@@ -93,7 +90,7 @@ impl Config {
             return Err(ConfigError::PartitionsOutOfRange { count });
         }
         let group = Group { partitions: Some(count), ..self.group };
-        Ok(Config { group, note: self.note, balancing: None, sharing: PhantomData })
+        Ok(Config { group, profile: self.profile, sharing: PhantomData })
     }
 
     /// Configures a group with one partition, for [`run_singleton`](crate::Peers::run_singleton).
@@ -106,8 +103,9 @@ impl Config {
         name: impl AsRef<str>,
         interval: Duration,
     ) -> Result<Config<Partitions>, ConfigError> {
-        let config = Self::new(name, interval)?.with_partitions(1)?;
-        Ok(Config { balancing: Some(Balancing::DEFAULT), ..config })
+        let mut config = Self::new(name, interval)?.with_partitions(1)?;
+        config.profile.balancing = Some(Balancing::DEFAULT);
+        Ok(config)
     }
 
     /// The maximum number of partitions in a group.
@@ -126,7 +124,7 @@ impl Config<Partitions> {
         if !Note::is_valid_address(&address) {
             return Err(ConfigError::Address { address });
         }
-        Arc::make_mut(self.note.get_or_insert_default()).address = Some(address);
+        self.profile.address = Some(address.into());
         Ok(self)
     }
 
@@ -234,12 +232,7 @@ impl<S> Config<S> {
 
 impl<S> Clone for Config<S> {
     fn clone(&self) -> Self {
-        Self {
-            group: self.group.clone(),
-            note: self.note.clone(),
-            balancing: self.balancing,
-            sharing: PhantomData,
-        }
+        Self { group: self.group.clone(), profile: self.profile.clone(), sharing: PhantomData }
     }
 }
 

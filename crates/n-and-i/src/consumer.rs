@@ -2,6 +2,7 @@
 
 mod backoff;
 mod budget;
+mod drain;
 mod handle;
 mod outcome;
 mod owner;
@@ -13,6 +14,7 @@ mod run_singleton;
 mod run_tasks;
 mod status;
 
+pub use drain::DrainError;
 pub use handle::Handle;
 pub use owner::{Owner, Permit};
 pub use peers::Peers;

@@ -2,7 +2,9 @@
 
 mod pairs;
 mod partitions;
+mod placement;
 mod side;
+mod steering;
 mod worker;
 
 use std::pin::Pin;
@@ -59,10 +61,11 @@ pub fn discover<R: Registry, T: Runtime, S>(
     config: Config<S>,
 ) -> (Peers<S>, impl Future<Output = ()> + Send + 'static) {
     let runtime = Arc::new(runtime);
-    let loads = config.balancing.map(|_| Loads::new(&config.group)).unwrap_or_default();
+    let loads = config.profile.balancing.map(|_| Loads::new(&config.group)).unwrap_or_default();
     let mailbox = Arc::new(Mailbox::new(config.group, Time::of(&runtime), loads));
-    if let Some(note) = &config.note {
-        mailbox.open_directory(Some(note));
+    mailbox.set_profile(config.profile);
+    if mailbox.group.partitions().is_some() && !registry.keeps_leases() {
+        mailbox.set_legacy();
     }
     let peers = Peers::new(Arc::clone(&mailbox));
     (peers, drive(registry, runtime, Worker::new(mailbox)))
@@ -87,7 +90,7 @@ fn drive<R: Registry, T: Runtime>(
             parts.worker.refuse_pairs(parts.registry.kind());
         } else {
             if parts.worker.mailbox.group.partitions().is_some() {
-                parts.worker.refuse_lookups(parts.registry.kind());
+                parts.worker.refuse_view(parts.registry.kind());
             }
             pairs::drive(&mut parts).await;
         }
@@ -108,6 +111,8 @@ enum Event<A> {
     Command(Command),
     /// The consumer has drained these revoked partitions.
     Finished(PartitionSet),
+    /// The plan or the drain command may have changed.
+    Steered,
 }
 
 fn next_event<A, F, S>(

@@ -57,8 +57,8 @@ mod telemetry;
 
 pub use config::{Config, ConfigError, Group, Key, Pairs, Partitions, Terms};
 pub use consumer::{
-    FailureReport, Handle, Owner, Peers, Permit, ReloadError, Reloader, Status, TaskSource,
-    WorkerState,
+    DrainError, FailureReport, Handle, Owner, Peers, Permit, ReloadError, Reloader, Status,
+    TaskSource, WorkerState,
 };
 pub use driver::discover;
 pub use legacy::partitions_of;

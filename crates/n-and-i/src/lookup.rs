@@ -4,6 +4,7 @@ mod directory;
 mod error;
 mod gateway;
 mod owners;
+mod request;
 mod schedule;
 mod side_loop;
 
@@ -11,4 +12,5 @@ pub(crate) use directory::{Directory, OpenDirectory};
 pub use error::LookupError;
 pub use gateway::{Gateway, gateway};
 pub use owners::Peer;
+pub(crate) use request::send_in_time;
 pub(crate) use side_loop::side_loop;

@@ -1,5 +1,6 @@
 //! The channel between the driver and the consumer.
 
+mod placement;
 mod routing;
 mod vitals;
 
@@ -14,12 +15,13 @@ use std::time::Duration;
 use n_and_i_core::Instant;
 use n_and_i_core::partitions::PartitionSet;
 
-use crate::config::Group;
-use crate::ownership::{Failure, Failures, Loads, Reason, Running, SharedLife};
+use crate::config::{Group, Profile};
+use crate::ownership::{Failures, Loads, Reason, Running, SharedLife};
 use crate::registry::RegistrationError;
 use crate::runtime::{Time, WorkerClock};
 use routing::Routing;
 
+pub(crate) use placement::Drain;
 pub(crate) use routing::Route;
 
 type Change = crate::ownership::Change<()>;
@@ -69,6 +71,10 @@ struct Extras {
     signals: Vec<Signal>,
     routing: Option<Routing>,
     failures: Option<Failures>,
+    profile: Option<Profile>,
+    drain: Drain,
+    /// Whether the partitions come from the legacy protocol, which cannot drain.
+    is_legacy: bool,
 }
 
 /// A command to the driver, in ascending order of priority.
@@ -313,17 +319,6 @@ impl Mailbox {
             running.remove(life.number);
         }
         wake(state.driver.take(), state);
-    }
-
-    /// Returns the record in which the consumer loops keep their failures.
-    pub(crate) fn failures(&self) -> Failures {
-        self.lock().extras.get_or_insert_default().failures.get_or_insert_default().clone()
-    }
-
-    /// Returns the work that has failed and not yet recovered.
-    pub(crate) fn failing(&self) -> Vec<Failure> {
-        let failures = self.lock().extras.as_ref().and_then(|extras| extras.failures.clone());
-        failures.map(|failures| failures.snapshot(self.time.now())).unwrap_or_default()
     }
 
     /// Returns whether any partition task is running.

@@ -1,15 +1,29 @@
 //! The settings of placement by load.
 
 use std::num::NonZeroU32;
+use std::sync::Arc;
 
 use super::{Config, ConfigError, Partitions};
+
+/// What a worker publishes about itself.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Profile {
+    pub(crate) address: Option<Arc<str>>,
+    pub(crate) balancing: Option<Balancing>,
+}
+
+impl Profile {
+    pub(crate) fn asks_for_balancing(&self) -> bool {
+        self.balancing.is_some_and(|balancing| balancing.is_explicit)
+    }
+}
 
 /// How a worker takes part in placement by load.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Balancing {
     pub(crate) weight: NonZeroU32,
     /// Whether the user asked for it, and so must be warned if it is unavailable.
-    pub(crate) is_explicit: bool,
+    is_explicit: bool,
 }
 
 impl Balancing {
@@ -36,7 +50,7 @@ impl Config<Partitions> {
     #[must_use]
     #[doc(alias = "placement")]
     pub fn with_load_balancing(mut self) -> Self {
-        self.balancing.get_or_insert(Balancing::DEFAULT).is_explicit = true;
+        self.profile.balancing.get_or_insert(Balancing::DEFAULT).is_explicit = true;
         self
     }
 
@@ -44,7 +58,7 @@ impl Config<Partitions> {
     /// [singleton](Config::singleton). It also undoes [`with_weight`](Config::with_weight).
     #[must_use]
     pub fn without_load_balancing(mut self) -> Self {
-        self.balancing = None;
+        self.profile.balancing = None;
         self
     }
 
@@ -57,7 +71,7 @@ impl Config<Partitions> {
     pub fn with_weight(mut self, weight: u32) -> Result<Self, ConfigError> {
         let valid = NonZeroU32::new(weight).filter(|_| weight <= Config::MAX_WEIGHT);
         let weight = valid.ok_or(ConfigError::Weight { weight })?;
-        self.balancing = Some(Balancing { weight, is_explicit: true });
+        self.profile.balancing = Some(Balancing { weight, is_explicit: true });
         Ok(self)
     }
 }

@@ -91,7 +91,7 @@ impl Handle {
     /// If the registry fails or is too slow. The cache stays usable, so a retry loop can ignore the error.
     pub async fn refresh_owners(&self) -> Result<(), LookupError> {
         self.mailbox.group.partitions().ok_or(LookupError::Pairs)?;
-        self.mailbox.open_directory(None).refresh().await
+        self.mailbox.open_directory().refresh().await
     }
 }
 

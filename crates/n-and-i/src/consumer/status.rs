@@ -28,10 +28,13 @@ pub struct Status {
 }
 
 impl Status {
-    /// Returns whether the worker is [active](WorkerState::Active) or [idle](WorkerState::Idle). Failing tasks and
+    /// Returns whether the worker is active, idle, draining or drained. Failing tasks and
     /// an outage that the lease outlasts do not count.
     pub fn is_healthy(&self) -> bool {
-        matches!(self.state, WorkerState::Active | WorkerState::Idle)
+        matches!(
+            self.state,
+            WorkerState::Active | WorkerState::Idle | WorkerState::Draining | WorkerState::Drained
+        )
     }
 }
 
@@ -64,6 +67,10 @@ pub enum WorkerState {
     Active,
     /// It renews, but owns nothing: it is a standby, waits for a grant, or is not needed.
     Idle,
+    /// It was asked to [drain](Handle::drain), and has not released everything yet.
+    Draining,
+    /// It renews, but takes no partitions until it [resumes](Handle::resume).
+    Drained,
     /// It has no lease, because it cannot reach the registry or is refused.
     Disconnected,
     /// It was asked to stop, and is draining.
@@ -79,6 +86,8 @@ impl WorkerState {
             Self::Starting => "starting",
             Self::Active => "active",
             Self::Idle => "idle",
+            Self::Draining => "draining",
+            Self::Drained => "drained",
             Self::Disconnected => "disconnected",
             Self::Stopping => "stopping",
             Self::Stopped => "stopped",
@@ -99,12 +108,19 @@ impl Handle {
         let (vitals, now) = (self.mailbox.vitals(), self.mailbox.time.now());
         let lease = vitals.lease.filter(Lease::is_live);
         let since_renewal = vitals.renewed_at.map(|at| now.saturating_duration_since(at));
+        let unless_drained = |state| match (vitals.drain.is_wanted, vitals.drain.is_complete) {
+            (false, _) => state,
+            (true, false) => WorkerState::Draining,
+            (true, true) => WorkerState::Drained,
+        };
         let state = match since_renewal {
             _ if vitals.is_stopped => WorkerState::Stopped,
             _ if vitals.is_stopping => WorkerState::Stopping,
-            _ if lease.is_some() => WorkerState::Active,
+            _ if lease.is_some() => unless_drained(WorkerState::Active),
             // About as long as a lease would have stayed live.
-            Some(age) if age < self.mailbox.group.interval() * 7 / 4 => WorkerState::Idle,
+            Some(age) if age < self.mailbox.group.interval() * 7 / 4 => {
+                unless_drained(WorkerState::Idle)
+            }
             None if vitals.error.is_none() => WorkerState::Starting,
             _ => WorkerState::Disconnected,
         };

@@ -112,7 +112,7 @@ pub(super) fn drive<R: Registry, T: Runtime>(
                         machine.handle_drained(now);
                     }
                     Event::Command(Command::Stop) => machine.handle_stop(now),
-                    Event::Finished(_) => {}
+                    Event::Finished(_) | Event::Steered => {}
                 }
             }
             left = machine.left();

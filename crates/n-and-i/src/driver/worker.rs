@@ -5,6 +5,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use n_and_i_core::Instant;
+use n_and_i_core::placement::{ByCount, Diagnostic};
 
 use crate::config::Refused;
 use crate::lookup::LookupError;
@@ -77,9 +78,12 @@ impl Worker {
         self.mailbox.set_error(Arc::new(error));
     }
 
-    /// Makes owner lookups fail, because the legacy protocol records no owners.
-    pub(super) fn refuse_lookups(&self, registry: &'static str) {
-        self.mailbox.open_directory(None).close(LookupError::NoView { registry });
+    /// Makes owner lookups and load balancing fail, because the legacy protocol records no owners.
+    pub(super) fn refuse_view(&self, registry: &'static str) {
+        self.mailbox.open_directory().close(LookupError::NoView { registry });
+        if self.mailbox.profile().is_some_and(|profile| profile.asks_for_balancing()) {
+            self.reporter().placement(&Diagnostic::SharesByCount(ByCount::NoView));
+        }
     }
 
     /// Advances the notice. Once it is logged, only `AwaitingReply` resets it.

@@ -7,8 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use event_listener::Event;
 use n_and_i_core::Instant;
-use n_and_i_core::partitions::{self, Renewed};
-use n_and_i_core::placement::Note;
+use n_and_i_core::partitions::Renewed;
 
 use super::error::LookupError;
 use super::owners::{Owners, Peer};
@@ -20,8 +19,6 @@ use crate::runtime::{Time, first_of, poll_while};
 pub(crate) struct Directory {
     pub(super) group: Group,
     pub(super) time: Time,
-    /// What the local worker publishes.
-    pub(super) note: Option<partitions::Note>,
     state: Mutex<State>,
     /// Wakes the side loop.
     pub(super) requested: Event,
@@ -46,19 +43,10 @@ pub(crate) struct Cached {
 }
 
 impl Directory {
-    pub(crate) fn new(group: Group, time: Time, note: Option<&Note>) -> Arc<Self> {
-        // A validated address is far below the size limit.
-        let note = note.and_then(|note| partitions::Note::new(1, note.encode()).ok());
+    pub(crate) fn new(group: Group, time: Time) -> Arc<Self> {
         let state =
             Mutex::new(State { schedule: Schedule::new(group.interval()), ..State::default() });
-        Arc::new(Self {
-            group,
-            time,
-            note,
-            state,
-            requested: Event::new(),
-            refreshed: Event::new(),
-        })
+        Arc::new(Self { group, time, state, requested: Event::new(), refreshed: Event::new() })
     }
 
     /// Reads the cache. `partition` is the key's partition by the configured count, and `rehash` computes it for
@@ -116,9 +104,8 @@ impl Directory {
     }
 
     pub(crate) fn handle_renewal(&self, now: Instant, renewed: &Renewed) {
-        let lacks_note = self.note.as_ref().is_some_and(|note| note.number() != renewed.note);
         self.input(self.lock(), |schedule| {
-            schedule.handle_renewal(now, renewed.version, lacks_note);
+            schedule.handle_renewal(now, renewed.version);
         });
     }
 
@@ -145,9 +132,9 @@ impl Directory {
         mut state: MutexGuard<'_, State>,
         input: impl FnOnce(&mut Schedule) -> T,
     ) -> T {
-        let before = state.schedule.backlog();
+        let before = state.schedule.must_refresh();
         let output = input(&mut state.schedule);
-        let has_grown = state.schedule.backlog() > before;
+        let has_grown = state.schedule.must_refresh() && !before;
         drop(state);
         if has_grown {
             self.requested.notify(1);

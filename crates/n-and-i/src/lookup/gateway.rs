@@ -21,7 +21,7 @@ pub fn gateway<R: Registry, T: Runtime>(
 ) -> (Gateway, impl Future<Output = ()> + Send + 'static) {
     let (mut group, time) = (config.group, Time::of(&Arc::new(runtime)));
     group.clock = WorkerClock::of(&time);
-    let directory = Directory::new(group, time, None);
+    let directory = Directory::new(group, time);
     directory.handle_first_use();
     let served = OpenDirectory(Arc::clone(&directory));
     let gateway = Gateway { directory: Arc::new(OpenDirectory(directory)) };

@@ -1,10 +1,9 @@
-//! Decides when to publish the note and when to read the view, as a pure state machine.
+//! Decides when to read the view, as a pure state machine.
 //!
 //! One request is in flight at a time. A *refresh* asks for the view's version, and reads the view if that has changed.
 //!
 //! | input | request |
 //! |---|---|
-//! | a renewal shows that the registry lacks the note | publish, with backoff after a failure |
 //! | a renewal has an unknown version, and the cache is in use | refresh |
 //! | a lookup finds no owner, or nothing has confirmed the cache for half an interval | refresh |
 //! | a caller reports a miss | refresh |
@@ -21,7 +20,6 @@ const MAX_PAUSE: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Action {
-    Publish,
     CheckVersion,
     ReadView,
     /// Poll again at this time, or after the next input.
@@ -35,10 +33,6 @@ pub(crate) struct Ticket(u64);
 #[derive(Default, Debug)]
 pub(super) struct Schedule {
     interval: Duration,
-    must_publish: bool,
-    /// Consecutive failures, or `None` before the first attempt.
-    publish_failures: Option<u32>,
-    next_publish: Instant,
     must_refresh: bool,
     /// How many refreshes have started, and how many have ended.
     started: u64,
@@ -59,13 +53,8 @@ impl Schedule {
 
     // ---- getters ----
 
-    pub(super) fn request_timeout(&self) -> Duration {
-        (self.interval / 2).max(MAX_WAIT)
-    }
-
-    /// Returns how many requests wait to be sent.
-    pub(super) fn backlog(&self) -> u8 {
-        u8::from(self.must_publish) + u8::from(self.must_refresh)
+    pub(super) fn must_refresh(&self) -> bool {
+        self.must_refresh
     }
 
     pub(super) fn has_ended(&self, ticket: Ticket) -> bool {
@@ -101,16 +90,8 @@ impl Schedule {
         Ticket(self.started + 1)
     }
 
-    /// `version` is `None` if the registry offers no view. One attempt to publish then gets the cause into the log.
-    pub(super) fn handle_renewal(
-        &mut self,
-        now: Instant,
-        version: Option<ViewVersion>,
-        lacks_note: bool,
-    ) {
-        self.must_publish = lacks_note
-            && now >= self.next_publish
-            && (version.is_some() || self.publish_failures.is_none());
+    /// `version` is `None` if the registry offers no view.
+    pub(super) fn handle_renewal(&mut self, now: Instant, version: Option<ViewVersion>) {
         match version {
             Some(_) if version == self.version => self.confirmed_at = Some(now),
             Some(_) => self.must_refresh |= self.started > 0,
@@ -119,17 +100,6 @@ impl Schedule {
     }
 
     // ---- the outcomes of requests ----
-
-    /// Returns the number of consecutive failures.
-    pub(super) fn handle_published(&mut self, now: Instant, has_failed: bool) -> u32 {
-        // Wait for a later renewal, so that hanging attempts cannot starve refreshes.
-        self.must_publish = false;
-        let earlier = self.publish_failures.unwrap_or(0);
-        if has_failed {
-            self.next_publish = now.saturating_add(self.interval / 16 * (1 << earlier.min(6)));
-        }
-        *self.publish_failures.insert(if has_failed { earlier.saturating_add(1) } else { 0 })
-    }
 
     pub(super) fn handle_version(&mut self, now: Instant, version: ViewVersion) {
         if self.version == Some(version) {
@@ -160,9 +130,7 @@ impl Schedule {
 
     /// Returns what to do next. Report the outcome of a request before you poll again.
     pub(super) fn poll_action(&mut self, now: Instant) -> Action {
-        if self.must_publish {
-            Action::Publish
-        } else if self.started > self.ended {
+        if self.started > self.ended {
             Action::ReadView
         } else if self.must_refresh && now >= self.next_refresh {
             (self.must_refresh, self.started) = (false, self.started + 1);
@@ -226,16 +194,5 @@ mod tests {
             assert_eq!(schedule.poll_action(at(now)), Action::Wait(Some(at(retry))));
             assert_eq!(schedule.poll_action(at(retry)), Action::ReadView);
         }
-    }
-
-    #[test]
-    fn a_hanging_publication_does_not_starve_refreshes() {
-        let mut schedule = Schedule::new(Duration::from_secs(1));
-        schedule.handle_miss();
-        schedule.handle_renewal(at(0), Some(ViewVersion::of(1)), true);
-        assert_eq!(schedule.poll_action(at(0)), Action::Publish);
-        schedule.handle_renewal(at(900), Some(ViewVersion::of(1)), true);
-        schedule.handle_published(at(1_000), true);
-        assert_eq!(schedule.poll_action(at(1_000)), Action::ReadView);
     }
 }

@@ -2,13 +2,13 @@
 
 use std::pin::pin;
 
-use futures_util::future::{Either, select};
 use n_and_i_core::WorkerId;
 use n_and_i_core::partitions::{ViewReply, ViewRequest};
 
 use super::directory::{Directory, OpenDirectory};
 use super::error::LookupError;
 use super::owners::Owners;
+use super::request::send_in_time;
 use super::schedule::Action;
 use crate::registry::{RegistrationError, Registry};
 use crate::runtime::first_of;
@@ -25,7 +25,6 @@ pub(crate) async fn side_loop(
         // Listen first, so that no input is missed.
         let requested = directory.requested.listen();
         match side.next_action() {
-            Some(Action::Publish) => side.publish().await,
             Some(Action::CheckVersion) => side.refresh(ViewRequest::Version).await,
             Some(Action::ReadView) => side.refresh(ViewRequest::Read).await,
             Some(Action::Wait(Some(until))) => {
@@ -47,19 +46,6 @@ impl<R: Registry> SideLoop<'_, R> {
     fn next_action(&self) -> Option<Action> {
         let (now, mut state) = (self.directory.time.now(), self.directory.lock());
         state.closed.is_none().then(|| state.schedule.poll_action(now))
-    }
-
-    async fn publish(&self) {
-        // The next renewal tells whether the note was stored, so the reply does not matter.
-        let error = match self.local.zip(self.directory.note.clone()) {
-            Some((worker, note)) => self.send(ViewRequest::Publish { worker, note }).await.err(),
-            None => None,
-        };
-        let now = self.directory.time.now();
-        let attempt = self.directory.lock().schedule.handle_published(now, error.is_some());
-        if let Some(error) = error.filter(|_| attempt.is_power_of_two()) {
-            Reporter(&self.directory.group).address_not_published(&error, attempt);
-        }
     }
 
     async fn refresh(&self, request: ViewRequest) {
@@ -105,11 +91,6 @@ impl<R: Registry> SideLoop<'_, R> {
 
     async fn send(&self, request: ViewRequest) -> Result<ViewReply, RegistrationError> {
         let Directory { group, time, .. } = self.directory;
-        let deadline = time.now().saturating_add(self.directory.lock().schedule.request_timeout());
-        let timeout = pin!(time.clone().sleep_until(deadline));
-        match select(pin!(self.registry.view(group, request)), timeout).await {
-            Either::Left((reply, _)) => reply,
-            Either::Right(_) => Err(RegistrationError::NoAnswer),
-        }
+        send_in_time(self.registry, group, time, request).await
     }
 }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use n_and_i_core::Instant;
 use n_and_i_core::partitions::PartitionSet;
-use n_and_i_core::placement::Note;
 
 use super::{Lease, Mailbox, State, wake};
 use crate::lookup::{Directory, OpenDirectory};
@@ -27,13 +26,13 @@ pub(crate) enum Route {
 }
 
 impl Mailbox {
-    /// Returns the directory, which is created with this `note` if there is none yet.
-    pub(crate) fn open_directory(&self, note: Option<&Note>) -> Arc<Directory> {
+    /// Returns the directory, which is created on first use.
+    pub(crate) fn open_directory(&self) -> Arc<Directory> {
         let mut state = self.lock();
         if let Some(routing) = state.routing() {
             return Arc::clone(&routing.directory.0);
         }
-        let directory = Directory::new(self.group.clone(), self.time.clone(), note);
+        let directory = Directory::new(self.group.clone(), self.time.clone());
         let open = || OpenDirectory(Arc::clone(&directory));
         // Without a driver, this end is dropped, which closes the directory.
         let unserved = Some(open()).filter(|_| !state.finished);
@@ -64,7 +63,7 @@ impl Mailbox {
         let lease = lease.cloned();
         let Some(routing) = state.routing() else {
             drop(state);
-            self.open_directory(None);
+            self.open_directory();
             return self.route(now, partition);
         };
         let Some(lease) = lease else { return Route::Elsewhere(Arc::clone(&routing.directory.0)) };
@@ -72,7 +71,7 @@ impl Mailbox {
         if !std::mem::replace(&mut routing.has_issued_permit, true) {
             drop(state);
             // The next key may be remote, and the registry may be unreachable by then.
-            self.open_directory(None).handle_first_use();
+            self.open_directory().handle_first_use();
         }
         Route::Local(slot)
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use n_and_i_core::Instant;
 
-use super::{Lease, Mailbox};
+use super::{Drain, Lease, Mailbox};
 use crate::registry::RegistrationError;
 
 /// A consistent snapshot of the mailbox.
@@ -16,6 +16,8 @@ pub(crate) struct Vitals {
     pub(crate) error: Option<Arc<RegistrationError>>,
     pub(crate) is_stopping: bool,
     pub(crate) is_stopped: bool,
+    pub(crate) has_lease_table: bool,
+    pub(crate) drain: Drain,
 }
 
 impl Mailbox {
@@ -43,6 +45,7 @@ impl Mailbox {
 
     pub(crate) fn vitals(&self) -> Vitals {
         let state = self.lock();
+        let extras = state.extras.as_ref();
         Vitals {
             lease: state.lease.clone(),
             renewed_at: state.has_renewed.then_some(state.renewed_at),
@@ -50,6 +53,9 @@ impl Mailbox {
             error: state.error.clone(),
             is_stopping: state.command.is_some(),
             is_stopped: state.finished,
+            has_lease_table: self.group.partitions().is_some()
+                && extras.is_none_or(|extras| !extras.is_legacy),
+            drain: extras.map(|extras| extras.drain).unwrap_or_default(),
         }
     }
 }

@@ -70,9 +70,12 @@ impl Loads {
         }
     }
 
-    /// Returns the load that was recorded since the previous call.
-    pub(crate) fn take(&self, partition: i32) -> f64 {
-        self.sum(partition).map_or(0.0, |sum| f64::from_bits(sum.swap(0, Relaxed)))
+    /// Returns the loads above zero that were recorded since the previous call.
+    pub(crate) fn take(&self) -> BTreeMap<i32, f64> {
+        let sums = (0..).zip(self.0.iter().flat_map(|counters| &counters.sums));
+        sums.filter(|(_, sum)| sum.load(Relaxed) != 0)
+            .map(|(partition, sum)| (partition, f64::from_bits(sum.swap(0, Relaxed))))
+            .collect()
     }
 
     /// Records how many tasks `run_tasks` has loaded for a partition. `None` forgets the number.

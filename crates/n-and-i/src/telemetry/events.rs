@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use n_and_i_core::placement::{self, ByCount};
 use n_and_i_core::{Diagnostic, Pair};
 
 use crate::config::{Group, Refused};
@@ -66,6 +67,42 @@ impl Reporter<'_> {
     pub(crate) fn owners_not_refreshed(self, error: &impl ToString, attempt: u32) {
         let (group, error) = (self.0.name(), printable(error));
         tracing::warn!(target: TARGET, group, %error, attempt, "owners not refreshed");
+    }
+
+    pub(crate) fn placement_failed(self, error: &RegistrationError, attempt: u32) {
+        let (group, error) = (self.0.name(), printable(error));
+        tracing::warn!(target: TARGET, group, %error, attempt, "placement request failed");
+    }
+
+    pub(crate) fn placement(self, diagnostic: &placement::Diagnostic) {
+        use placement::Diagnostic as Placed;
+        let (group, worker) = (self.0.name(), self.0.worker_name());
+        match diagnostic {
+            Placed::FollowsPlan => tracing::info!(target: TARGET, group, "shares by load"),
+            Placed::SharesByCount(why @ (ByCount::NoView | ByCount::TooLarge)) => {
+                tracing::warn!(target: TARGET, group, reason = why.as_str(), %why, "shares by count");
+            }
+            Placed::SharesByCount(why) => {
+                tracing::info!(target: TARGET, group, reason = why.as_str(), %why, "shares by count");
+            }
+            Placed::Assigned { partitions, cause } => {
+                tracing::info!(target: TARGET, group, worker, %partitions, reason = cause.as_str(), "partitions move here");
+            }
+            Placed::TooHot { partitions } => {
+                tracing::warn!(target: TARGET, group, %partitions, "partitions are too hot");
+            }
+            Placed::Planned { moves } => {
+                tracing::debug!(target: TARGET, group, moves, "plan stored")
+            }
+            Placed::ReplacedDamagedPlan => {
+                tracing::warn!(target: TARGET, group, "damaged plan replaced")
+            }
+            _ => {}
+        }
+    }
+
+    pub(crate) fn drain(self, step: &str) {
+        tracing::info!(target: TARGET, group = self.0.name(), worker = self.0.worker_name(), step, "worker drain");
     }
 
     pub(crate) fn stopped(self, end: StopReason) {

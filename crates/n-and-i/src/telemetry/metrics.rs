@@ -4,6 +4,8 @@
 //! not allocate. Workers of one group in one process share their series, so gauges that count workers are
 //! incremented and decremented, never set.
 
+mod placement;
+
 use ::metrics::{
     Counter, Gauge, Histogram, Unit, counter, describe_counter, describe_gauge, describe_histogram,
     gauge, histogram,
@@ -17,6 +19,8 @@ use crate::ownership::{Lease, Reason};
 use crate::registry::RegistrationError;
 use crate::runtime::Time;
 use crate::telemetry::events::HandOffRole;
+
+pub(crate) use placement::PlacementMeter;
 
 const REGISTRATIONS: &str = "n_and_i_registrations_total";
 const ROUND_TRIP: &str = "n_and_i_registration_round_trip_seconds";

@@ -4,6 +4,8 @@
 #![expect(clippy::unused_self, reason = "the signatures are those of `metrics.rs`")]
 
 use n_and_i_core::Instant;
+use n_and_i_core::partitions::PartitionSet;
+use n_and_i_core::placement::{Cause, Placer};
 
 use crate::config::{Group, Refused};
 use crate::mailbox::StopReason;
@@ -35,3 +37,14 @@ impl Meter {
 
 pub(crate) fn work_dropped(_: &Group) {}
 pub(crate) fn work_failed(_: &Group) {}
+
+pub(crate) struct PlacementMeter;
+
+impl PlacementMeter {
+    pub(crate) fn new(_: &Group) -> Self {
+        Self
+    }
+
+    pub(crate) fn update(&mut self, _: &Placer) {}
+    pub(crate) fn assigned(&self, _: &PartitionSet, _: Cause) {}
+}

@@ -1,0 +1,64 @@
+//! Takes a running worker out of service, and back in.
+
+use super::handle::Handle;
+
+impl Handle {
+    /// Moves all partitions of this worker to the others, and takes no more until [`resume`](Handle::resume). Work
+    /// drains as in a rebalance, and the worker keeps running.
+    ///
+    /// Returns at once. The [status](Handle::status) becomes [`Drained`](crate::WorkerState::Drained) when everything
+    /// is released.
+    ///
+    /// # Errors
+    /// See [`DrainError`]. The check for the last worker uses the latest renewal, so it can miss a worker that has
+    /// drained or stopped within the last quarter of an interval.
+    #[doc(alias = "cordon")]
+    pub fn drain(&self) -> Result<(), DrainError> {
+        self.check_can_drain()?;
+        let vitals = self.mailbox.vitals();
+        if !vitals.drain.is_wanted && vitals.members == Some(1) && vitals.lease.is_some() {
+            return Err(DrainError::LastWorker);
+        }
+        self.force_drain()
+    }
+
+    /// Like [`drain`](Handle::drain), but also drains the last worker, which pauses all work of the group.
+    ///
+    /// # Errors
+    /// If the group has no lease table, or the worker is stopping.
+    pub fn force_drain(&self) -> Result<(), DrainError> {
+        self.check_can_drain().map(|()| self.mailbox.request_drain(true))
+    }
+
+    /// Ends a drain, whether a handle or `n-and-i drain` started it. Does nothing if there is none.
+    #[doc(alias = "uncordon")]
+    pub fn resume(&self) {
+        self.mailbox.request_drain(false);
+    }
+
+    fn check_can_drain(&self) -> Result<(), DrainError> {
+        if self.mailbox.is_stopping() {
+            return Err(DrainError::Stopped);
+        }
+        self.mailbox.vitals().has_lease_table.then_some(()).ok_or(DrainError::Unsupported)
+    }
+}
+
+/// Why a worker was not drained. Nothing has changed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum DrainError {
+    /// No other member could take the partitions.
+    #[error(
+        "this is the group's last worker: start another, or use `force_drain` to pause all work"
+    )]
+    LastWorker,
+    /// The group shares by pairs, or its registry keeps no leases.
+    #[error(
+        "the group has no lease table, must share by partitions on a registry that keeps leases"
+    )]
+    Unsupported,
+    /// The worker is stopping or has stopped.
+    #[error("the worker is stopping or has stopped")]
+    Stopped,
+}

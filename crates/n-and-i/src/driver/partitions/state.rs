@@ -1,0 +1,188 @@
+//! Translates between the lease machine and the worker: answers, leases, drain windows and diagnostics.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use n_and_i_core::Instant;
+use n_and_i_core::partitions::{self, Answer, Diagnostic, Machine, Request};
+
+use crate::config::{Group, Refused, Terms};
+use crate::driver::worker::{WaitNotice, Worker};
+use crate::ownership::{Ended, Granted, Lease, Reason, Tasks};
+use crate::registry::RegistrationError;
+use crate::telemetry::events::HandOffRole;
+
+/// The driver's state outside the machine.
+#[derive(Default)]
+pub(super) struct DriverState {
+    /// The time of the latest event.
+    pub(super) now: Instant,
+    pub(super) pending: Option<Request>,
+    /// The error behind the failure that the machine is about to report.
+    error: Option<RegistrationError>,
+    /// Whether the latest reply was `NewEra`. Two in a row count as an error.
+    saw_new_era: bool,
+    /// Superseded leases that are still draining, each with the time at which its drain timeout expires.
+    pub(super) draining: Vec<(Lease<()>, Instant)>,
+}
+
+impl DriverState {
+    pub(super) fn new(now: Instant) -> Self {
+        Self { now, ..Self::default() }
+    }
+
+    pub(super) fn answer(
+        &mut self,
+        worker: &mut Worker,
+        machine: &mut Machine,
+        answer: Result<Answer, RegistrationError>,
+    ) {
+        let Some(number) = machine.in_flight() else { return };
+        self.pass_on(worker, machine, number, answer);
+        if machine.is_stopped() {
+            // Everything is released, or the lease was cut short.
+            self.set_drain_deadlines(self.now);
+        }
+    }
+
+    fn pass_on(
+        &mut self,
+        worker: &mut Worker,
+        machine: &mut Machine,
+        number: u64,
+        answer: Result<Answer, RegistrationError>,
+    ) {
+        let group = &worker.mailbox.group;
+        let answer = match answer {
+            Ok(answer) => answer,
+            Err(error) => {
+                let is_persistent = matches!(error, RegistrationError::Configuration(_));
+                self.error = Some(error);
+                return machine.handle_failure(self.now, number, is_persistent);
+            }
+        };
+        let is_repeated = std::mem::replace(&mut self.saw_new_era, false);
+        match &answer {
+            Answer::Renewed(renewed) => {
+                let refused = renewed
+                    .refused
+                    .map(|(workers, terms)| Refused { workers, terms: public_terms(terms) });
+                worker.refuses(refused);
+            }
+            Answer::Occupied { is_older: true, .. } => self.error = Some(RegistrationError::Older),
+            Answer::Occupied { terms, .. } => self.error = Some(mismatch(group, *terms)),
+            Answer::Stale => {
+                let reason = "a newer request of this worker was answered before";
+                self.error = Some(RegistrationError::NotExecuted(reason.into()));
+            }
+            Answer::NewEra { .. } => {
+                self.saw_new_era = true;
+                let reason = "the registry has lost its data again before it answered; see that it keeps them, and that all \
+                              requests reach the same one";
+                self.error = is_repeated.then(|| RegistrationError::NotExecuted(reason.into()));
+            }
+            _ => {}
+        }
+        if let Err(error) = answer.check(machine.terms()) {
+            self.error = Some(RegistrationError::Unknown(error.into()));
+        }
+        machine.handle_answer(self.now, number, answer);
+    }
+
+    pub(super) fn own(&mut self, worker: &mut Worker, lease: &partitions::Lease) {
+        let group = &worker.mailbox.group;
+        let by = self.now.saturating_add(worker.mailbox.time_to_finish());
+        let granted = Granted {
+            tasks: Tasks::partitions(&lease.partitions, group.partitions().unwrap_or_default()),
+            token: lease.token,
+            ends: lease.ends,
+            drain_until: lease.drain_until,
+        };
+        if let Some(Ended::Extended(lease) | Ended::Lost(lease)) = worker.own(granted) {
+            self.draining.push((lease, by));
+        }
+    }
+
+    /// Copies the machine's deadlines to the consumer's leases. Replaces a lease that the consumer has seen
+    /// expire.
+    pub(super) fn renew(
+        &mut self,
+        worker: &mut Worker,
+        machine: &Machine,
+        may_own: impl Fn() -> bool,
+    ) {
+        if let Some(lease) = machine.lease()
+            && (worker.owns_nothing() || !worker.renew(lease.ends, lease.drain_until))
+            && may_own()
+        {
+            self.own(worker, &lease);
+        }
+        self.set_drain_deadlines(machine.leased_until());
+    }
+
+    pub(super) fn own_nothing(&mut self, worker: &mut Worker, reason: partitions::Reason) {
+        let by = self.now.saturating_add(match reason {
+            partitions::Reason::Stopped => worker.mailbox.group.time_to_finish(),
+            _ => worker.mailbox.time_to_finish(),
+        });
+        let reason = match reason {
+            partitions::Reason::Starting => Reason::Starting,
+            partitions::Reason::NoPartition => Reason::NoPartition,
+            partitions::Reason::Expired => Reason::Expired,
+            partitions::Reason::Stopped => Reason::Stopped,
+            _ => Reason::Rebalancing,
+        };
+        self.draining.extend(worker.own_nothing(reason).map(|lease| (lease, by)));
+    }
+
+    /// Moves every open drain window's deadline to `until`, capped by its drain timeout.
+    pub(super) fn set_drain_deadlines(&mut self, until: Instant) {
+        let now = self.now;
+        // Never reopen a closed window: another worker may have owned the tasks meanwhile.
+        self.draining.retain(|(lease, _)| now < lease.drain_window().deadline());
+        for (lease, by) in &self.draining {
+            lease.drain_deadline().set(until.max(now).min(*by));
+        }
+    }
+
+    pub(super) fn report(&mut self, worker: &mut Worker, diagnostic: Diagnostic) {
+        match diagnostic {
+            Diagnostic::Renewed { members } => {
+                worker.mailbox.set_renewed(Some(members));
+                worker.update_wait_notice(WaitNotice::Due);
+                worker.meter.succeeded(Some(members));
+                worker.reporter().renewed(members);
+            }
+            Diagnostic::StandsBy => {
+                worker.update_wait_notice(WaitNotice::Logged);
+                worker.hand_off(HandOffRole::StandingBy);
+            }
+            Diagnostic::TookOver => worker.hand_off(HandOffRole::TookOver),
+            Diagnostic::HandedOver => worker.hand_off(HandOffRole::HandedOver),
+            Diagnostic::NewEra => {
+                worker.update_wait_notice(WaitNotice::AwaitingReply);
+                worker.reporter().data_lost();
+            }
+            Diagnostic::LeaseExpired { after } => {
+                worker.meter.lease_expired();
+                worker.reporter().lease_expired(after);
+                // The same input may bring a new lease on the same partitions. It must not revive this one.
+                self.own_nothing(worker, partitions::Reason::Expired);
+            }
+            Diagnostic::Failed { attempt, delay } => {
+                let error = self.error.take().unwrap_or(RegistrationError::NoAnswer);
+                worker.fail(Arc::new(error), attempt, delay);
+            }
+            _ => {}
+        }
+    }
+}
+
+fn public_terms(terms: partitions::Terms) -> Terms {
+    let interval = Duration::from_millis(terms.interval_millis.into());
+    Terms::new(interval, i32::try_from(terms.partitions).ok().filter(|&count| count > 0))
+}
+
+fn mismatch(group: &Group, theirs: partitions::Terms) -> RegistrationError {
+    RegistrationError::Mismatch { own: group.terms(), group: public_terms(theirs) }
+}

@@ -1,0 +1,56 @@
+//! Turns what the work has recorded into the placer's samples.
+
+use n_and_i_core::Instant;
+use n_and_i_core::placement::{Failing, Placer, Unit};
+
+use crate::mailbox::Mailbox;
+use crate::ownership::{Failure, Load};
+
+#[derive(Default)]
+pub(super) struct Sampler {
+    sampled_at: Option<Instant>,
+    /// Once the work has recorded a load, task counts are never used again.
+    has_recorded: bool,
+}
+
+impl Sampler {
+    pub(super) fn sample(&mut self, now: Instant, mailbox: &Mailbox, placer: &mut Placer) {
+        let elapsed = now.saturating_duration_since(self.sampled_at.replace(now).unwrap_or(now));
+        let (owned, counters) = (mailbox.partitions(), &mailbox.loads);
+        let recorded = counters.take();
+        self.has_recorded |= !recorded.is_empty();
+        let loads = owned.iter().filter_map(|&partition| {
+            let amount = if self.has_recorded {
+                recorded.get(&partition).copied().unwrap_or(0.0)
+            } else {
+                counters.task_count(partition).unwrap_or(0).amount() * elapsed.as_secs_f64()
+            };
+            Some((u16::try_from(partition).ok()?, amount))
+        });
+        let failures = mailbox.failing();
+        let failures = failures
+            .chunk_by(|one, next| one.partition() == next.partition())
+            .filter(|failures| owned.binary_search(&failures[0].partition()).is_ok())
+            .filter_map(|failures| {
+                summarize(failures, counters.task_count(failures[0].partition()))
+            });
+        let unit = if self.has_recorded { Unit::Recorded } else { Unit::Tasks };
+        placer.handle_sample(now, unit, loads, failures);
+    }
+}
+
+/// Reports the worst failure of one partition. Failing tasks move the partition only if they are the majority.
+fn summarize(failures: &[Failure], task_count: Option<usize>) -> Option<Failing> {
+    let worst = failures.iter().max_by_key(|failure| failure.count())?;
+    let error = match worst.task() {
+        Some(task) => &format!("task {task}: {}", worst.error()),
+        None => worst.error(),
+    };
+    let failing = Failing::new(u16::try_from(worst.partition()).ok()?, worst.count(), error);
+    let counted = || {
+        failures.iter().filter(|failure| failure.count() >= worst.count().min(Failing::PERSISTENT))
+    };
+    let is_whole = counted().any(|failure| failure.task().is_none())
+        || task_count.is_some_and(|count| 2 * counted().count() > count);
+    Some(if is_whole { failing } else { failing.partial() })
+}

@@ -1,0 +1,78 @@
+//! Passes plans and drain commands on to the lease machine.
+
+use std::mem::replace;
+use std::task::{Context, Poll};
+
+use n_and_i_core::partitions::{Machine, Renewed};
+use n_and_i_core::{Instant, WorkerId};
+
+use super::placement::Placement;
+use crate::mailbox::{Drain, Mailbox};
+use crate::registry::Registry;
+use crate::telemetry::events::Reporter;
+
+pub(super) struct Steering<'a, R> {
+    mailbox: &'a Mailbox,
+    registry: &'a R,
+    id: WorkerId,
+    placement: Option<Box<Placement<'a, R>>>,
+    /// The drain as the machine knows it.
+    drain: Drain,
+    /// The stamp of the latest command from outside. Each is obeyed once, so a handle can override it.
+    obeyed: u64,
+}
+
+impl<'a, R: Registry> Steering<'a, R> {
+    pub(super) fn new(mailbox: &'a Mailbox, registry: &'a R, id: WorkerId) -> Self {
+        let placement = Placement::start(mailbox, registry, id);
+        Self { mailbox, registry, id, placement, drain: Drain::default(), obeyed: 0 }
+    }
+
+    pub(super) fn handle_renewal(&mut self, now: Instant, renewed: &Renewed) {
+        // A command that the store has lost stays in force.
+        if let Some(command) = &renewed.advice.command
+            && replace(&mut self.obeyed, command.stamp) != command.stamp
+        {
+            self.mailbox.request_drain(command.drain);
+        }
+        if self.placement.is_none() {
+            self.placement = Placement::start(self.mailbox, self.registry, self.id);
+        }
+        if let Some(placement) = &mut self.placement {
+            placement.handle_renewal(now, renewed);
+        }
+    }
+
+    /// Is ready when there may be something new to [`apply`](Steering::apply).
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>, has_slack: bool) -> Poll<()> {
+        if self.mailbox.wants_drain() != self.drain.is_wanted {
+            return Poll::Ready(());
+        }
+        self.placement.as_mut().map_or(Poll::Pending, |placement| placement.poll(cx, has_slack))
+    }
+
+    pub(super) fn apply(&mut self, now: Instant, machine: &mut Machine) {
+        if let Some(placement) = &self.placement {
+            machine.handle_plan(now, placement.planned().cloned());
+        }
+        let (reporter, is_wanted) = (Reporter(&self.mailbox.group), self.mailbox.wants_drain());
+        match (replace(&mut self.drain.is_wanted, is_wanted), is_wanted) {
+            (false, true) => {
+                reporter.drain("started");
+                machine.handle_drain(now);
+            }
+            (true, false) => {
+                reporter.drain("resumed");
+                machine.handle_resume(now);
+            }
+            _ => {}
+        }
+        let is_complete = machine.is_drained();
+        if replace(&mut self.drain.is_complete, is_complete) != is_complete {
+            self.mailbox.set_drain_complete(is_complete);
+            if is_complete {
+                reporter.drain("completed");
+            }
+        }
+    }
+}

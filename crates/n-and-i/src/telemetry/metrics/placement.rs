@@ -1,0 +1,114 @@
+//! The metrics of a worker that balances by load. Partition numbers are values, never labels, which bounds the series.
+
+use std::mem::replace;
+
+use ::metrics::{Counter, Gauge, Unit, counter, describe_counter, describe_gauge, gauge};
+use n_and_i_core::partitions::PartitionSet;
+use n_and_i_core::placement::{Cause, Placer};
+
+use crate::config::Group;
+use crate::log_target::TARGET;
+use crate::ownership::Load;
+
+const LOAD: &str = "n_and_i_load";
+const HOT_PARTITION: &str = "n_and_i_hot_partition";
+const HOT_LOAD: &str = "n_and_i_hot_partition_load";
+const TOO_HOT: &str = "n_and_i_too_hot_partitions";
+const PLANNED: &str = "n_and_i_following_plan";
+const MOVES: &str = "n_and_i_moves_total";
+
+const RANKS: [&str; 3] = ["1", "2", "3"];
+const CAUSES: [Cause; 3] = [Cause::Membership, Cause::Load, Cause::Failure];
+
+fn describe() {
+    describe_gauge!(LOAD, "Smoothed load per second of the workers of this process.");
+    describe_gauge!(
+        HOT_PARTITION,
+        "Numbers of a worker's hottest partitions, NaN if it has fewer."
+    );
+    describe_gauge!(HOT_LOAD, "Smoothed load per second of a worker's hottest partitions.");
+    describe_gauge!(TOO_HOT, Unit::Count, "Partitions whose load exceeds any worker's fair share.");
+    describe_gauge!(PLANNED, Unit::Count, "Workers of this process that follow a plan.");
+    describe_counter!(MOVES, Unit::Count, "Partitions that a plan moved here, by reason.");
+}
+
+pub(crate) struct PlacementMeter {
+    load: Contribution,
+    too_hot: Contribution,
+    planned: Contribution,
+    /// The partition and its load, for each rank.
+    hottest: [(Gauge, Gauge); RANKS.len()],
+    moves: [(Cause, Counter); CAUSES.len()],
+}
+
+impl PlacementMeter {
+    pub(crate) fn new(group: &Group) -> Self {
+        describe();
+        let group = || group.name().to_owned();
+        let summed = |name| Contribution {
+            gauge: gauge!(target: TARGET, name, "group" => group()),
+            value: 0.0,
+        };
+        let ranked = |name, rank| gauge!(target: TARGET, name, "group" => group(), "rank" => rank);
+        let moves =
+            |reason| counter!(target: TARGET, MOVES, "group" => group(), "reason" => reason);
+        let meter = Self {
+            load: summed(LOAD),
+            too_hot: summed(TOO_HOT),
+            planned: summed(PLANNED),
+            hottest: RANKS.map(|rank| (ranked(HOT_PARTITION, rank), ranked(HOT_LOAD, rank))),
+            moves: CAUSES.map(|cause| (cause, moves(cause.as_str()))),
+        };
+        meter.set_hottest(&[]);
+        meter
+    }
+
+    pub(crate) fn update(&mut self, placer: &Placer) {
+        self.load.set(placer.load());
+        self.too_hot.set(placer.too_hot().len().amount());
+        self.planned.set(placer.planned().is_some().into());
+        let mut hottest: Vec<(u16, f64)> = Vec::new();
+        for (partition, load) in placer.loads().filter(|&(_, load)| load > 0.0) {
+            hottest.insert(hottest.partition_point(|&(_, other)| other >= load), (partition, load));
+            hottest.truncate(RANKS.len());
+        }
+        self.set_hottest(&hottest);
+    }
+
+    pub(crate) fn assigned(&self, partitions: &PartitionSet, cause: Cause) {
+        if let Some((_, moves)) = self.moves.iter().find(|(known, _)| *known == cause) {
+            moves.increment(partitions.iter().count() as u64);
+        }
+    }
+
+    fn set_hottest(&self, hottest: &[(u16, f64)]) {
+        for (rank, (partition, load)) in self.hottest.iter().enumerate() {
+            partition.set(hottest.get(rank).map_or(f64::NAN, |&(partition, _)| partition.into()));
+            load.set(hottest.get(rank).map_or(0.0, |&(_, load)| load));
+        }
+    }
+}
+
+impl Drop for PlacementMeter {
+    fn drop(&mut self) {
+        self.set_hottest(&[]);
+    }
+}
+
+/// One worker's part of a gauge that the workers of a process share.
+struct Contribution {
+    gauge: Gauge,
+    value: f64,
+}
+
+impl Contribution {
+    fn set(&mut self, value: f64) {
+        self.gauge.increment(value - replace(&mut self.value, value));
+    }
+}
+
+impl Drop for Contribution {
+    fn drop(&mut self) {
+        self.set(0.0);
+    }
+}
