@@ -188,3 +188,11 @@ async fn workers_and_a_gateway_find_the_owners() {
         || server.restart(),
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn partitions_follow_load_drains_and_failures() {
+    let mut server = RedisServer::start();
+    let (_client, registry) = connected(&builder(server.port())).await;
+    let join = |_, config| n_and_i_tokio::discover(registry.clone(), config).unwrap();
+    n_and_i_test_support::check_placement(join, || server.restart());
+}

@@ -6,6 +6,8 @@ mod endings;
 mod numbers;
 #[path = "metrics/outcomes.rs"]
 mod outcomes;
+#[path = "metrics/placement.rs"]
+mod placement;
 mod support;
 
 use std::convert::Infallible;

@@ -49,18 +49,30 @@ impl Checker {
             }
             Expr::Aggregate(aggregate) => {
                 let labels = self.labels(&aggregate.expr)?;
-                let kept: Labels = match &aggregate.modifier {
+                let mut kept: Labels = match &aggregate.modifier {
                     None => Labels::new(),
                     Some(LabelModifier::Include(by)) => by.labels.iter().cloned().collect(),
                     Some(without) => panic!("{without:?} is not checked"),
                 };
                 assert!(kept.is_subset(&labels), "by {kept:?}, of {labels:?}");
+                match aggregate.param.as_deref() {
+                    // `count_values` adds a label, and `topk` keeps all.
+                    Some(Expr::StringLiteral(label)) => _ = kept.insert(label.val.clone()),
+                    Some(_) => kept = labels,
+                    None => {}
+                }
                 Some(kept)
             }
             Expr::Binary(binary) => match (self.labels(&binary.lhs), self.labels(&binary.rhs)) {
                 (Some(left), Some(right)) => {
                     // Else nothing matches, and the rule never fires.
-                    assert_eq!(left, right, "{binary:?}");
+                    match binary.modifier.as_ref().and_then(|modifier| modifier.matching.as_ref()) {
+                        Some(LabelModifier::Include(on)) => {
+                            let is_shared = |label| left.contains(label) && right.contains(label);
+                            assert!(on.labels.iter().all(is_shared), "{binary:?}");
+                        }
+                        _ => assert_eq!(left, right, "{binary:?}"),
+                    }
                     Some(left)
                 }
                 (left, right) => left.or(right),

@@ -1,9 +1,12 @@
 //! Ownership as the user's code sees it, through the driver and the consumer loops, on Tokio's paused clock.
 
+mod draining;
 mod failures;
+mod fleet;
 mod loads;
 mod moved;
 mod outages;
+mod placement;
 mod routing;
 mod service;
 mod shapes;

@@ -1,37 +1,18 @@
 //! Owner lookups, permits and the status.
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use n_and_i::partitions::{Answer, Request, ViewReply, ViewRequest};
-use n_and_i::{Group, RegistrationError, Registry};
+use n_and_i::partitions::ViewRequest;
 use n_and_i_tokio::{
-    Gateway, Handle, LookupError, MemoryRegistry, Owner, Partitions, Peers, Permit, Tokio,
-    WorkerState,
+    Gateway, Handle, LookupError, Owner, Partitions, Peers, Permit, Tokio, WorkerState,
 };
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::world::{Link, Server, join, pairs, partitions, pass};
-
-/// A link that also forwards view requests, which it records and can delay.
-#[derive(Clone)]
-struct Viewing {
-    link: Link<MemoryRegistry>,
-    sent: Arc<Mutex<Vec<ViewRequest>>>,
-    latency: f64,
-}
+use crate::world::{Server, Viewing, join, pairs, partitions, pass};
 
 impl Viewing {
-    fn of(server: &Server) -> Self {
-        Self { link: server.link(), sent: Arc::default(), latency: 0.001 }
-    }
-
-    fn take_sent(&self) -> Vec<ViewRequest> {
-        std::mem::take(&mut self.sent.lock().unwrap())
-    }
-
     fn join(&self, address: &str) -> Peers<Partitions> {
         join(self.clone(), partitions(4).with_address(address).unwrap())
     }
@@ -50,30 +31,6 @@ impl Viewing {
         let b = run_each(self.join("b"));
         pass(15.0).await;
         (a, b)
-    }
-}
-
-impl Registry for Viewing {
-    fn kind(&self) -> &'static str {
-        "viewing"
-    }
-
-    fn keeps_leases(&self) -> bool {
-        true
-    }
-
-    async fn lease(&self, group: &Group, request: Request) -> Result<Answer, RegistrationError> {
-        self.link.lease(group, request).await
-    }
-
-    async fn view(
-        &self,
-        group: &Group,
-        request: ViewRequest,
-    ) -> Result<ViewReply, RegistrationError> {
-        self.sent.lock().unwrap().push(request.clone());
-        pass(self.latency).await;
-        self.link.target()?.view(group, request).await
     }
 }
 

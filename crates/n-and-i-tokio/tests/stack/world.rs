@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use n_and_i::partitions::{Answer, Request};
+use n_and_i::partitions::{Answer, Request, ViewReply, ViewRequest};
 use n_and_i::{Group, Registered, RegistrationError, Registry, Runtime, ServerTime};
 use n_and_i_tokio::{Config, MemoryRegistry, Partitions, Peers, Tokio, discover_on};
 
@@ -160,5 +160,47 @@ pub(crate) struct Job(Ledger, i32);
 impl Drop for Job {
     fn drop(&mut self) {
         self.0.0.lock().unwrap().running.remove(&self.1);
+    }
+}
+
+/// A link that also forwards view requests, which it records and can delay.
+#[derive(Clone)]
+pub(crate) struct Viewing {
+    pub(crate) link: Link<MemoryRegistry>,
+    pub(crate) sent: Arc<Mutex<Vec<ViewRequest>>>,
+    pub(crate) latency: f64,
+}
+
+impl Viewing {
+    pub(crate) fn of(server: &Server) -> Self {
+        Self { link: server.link(), sent: Arc::default(), latency: 0.001 }
+    }
+
+    pub(crate) fn take_sent(&self) -> Vec<ViewRequest> {
+        std::mem::take(&mut self.sent.lock().unwrap())
+    }
+}
+
+impl Registry for Viewing {
+    fn kind(&self) -> &'static str {
+        "viewing"
+    }
+
+    fn keeps_leases(&self) -> bool {
+        true
+    }
+
+    async fn lease(&self, group: &Group, request: Request) -> Result<Answer, RegistrationError> {
+        self.link.lease(group, request).await
+    }
+
+    async fn view(
+        &self,
+        group: &Group,
+        request: ViewRequest,
+    ) -> Result<ViewReply, RegistrationError> {
+        self.sent.lock().unwrap().push(request.clone());
+        pass(self.latency).await;
+        self.link.target()?.view(group, request).await
     }
 }

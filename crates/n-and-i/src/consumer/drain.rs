@@ -6,8 +6,8 @@ impl Handle {
     /// Moves all partitions of this worker to the others, and takes no more until [`resume`](Handle::resume). Work
     /// drains as in a rebalance, and the worker keeps running.
     ///
-    /// Returns at once. The [status](Handle::status) becomes [`Drained`](crate::WorkerState::Drained) when everything
-    /// is released.
+    /// Returns at once. The [status](Handle::status) becomes [`Drained`](crate::WorkerState::Drained) when all work
+    /// has ended.
     ///
     /// # Errors
     /// See [`DrainError`]. The check for the last worker uses the latest renewal, so it can miss a worker that has

@@ -67,7 +67,7 @@ impl<'a, R: Registry> Steering<'a, R> {
             }
             _ => {}
         }
-        let is_complete = machine.is_drained();
+        let is_complete = machine.is_drained() && machine.giving().is_empty();
         if replace(&mut self.drain.is_complete, is_complete) != is_complete {
             self.mailbox.set_drain_complete(is_complete);
             if is_complete {

@@ -8,7 +8,7 @@ use crate::ownership::{Failure, Failures};
 pub(crate) struct Drain {
     /// The latest command, from a handle or from outside.
     pub(crate) is_wanted: bool,
-    /// Whether the worker has released all its partitions.
+    /// Whether the work on all its partitions has ended.
     pub(crate) is_complete: bool,
 }
 

@@ -66,10 +66,14 @@ pub(crate) struct Metric {
 pub(crate) fn recorded() -> BTreeMap<String, Metric> {
     let recorder = DebuggingRecorder::new();
     let config = Config::new("docs", Duration::from_secs(30)).unwrap();
+    let config = config.with_partitions(4).unwrap().with_load_balancing();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let _entered = runtime.enter();
     let _peers = with_local_recorder(&recorder, || {
-        n_and_i_tokio::discover(MemoryRegistry::new(), config).unwrap()
+        let peers = n_and_i_tokio::discover(MemoryRegistry::new(), config).unwrap();
+        // The driver registers the metrics of placement.
+        runtime.block_on(tokio::task::yield_now());
+        peers
     });
     let mut metrics = BTreeMap::new();
     for (key, unit, description, _) in recorder.snapshotter().snapshot().into_vec() {

@@ -1,5 +1,6 @@
 //! Workers, the registry and real PostgreSQL servers together.
 
+mod balancing;
 mod connections;
 mod contract;
 mod database;

@@ -13,6 +13,7 @@ mod log;
 mod lost_data;
 mod membership;
 mod metrics;
+mod placement;
 mod processes;
 mod refusals;
 mod released;

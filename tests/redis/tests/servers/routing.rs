@@ -9,7 +9,7 @@ use n_and_i_tokio::{discover, gateway};
 use redis::aio::MultiplexedConnection;
 
 /// Runs the released script, which knows nothing of notes and versions.
-struct Released(MultiplexedConnection);
+pub(crate) struct Released(pub(crate) MultiplexedConnection);
 
 impl LeaseStore for Released {
     const KIND: &'static str = "released";

@@ -1,0 +1,75 @@
+//! Draining and resuming a running worker.
+
+use n_and_i::Registry;
+use n_and_i::partitions::{ViewReply, ViewRequest};
+use n_and_i_tokio::{DrainError, WorkerState};
+
+use crate::fleet::{Fleet, read_view};
+use crate::world::{Server, Viewing, join, pairs, partitions};
+
+#[tokio::test(start_paused = true)]
+async fn a_drain_moves_only_that_workers_partitions_until_it_resumes() {
+    for config in [partitions(12), partitions(12).with_load_balancing()] {
+        let fleet = Fleet::of_three(Viewing::of(&Server::new()), config).await;
+        let worker = &fleet.workers[0];
+        worker.drain().unwrap();
+        assert_eq!(worker.status().state, WorkerState::Draining);
+        assert_eq!(fleet.counts_after(3.0).await, [0, 6, 6]);
+        assert_eq!(fleet.counts_after(200.0).await, [0, 6, 6]);
+        assert_eq!((worker.status().state, fleet.workload.take_moves()), (WorkerState::Drained, 4));
+        assert!(worker.status().is_healthy());
+        worker.resume();
+        assert_eq!(fleet.counts_after(10.0).await, [4, 4, 4]);
+        assert_eq!((worker.status().state, fleet.warnings()), (WorkerState::Active, vec![]));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_worker_drains_only_by_force() {
+    let fleet = Fleet::of_three(Server::new().link(), partitions(12)).await;
+    fleet.workers[..2].iter().for_each(|worker| worker.drain().unwrap());
+    assert_eq!(fleet.counts_after(5.0).await, [0, 0, 12]);
+    assert_eq!(fleet.workers[0].drain(), Ok(()));
+    assert_eq!(fleet.workers[2].drain(), Err(DrainError::LastWorker));
+    fleet.workers[2].force_drain().unwrap();
+    assert_eq!(fleet.counts_after(100.0).await, [0, 0, 0]);
+    fleet.workers[0].resume();
+    fleet.workers[1].stop();
+    assert_eq!(fleet.counts_after(15.0).await, [12, 0, 0]);
+    assert_eq!(fleet.workers[1].status().state, WorkerState::Stopped);
+    assert_eq!(fleet.workers[1].drain(), Err(DrainError::Stopped));
+}
+
+#[tokio::test(start_paused = true)]
+async fn pairs_cannot_drain() {
+    let peers = join(Server::new().link(), pairs("feeds"));
+    assert_eq!(peers.handle().force_drain(), Err(DrainError::Unsupported));
+}
+
+async fn command_first_worker(registry: &Viewing, drain: bool) {
+    let view = read_view(registry).await;
+    let worker = view.workers.iter().find(|worker| worker.name == "0").unwrap().id;
+    let command =
+        ViewRequest::Command { era: view.era, expected: view.command_stamp, worker, drain };
+    assert!(matches!(
+        registry.view(partitions(12).group(), command).await,
+        Ok(ViewReply::Accepted { .. })
+    ));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_from_outside_is_obeyed_once_and_survives_data_loss() {
+    let server = Server::new();
+    let registry = Viewing::of(&server);
+    let fleet = Fleet::of_three(registry.clone(), partitions(12)).await;
+    command_first_worker(&registry, true).await;
+    assert_eq!(fleet.counts_after(5.0).await, [0, 6, 6]);
+    fleet.workers[0].resume();
+    assert_eq!(fleet.counts_after(30.0).await, [4, 4, 4]);
+    command_first_worker(&registry, true).await;
+    assert_eq!(fleet.counts_after(5.0).await, [0, 6, 6]);
+    server.restart();
+    assert_eq!(fleet.counts_after(60.0).await, [0, 6, 6]);
+    command_first_worker(&registry, false).await;
+    assert_eq!(fleet.counts_after(10.0).await, [4, 4, 4]);
+}

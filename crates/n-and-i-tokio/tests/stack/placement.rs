@@ -1,0 +1,185 @@
+//! Placement by load, weight and failures.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use n_and_i::placement::Summary;
+use n_and_i_test_support::partition_counts;
+use n_and_i_tokio::{Config, Handle, Partitions, TaskSource};
+
+use crate::fleet::{Fleet, read_view};
+use crate::world::{Server, Viewing, join, partitions, pass};
+
+fn balanced() -> Config<Partitions> {
+    partitions(12).with_load_balancing()
+}
+
+fn singleton() -> Config<Partitions> {
+    Config::singleton("feeds", Duration::from_secs(5)).unwrap()
+}
+
+fn registry() -> Viewing {
+    Viewing::of(&Server::new())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hot_spot_is_evened_out_within_five_minutes_in_any_unit() {
+    for unit in [1e-12, 1.0, 1e18] {
+        let fleet = Fleet::start(registry(), vec![balanced(); 3], unit).await;
+        fleet.workload.heat(&fleet.workers[0].status().partitions[..3]);
+        pass(300.0).await;
+        assert!(fleet.workers.iter().all(|worker| fleet.workload.hot_count(worker) == 1), "{unit}");
+        assert!(fleet.has_logged("partitions move here", "load"));
+        fleet.workers.iter().for_each(Handle::stop);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn weights_hold_and_nothing_moves_under_constant_load_or_after_data_loss() {
+    let server = Server::new();
+    let configs = [2, 1, 1].map(|weight| partitions(12).with_weight(weight).unwrap());
+    let fleet = Fleet::start(Viewing::of(&server), configs.into(), 1.0).await;
+    assert_eq!(fleet.counts_after(600.0).await, [6, 3, 3]);
+    server.restart();
+    assert_eq!(fleet.counts_after(300.0).await, [6, 3, 3]);
+    assert_eq!((fleet.workload.take_moves(), fleet.warnings()), (0, vec![]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_partition_that_is_too_hot_is_named() {
+    let fleet = Fleet::of_three(registry(), balanced()).await;
+    fleet.workload.heat(&[7]);
+    pass(400.0).await;
+    assert_eq!(fleet.log.find("partitions are too hot").unwrap().fields["partitions"], "7");
+}
+
+#[tokio::test(start_paused = true)]
+async fn bad_loads_are_ignored_with_one_warning() {
+    let fleet = Fleet::of_three(registry(), balanced()).await;
+    let own = fleet.workers[0].status().partitions[0];
+    for (partition, load) in
+        [(own, -1e9), (own, f64::NAN), (own, f64::INFINITY), (-1, 1.0), (12, 1.0)]
+    {
+        fleet.workers[0].record_load(partition, load);
+    }
+    pass(200.0).await;
+    assert_eq!((fleet.workload.take_moves(), fleet.warnings()), (0, vec!["load ignored".into()]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_leaves_a_failing_worker_and_returns_after_its_repair() {
+    let fleet = Fleet::of_three(registry(), balanced()).await;
+    fleet.workload.fail_on(&[0]);
+    assert_eq!(fleet.counts_after(60.0).await, [0, 6, 6]);
+    assert!(fleet.has_logged("partitions move here", "failure"));
+    fleet.workload.fail_on(&[]);
+    assert_eq!(fleet.counts_after(900.0).await, [4, 4, 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_that_fails_everywhere_does_not_circulate() {
+    let fleet = Fleet::of_three(registry(), balanced()).await;
+    fleet.workload.fail_on(&[0, 1, 2]);
+    pass(900.0).await;
+    assert_eq!(fleet.workload.take_moves(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failing_singleton_moves_unless_it_opts_out() {
+    for (config, moves) in [(singleton(), 1), (singleton().without_load_balancing(), 0)] {
+        let fleet = Fleet::of_three(registry(), config).await;
+        let owner = partition_counts(&fleet.workers).iter().position(|&count| count == 1);
+        fleet.workload.fail_on(&[owner.unwrap()]);
+        pass(60.0).await;
+        assert_eq!(fleet.workload.take_moves(), moves);
+        pass(900.0).await;
+        assert_eq!(fleet.workload.take_moves(), 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_that_shares_by_count_publishes_nothing_but_failures() {
+    let registry = registry();
+    let fleet = Fleet::of_three(registry.clone(), partitions(12)).await;
+    assert_eq!(registry.take_sent(), []);
+    let worker = &fleet.workers[0];
+    let report = worker.record_failure(worker.status().partitions[0], "refused");
+    (0..2).for_each(|_| report.failed_again("refused"));
+    fleet.workload.fail_on(&[1]);
+    assert_eq!(fleet.counts_after(30.0).await, [4, 4, 4]);
+    assert_eq!(Summary::of(&read_view(&registry).await).failing.len(), 5);
+    drop(report);
+    fleet.workload.fail_on(&[]);
+    pass(150.0).await;
+    assert!(Summary::of(&read_view(&registry).await).failing.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_a_view_a_group_shares_by_count_and_says_so() {
+    let fleet = Fleet::of_three(Server::new().link(), balanced()).await;
+    assert_eq!(partition_counts(&fleet.workers), [4, 4, 4]);
+    assert_ne!(fleet.log.count("shares by count"), 0);
+    assert!(!fleet.warnings().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_a_view_a_singleton_runs_quietly() {
+    let fleet = Fleet::of_three(Server::new().link(), singleton()).await;
+    assert_eq!(
+        (partition_counts(&fleet.workers).iter().sum(), fleet.warnings()),
+        (1_usize, vec![])
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn hanging_view_requests_delay_no_renewal() {
+    let mut registry = registry();
+    registry.latency = 1_000.0;
+    let fleet = Fleet::of_three(registry, balanced()).await;
+    assert_eq!(fleet.counts_after(120.0).await, [4, 4, 4]);
+    assert_eq!((fleet.log.count("lease expired"), fleet.workload.take_moves()), (0, 0));
+}
+
+/// Partition 0 has nine tasks, and the other three have three each. The tasks in `failing` fail on worker 0.
+async fn run_tasks(registry: &Viewing, failing: std::ops::Range<i32>) -> Vec<Handle> {
+    let start = |worker| {
+        let peers = join(registry.clone(), partitions(4).with_load_balancing());
+        let (handle, failing) = (peers.handle(), failing.clone());
+        let keys = || {
+            (0..36)
+                .filter(|key| *key < 12 || key % 4 == 0)
+                .map(|key: i32| (key, ()))
+                .collect::<Vec<_>>()
+        };
+        let source = TaskSource::new(move |_| std::future::ready(Ok::<_, Infallible>(keys())));
+        tokio::spawn(peers.run_tasks(source, async move |task| {
+            if worker == 0 && failing.contains(task.key()) {
+                return Err(std::io::Error::other("refused"));
+            }
+            task.ended().await;
+            Ok(())
+        }));
+        handle
+    };
+    let workers = (0..2).map(start).collect();
+    pass(60.0).await;
+    workers
+}
+
+#[tokio::test(start_paused = true)]
+async fn tasks_are_the_default_load_and_one_bad_task_moves_nothing() {
+    let registry = registry();
+    let workers = run_tasks(&registry, 0..4).await;
+    assert!(!partition_counts(&workers).contains(&0));
+    pass(300.0).await;
+    assert!(workers.iter().any(|worker| worker.status().partitions == [0]));
+    assert_eq!(
+        Summary::of(&read_view(&registry).await).failing.len(),
+        partition_counts(&workers)[0]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_partition_moves_if_all_its_tasks_fail() {
+    assert_eq!(partition_counts(&run_tasks(&registry(), 0..36).await), [0, 4]);
+}

@@ -1,0 +1,30 @@
+//! The gauges of a worker that balances by load.
+
+use std::time::Duration;
+
+use n_and_i::{MemoryRegistry, discover};
+
+use crate::numbers::Numbers;
+use crate::support::{Driver, Time, partitioned};
+
+#[test]
+fn the_load_and_the_hottest_partitions_show_until_the_worker_ends() {
+    let (numbers, time) = (Numbers::new(), Time::default());
+    let clock = time.clone();
+    let registry = MemoryRegistry::with_clock(move || clock.server());
+    let (peers, driver) = discover(registry, time.clone(), partitioned().with_load_balancing());
+    let mut driver = Driver::of(&time, driver);
+    for _second in 0..900 {
+        for (partition, bytes) in (0..).zip([1_usize, 4, 0, 5]) {
+            peers.handle().record_load(partition, bytes);
+        }
+        numbers.during(|| driver.run(Duration::from_secs(1)));
+    }
+    let read = |name| numbers.gauges(name).into_values().map(f64::round).collect::<Vec<_>>();
+    let totals = || [read("n_and_i_load"), read("n_and_i_following_plan")].concat();
+    assert_eq!(read("n_and_i_hot_partition"), [3.0, 1.0, 0.0]);
+    assert_eq!(read("n_and_i_hot_partition_load"), [5.0, 4.0, 1.0]);
+    assert_eq!(totals(), [10.0, 1.0]);
+    drop(driver);
+    assert_eq!(totals(), [0.0, 0.0]);
+}

@@ -1,0 +1,21 @@
+//! Placement through PostgreSQL.
+
+use n_and_i_postgres::PostgresRegistry;
+use n_and_i_test_support::check_placement;
+use n_and_i_tokio::discover;
+use tokio::runtime::Handle;
+use tokio::task::block_in_place;
+
+use super::{Database, execute};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn partitions_follow_load_drains_and_failures() {
+    let database = Database::new().await;
+    let pool = database.pool(4);
+    let registry = PostgresRegistry::connect(&pool).await.unwrap();
+    let lose_data = || Handle::current().block_on(execute(&pool, "DELETE FROM n_and_i.groups_1"));
+    check_placement(
+        |_, config| discover(registry.clone(), config).unwrap(),
+        || block_in_place(lose_data),
+    );
+}

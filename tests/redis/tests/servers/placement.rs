@@ -1,0 +1,19 @@
+//! Placement through Redis, in a group that starts with a worker of release 601fc46.
+
+use n_and_i_redis::RedisRegistry;
+use n_and_i_test_support::{RedisServer, check_placement};
+use n_and_i_tokio::discover;
+
+use crate::routing::Released;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn partitions_follow_load_drains_and_failures() {
+    let server = RedisServer::start();
+    let registry = RedisRegistry::from_client(server.client());
+    let released = server.client().get_multiplexed_async_connection().await.unwrap();
+    let join = |index, config| match index {
+        0 => discover(Released(released.clone()), config).unwrap(),
+        _ => discover(registry.clone(), config).unwrap(),
+    };
+    check_placement(join, || server.command(&["FLUSHALL"]));
+}
