@@ -48,7 +48,7 @@ async fn pairs_cannot_drain() {
 
 async fn command_first_worker(registry: &Viewing, drain: bool) {
     let view = read_view(registry).await;
-    let worker = view.workers.iter().find(|worker| worker.name == "0").unwrap().id;
+    let worker = view.workers.iter().find(|worker| worker.name.as_deref() == Some("0")).unwrap().id;
     let command =
         ViewRequest::Command { era: view.era, expected: view.command_stamp, worker, drain };
     assert!(matches!(

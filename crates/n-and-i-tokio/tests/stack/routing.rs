@@ -1,6 +1,7 @@
 //! Owner lookups, permits and the status.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use n_and_i::partitions::ViewRequest;
