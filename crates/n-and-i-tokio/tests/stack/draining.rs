@@ -41,6 +41,14 @@ async fn the_last_worker_drains_only_by_force() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn if_all_drain_at_once_the_last_one_resumes() {
+    let fleet = Fleet::of_three(Server::new().link(), partitions(12)).await;
+    fleet.workers.iter().for_each(|worker| worker.drain().unwrap());
+    assert!(fleet.counts_after(5.0).await.contains(&12));
+    assert_eq!(fleet.warnings(), ["drain of the last worker cancelled"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn pairs_cannot_drain() {
     let peers = join(Server::new().link(), pairs("feeds"));
     assert_eq!(peers.handle().force_drain(), Err(DrainError::Unsupported));

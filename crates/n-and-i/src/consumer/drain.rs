@@ -10,16 +10,20 @@ impl Handle {
     /// has ended.
     ///
     /// # Errors
-    /// See [`DrainError`]. The check for the last worker uses the latest renewal, so it can miss a worker that has
-    /// drained or stopped within the last quarter of an interval.
+    /// See [`DrainError`]. The check for the last worker uses the latest renewal. If the next one shows that no
+    /// member is left, as when all drain at once, the worker resumes and logs a warning.
     #[doc(alias = "cordon")]
     pub fn drain(&self) -> Result<(), DrainError> {
         self.check_can_drain()?;
         let vitals = self.mailbox.vitals();
-        if !vitals.drain.is_wanted && vitals.members == Some(1) && vitals.lease.is_some() {
+        if vitals.drain.is_wanted {
+            return Ok(());
+        }
+        if vitals.members == Some(1) && vitals.lease.is_some() {
             return Err(DrainError::LastWorker);
         }
-        self.force_drain()
+        self.mailbox.request_drain_unless_last();
+        Ok(())
     }
 
     /// Like [`drain`](Handle::drain), but also drains the last worker, which pauses all work of the group.

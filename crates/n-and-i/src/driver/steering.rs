@@ -20,15 +20,26 @@ pub(super) struct Steering<'a, R> {
     drain: Drain,
     /// The stamp of the latest command from outside. Each is obeyed once, so a handle can override it.
     obeyed: u64,
+    /// How many answers come before the one that shows who is left after a new drain.
+    unconfirmed: Option<u8>,
 }
 
 impl<'a, R: Registry> Steering<'a, R> {
     pub(super) fn new(mailbox: &'a Mailbox, registry: &'a R, id: WorkerId) -> Self {
         let placement = Placement::start(mailbox, registry, id);
-        Self { mailbox, registry, id, placement, drain: Drain::default(), obeyed: 0 }
+        Self {
+            mailbox,
+            registry,
+            id,
+            placement,
+            drain: Drain::default(),
+            obeyed: 0,
+            unconfirmed: None,
+        }
     }
 
     pub(super) fn handle_renewal(&mut self, now: Instant, renewed: &Renewed) {
+        self.confirm_drain(renewed.members);
         // A command that the store has lost stays in force.
         if let Some(command) = &renewed.advice.command
             && replace(&mut self.obeyed, command.stamp) != command.stamp
@@ -40,6 +51,15 @@ impl<'a, R: Registry> Steering<'a, R> {
         }
         if let Some(placement) = &mut self.placement {
             placement.handle_renewal(now, renewed);
+        }
+    }
+
+    fn confirm_drain(&mut self, members: u32) {
+        let Some(earlier) = self.unconfirmed else { return };
+        self.unconfirmed = earlier.checked_sub(1);
+        if members == 0 && self.mailbox.vitals().drain.spares_last {
+            Reporter(&self.mailbox.group).drain_cancelled();
+            self.mailbox.request_drain(false);
         }
     }
 
@@ -59,6 +79,7 @@ impl<'a, R: Registry> Steering<'a, R> {
         match (replace(&mut self.drain.is_wanted, is_wanted), is_wanted) {
             (false, true) => {
                 reporter.drain("started");
+                self.unconfirmed = Some(machine.in_flight().is_some().into());
                 machine.handle_drain(now);
             }
             (true, false) => {

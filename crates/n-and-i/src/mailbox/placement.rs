@@ -8,6 +8,8 @@ use crate::ownership::{Failure, Failures};
 pub(crate) struct Drain {
     /// The latest command, from a handle or from outside.
     pub(crate) is_wanted: bool,
+    /// Whether to resume if the registry says that no member is left.
+    pub(crate) spares_last: bool,
     /// Whether the work on all its partitions has ended.
     pub(crate) is_complete: bool,
 }
@@ -50,8 +52,17 @@ impl Mailbox {
 
     /// Asks the driver to drain the worker or to resume.
     pub(crate) fn request_drain(&self, is_wanted: bool) {
+        self.set_drain(is_wanted, false);
+    }
+
+    pub(crate) fn request_drain_unless_last(&self) {
+        self.set_drain(true, true);
+    }
+
+    fn set_drain(&self, is_wanted: bool, spares_last: bool) {
         let mut state = self.lock();
-        state.extras.get_or_insert_default().drain.is_wanted = is_wanted;
+        let drain = &mut state.extras.get_or_insert_default().drain;
+        (drain.is_wanted, drain.spares_last) = (is_wanted, spares_last);
         wake(state.driver.take(), state);
     }
 

@@ -105,6 +105,10 @@ impl Reporter<'_> {
         tracing::info!(target: TARGET, group = self.0.name(), worker = self.0.worker_name(), step, "worker drain");
     }
 
+    pub(crate) fn drain_cancelled(self) {
+        tracing::warn!(target: TARGET, group = self.0.name(), "drain of the last worker cancelled");
+    }
+
     pub(crate) fn stopped(self, end: StopReason) {
         let (group, reason) = (self.0.name(), end.as_str());
         if end == StopReason::Panicked {
