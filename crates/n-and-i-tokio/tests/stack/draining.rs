@@ -54,9 +54,10 @@ async fn pairs_cannot_drain() {
     assert_eq!(peers.handle().force_drain(), Err(DrainError::Unsupported));
 }
 
+/// Only the first worker has a note.
 async fn command_first_worker(registry: &Viewing, drain: bool) {
     let view = read_view(registry).await;
-    let worker = view.workers.iter().find(|worker| worker.name.as_deref() == Some("0")).unwrap().id;
+    let worker = view.workers.iter().find(|worker| worker.note.is_some()).unwrap().id;
     let command =
         ViewRequest::Command { era: view.era, expected: view.command_stamp, worker, drain };
     assert!(matches!(
@@ -69,7 +70,9 @@ async fn command_first_worker(registry: &Viewing, drain: bool) {
 async fn a_command_from_outside_is_obeyed_once_and_survives_data_loss() {
     let server = Server::new();
     let registry = Viewing::of(&server);
-    let fleet = Fleet::of_three(registry.clone(), partitions(12)).await;
+    let configs =
+        vec![partitions(12).with_address("first").unwrap(), partitions(12), partitions(12)];
+    let fleet = Fleet::start(registry.clone(), configs, 1.0).await;
     command_first_worker(&registry, true).await;
     assert_eq!(fleet.counts_after(5.0).await, [0, 6, 6]);
     fleet.workers[0].resume();

@@ -25,7 +25,6 @@ impl Fleet {
         Self::start(registry, vec![config; 3], 1.0).await
     }
 
-    /// Names each worker after its index.
     pub(crate) async fn start(
         registry: impl Registry + Clone,
         configs: Vec<Config<Partitions>>,
@@ -35,7 +34,7 @@ impl Fleet {
         let logging = tracing::subscriber::set_default(log.clone());
         let mut workers = Vec::new();
         for (index, config) in configs.into_iter().enumerate() {
-            let peers = join(registry.clone(), config.with_worker_name(index.to_string()).unwrap());
+            let peers = join(registry.clone(), config);
             workers.push(peers.handle());
             tokio::spawn(workload.clone().run(index, peers));
             pass(0.3).await;

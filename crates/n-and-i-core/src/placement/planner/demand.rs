@@ -82,6 +82,10 @@ fn is_skewed(partitions: &[Partition], workers: usize) -> bool {
 
 /// Spreads the load that may be noise over all partitions, because the next burst can hit any of them.
 fn spread_bursts(rates: &mut [f64], partitions: &[Partition]) {
+    // What most partitions have is no burst. Otherwise equal rates would differ by their number of samples.
+    let known = descending(known_loads(partitions).map(Load::rate));
+    let common = known.get(known.len() * 3 / 4).copied().unwrap_or(0.0);
+    let lasting = |load: Load| lasting(load).max(common.min(load.rate()));
     let bursts = mean(known_loads(partitions).map(|load| load.rate() - lasting(load)));
     for (rate, partition) in rates.iter_mut().zip(partitions) {
         if partition.load.is_known() {
