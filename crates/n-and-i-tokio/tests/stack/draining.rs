@@ -1,7 +1,7 @@
 //! Draining and resuming a running worker.
 
-use n_and_i::Registry;
 use n_and_i::partitions::{ViewReply, ViewRequest};
+use n_and_i::{Registry, WorkerId};
 use n_and_i_tokio::{DrainError, WorkerState};
 
 use crate::fleet::{Fleet, read_view};
@@ -54,10 +54,8 @@ async fn pairs_cannot_drain() {
     assert_eq!(peers.handle().force_drain(), Err(DrainError::Unsupported));
 }
 
-/// Only the first worker has a note.
-async fn command_first_worker(registry: &Viewing, drain: bool) {
+async fn command(registry: &Viewing, worker: WorkerId, drain: bool) {
     let view = read_view(registry).await;
-    let worker = view.workers.iter().find(|worker| worker.note.is_some()).unwrap().id;
     let command =
         ViewRequest::Command { era: view.era, expected: view.command_stamp, worker, drain };
     assert!(matches!(
@@ -73,14 +71,16 @@ async fn a_command_from_outside_is_obeyed_once_and_survives_data_loss() {
     let configs =
         vec![partitions(12).with_address("first").unwrap(), partitions(12), partitions(12)];
     let fleet = Fleet::start(registry.clone(), configs, 1.0).await;
-    command_first_worker(&registry, true).await;
+    let view = read_view(&registry).await;
+    let worker = view.workers.iter().find(|worker| worker.note.is_some()).unwrap().id;
+    command(&registry, worker, true).await;
     assert_eq!(fleet.counts_after(5.0).await, [0, 6, 6]);
     fleet.workers[0].resume();
     assert_eq!(fleet.counts_after(30.0).await, [4, 4, 4]);
-    command_first_worker(&registry, true).await;
+    command(&registry, worker, true).await;
     assert_eq!(fleet.counts_after(5.0).await, [0, 6, 6]);
     server.restart();
     assert_eq!(fleet.counts_after(60.0).await, [0, 6, 6]);
-    command_first_worker(&registry, false).await;
+    command(&registry, worker, false).await;
     assert_eq!(fleet.counts_after(10.0).await, [4, 4, 4]);
 }

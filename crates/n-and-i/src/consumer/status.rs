@@ -67,7 +67,7 @@ pub enum WorkerState {
     Active,
     /// It renews, but owns nothing: it is a standby, waits for a grant, or is not needed.
     Idle,
-    /// It was asked to [drain](Handle::drain), and has not released everything yet.
+    /// It was asked to [drain](Handle::drain), and its work has not ended yet.
     Draining,
     /// It renews, but takes no partitions until it [resumes](Handle::resume).
     Drained,

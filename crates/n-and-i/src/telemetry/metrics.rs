@@ -85,6 +85,7 @@ fn describe() {
     describe_gauge!(GAP, Unit::Seconds, "The gap of the configuration as a time, g * T.");
 }
 
+const ENDS: &[StopReason] = &[StopReason::Stopped, StopReason::Dropped, StopReason::Panicked];
 const ROLES: &[HandOffRole] =
     &[HandOffRole::StandingBy, HandOffRole::TookOver, HandOffRole::HandedOver];
 
@@ -116,14 +117,14 @@ fn outcome(error: &RegistrationError) -> &'static str {
 }
 
 /// One counter for each value of a label.
-struct Counters<K: 'static> {
+struct Counters<K: 'static, const N: usize> {
     values: &'static [K],
-    counters: Box<[Counter]>,
+    counters: [Counter; N],
 }
 
-impl<K: Copy + PartialEq> Counters<K> {
+impl<K: Copy + PartialEq, const N: usize> Counters<K, N> {
     fn new(values: &'static [K], register: impl Fn(K) -> Counter) -> Self {
-        Self { values, counters: values.iter().map(|&value| register(value)).collect() }
+        Self { values, counters: std::array::from_fn(|index| register(values[index])) }
     }
 
     fn increment(&self, value: K) {
@@ -138,14 +139,14 @@ impl<K: Copy + PartialEq> Counters<K> {
 pub(crate) struct Meter(Box<State>);
 
 struct State {
-    registrations: Counters<&'static str>,
+    registrations: Counters<&'static str, { OUTCOMES.len() }>,
     round_trip: Histogram,
     lease_remaining: Histogram,
     granted: Counter,
-    idle: Counters<Reason>,
+    idle: Counters<Reason, { Reason::ALL.len() }>,
     clock_steps: Counter,
-    stops: Counters<StopReason>,
-    hand_offs: Counters<HandOffRole>,
+    stops: Counters<StopReason, { ENDS.len() }>,
+    hand_offs: Counters<HandOffRole, { ROLES.len() }>,
     refused: Counter,
     workers: Gauge,
     owning: Gauge,
@@ -197,10 +198,7 @@ impl Meter {
             granted: changes("granted"),
             idle: Counters::new(Reason::ALL, |reason| changes(reason.as_str())),
             clock_steps: counter!(target: TARGET, CLOCK_STEPS, &labels()),
-            stops: Counters::new(
-                &[StopReason::Stopped, StopReason::Dropped, StopReason::Panicked],
-                |end| stops(end.as_str()),
-            ),
+            stops: Counters::new(ENDS, |end| stops(end.as_str())),
             hand_offs: Counters::new(ROLES, |part| {
                 let part = part.as_str();
                 counter!(target: TARGET, HAND_OFFS, "group" => group.to_owned(), "part" => part)
