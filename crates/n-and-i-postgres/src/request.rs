@@ -8,7 +8,7 @@ use crate::transaction::LOCK_TIMEOUT;
 /// Which reply a request asks for.
 #[derive(Clone, Copy)]
 pub(crate) enum Format {
-    /// The reply that every revision of the schema gives.
+    /// The reply that every revision of the schema gives. The request omits `planned`, `is_drained` and `overdue`.
     Basic,
     /// A renewal also has the view's version and the number of the caller's note.
     Annotated,
@@ -21,22 +21,20 @@ pub(crate) fn statement(group: &Group, request: &Request, format: Format) -> Str
     let (length, worker) = (group.interval().as_millis(), request.worker);
     let partitions = group.partitions().map_or(0, i32::unsigned_abs);
     let era = request.era.map_or_else(String::new, |era| era.to_string());
-    let [number, revision, over] = [request.number, request.revision, request.over].map(|number| {
+    let numbers = [request.number, request.revision, request.over, request.overdue];
+    let [number, revision, over, overdue] = numbers.map(|number| {
         // Clamp to `bigint`. No worker reaches that limit.
         i64::try_from(number).unwrap_or(i64::MAX)
     });
-    let is_plain = request.says == Says::Stays
-        && request.revision != 0
-        && request.token == 0
-        && request.returns.is_empty()
-        && request.had.is_empty()
-        && request.silent.is_none();
-    if is_plain {
+    if wire::is_plain_renewal(request) {
+        let is_planned = request.planned.is_some();
         let arguments =
             format!("{tag},{length},{partitions},'{worker}',{number},'{era}',{revision},{over}");
         return match format {
             Format::Basic => format!("SELECT n_and_i.renew_1({arguments})"),
-            Format::Annotated => format!("SELECT n_and_i.serve_renewal_1({arguments},true)"),
+            Format::Annotated => {
+                format!("SELECT n_and_i.serve_renewal_1({arguments},true,{is_planned})")
+            }
         };
     }
     let says = match request.says {
@@ -52,10 +50,13 @@ pub(crate) fn statement(group: &Group, request: &Request, format: Format) -> Str
     let row = format!(
         "({group_name},{length},{partitions},{worker},{number},{era},{revision},{over},{says},{token},x{returns},x{had},{silent},{name})"
     );
-    let lease = format!("n_and_i.lease_1({})", literal(&row));
+    let row = literal(&row);
     match format {
-        Format::Basic => format!("{LOCK_TIMEOUT}SELECT {lease}"),
+        Format::Basic => format!("{LOCK_TIMEOUT}SELECT n_and_i.lease_1({row})"),
         Format::Annotated => {
+            let planned = request.planned.as_ref().map(|set| format!("'x{}'", bits(set)));
+            let (planned, is_drained) = (planned.as_deref().unwrap_or("NULL"), request.is_drained);
+            let lease = format!("n_and_i.serve_lease_1({row},{planned},{is_drained},{overdue})");
             format!("{LOCK_TIMEOUT}SELECT n_and_i.annotate_1({tag},'{worker}',{lease})")
         }
     }

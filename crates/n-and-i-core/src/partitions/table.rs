@@ -104,16 +104,23 @@ impl Table {
     /// and a worker with a plan rebalances by itself.
     fn build_reply(&self, caller: &Record, request: &Request) -> Answer {
         let is_recovering = !self.unknown.is_empty();
-        let rebalances = !is_recovering && request.planned.is_none();
         let target = if caller.phase == Phase::Member { caller.target.count } else { 0 };
         let owned = caller.assigned.len();
+        let (surplus, lacks_some) = match &request.planned {
+            _ if is_recovering => (0, false),
+            Some(planned) => {
+                let first_missing = planned.difference(&caller.assigned).iter().next();
+                (0, first_missing.is_some_and(|it| u32::from(it) < self.terms.partitions))
+            }
+            None => (owned.saturating_sub(target), owned < target),
+        };
         Answer::Renewed(Renewed {
             number: self.answers,
             revision: caller.revision,
             has: (caller.revision != request.revision)
                 .then(|| Granted { partitions: caller.assigned.clone(), token: caller.token }),
-            give: if rebalances { owned.saturating_sub(target) } else { 0 },
-            more: rebalances && owned < target,
+            give: surplus,
+            more: lacks_some,
             waits: caller.phase == Phase::Standby,
             is_filling: is_recovering,
             members: self.members,

@@ -75,6 +75,17 @@ impl Worker {
         let mut request = self.request.clone();
         let all = PartitionSet::all(self.terms.partitions);
         let some = all.iter().filter(|_| random.one_in(2)).collect();
+        // A plan may name partitions that are out of range.
+        let beyond = PartitionSet::all(self.terms.partitions + 9);
+        request.planned = match random.below(8) {
+            0 => Some(beyond.iter().filter(|_| random.one_in(3)).collect()),
+            1 | 2 => Some(PartitionSet::new()),
+            _ => None,
+        };
+        request.is_drained = random.one_in(2);
+        if random.one_in(5) {
+            request.overdue = self.answer.saturating_sub(random.below(12));
+        }
         match random.below(100) {
             0..15 => request.over = self.answer.saturating_sub(random.below(12)),
             15..25 => request.returns = some,

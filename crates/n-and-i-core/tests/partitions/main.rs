@@ -3,6 +3,7 @@
 
 mod answers;
 mod broken;
+mod events;
 mod machine;
 mod notes;
 mod scenarios;
@@ -15,6 +16,9 @@ use world::{Faults, INTERVAL, World, seeds};
 
 type Subject = Option<n_and_i_core::partitions::Table>;
 
+/// At how many phases of the renewal cycle `events` tries each event.
+const PHASES: u32 = 21;
+
 /// Runs groups under these faults, then without.
 fn survives(is_sure: bool) {
     let mut requests = 0;
@@ -25,6 +29,7 @@ fn survives(is_sure: bool) {
             is_sure,
         };
         let mut world: World = World::new(seed, 5, faults);
+        world.steers = seed % 5 < 2;
         (0..2).for_each(|_| world.start());
         world.run(INTERVAL * 400);
         world.recover();

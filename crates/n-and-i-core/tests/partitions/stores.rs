@@ -17,6 +17,7 @@ pub(crate) fn misbehave<R: Registry + Default>(
         let partitions = [5, 256][usize::try_from(seed / 2 % 2).unwrap()];
         let faults = Faults { messages, every: INTERVAL, is_sure: is_sure(seed) };
         let mut world: World<R> = World::new(seed, partitions, faults);
+        world.steers = matches!(seed % 4, 0 | 3);
         (0..2).for_each(|_| world.start());
         world.run(INTERVAL * intervals);
         world.recover();

@@ -16,6 +16,8 @@ const LENGTH: u64 = 5_000_000 * MICRO;
 /// The store under test. Its data can be lost or rolled back.
 pub(crate) trait Registry: Default {
     type State: Clone;
+    /// False if a release without plans serves some workers.
+    const FOLLOWS_PLANS: bool = true;
 
     fn answer(
         &mut self,
@@ -177,6 +179,8 @@ pub(crate) struct World<R: Registry = Option<Table>> {
     partitions: u32,
     /// Whether workers start on random terms. The registry then never loses a change of terms, which no rule could survive.
     mixes_terms: bool,
+    /// Whether the faults include random plans, drains and resumes.
+    pub(crate) steers: bool,
     /// The terms of every worker that ever started, and those of the latest era.
     terms: BTreeMap<usize, Terms>,
     era_terms: Option<Terms>,
@@ -208,7 +212,7 @@ impl<R: Registry> World<R> {
         world
     }
 
-    fn calm(seed: u64, partitions: u32) -> Self {
+    pub(crate) fn calm(seed: u64, partitions: u32) -> Self {
         Self {
             now: 1,
             events: BinaryHeap::new(),
@@ -220,6 +224,7 @@ impl<R: Registry> World<R> {
             broken: None,
             partitions,
             mixes_terms: false,
+            steers: false,
             terms: BTreeMap::new(),
             era_terms: None,
             registry: R::default(),
@@ -537,9 +542,14 @@ impl<R: Registry> World<R> {
         let next = self.now + self.random.below(2 * u64::try_from(every.as_nanos()).unwrap());
         let present: Vec<_> = self.processes.keys().copied().collect();
         let any = if present.is_empty() { 0 } else { present[self.random.index(present.len())] };
+        if self.steers && R::FOLLOWS_PLANS {
+            for &worker in &present {
+                self.steer(worker);
+            }
+        }
         match self.random.below(12) {
             0..3 if present.len() < 5 => self.start(),
-            3 => drop(self.processes.remove(&any)),
+            3 => self.crash(any),
             4 | 5 => self.leave(any),
             6 => {
                 let until = self.now + self.random.below(6 * LENGTH);
@@ -574,13 +584,41 @@ impl<R: Registry> World<R> {
         self.at(next, Event::Fault);
     }
 
+    /// May drain or resume the worker, or give it a plan that ignores the others and the partition count.
+    fn steer(&mut self, worker: usize) {
+        let beyond = PartitionSet::all(self.partitions + 2);
+        match self.random.below(12) {
+            0 => self.input(worker, Machine::handle_drain),
+            1..4 => self.input(worker, Machine::handle_resume),
+            4 => self.plan(worker, None),
+            5 | 6 => {
+                let planned = beyond.iter().filter(|_| self.random.one_in(2)).collect();
+                self.plan(worker, Some(planned));
+            }
+            _ => {}
+        }
+    }
+
+    pub(crate) fn plan(&mut self, worker: usize, planned: Option<PartitionSet>) {
+        self.input(worker, |machine, now| machine.handle_plan(now, planned));
+    }
+
+    pub(crate) fn crash(&mut self, worker: usize) {
+        self.processes.remove(&worker);
+    }
+
     pub(crate) fn leave(&mut self, worker: usize) {
+        self.input(worker, Machine::handle_leave);
+    }
+
+    /// Gives an input to a worker, unless it is frozen or gone.
+    pub(crate) fn input(&mut self, worker: usize, handle: impl FnOnce(&mut Machine, Instant)) {
         let now = self.now;
         if let Some(process) = self.processes.get_mut(&worker)
             && !process.is_stopped
         {
             let clock = process.clock(now);
-            process.machine.handle_leave(clock);
+            handle(&mut process.machine, clock);
             self.go_on(worker);
         }
     }
@@ -599,6 +637,10 @@ impl<R: Registry> World<R> {
         let stopped: Vec<_> = self.processes.keys().copied().collect();
         for worker in stopped {
             self.handle(Event::Resume(worker));
+            if self.steers {
+                self.plan(worker, None);
+                self.input(worker, Machine::handle_resume);
+            }
         }
         self.start();
     }
@@ -630,7 +672,7 @@ impl<R: Registry> World<R> {
     }
 
     /// How many partitions each worker may begin tasks of.
-    fn owned(&self) -> Vec<u32> {
+    pub(crate) fn owned(&self) -> Vec<u32> {
         let owned = |process: &Process| {
             let lease = process.machine.lease();
             let lease = lease.filter(|lease| process.clock(self.now) < lease.ends);

@@ -1,4 +1,4 @@
--- The lease table's logic. Start reading at `serve_1` and `lease_1`, near the end. `Table` in n-and-i-core and the Redis
+-- The lease table's logic. Start reading at `serve_1` and `serve_lease_1`, near the end. `Table` in n-and-i-core and the Redis
 -- script have the same steps, with the same names, in the same order.
 --
 -- Throughout, `g` is the group's row, `w` is the calling worker's row, and `r` is the request. The steps change `g` and `w`
@@ -325,16 +325,22 @@ BEGIN
 END
 $$;
 
--- Grants the caller free partitions up to its target, preferring its previous ones, with a new fencing token.
+-- Grants the caller the free partitions of its plan, or else enough for its target, preferring its previous ones. A grant
+-- has a new fencing token.
 CREATE OR REPLACE PROCEDURE n_and_i.grant_1(INOUT g record, INOUT w record, r record) LANGUAGE plpgsql AS $$
 DECLARE
     wanted int := w.target - n_and_i.count_1(w.partitions);
     can_grant boolean := wanted > 0 AND NOT n_and_i.is_empty_1(g.free);
     granted bit varying;
 BEGIN
-    IF can_grant THEN
+    IF r.planned IS NOT NULL THEN
+        granted := g.free & n_and_i.pad_1(r.planned, g.free);
+        can_grant := NOT n_and_i.is_empty_1(granted);
+    ELSIF can_grant THEN
         granted := n_and_i.lowest_1(g.free & n_and_i.pad_1(r.had, g.free), wanted);
         granted := granted | n_and_i.lowest_1(g.free & ~granted, wanted - n_and_i.count_1(granted));
+    END IF;
+    IF can_grant THEN
         g.free := g.free & ~granted;
         w.partitions := w.partitions | granted;
         w.revision := w.revision + 1;
@@ -454,17 +460,26 @@ END
 $$;
 
 -- Passes the caller's target on. The caller keeps its partitions until it releases them.
-CREATE OR REPLACE PROCEDURE n_and_i.leave_1(INOUT g record, INOUT w record) LANGUAGE plpgsql AS $$
+CREATE OR REPLACE PROCEDURE n_and_i.leave_1(INOUT g record, INOUT w record, r record) LANGUAGE plpgsql AS $$
 DECLARE
     is_promoted boolean;
 BEGIN
     CALL n_and_i.assign_target_1(g, w);
     w.phase := 'l';
     CALL n_and_i.promote_standby_1(g, w, w, is_promoted);
-    IF NOT is_promoted THEN
+    IF NOT is_promoted AND r.is_drained THEN
+        g := n_and_i.resize_1(g, -1);
+    ELSIF NOT is_promoted THEN
         g.places := g.places || ARRAY[g.asked + g.interval_millis * 500::bigint, w.shape, w.target];
     END IF;
     w.target := 0;
+END
+$$;
+
+-- Whether a worker was overdue, by the caller's measure, at the latest sweep.
+CREATE OR REPLACE FUNCTION n_and_i.may_be_overdue_1(g record, r record) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN r.overdue > 0 AND g.oldest <= r.overdue;
 END
 $$;
 
@@ -474,7 +489,7 @@ LANGUAGE plpgsql AS $$
 DECLARE
     is_needed boolean := g.places <> '{}' OR g.members = 0;
 BEGIN
-    IF w.phase = 'w' AND r.says = 'stands by' THEN
+    IF w.phase = 'w' AND (r.says = 'stands by' OR r.says = 'stays' AND n_and_i.may_be_overdue_1(g, r)) THEN
         IF NOT is_needed AND NOT is_queued THEN
             CALL n_and_i.enqueue_standby_1(g, r, is_queued);
         END IF;
@@ -483,10 +498,10 @@ BEGIN
         END IF;
     ELSIF w.phase = 'w' AND r.says = 'leaves' THEN
         w.phase := 'l';
-    ELSIF w.phase = 'w' THEN
+    ELSIF w.phase = 'w' OR w.phase = 'l' AND r.says = 'stays' THEN
         CALL n_and_i.join_1(g, w);
     ELSIF w.phase = 'm' AND r.says = 'leaves' THEN
-        CALL n_and_i.leave_1(g, w);
+        CALL n_and_i.leave_1(g, w, r);
     END IF;
 END
 $$;
@@ -503,8 +518,9 @@ BEGIN
 END
 $$;
 
--- Stores the caller's row, or removes a leaving caller that has released all of its partitions. Returns `g`.
-CREATE OR REPLACE FUNCTION n_and_i.save_caller_1(g record, w record, is_new boolean) RETURNS record LANGUAGE plpgsql AS $$
+-- Stores the caller's row, or removes a caller that shuts down and has released all of its partitions. Returns `g`.
+CREATE OR REPLACE FUNCTION n_and_i.save_caller_1(g record, w record, r record, is_new boolean) RETURNS record
+LANGUAGE plpgsql AS $$
 DECLARE
     owned int := n_and_i.count_1(w.partitions);
 BEGIN
@@ -512,7 +528,7 @@ BEGIN
     w.settled := CASE WHEN w.phase = 'm' AND w.shape = g.shape AND owned = w.target THEN g.shape END;
     g.calm := CASE WHEN n_and_i.is_empty_1(g.free) AND n_and_i.is_empty_1(g.unknown) AND g.places = '{}'
         AND g.refused = '{}' AND g.ended < g.oldest THEN g.shape END;
-    IF w.phase = 'l' AND owned = 0 THEN
+    IF w.phase = 'l' AND owned = 0 AND NOT r.is_drained THEN
         DELETE FROM n_and_i.workers_1 AS own WHERE own.group_name = w.group_name AND own.worker = w.worker;
         CALL n_and_i.remove_worker_1(g, w, w.slot);
     ELSIF is_new THEN
@@ -563,13 +579,17 @@ BEGIN
 END
 $$;
 
--- Shrinks the group by the vacancies that no newcomer has filled in time.
+-- Shrinks the group by the vacancies that no newcomer has filled in time. A group without members keeps them, so that
+-- the first worker of a cold start takes only one share.
 CREATE OR REPLACE FUNCTION n_and_i.expire_vacancies_1(g record) RETURNS record LANGUAGE plpgsql AS $$
 DECLARE
     pending bigint[] := '{}';
+    is_deserted boolean := cardinality(g.places) = 3 * g.members;
 BEGIN
     FOR at IN 1 .. cardinality(g.places) BY 3 LOOP
-        IF n_and_i.is_pending_1(g, g.places[at]) THEN
+        IF is_deserted THEN
+            pending := pending || (g.asked + g.interval_millis * 500::bigint) || g.places[at + 1 : at + 2];
+        ELSIF n_and_i.is_pending_1(g, g.places[at]) THEN
             pending := pending || g.places[at : at + 2];
         ELSE
             g := n_and_i.resize_1(g, -1);
@@ -598,15 +618,24 @@ BEGIN
 END
 $$;
 
+-- Asks for a sweep to update `oldest` for a standby. All standbys together get at most eight per interval. A past `pardon`
+-- suspends nothing, so it records the time without a new column.
+CREATE OR REPLACE PROCEDURE n_and_i.check_overdue_1(INOUT g record, r record, INOUT must_sweep boolean)
+LANGUAGE plpgsql AS $$
+BEGIN
+    must_sweep := n_and_i.may_be_overdue_1(g, r) AND abs(g.asked - g.pardon) >= g.interval_millis * 125::bigint;
+    IF must_sweep THEN
+        g.pardon := g.asked;
+    END IF;
+END
+$$;
+
 -- Sweeps all workers at once. Sets `is_restored` if it finds rows from a dump. A new caller has a slot, but no row yet.
 CREATE OR REPLACE PROCEDURE n_and_i.evict_expired_1(INOUT g record, INOUT w record, is_new boolean, INOUT is_restored boolean)
 LANGUAGE plpgsql AS $$
 DECLARE
     id uuid;
 BEGIN
-    IF g.ended < g.oldest THEN
-        RETURN;
-    END IF;
     is_restored := NOT n_and_i.workers_match_1(g.name, g.slots - is_new::int, g.partitions, g.oldest, g.answers);
     IF is_restored THEN
         RETURN;
@@ -643,7 +672,12 @@ $$;
 CREATE OR REPLACE FUNCTION n_and_i.build_reply_1(g record, w record, r record) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
     is_recovering boolean := NOT n_and_i.is_empty_1(g.unknown);
-    surplus int := CASE WHEN is_recovering THEN 0 ELSE n_and_i.count_1(w.partitions) - w.target END;
+    surplus int := CASE
+        WHEN is_recovering THEN 0
+        WHEN r.planned IS NULL THEN n_and_i.count_1(w.partitions) - w.target
+        -- A worker with a plan decides by itself what to release.
+        ELSE -n_and_i.count_1(n_and_i.pad_1(r.planned, w.partitions) & ~w.partitions)
+    END;
 BEGIN
     RETURN concat_ws(' ', 'ok', g.answers, w.revision, g.members,
         greatest(surplus, 0), (surplus < 0)::int, (w.phase = 'w')::int, is_recovering::int,
@@ -658,13 +692,14 @@ BEGIN
 END
 $$;
 
--- Applies the request and sets `reply`. Leaves it null after data loss or a restore; `lease_1` then starts a new era.
+-- Applies the request and sets `reply`. Leaves it null after data loss or a restore; the caller then starts a new era.
 CREATE OR REPLACE PROCEDURE n_and_i.serve_1(INOUT g record, r record, now bigint, INOUT reply text) LANGUAGE plpgsql AS $$
 DECLARE
     w record;
     own_rows int := 0;
     is_queued boolean;
     is_restored boolean := false;
+    must_sweep boolean := false;
 BEGIN
     g := n_and_i.number_answer_1(g);
     IF r.era IS DISTINCT FROM g.era THEN
@@ -691,7 +726,8 @@ BEGIN
     IF r.says = 'claims' THEN CALL n_and_i.claim_1(g, w, r); END IF;
     IF r.returns <> '' THEN CALL n_and_i.release_1(g, w, r); END IF;
     IF NOT n_and_i.is_pending_1(g, g.pardon) THEN
-        CALL n_and_i.evict_expired_1(g, w, own_rows = 0, is_restored);
+        IF r.overdue > 0 THEN CALL n_and_i.check_overdue_1(g, r, must_sweep); END IF;
+        IF must_sweep OR g.ended >= g.oldest THEN CALL n_and_i.evict_expired_1(g, w, own_rows = 0, is_restored); END IF;
         IF is_restored THEN RETURN; END IF;
         g := n_and_i.finish_recovery_1(g);
     END IF;
@@ -702,15 +738,19 @@ BEGIN
     -- A lost write may have granted the same partitions to another worker.
     IF w.revision <> r.revision AND n_and_i.may_have_lost_writes_1(g) THEN RETURN; END IF;
     reply := n_and_i.build_reply_1(g, w, r);
-    g := n_and_i.save_caller_1(g, w, own_rows = 0);
+    g := n_and_i.save_caller_1(g, w, r, own_rows = 0);
 END
 $$;
 
 -- Answers any request. The reply has the Redis script's format, with partitions as bits.
-CREATE OR REPLACE FUNCTION n_and_i.lease_1(r n_and_i.request_1) RETURNS text LANGUAGE plpgsql AS $$
+--
+-- `request` is a `request_1` as text, so that an older dump can still drop that type. Released workers fix its fields, so
+-- the later ones are arguments: the partitions of the worker's plan that it lacks (null to share by count), whether a
+-- leaving worker keeps running, and an answer since which every healthy worker has renewed (or 0).
+CREATE OR REPLACE FUNCTION n_and_i.serve_lease_1(request text, planned bit varying, is_drained boolean, overdue bigint)
+RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
-    -- The revision of this file. Workers read this line from the catalog, and replace older functions.
-    schema_revision CONSTANT int := 5;
+    r record;
     -- Do not wait long after the worker has timed out.
     timeout text := set_config('lock_timeout', '1s', true);
     -- Some commits write WAL even for unlogged tables. They must not hold the group's lock while a standby is away.
@@ -719,6 +759,7 @@ DECLARE
     now bigint;
     reply text;
 BEGIN
+    SELECT fields.*, planned, is_drained, overdue INTO r FROM CAST(request AS n_and_i.request_1) AS fields;
     g := n_and_i.load_table_1(r);
     now := n_and_i.clock_1();
     CALL n_and_i.open_table_1(g, r, now, reply);
@@ -734,11 +775,23 @@ BEGIN
 END
 $$;
 
+-- Answers any request of a released worker.
+CREATE OR REPLACE FUNCTION n_and_i.lease_1(r n_and_i.request_1) RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+    -- The revision of this file. Workers read this line from the catalog, and replace older functions.
+    schema_revision CONSTANT int := 5;
+BEGIN
+    RETURN n_and_i.serve_lease_1(r::text, NULL, false, 0);
+END
+$$;
+
 -- The fast path. Nearly every request is a plain renewal in a stable group, which touches only two rows. Scalar arguments
 -- parse faster than a row, and the clock is read inline, because calling clock_1 would take a fifth of the time.
--- With `annotates`, the reply is that of `annotate_1`.
+-- With `annotates`, the reply is that of `annotate_1`. With `is_planned`, the caller has a plan and lacks nothing of it,
+-- so it need not meet its target.
 CREATE OR REPLACE FUNCTION n_and_i.serve_renewal_1(
-    in_group text, length int, count int, id uuid, request bigint, in_era text, known bigint, over bigint, annotates boolean
+    in_group text, length int, count int, id uuid, request bigint, in_era text, known bigint, over bigint, annotates boolean,
+    is_planned boolean
 ) RETURNS text LANGUAGE plpgsql AS $$
 #variable_conflict use_column
 DECLARE
@@ -753,7 +806,7 @@ DECLARE
     now bigint := date_part('epoch', clock_timestamp()) * 1000000;
     g record;
     reply text;
-    -- As in lease_1.
+    -- As in serve_lease_1.
     settings text := set_config('lock_timeout', '1s', true) || set_config('synchronous_commit', 'local', true);
 BEGIN
     -- Only workers on the table's terms learn its era, so the terms need no check. Reread the clock after the lock wait.
@@ -770,7 +823,8 @@ BEGIN
         UPDATE n_and_i.workers_1 AS own
         SET generation = request / 128, number = request, answer = g.answers, asked = g.asked
         WHERE own.group_name = in_group AND own.worker = id AND own.generation = (request - 1) / 128
-            AND own.settled = g.calm AND own.revision = known AND own.number < request AND own.answer >= g.oldest
+            AND (own.settled = g.calm OR is_planned AND own.phase = 'm' AND own.shape = g.calm)
+            AND own.revision = known AND own.number < request AND own.answer >= g.oldest
         RETURNING note_number, part_stamp, command INTO note_number, part_stamp, command;
         IF FOUND AND annotates THEN
             -- A stable group has no unowned partitions.
@@ -783,8 +837,9 @@ BEGIN
         UPDATE n_and_i.groups_1 AS mine SET answers = mine.answers - 1, asked = mine.asked_before
         WHERE mine.name = in_group;
     END IF;
-    reply := n_and_i.lease_1(
-        ROW(in_group, length, count, id, request, in_era, known, over, 'stays', NULL, NULL, NULL, NULL, NULL));
+    reply := n_and_i.serve_lease_1(
+        ROW(in_group, length, count, id, request, in_era, known, over, 'stays', NULL, NULL, NULL, NULL, NULL)::text,
+        CASE WHEN is_planned THEN B''::bit varying END, false, 0);
     IF annotates THEN
         RETURN n_and_i.annotate_1(in_group, id, reply);
     END IF;
@@ -797,7 +852,7 @@ CREATE OR REPLACE FUNCTION n_and_i.renew_1(
     in_group text, length int, count int, id uuid, request bigint, in_era text, known bigint, over bigint
 ) RETURNS text LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN n_and_i.serve_renewal_1(in_group, length, count, id, request, in_era, known, over, false);
+    RETURN n_and_i.serve_renewal_1(in_group, length, count, id, request, in_era, known, over, false, false);
 END
 $$;
 

@@ -3,12 +3,24 @@
 
 use n_and_i_core::ServerTime;
 use n_and_i_core::partitions::{
-    Answer, Command, Era, Granted, PartitionSet, Renewed, Seen, Stamped, Terms, ViewReply,
-    ViewVersion,
+    Answer, Command, Era, Granted, PartitionSet, Renewed, Request, Says, Seen, Stamped, Terms,
+    ViewReply, ViewVersion,
 };
 
 use super::error::RegistrationError;
 use crate::config::Group;
+
+/// Returns whether a request only renews a lease, so that a store may serve it on its fast path.
+pub fn is_plain_renewal(request: &Request) -> bool {
+    request.says == Says::Stays
+        && request.revision != 0
+        && request.token == 0
+        && request.overdue == 0
+        && request.returns.is_empty()
+        && request.had.is_empty()
+        && request.silent.is_none()
+        && request.planned.as_ref().is_none_or(PartitionSet::is_empty)
+}
 
 /// Parses the reply to a lease request.
 ///

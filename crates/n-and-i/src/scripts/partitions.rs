@@ -22,14 +22,16 @@ pub(super) const LEASE: Script = Script {
         include_str!("partitions/expiry.lua"),
         include_str!("partitions/main.lua")
     ),
-    sha1: "6b77f23817271a8ffda2958dc41e29f466b9f1d9",
+    sha1: "a84fe71d4f748878ed0c7fd952cb31be182c8584",
 };
 
 impl Call {
     /// Builds the call that renews a worker's lease and returns its assignment.
     pub fn lease(group: &Group, request: &Request) -> Self {
+        let is_plain = wire::is_plain_renewal(request) && request.latest == 0;
         let intent = match request.says {
             Says::StandsBy => "stands by",
+            Says::Stays if is_plain && request.planned.is_some() => "keeps",
             Says::Stays => "stays",
             Says::Claims => "claims",
             Says::Leaves => "leaves",
@@ -44,13 +46,7 @@ impl Call {
             intent.to_owned(),
         ];
         let silent = request.silent.map_or_else(String::new, |Seen(state)| format!("{state:032x}"));
-        let is_plain = request.says == Says::Stays && request.revision != 0 && request.latest == 0;
-        if !is_plain
-            || request.token != 0
-            || !request.returns.is_empty()
-            || !request.had.is_empty()
-            || request.silent.is_some()
-        {
+        if !is_plain {
             arguments.extend([
                 request.latest.to_string(),
                 request.token.to_string(),
@@ -58,6 +54,9 @@ impl Call {
                 request.had.to_string(),
                 silent,
                 group.worker_name().to_owned(),
+                request.planned.as_ref().map_or_else(|| "-".to_owned(), ToString::to_string),
+                u8::from(request.is_drained).to_string(),
+                request.overdue.to_string(),
             ]);
         }
         Self { script: LEASE, key: guard_key(group), arguments }

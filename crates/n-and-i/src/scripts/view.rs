@@ -23,7 +23,7 @@ pub(super) const VIEW: Script = Script {
         include_str!("view/read.lua"),
         include_str!("view/main.lua")
     ),
-    sha1: "aa275d606444be342553f65ab51d8c0d55af6230",
+    sha1: "e47e99f5b5808d304149b568160e482cec60504e",
 };
 
 /// Serves [`Registry::view`](crate::Registry::view). It reads a large view in pages, so that renewals run in between.

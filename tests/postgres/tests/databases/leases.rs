@@ -3,6 +3,8 @@
 
 #[path = "../../../../crates/n-and-i-core/tests/partitions/arbitrary.rs"]
 mod arbitrary;
+#[path = "../../../../crates/n-and-i-core/tests/partitions/events.rs"]
+mod events;
 #[path = "../../../../crates/n-and-i-core/tests/partitions/scenarios.rs"]
 mod scenarios;
 #[path = "../../../../crates/n-and-i-core/tests/partitions/stores.rs"]
@@ -60,6 +62,9 @@ async fn install(pool: &PgPool, schema: &str) {
 }
 
 type Subject = Both;
+
+/// The core tries each of the `events` at many phases of the renewal cycle.
+const PHASES: u32 = 1;
 
 impl<const MIXED: bool> Default for Both<MIXED> {
     fn default() -> Self {
@@ -144,6 +149,7 @@ impl<const MIXED: bool> Both<MIXED> {
 }
 
 impl<const MIXED: bool> Registry for Both<MIXED> {
+    const FOLLOWS_PLANS: bool = !MIXED;
     type State = (Option<Table>, Notes, String);
 
     fn answer(

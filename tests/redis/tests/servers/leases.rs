@@ -3,6 +3,8 @@
 
 #[path = "../../../../crates/n-and-i-core/tests/partitions/arbitrary.rs"]
 mod arbitrary;
+#[path = "../../../../crates/n-and-i-core/tests/partitions/events.rs"]
+mod events;
 #[path = "../../../../crates/n-and-i-core/tests/partitions/scenarios.rs"]
 mod scenarios;
 mod staged;
@@ -43,6 +45,9 @@ struct Both<const MIXED: bool = false> {
 
 type Subject = Both;
 
+/// The core tries each of the `events` at many phases of the renewal cycle.
+const PHASES: u32 = 1;
+
 impl<const MIXED: bool> Default for Both<MIXED> {
     fn default() -> Self {
         let mut connection = SERVER.with(|server| server.client().get_connection().unwrap());
@@ -79,6 +84,7 @@ fn group(terms: Terms) -> Group {
 }
 
 impl<const MIXED: bool> Registry for Both<MIXED> {
+    const FOLLOWS_PLANS: bool = !MIXED;
     type State = (Option<Table>, Notes, Vec<u8>);
 
     fn answer(

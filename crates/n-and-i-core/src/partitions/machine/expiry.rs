@@ -36,6 +36,12 @@ impl ExpiryTracker {
         self.answers.front().map(|&(_, at)| at.saturating_add(self.wait()))
     }
 
+    /// Returns the latest sampled answer that had arrived by `time`, or else the watermark.
+    pub(super) fn latest_answer_by(&self, time: Instant) -> Option<u64> {
+        let sample = self.answers.iter().rfind(|&&(_, at)| at <= time);
+        sample.map(|&(number, _)| number).or(self.watermark)
+    }
+
     /// Starts timing an answer. Samples at most 16 per lease, to bound the queue.
     pub(super) fn record_answer(&mut self, now: Instant, number: u64) {
         let spacing = self.lease / 16;

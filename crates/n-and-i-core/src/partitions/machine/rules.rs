@@ -54,6 +54,7 @@ impl Machine {
     pub(super) fn queue_request(&mut self, now: Instant) {
         if let Phase::Standby { until } = self.phase
             && now >= until
+            && self.overdue_answer(now).is_none()
         {
             self.phase = Phase::Member;
         }
@@ -65,20 +66,31 @@ impl Machine {
     pub(super) fn build_request(&self) -> Request {
         let intent = match self.phase {
             _ if self.must_claim => Says::Claims,
-            Phase::Standby { .. } => Says::StandsBy,
+            Phase::Standby { until } if self.exchange.sent_at() < until => Says::StandsBy,
             Phase::Drained | Phase::Leaving => Says::Leaves,
-            Phase::Member | Phase::Stopped => Says::Stays,
+            Phase::Standby { .. } | Phase::Member | Phase::Stopped => Says::Stays,
         };
         let mut request = Request::new(self.worker, intent);
         request.number = self.exchange.number();
         self.era.write_to(&mut request, self.holdings.token());
         self.expiry.write_to(&mut request, self.exchange.sent_at());
         self.holdings.write_to(&mut request);
+        request.overdue = self.overdue_answer(self.exchange.sent_at()).unwrap_or(0);
         request.is_drained = self.is_drained();
         if self.phase.takes_partitions() {
             request.planned = self.plan.wanted().map(|planned| self.holdings.missing(planned));
         }
         request
+    }
+
+    /// Returns an answer since which every healthy worker has renewed, if the standby should check for that (rule 13).
+    /// It starts one renewal before its timeout, so that the registry has the result in time.
+    fn overdue_answer(&self, now: Instant) -> Option<u64> {
+        let Phase::Standby { until } = self.phase else { return None };
+        let Durations { renewal, lease, .. } = self.durations;
+        let checks = until.saturating_sub(renewal)..until.saturating_add(lease);
+        let answer = self.expiry.latest_answer_by(checks.start.saturating_sub(2 * renewal));
+        answer.filter(|_| self.was_standby && checks.contains(&now))
     }
 
     // ---- answers ----
@@ -87,6 +99,10 @@ impl Machine {
         self.record_renewal(now, renewed);
         if let Some(granted) = &renewed.has {
             self.apply_assignment(now, granted);
+        }
+        let has_joined = self.exchange.sent_intent() == Says::Stays && !renewed.waits;
+        if has_joined && matches!(self.phase, Phase::Standby { .. }) {
+            self.phase = Phase::Member;
         }
         if self.phase != Phase::Leaving {
             self.rebalance(now, renewed.give);
@@ -155,7 +171,7 @@ impl Machine {
     }
 
     fn next_request_delay(&self, now: Instant, renewed: &Renewed) -> Duration {
-        if renewed.more || self.lacks_planned() || matches!(self.phase, Phase::Standby { .. }) {
+        if renewed.more || matches!(self.phase, Phase::Standby { .. }) {
             self.durations.poll(renewed.members)
         } else if self.holdings.has_unconfirmed() {
             self.durations.confirmation

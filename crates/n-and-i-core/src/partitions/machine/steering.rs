@@ -60,9 +60,8 @@ impl Machine {
     }
 
     /// Returns whether the worker waits for a partition of its plan.
-    pub(super) fn lacks_planned(&self) -> bool {
-        self.phase.takes_partitions()
-            && self.plan.enforced().is_some_and(|set| !self.holdings.missing(set).is_empty())
+    fn lacks_planned(&self) -> bool {
+        self.plan.enforced().is_some_and(|set| !self.holdings.missing(set).is_empty())
     }
 
     /// Sends a request now, or after the answer to the one in flight. Abandoning that one could starve renewals.

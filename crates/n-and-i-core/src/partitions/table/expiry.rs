@@ -33,9 +33,15 @@ impl Table {
         self.last_request = at;
     }
 
-    /// Shrinks the group by the vacancies that no newcomer has filled in time.
+    /// Shrinks the group by the vacancies that no newcomer has filled in time. A group without members keeps them, so that
+    /// the first worker of a cold start takes only one share.
     pub(super) fn expire_vacancies(&mut self, at: ServerTime) {
         let before = self.vacancies.len();
+        if before == self.members as usize {
+            for (deadline, _) in &mut self.vacancies {
+                *deadline = ServerTime::from_micros(at.as_micros() + self.terms.micros() / 2);
+            }
+        }
         self.vacancies.retain(|(deadline, _)| is_pending(*deadline, at, self.terms));
         for _ in self.vacancies.len()..before {
             self.resize(-1);

@@ -41,10 +41,13 @@ local function release(caller)
   end
 end
 
--- Returns up to `wanted` free partitions, preferring the caller's previous ones, and the partitions that stay free.
+-- Returns the free partitions of the caller's plan, or else up to `wanted`, preferring its previous ones. Also returns the
+-- partitions that stay free.
 local function pick_free(wanted)
-  if wanted <= 0 then
+  if request.planned == '' or not request.planned and wanted <= 0 then
     return {}, state.free
+  elseif request.planned then
+    return split(parse(state.free), parse(lazy_set(request.planned)))
   elseif request.previous == '' then
     return take_lowest(set_text(state.free), wanted)
   end
@@ -56,7 +59,7 @@ local function pick_free(wanted)
   return picked, rest
 end
 
--- Grants the caller free partitions up to its target, with a new fencing token.
+-- Grants the caller free partitions, with a new fencing token.
 local function grant(caller)
   local granted, rest = pick_free(caller.target - count(caller.assigned))
   if not is_empty(granted) then

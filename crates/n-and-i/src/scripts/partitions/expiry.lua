@@ -34,10 +34,12 @@ local function update_grace_period()
   state.last_request = now
 end
 
--- Shrinks the group by the vacancies that no newcomer has filled in time.
+-- Shrinks the group by the vacancies that no newcomer has filled in time. A group without members keeps them, so that
+-- the first worker of a cold start takes only one share.
 local function expire_vacancies()
-  local pending = {}
+  local pending, is_deserted = {}, #state.vacancies == state.members
   for _, vacancy in ipairs(state.vacancies) do
+    vacancy.deadline = is_deserted and now + state.interval / 2 or vacancy.deadline
     if is_pending(vacancy.deadline) then
       pending[#pending + 1] = vacancy
     else
@@ -54,6 +56,14 @@ local function evict(record)
     resize(-1)
   end
   return record.assigned
+end
+
+-- Starts a sweep to update `oldest_answer` for a standby. All standbys together start at most eight per interval. A past
+-- `grace_until` suspends nothing, so it records the time within the format that every release reads.
+local function check_overdue()
+  if may_be_overdue() and state.sweep_remaining < 0 and abs(now - state.grace_until) >= state.interval / 8 then
+    state.grace_until, state.sweep_remaining, state.sweep_oldest = now, state.slots, state.answers
+  end
 end
 
 -- Starts or continues a sweep, and frees the partitions of the workers that it evicts. A sweep runs from the last slot

@@ -76,6 +76,9 @@ local function split_record(line)
     sub(line, 54) -- rest
 end
 
+-- Matches the `rest` of a member's record, and captures the generation of its target.
+local MEMBER_GENERATION = '^m %d+ %d+ %d+ (%d+)'
+
 local function join_record(stable_generation, revision, number, answer, rest)
   return stable_generation .. ' ' .. revision .. ' ' .. number .. ' ' .. answer .. ' ' .. rest
 end

@@ -1,11 +1,20 @@
 -- The main routine, for all requests that renewal.lua does not serve. `Table` in n-and-i-core and the functions of
 -- n-and-i-postgres have the same steps, with the same names, in the same order.
 
+-- Returns how many partitions the caller must release, or a negative number if it lacks some. A worker with a plan decides
+-- by itself what to release.
+local function count_surplus(caller)
+  if request.planned then
+    local _, missing = split(parse(lazy_set(request.planned)), parse(caller.assigned))
+    return missing[1] and missing[1] < state.partition_count and -1 or 0
+  end
+  return count(caller.assigned) - (caller.phase == MEMBER and caller.target or 0)
+end
+
 -- The reply carries the assignment only if the caller's revision is outdated. A recovering table does not rebalance.
 local function build_reply(caller)
   local is_recovering = not is_empty(state.unknown)
-  local target = caller.phase == MEMBER and caller.target or 0
-  local surplus = is_recovering and 0 or count(caller.assigned) - target
+  local surplus = is_recovering and 0 or count_surplus(caller)
   local assignment = '- -'
   if caller.revision ~= request.revision then
     assignment = format('%.0f %s', caller.token, is_empty(caller.assigned) and '-' or set_text(caller.assigned))
@@ -46,6 +55,7 @@ local function serve()
   claim(caller)
   release(caller)
   if not is_pending(state.grace_until) then
+    check_overdue()
     evict_expired()
     finish_recovery()
   end

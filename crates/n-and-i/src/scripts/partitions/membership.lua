@@ -1,5 +1,6 @@
 -- Membership. A worker starts as a standby, becomes a member, and finally leaves. A departing member passes its target to
 -- a standby, or leaves a vacancy for the next newcomer, so that a rolling deploy moves no other member's partitions.
+-- A drained worker stays in the leaving phase until it joins again.
 
 -- Replaces a standby's `last_request` while it has no entry in the queue. Its next request adds one.
 local NOT_QUEUED = 0
@@ -92,22 +93,32 @@ end
 local function leave(caller)
   assign_target(caller)
   caller.phase = LEAVING
-  if not promote_standby(caller) then
+  if promote_standby(caller) then
+    return
+  elseif request.is_drained then
+    resize(-1)
+  else
     local deadline = now + state.interval / 2
     table.insert(state.vacancies, { deadline = deadline, generation = caller.generation, target = caller.target })
   end
 end
 
+-- Whether a worker was overdue, by the caller's measure, at the latest sweep.
+local function may_be_overdue()
+  return request.overdue > 0 and state.oldest_answer <= request.overdue
+end
+
 -- Moves the caller to the phase that it asks for. A standby joins at once if it is needed or cannot be queued.
 local function apply_intent(caller, is_queued)
-  if caller.phase == STANDBY and request.intent == 'stands by' then
+  local stands_by = request.intent == 'stands by' or request.intent == 'stays' and may_be_overdue()
+  if caller.phase == STANDBY and stands_by then
     local is_needed = #state.vacancies > 0 or state.members == 0
     if is_needed or not (is_queued or enqueue_standby()) then
       join(caller)
     end
   elseif caller.phase == STANDBY and request.intent == 'leaves' then
     caller.phase = LEAVING
-  elseif caller.phase == STANDBY then
+  elseif caller.phase == STANDBY or caller.phase == LEAVING and request.intent == 'stays' then
     join(caller)
   elseif caller.phase == MEMBER and request.intent == 'leaves' then
     leave(caller)
@@ -127,9 +138,9 @@ local function remove_worker(record)
   changed_fields[last] = false
 end
 
--- Stores the caller's record, or removes a leaving caller that has released all of its partitions.
+-- Stores the caller's record, or removes a caller that shuts down and has released all of its partitions.
 local function save_caller(caller)
-  if caller.phase == LEAVING and is_empty(caller.assigned) then
+  if caller.phase == LEAVING and is_empty(caller.assigned) and not request.is_drained then
     remove_worker(caller)
   else
     changed_records[caller.id] = caller

@@ -10,7 +10,7 @@ local stored_header, stored_caller, stored_more, stored_stamp, stored_receipt, s
 
 -- Renews the lease and replies, unless any step of main.lua has more to do. This is no function, because Lua would allocate
 -- a cell for each variable that the function captures.
-if request.is_plain and request.intent == 'stays' and stored_header and stored_caller then
+if request.is_plain and (request.intent == 'stays' or request.intent == 'keeps') and stored_header and stored_caller then
   local terms, era, stable_generation, oldest_answer, members, watermark, answers, last_request, trailer =
     split_header(stored_header)
   local caller_generation, revision, number, _, rest = split_record(stored_caller)
@@ -18,7 +18,10 @@ if request.is_plain and request.intent == 'stays' and stored_header and stored_c
   local trailer_deadline, refused_summary = split_trailer(trailer)
   -- Only workers on the table's terms learn its era, so the terms need no check.
   local is_current = request.era == era and request.revision == revision + 0 and request.number > number
-  local is_stable = caller_generation == stable_generation and now < trailer_deadline
+  -- A member with a plan need not meet its target. Its record stays unstable, in case it shares by count again.
+  local is_settled = caller_generation == stable_generation
+    or request.intent == 'keeps' and (match(rest, MEMBER_GENERATION) or 0) + 0 == tonumber(stable_generation)
+  local is_stable = is_settled and now < trailer_deadline
   local needs_sweep, needs_grace_period = request.watermark >= oldest_answer, idle < 0 or idle > interval / 2
 
   if is_current and is_stable and not (needs_sweep or needs_grace_period) then

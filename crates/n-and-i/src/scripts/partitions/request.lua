@@ -23,7 +23,7 @@ local request = {
   revision = ARGV[5] + 0,
   -- The expiry watermark, zero-padded.
   watermark = ARGV[6],
-  -- 'stands by', 'stays', 'claims' or 'leaves'.
+  -- 'stands by', 'stays', 'claims' or 'leaves'. 'keeps' is short for 'stays' with a plan that lacks nothing.
   intent = ARGV[7],
   -- A plain renewal omits the remaining arguments.
   is_plain = not ARGV[8],
@@ -39,5 +39,14 @@ local function read_optional_arguments()
   -- The fingerprint of a conflicting group that has not changed for longer than its leases last.
   request.idle_fingerprint = ARGV[12] or ''
   request.worker_name = ARGV[13] or '-'
+  -- The partitions of the worker's plan that it lacks. Without a plan, the worker shares by count.
+  request.planned = ARGV[14] ~= '-' and ARGV[14]
+  if request.intent == 'keeps' then
+    request.intent, request.planned = 'stays', ''
+  end
+  -- Whether a leaving worker keeps running.
+  request.is_drained = ARGV[15] == '1'
+  -- An answer since which every healthy worker has renewed, or 0.
+  request.overdue = (ARGV[16] or '0') + 0
 end
 

@@ -1,0 +1,143 @@
+//! Restarts, plans and drains in a group without other faults. Each store includes this file and names itself `Subject`.
+
+use std::time::Duration;
+
+use n_and_i_core::partitions::Machine;
+
+use super::world::{INTERVAL, World};
+use super::{PHASES, Subject};
+
+const SECOND: Duration = Duration::from_secs(1);
+const STEP: Duration = Duration::from_millis(50);
+
+/// Returns settled groups with 24 partitions, at different phases of their renewals and sweeps.
+fn groups(workers: usize) -> impl Iterator<Item = World<Subject>> {
+    (0..PHASES).map(move |phase| {
+        println!("phase {phase}");
+        let mut world = World::settled(workers, 24);
+        world.run(INTERVAL * 2 * phase / PHASES);
+        world
+    })
+}
+
+/// Runs the group, and asserts throughout that the workers' partition counts are acceptable.
+#[track_caller]
+fn watch(world: &mut World<Subject>, time: Duration, accepts: impl Fn(&[u32]) -> bool) {
+    for _ in 0..time.as_millis() / STEP.as_millis() {
+        world.run(STEP);
+        assert!(accepts(&world.owned()), "{:?}", world.owned());
+    }
+}
+
+fn stop(world: &mut World<Subject>, worker: usize) {
+    world.leave(worker);
+    world.input(worker, Machine::handle_finished);
+}
+
+/// Starts six workers within two seconds. None may exceed twice its share.
+fn start_six(world: &mut World<Subject>) {
+    let is_bounded = |owned: &[u32]| owned.iter().all(|&count| count <= 8);
+    for _ in 0..6 {
+        world.start();
+        watch(world, SECOND * 2 / 5, is_bounded);
+    }
+    watch(world, INTERVAL * 5, is_bounded);
+    world.is_settled();
+}
+
+#[test]
+fn a_restart_after_a_crash_leaves_the_others_alone() {
+    for mut world in groups(3) {
+        world.crash(1);
+        world.run(SECOND);
+        world.start();
+        watch(&mut world, INTERVAL * 17 / 8, |owned| owned[..2] == [8, 8]);
+        assert_eq!((world.owned(), world.moved), (vec![8; 3], 8));
+    }
+}
+
+#[test]
+fn a_standby_joins_a_healthy_group_at_its_timeout() {
+    for mut world in groups(3) {
+        world.start();
+        // The timeout, the standby's next poll, and the members' next renewal.
+        world.run(INTERVAL * 3 / 2 + INTERVAL / 16 + INTERVAL / 4);
+        assert_eq!(world.owned()[..3], [6; 3]);
+    }
+}
+
+#[test]
+fn a_cold_start_overloads_nobody() {
+    for mut world in groups(6) {
+        let mut workers = 1..;
+        // The time between two stops, and before the first start. The last pause lets the table expire.
+        for (stagger, pause) in [(0, 4), (0, 2), (1, 4), (0, 20)] {
+            for worker in workers.by_ref().take(6) {
+                world.run(SECOND * stagger);
+                stop(&mut world, worker);
+            }
+            world.run(SECOND * pause);
+            start_six(&mut world);
+        }
+        workers.take(6).for_each(|worker| world.crash(worker));
+        world.run(SECOND * 4);
+        start_six(&mut world);
+    }
+    start_six(&mut World::calm(1, 24));
+}
+
+#[test]
+fn a_lone_worker_soon_owns_everything_after_a_cold_start() {
+    for (workers, wait) in [(1, STEP), (3, INTERVAL * 3 / 4 + STEP)] {
+        for mut world in groups(workers) {
+            (1..=workers).for_each(|worker| stop(&mut world, worker));
+            world.run(SECOND * 4);
+            world.start();
+            world.run(wait);
+            assert_eq!(world.owned(), [24]);
+        }
+    }
+}
+
+#[test]
+fn a_group_follows_a_plan_through_data_loss_and_returns_to_counts() {
+    for mut world in groups(3) {
+        for (worker, planned) in [(1, "0-19"), (2, "20-99"), (3, "")] {
+            world.plan(worker, Some(planned.parse().unwrap()));
+            world.input(worker, Machine::handle_finished);
+        }
+        world.run(INTERVAL / 8);
+        world.requests = 0;
+        watch(&mut world, INTERVAL, |owned| owned == [20, 4, 0]);
+        assert!(world.requests <= 3 * 5, "{} requests", world.requests);
+        world.lose_data();
+        watch(&mut world, INTERVAL * 3, |owned| owned == [20, 4, 0]);
+        (1..=3).for_each(|worker| world.plan(worker, None));
+        world.run(INTERVAL * 4);
+        world.is_settled();
+    }
+}
+
+#[test]
+fn a_drained_worker_owns_nothing_until_it_resumes() {
+    for mut world in groups(3) {
+        world.input(1, Machine::handle_drain);
+        world.input(1, Machine::handle_finished);
+        world.run(INTERVAL / 4);
+        watch(&mut world, INTERVAL, |owned| owned == [0, 12, 12]);
+        world.lose_data();
+        watch(&mut world, INTERVAL * 3, |owned| owned == [0, 12, 12]);
+        world.input(1, Machine::handle_resume);
+        world.run(INTERVAL * 4);
+        world.is_settled();
+
+        world.start();
+        world.run(SECOND);
+        world.input(2, Machine::handle_drain);
+        world.input(2, Machine::handle_finished);
+        world.run(INTERVAL / 8);
+        assert_eq!(world.owned(), [8, 0, 8, 8]);
+        world.leave(2);
+        watch(&mut world, INTERVAL, |owned| owned == [8; 3]);
+    }
+}
