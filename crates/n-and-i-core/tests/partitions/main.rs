@@ -6,6 +6,7 @@ mod broken;
 mod events;
 mod machine;
 mod notes;
+mod placement;
 mod scenarios;
 mod text;
 mod world;

@@ -1,0 +1,173 @@
+//! What changes of membership and load cost.
+
+use std::time::Duration;
+
+use n_and_i_core::placement::{ByCount, Cause, Diagnostic, MAX_PARTITIONS};
+
+use super::group::{BY_COUNT, Group, Tally};
+
+/// Ten workers and 251 partitions, of which the k-th heaviest has a load of 1 / (k + 5).
+fn skewed(weight: u32, variant: u32) -> Group {
+    let loads = (0..251).map(|it| 1.0 / f64::from((it + 9) * (37 + 20 * variant) % 251 + 5));
+    Group::new(loads.collect()).settle(&[weight; 10], 600.0 + 0.3 * f64::from(variant))
+}
+
+fn roll(group: &mut Group, weight: u32) {
+    for _ in 0..group.workers.len() {
+        group.start(weight);
+        group.run(2.9);
+        group.stop();
+        group.run(1.0);
+    }
+}
+
+/// Compares the mean cost of an event with and without a plan. Returns the moves under a plan.
+fn compare(name: &str, event: impl Fn(&mut Group, u32)) -> f64 {
+    let [by_count, planned] = [BY_COUNT, 1].map(|weight| {
+        (0..4).fold((0.0, 0.0), |(lost, moves), variant| {
+            let mut group = skewed(weight, variant);
+            // By count, the cost depends on the load of the worker that goes. So count partitions' worth of work.
+            if weight == BY_COUNT {
+                group.loads.fill(1.0);
+            }
+            event(&mut group, weight);
+            group.run(50.0);
+            group.assert_all_owned();
+            (lost + group.tally.lost / 4.0, moves + f64::from(group.tally.moves) / 4.0)
+        })
+    });
+    println!("{name}: seconds lost and moves: {by_count:.3?} by count, {planned:.3?} by plan");
+    assert!(planned.0 <= by_count.0 + 0.05, "{name}");
+    planned.1
+}
+
+#[test]
+fn scaling_costs_little_more_than_by_count() {
+    assert!(compare("added", Group::start) < 30.0);
+    assert!(compare("removed", |group, _| group.stop()) < 35.0);
+}
+
+#[test]
+fn a_crash_costs_little_more_than_by_count() {
+    assert!(compare("crashed", |group, _| drop(group.workers.remove(0))) < 35.0);
+}
+
+#[test]
+fn a_rolling_update_moves_each_partition_once() {
+    assert!(compare("all replaced", roll) <= 251.0);
+}
+
+#[test]
+fn a_vacancy_keeps_its_share_for_the_successor() {
+    let moves = compare("all replaced, old first", |group, weight| {
+        for _ in 0..10 {
+            group.stop();
+            group.run(1.0);
+            group.start(weight);
+            group.run(2.9);
+        }
+    });
+    assert!(moves <= 251.0);
+}
+
+#[test]
+fn a_restart_of_the_store_moves_nothing() {
+    for seconds in [3, 20] {
+        assert!(compare("store restarted", |group, _| group.restart_store_empty(seconds)) <= 0.0);
+    }
+}
+
+#[test]
+fn a_rolling_update_turns_placement_on_and_off() {
+    compare("to the other kind", |group, weight| {
+        roll(group, 1 - weight);
+        assert!(group.tally.diagnostics.contains(&Diagnostic::SharesByCount(ByCount::MixedGroup)));
+        group.run(5.0);
+        assert_eq!(group.summary().is_planned, weight == BY_COUNT);
+    });
+}
+
+#[test]
+fn constant_load_moves_nothing_and_a_group_that_has_not_opted_in_asks_nothing() {
+    let [mut by_count, mut planned] = [BY_COUNT, 1].map(|weight| skewed(weight, 0));
+    by_count.run(600.0);
+    planned.run(600.0);
+    assert_eq!((by_count.tally.view_requests, planned.tally.moves), (0, 0));
+    assert!(planned.tally.reads <= 20, "{:?}", planned.tally);
+}
+
+#[test]
+fn a_hot_spot_is_evened_out_within_five_minutes() {
+    for interval in [5, 30] {
+        let mut group = Group::new(vec![1.0; 64]);
+        group.interval = Duration::from_secs(interval);
+        let mut group = group.settle(&[1; 4], 600.0);
+        group.workers[0].owned.iter().for_each(|it| group.loads[usize::from(it)] = 5.0);
+        group.run(300.0);
+        assert!(group.busiest() <= 1.25 * 32.0, "{} at {interval} s", group.busiest());
+        assert_eq!(group.summary().moves[0].cause, Cause::Load);
+    }
+}
+
+#[test]
+fn a_partition_that_is_too_hot_is_named_once() {
+    let mut group = Group::new(vec![1.0; 12]).settle(&[1; 3], 100.0);
+    group.loads[7] = 100.0;
+    group.run(600.0);
+    let hottest = group.summary().hottest;
+    assert_eq!((hottest[0].partition, hottest[0].is_too_hot, hottest[1].is_too_hot), (7, true, false));
+    let named = Diagnostic::TooHot { partitions: [7].into_iter().collect() };
+    assert_eq!(group.tally.diagnostics.iter().filter(|it| **it == named).count(), 1);
+}
+
+#[test]
+fn a_drained_worker_gets_its_weighted_share_back_when_it_resumes() {
+    let mut group = Group::new(vec![1.0; 60]).settle(&[2, 2, 1, 1], 100.0);
+    assert_eq!(group.counts(), [20, 20, 10, 10]);
+    group.workers[0].machine.handle_drain(group.now);
+    group.run(3.0);
+    assert_eq!(group.counts(), [0, 30, 15, 15]);
+    group.workers[0].machine.handle_resume(group.now);
+    group.run(15.0);
+    assert!(group.counts()[0] >= 18, "{:?}", group.counts());
+}
+
+#[test]
+fn after_a_cold_start_no_worker_exceeds_twice_its_share() {
+    let mut group = Group::new(vec![1.0; 24]).settle(&[1; 6], 100.0);
+    (0..6).for_each(|_| group.stop());
+    group.run(4.0);
+    for step in 0..40 {
+        if step < 6 {
+            group.start(1);
+        }
+        group.run(0.4);
+        assert!(group.busiest() <= 8.0, "{:?}", group.counts());
+    }
+    assert_eq!(group.counts(), [4; 6]);
+}
+
+#[test]
+fn a_large_rolling_update_reads_the_view_rarely() {
+    let mut group = Group::new(vec![1.0; 600]).settle(&[1; 120], 30.0);
+    for _ in 0..12 {
+        (0..10).for_each(|_| group.start(1));
+        group.run(2.0);
+        (0..10).for_each(|_| group.stop());
+        group.run(1.0);
+    }
+    group.run(5.0);
+    let Tally { reads, moves, view_requests, lost, .. } = group.tally;
+    println!("{reads} reads in {view_requests} view requests, {lost:.3} s lost");
+    assert!(reads <= 60 && moves == 600, "{moves} moves");
+}
+
+#[test]
+fn the_largest_group_is_planned_and_a_larger_one_says_why_not() {
+    for (extra, reason) in [(0, None), (1, Some(ByCount::TooLarge))] {
+        let loads = vec![1.0; MAX_PARTITIONS as usize + extra];
+        let summary = Group::new(loads).settle(&[1; 2], 70.0).summary();
+        assert_eq!((summary.is_planned, summary.by_count), (reason.is_none(), reason));
+        assert!(summary.workers.iter().all(|it| (it.load - 4096.0).abs() < 2.0));
+    }
+}

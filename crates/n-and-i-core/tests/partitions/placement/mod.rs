@@ -1,0 +1,6 @@
+//! Placement in virtual time, with the real table, notes and machines.
+
+mod events;
+mod failing;
+mod faults;
+mod group;
