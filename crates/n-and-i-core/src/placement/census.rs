@@ -77,7 +77,9 @@ impl<'a> Census<'a> {
             self.plan.loads.iter().for_each(|(partition, load)| set(*partition, *load));
         }
         for Worker { view, report, .. } in self.workers() {
-            for partition in view.partitions.iter() {
+            // After data loss, a note may be the only record of an unowned partition's load.
+            let awaited = report.planned.as_ref().map(|set| set.intersection(&self.view.free));
+            for partition in view.partitions.union(&awaited.unwrap_or_default()).iter() {
                 if let Some(load) = report.loads.get(&partition).copied().or(report.rest) {
                     set(partition, if report.unit == self.unit { load } else { Load::steady(0.0) });
                 }

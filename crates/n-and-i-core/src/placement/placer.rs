@@ -51,7 +51,7 @@ enum Step {
     Publish,
     ReadPart,
     TakeTurn,
-    ReadView { turn: u64 },
+    ReadView,
     Propose { header: Header, has_part: bool, moves: usize, replaces_damaged: bool },
 }
 
@@ -129,7 +129,11 @@ impl Placer {
         if self.queued.is_none()
             && matches!(self.in_flight, None | Some(Step::Publish | Step::ReadPart))
         {
-            self.queued = turn.map(|turn| (Step::TakeTurn, ViewRequest::Propose(turn)));
+            self.queued = if self.follower.may_skip_turn(renewed) {
+                Some((Step::ReadView, ViewRequest::Read))
+            } else {
+                turn.map(|turn| (Step::TakeTurn, ViewRequest::Propose(turn)))
+            };
         }
     }
 
@@ -168,12 +172,12 @@ impl Placer {
                 }
             }
             // The backoff lasts until a whole attempt succeeds, or a worker that cannot finish would hog the turn.
-            (Step::TakeTurn, ViewReply::Accepted { stamp }) => {
-                self.queued = Some((Step::ReadView { turn: stamp }, ViewRequest::Read));
+            (Step::TakeTurn, ViewReply::Accepted { .. }) => {
+                self.queued = Some((Step::ReadView, ViewRequest::Read));
                 return;
             }
-            (Step::ReadView { turn }, ViewReply::View(view)) => {
-                self.queued = self.propose(turn, &view);
+            (Step::ReadView, ViewReply::View(view)) => {
+                self.queued = self.propose(*view);
                 return;
             }
             (
@@ -214,6 +218,10 @@ impl Placer {
         }
         let (step, request) = if self.follower.must_read_part() {
             (Step::ReadPart, ViewRequest::ReadPart { worker: self.id })
+        } else if let Some(urgent) =
+            self.queued.take_if(|(step, _)| !matches!(step, Step::TakeTurn))
+        {
+            urgent
         } else if let Some(request) = self.poll_note() {
             (Step::Publish, request)
         } else {
@@ -233,14 +241,23 @@ impl Placer {
         let Follower { planned, mode, .. } = &self.follower;
         self.author.poll_request(self.id, || {
             let planned = planned.clone().filter(|_| *mode == Some(Mode::Planned));
-            Report { planned, ..self.meter.report() }
+            self.meter.report(planned)
         })
     }
 
-    fn propose(&self, turn: u64, view: &View) -> Option<(Step, ViewRequest)> {
-        let Next { header, body, parts, moves, replaces_damaged } = next_plan(view)?;
-        let has_part = parts.iter().any(|(worker, _)| *worker == self.id);
-        let proposal = Proposal::new(turn, header.encode(), body, parts).ok()?;
+    fn propose(&mut self, mut view: View) -> Option<(Step, ViewRequest)> {
+        // A newcomer plans before it publishes its note.
+        if let Some(own) = view.workers.iter_mut().find(|it| it.id == self.id && it.note.is_none())
+        {
+            own.note = self.author.compose(Report::default());
+        }
+        let Next { header, body, parts, moves, replaces_damaged } = next_plan(&view)?;
+        let own = parts.iter().find(|(worker, _)| *worker == self.id);
+        if let Some(part) = own.and_then(|(_, text)| self.follower.anticipate(text)) {
+            self.meter.inherit(&part);
+        }
+        let has_part = own.is_some();
+        let proposal = Proposal::new(view.plan.stamp, header.encode(), body, parts).ok()?;
         let step = Step::Propose { header, has_part, moves, replaces_damaged };
         Some((step, ViewRequest::Propose(proposal)))
     }

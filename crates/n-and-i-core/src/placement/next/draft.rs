@@ -1,6 +1,6 @@
 //! Translates between a group and the numeric planner, which knows workers only by index.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
 
@@ -34,26 +34,46 @@ impl Draft {
                 }
             }
         }
-        let members: BTreeSet<_> = census.members.iter().map(|it| it.view.id).collect();
-        let by_worker: BTreeMap<_, _> = shares.iter().map(|it| (it.worker, it)).collect();
-        let mut departed = shares.iter().filter(|it| !members.contains(&it.worker));
-        for member in &census.members {
-            // A successor inherits the share of one predecessor.
-            let share = by_worker.get(&member.view.id).copied().or_else(|| departed.next());
+        let departed = draft.add_members(census, &shares);
+        draft.add_vacancies(census.view.vacancies as usize, &departed);
+        draft
+    }
+
+    /// Gives each member its previous share, or that of one predecessor. Returns the shares that are left.
+    fn add_members<'a>(&mut self, census: &Census<'_>, shares: &'a [Share]) -> Vec<&'a Share> {
+        let mut left: BTreeMap<_, _> = shares.iter().map(|it| (it.worker, it)).collect();
+        let mut own: Vec<_> = census.members.iter().map(|it| left.remove(&it.view.id)).collect();
+        // A successor that has already taken partitions continues with their share.
+        for (share, member) in own.iter_mut().zip(&census.members) {
+            let predecessor = |held: u16| *self.previous.get(usize::from(held))?;
+            *share = share.or_else(|| left.remove(&predecessor(member.view.partitions.last()?)?));
+        }
+        let mut departed = shares.iter().filter(|it| left.contains_key(&it.worker));
+        for (share, member) in own.into_iter().zip(&census.members) {
+            let share = share.or_else(|| departed.next());
             let before = share.map(|it| it.weight);
             let weight = member.report.weight.map(u32::from).or(before).unwrap_or(1);
             let mut worker = Worker::new(weight);
             (worker.is_new, worker.is_closed) = (before != Some(weight), member.view.is_silent);
-            draft.add(member.view.id, worker, share);
+            self.add(member.view.id, worker, share);
         }
+        departed.collect()
+    }
+
+    /// Reserves a share for each vacancy. Balancing waits until the vacancies are filled or have expired.
+    fn add_vacancies(&mut self, count: usize, departed: &[&Share]) {
         // The latest departures come last, and their vacancies expire last.
-        let mut reserved: Vec<_> = departed.rev().take(census.view.vacancies as usize).collect();
-        while let Some(share) = reserved.pop() {
+        for share in &departed[departed.len().saturating_sub(count)..] {
             let mut vacancy = Worker::new(share.weight);
             vacancy.is_closed = true;
-            draft.add(share.worker, vacancy, Some(share));
+            self.add(share.worker, vacancy, Some(share));
         }
-        draft
+        // A vacancy that is older than the plan gets a placeholder id, and its part of the unowned partitions.
+        let weight = self.workers.first().map_or(1, |it| it.weight);
+        for index in departed.len()..count {
+            self.add(WorkerId::from_u128(index as u128), Worker::new(weight), None);
+        }
+        self.partitions.iter_mut().for_each(|it| it.is_pinned |= count > 0 && it.owner.is_some());
     }
 
     fn add(&mut self, id: WorkerId, worker: Worker, share: Option<&Share>) {

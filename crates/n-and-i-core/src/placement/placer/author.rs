@@ -83,16 +83,21 @@ impl Author {
         self.failing = failing;
     }
 
+    /// Returns the next note.
+    pub(super) fn compose(&self, report: Report) -> Option<partitions::Note> {
+        let mut text = Note { address: self.address.clone() }.encode();
+        Report { weight: self.weight, failing: self.failing.clone(), ..report }.encode(&mut text);
+        partitions::Note::new(self.number.saturating_add(1), text).ok()
+    }
+
     pub(super) fn poll_request(
         &mut self,
         worker: WorkerId,
         report: impl FnOnce() -> Report,
     ) -> Option<ViewRequest> {
         let urgency = self.due.take()?;
-        let mut text = Note { address: self.address.clone() }.encode();
-        Report { weight: self.weight, failing: self.failing.clone(), ..report() }.encode(&mut text);
-        self.number = self.number.saturating_add(1);
-        let note = partitions::Note::new(self.number, text).ok()?;
+        let note = self.compose(report())?;
+        self.number = note.number();
         Some(match urgency {
             Urgency::Quiet => ViewRequest::Report { worker, note },
             Urgency::Loud => ViewRequest::Publish { worker, note },

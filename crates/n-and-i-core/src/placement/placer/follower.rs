@@ -29,6 +29,8 @@ pub(super) struct Follower {
     /// For how long renewals have shown that the worker needs a plan, without one arriving.
     waited: Duration,
     was_member: bool,
+    /// Whether the latest renewal made the worker a member.
+    has_joined: bool,
     /// The stamps of the part that was read, and of the stored one.
     read_part: u64,
     stored_part: u64,
@@ -52,6 +54,7 @@ impl Follower {
             renewed_at: Instant::ORIGIN,
             waited: Duration::ZERO,
             was_member: false,
+            has_joined: false,
             read_part: 0,
             stored_part: 0,
             part: None,
@@ -79,7 +82,7 @@ impl Follower {
             .saturating_duration_since(mem::replace(&mut self.renewed_at, now))
             .min(interval / 4);
         let is_new = self.observe(now, renewed);
-        let has_joined = !mem::replace(&mut self.was_member, !renewed.waits) && !renewed.waits;
+        self.has_joined = !mem::replace(&mut self.was_member, !renewed.waits) && !renewed.waits;
         let is_planned = self.header.mode == Some(Mode::Planned);
         if self.terms.partitions == 1 && !is_failing && !is_planned && self.planned.is_none() {
             return None;
@@ -107,12 +110,28 @@ impl Follower {
             Some(Mode::Planned) if renewed.waits => self.planned = Some(PartitionSet::new()),
             _ => self.follow(),
         }
-        let is_stale = is_outdated || ((lacks_plan || has_joined) && !self.must_read_part());
+        let is_stale = is_outdated || ((lacks_plan || self.has_joined) && !self.must_read_part());
         if now.saturating_duration_since(self.seen_at) < self.pause(renewed, is_stale) {
             return None;
         }
         let taken = Header { mode: self.header.mode, is_taken: true, ..Header::default() };
         Proposal::new(self.stamp, taken.encode(), None, [].into()).ok()
+    }
+
+    /// Returns whether the worker should read the view at once. A new member of a small group does that once, because
+    /// its predecessor's partitions are idle meanwhile.
+    pub(super) fn may_skip_turn(&self, renewed: &Renewed) -> bool {
+        let lacks_part = self.header.mode == Some(Mode::Planned) && self.stored_part == 0;
+        self.has_joined && lacks_part && renewed.members <= SMALL_GROUP
+    }
+
+    /// Follows a first part that this worker is about to propose. If the proposal loses, the stored part replaces it.
+    pub(super) fn anticipate(&mut self, text: &str) -> Option<Part> {
+        let is_first = self.stored_part == 0 && self.planned.as_ref()?.is_empty();
+        let part = Part::decode(text, self.terms.partitions).filter(|_| is_first)?;
+        self.report_arrivals(&part);
+        self.planned = Some(part.partitions.clone());
+        Some(part)
     }
 
     /// Returns whether the header is new.

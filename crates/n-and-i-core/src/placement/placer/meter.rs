@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
 
+use crate::partitions::PartitionSet;
 use crate::placement::fields::MAX_LOADS;
 use crate::placement::load::Load;
 use crate::placement::part::Part;
@@ -14,7 +15,7 @@ use crate::placement::report::{Report, Unit};
 pub(super) struct Meter {
     unit: Unit,
     owned: BTreeMap<u16, Gauge>,
-    /// The loads of partitions that are planned for this worker, but not owned.
+    /// The loads with which partitions start when this worker comes to own them.
     awaited: BTreeMap<u16, (Unit, Load)>,
 }
 
@@ -51,7 +52,7 @@ impl Meter {
             let gauge = match before.remove(&partition) {
                 Some(it) => Gauge { amount: it.amount + amount, time: it.time + time, ..it },
                 // The first sample covers an unknown time, and includes the backlog of the move.
-                None => Gauge { load: self.take_awaited(partition), ..Gauge::default() },
+                None => Gauge { load: self.awaited(partition), ..Gauge::default() },
             };
             self.owned.insert(partition, gauge);
         }
@@ -59,11 +60,9 @@ impl Meter {
         self.awaited.extend(before.into_iter().map(|(key, gauge)| (key, (unit, gauge.load))));
     }
 
-    fn take_awaited(&mut self, partition: u16) -> Load {
-        if self.awaited.get(&partition).is_none_or(|(unit, _)| *unit != self.unit) {
-            return Load::UNKNOWN;
-        }
-        self.awaited.remove(&partition).map_or(Load::UNKNOWN, |(_, load)| load)
+    fn awaited(&self, partition: u16) -> Load {
+        let entry = self.awaited.get(&partition).filter(|(unit, _)| *unit == self.unit);
+        entry.map_or(Load::UNKNOWN, |(_, load)| *load)
     }
 
     pub(super) fn end_period(&mut self, period: Duration) {
@@ -74,13 +73,22 @@ impl Meter {
     }
 
     /// Returns a report with the heaviest loads, and the mean of the others.
-    pub(super) fn report(&self) -> Report {
-        let mut loads: Vec<_> = self.loads().collect();
+    pub(super) fn report(&self, planned: Option<PartitionSet>) -> Report {
+        let is_missing = |key: &u16| !self.owned.contains_key(key);
+        let missing = planned.iter().flat_map(PartitionSet::iter).filter(is_missing);
+        let awaited = missing.map(|key| (key, self.awaited(key))).filter(|(_, it)| it.is_known());
+        let mut loads: Vec<_> = self.loads().chain(awaited).collect();
         loads.sort_by(|(_, a), (_, b)| b.rate().total_cmp(&a.rate()));
         let rest = loads.split_off(loads.len().min(MAX_LOADS));
         let (sum, count) =
             rest.iter().fold((0.0, 0.0), |(sum, n), (_, it)| (sum + it.rate(), n + 1.0));
         let rest = (!rest.is_empty()).then(|| Load::steady(sum / count));
-        Report { unit: self.unit, loads: loads.into_iter().collect(), rest, ..Report::default() }
+        Report {
+            planned,
+            unit: self.unit,
+            loads: loads.into_iter().collect(),
+            rest,
+            ..Report::default()
+        }
     }
 }

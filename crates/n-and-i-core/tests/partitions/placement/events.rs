@@ -115,7 +115,10 @@ fn a_partition_that_is_too_hot_is_named_once() {
     group.loads[7] = 100.0;
     group.run(600.0);
     let hottest = group.summary().hottest;
-    assert_eq!((hottest[0].partition, hottest[0].is_too_hot, hottest[1].is_too_hot), (7, true, false));
+    assert_eq!(
+        (hottest[0].partition, hottest[0].is_too_hot, hottest[1].is_too_hot),
+        (7, true, false)
+    );
     let named = Diagnostic::TooHot { partitions: [7].into_iter().collect() };
     assert_eq!(group.tally.diagnostics.iter().filter(|it| **it == named).count(), 1);
 }

@@ -81,7 +81,10 @@ fn a_group_that_shares_by_count_only_reports_failures() {
     group.run(100.0);
     let failing = group.summary().failing;
     assert_eq!((group.tally.moves, failing.len()), (0, 4));
-    assert_eq!((failing[0].0, &*failing[0].1.error), (group.workers[0].id, "disk: 100%; full & hot"));
+    assert_eq!(
+        (failing[0].0, &*failing[0].1.error),
+        (group.workers[0].id, "disk: 100%; full & hot")
+    );
     group.workers[0].broken = PartitionSet::new();
     group.run(6.0);
     assert_eq!(group.summary().failing, []);

@@ -4,7 +4,8 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use n_and_i_core::partitions::{
-    Answer, Machine, Notes, Output, PartitionSet, Request, Table, Terms, View, ViewReply, ViewRequest,
+    Answer, Machine, Notes, Output, PartitionSet, Request, Table, Terms, View, ViewReply,
+    ViewRequest,
 };
 use n_and_i_core::placement::{Diagnostic, Failing, Placer, Summary, Unit};
 use n_and_i_core::{Instant, ServerTime, WorkerId};
@@ -136,7 +137,12 @@ impl Group {
 
     #[track_caller]
     pub(super) fn assert_all_owned(&self) {
-        assert_eq!(self.counts().iter().sum::<u32>(), self.terms().partitions, "{:?}", self.counts());
+        assert_eq!(
+            self.counts().iter().sum::<u32>(),
+            self.terms().partitions,
+            "{:?}",
+            self.counts()
+        );
     }
 
     pub(super) fn run(&mut self, seconds: f64) {
@@ -152,7 +158,9 @@ impl Group {
                     self.serve_view(worker);
                     self.serve_lease(worker);
                     has_changed |= worker.poll(self.now);
-                    self.tally.diagnostics.extend(std::iter::from_fn(|| worker.placer.poll_diagnostic()));
+                    self.tally
+                        .diagnostics
+                        .extend(std::iter::from_fn(|| worker.placer.poll_diagnostic()));
                 }
             }
             workers.retain(|it| !it.machine.is_stopped());
@@ -184,7 +192,11 @@ impl Group {
         let mut answer = Table::answer(&mut self.table, terms, &request, at, Some(self.server));
         self.notes.annotate(self.table.as_ref(), worker.id, &mut answer);
         if let Answer::Renewed(renewed) = &answer {
-            worker.placer.handle_renewal(now, renewed, worker.is_leaving || worker.machine.is_drained());
+            worker.placer.handle_renewal(
+                now,
+                renewed,
+                worker.is_leaving || worker.machine.is_drained(),
+            );
             worker.sample(now, &self.loads);
         }
         worker.machine.handle_answer(now, request.number, answer);
@@ -207,7 +219,8 @@ impl Worker {
     fn sample(&mut self, now: Instant, loads: &[f64]) {
         if self.placer.wants_sample(now) {
             let time = now.saturating_duration_since(std::mem::replace(&mut self.sampled_at, now));
-            let amounts = self.owned.iter().map(|it| (it, loads[usize::from(it)] * time.as_secs_f64()));
+            let amounts =
+                self.owned.iter().map(|it| (it, loads[usize::from(it)] * time.as_secs_f64()));
             let broken = self.owned.intersection(&self.broken);
             let failures = broken.iter().map(|it| Failing::new(it, 3, "disk: 100%;\nfull & hot"));
             self.placer.handle_sample(now, Unit::Recorded, amounts, failures);
