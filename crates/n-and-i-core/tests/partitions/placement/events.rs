@@ -1,5 +1,6 @@
 //! What changes of membership and load cost.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use n_and_i_core::placement::{ByCount, Cause, Diagnostic, MAX_PARTITIONS};
@@ -8,8 +9,12 @@ use super::group::{BY_COUNT, Group, Tally};
 
 /// Ten workers and 251 partitions, of which the k-th heaviest has a load of 1 / (k + 5).
 fn skewed(weight: u32, variant: u32) -> Group {
+    static SETTLED: [OnceLock<Group>; 8] = [const { OnceLock::new() }; 8];
     let loads = (0..251).map(|it| 1.0 / f64::from((it + 9) * (37 + 20 * variant) % 251 + 5));
-    Group::new(loads.collect()).settle(&[weight; 10], 600.0 + 0.3 * f64::from(variant))
+    // The last small corrections come once the noise estimate of the first samples has decayed.
+    let seconds = if weight == BY_COUNT { 60.0 } else { 1_500.0 } + 0.3 * f64::from(variant);
+    let settle = || Group::new(loads.collect()).settle(&[weight; 10], seconds);
+    SETTLED[(2 * variant + weight) as usize].get_or_init(settle).clone()
 }
 
 fn roll(group: &mut Group, weight: u32) {
@@ -152,17 +157,24 @@ fn after_a_cold_start_no_worker_exceeds_twice_its_share() {
 
 #[test]
 fn a_large_rolling_update_reads_the_view_rarely() {
-    let mut group = Group::new(vec![1.0; 600]).settle(&[1; 120], 30.0);
-    for _ in 0..12 {
-        (0..10).for_each(|_| group.start(1));
-        group.run(2.0);
-        (0..10).for_each(|_| group.stop());
-        group.run(1.0);
-    }
-    group.run(5.0);
-    let Tally { reads, moves, view_requests, lost, .. } = group.tally;
-    println!("{reads} reads in {view_requests} view requests, {lost:.3} s lost");
+    let [by_count, planned] = [BY_COUNT, 1].map(|weight| {
+        let mut group = Group::new(vec![1.0; 600]).settle(&[weight; 120], 30.0);
+        for _ in 0..12 {
+            (0..10).for_each(|_| group.start(weight));
+            group.run(2.0);
+            (0..10).for_each(|_| group.stop());
+            group.run(1.0);
+        }
+        group.run(5.0);
+        group.tally
+    });
+    let Tally { reads, moves, view_requests, lost, .. } = planned;
+    println!(
+        "{reads} reads in {view_requests} view requests, {lost:.3} s lost, {:.3} s by count",
+        by_count.lost
+    );
     assert!(reads <= 60 && moves == 600, "{moves} moves");
+    assert!(lost <= by_count.lost + 0.05);
 }
 
 #[test]

@@ -14,6 +14,7 @@ const TICK: Duration = Duration::from_millis(20);
 /// The weight of a worker that follows no plan.
 pub(super) const BY_COUNT: u32 = 0;
 
+#[derive(Clone)]
 pub(super) struct Worker {
     pub(super) id: WorkerId,
     pub(super) machine: Machine,
@@ -29,7 +30,7 @@ pub(super) struct Worker {
     sampled_at: Instant,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Group {
     pub(super) now: Instant,
     pub(super) interval: Duration,
@@ -46,7 +47,7 @@ pub(super) struct Group {
     unowned: f64,
 }
 
-#[derive(Default, Debug)]
+#[derive(Clone, Default, Debug)]
 pub(super) struct Tally {
     /// Seconds of the whole group's work.
     pub(super) lost: f64,
