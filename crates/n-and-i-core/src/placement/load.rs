@@ -42,10 +42,10 @@ impl Load {
         let gain = ((1.0 - kept) / history).min(1.0);
         let surprise = rate.min(MAX_RATE) - self.rate();
         // For independent samples, the average's variance is `gain / 2` times the mean squared surprise.
-        let sampled = surprise * surprise * gain / 2.0;
-        // The first sample is all surprise, so a young average forgets its variance faster.
+        let sampled = if self.is_known() { surprise * surprise * gain / 2.0 } else { 0.0 };
+        // The variance of a young average shrinks quickly, so earlier estimates count less.
         let memory = (1.0 - gain) * f64::from(self.history) / 255.0;
-        let variance = memory * self.variance() + (1.0 - memory) * sampled;
+        let variance = memory * self.measured_variance() + (1.0 - memory) * sampled;
         #[expect(
             clippy::cast_possible_truncation,
             clippy::cast_sign_loss,
@@ -80,11 +80,17 @@ impl Load {
     }
 
     pub(super) fn error(self) -> f64 {
-        f64::from(self.error)
+        square_root(self.variance())
     }
 
+    /// Returns the variance of the rate. The first samples may agree by chance, so they are doubted like a burst.
     pub(super) fn variance(self) -> f64 {
-        self.error() * self.error()
+        let doubt = self.rate() * (0.75 - f64::from(self.history) / 255.0).max(0.0);
+        self.measured_variance() + 3.0 * doubt * doubt
+    }
+
+    fn measured_variance(self) -> f64 {
+        f64::from(self.error) * f64::from(self.error)
     }
 
     fn new(rate: f64, error: f64, history: u8) -> Self {

@@ -21,18 +21,13 @@ use assignment::Assignment;
 use demand::Demand;
 pub use problem::{Move, Outcome, Partition, Reason, Worker};
 
-/// The most workers for which planning time is measured. [`plan`] accepts more.
-pub const MAX_WORKERS: usize = 1_000;
-/// The most partitions for which planning time is measured. [`plan`] accepts more.
-pub const MAX_PARTITIONS: usize = 16_384;
-
 /// Gives each partition an owner, and evens out the load with few moves. Accepts any input, and is deterministic.
 pub fn plan(workers: &[Worker], partitions: &[Partition]) -> Outcome {
     if workers.is_empty() || partitions.is_empty() {
         return Outcome::default();
     }
     let demand = Demand::new(workers, partitions);
-    let mut assignment = Assignment::new(workers, partitions, &demand.costs);
+    let mut assignment = Assignment::new(workers, partitions, &demand);
     let tolerances = tolerance::of_workers(&assignment, &demand);
     balance::run(&mut assignment, demand.level, &tolerances);
     let (owners, moves) = assignment.finish();

@@ -7,6 +7,7 @@ mod events;
 mod machine;
 mod notes;
 mod placement;
+mod planner;
 mod scenarios;
 mod text;
 mod world;

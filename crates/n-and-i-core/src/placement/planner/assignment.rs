@@ -3,6 +3,7 @@
 use alloc::vec;
 use alloc::vec::Vec;
 
+use super::demand::Demand;
 use super::problem::{Move, Partition, Reason, Worker};
 
 pub(super) struct Assignment<'a> {
@@ -23,13 +24,14 @@ pub(super) struct Bin {
     /// The reciprocal of its weight.
     pub(super) per_cost: f64,
     pub(super) is_closed: bool,
-    /// Its partitions that are not pinned, lightest first.
+    /// Its partitions that are neither pinned nor negligible, lightest first.
     pub(super) movable: Vec<usize>,
 }
 
 impl<'a> Assignment<'a> {
     /// Keeps the current owners where allowed, and places the other partitions. There must be a worker.
-    pub(super) fn new(workers: &[Worker], partitions: &'a [Partition], costs: &'a [f64]) -> Self {
+    pub(super) fn new(workers: &[Worker], partitions: &'a [Partition], demand: &'a Demand) -> Self {
+        let costs = &demand.costs;
         let empty = |worker: &Worker| Bin {
             busy: 0.0,
             per_cost: 1.0 / worker.capacity(),
@@ -61,14 +63,15 @@ impl<'a> Assignment<'a> {
                 this.assign(index, this.best_home(index, &mut scratch));
             }
         }
-        for index in by_cost.into_iter().filter(|&index| !partitions[index].is_pinned) {
+        by_cost.retain(|&index| !partitions[index].is_pinned && costs[index] > demand.negligible);
+        for index in by_cost {
             this.bins[this.owners[index]].movable.push(index);
         }
         this.ranking.sort_by(|&a, &b| this.bins[a].busy.total_cmp(&this.bins[b].busy));
         this
     }
 
-    /// Moves a partition that is not pinned.
+    /// Moves a movable partition.
     pub(super) fn shift(&mut self, partition: usize, to: usize, reason: Reason) {
         let (from, costs) = (self.owners[partition], self.costs);
         let position = |bin: &Bin| {

@@ -60,8 +60,7 @@ impl Balancer<'_, '_> {
             self.apply(transfer, reason);
             has_moved = true;
             match search {
-                // Hysteresis: a worker left at the edge of its tolerance would soon cross it again.
-                Search::Single => limit = tolerance.margin.max(STEADY / 2.0 * self.level),
+                Search::Single => limit = tolerance.settled,
                 Search::Exchange => break,
             }
         }

@@ -7,14 +7,20 @@ use crate::placement::load::Load;
 
 /// Each partition also costs this fraction of the mean load, so that idle partitions are spread too.
 const BASE_COST: f64 = 0.02;
+/// A partition below this fraction of the mean load is idle.
+const IDLE: f64 = 0.1;
 /// The standard errors by which a load must exceed zero to be more than a burst. A step takes three periods.
 pub(super) const LASTING: f64 = 2.5;
 
 pub(super) struct Demand {
     /// The cost of each partition, which is positive and finite.
     pub(super) costs: Vec<f64>,
+    /// The noise in each cost.
+    pub(super) variances: Vec<f64>,
     /// The fair cost per unit of weight.
     pub(super) level: f64,
+    /// Partitions up to this cost stay where they are, because moving them would relieve nobody.
+    pub(super) negligible: f64,
     /// Whether the costs differ by more than noise, so that any imbalance is worth correcting.
     pub(super) is_reliable: bool,
     /// Whether a worker has joined or changed its weight.
@@ -32,12 +38,21 @@ impl Demand {
         if !is_reliable && (has_new_worker || has_orphan) {
             spread_bursts(&mut costs, partitions);
         }
+        let mut variances: Vec<f64> =
+            partitions.iter().map(|partition| partition.load.variance()).collect();
+        if !is_reliable {
+            anticipate_hot_spots(&mut costs, &mut variances, partitions);
+        }
         let average = mean(costs.iter().copied());
         let base = if average > 0.0 { BASE_COST * average } else { 1.0 };
         for cost in &mut costs {
             *cost += base;
         }
-        Self { level: fair_level(workers, partitions, &costs), costs, is_reliable, has_new_worker }
+        let level = fair_level(workers, partitions, &costs);
+        // Cap the costs, so that one too-hot partition does not make all others look idle.
+        let idle = base + IDLE * mean(costs.iter().map(|cost| (cost - base).min(level)));
+        let negligible = if average > 0.0 && !has_new_worker { idle } else { 0.0 };
+        Self { costs, variances, level, negligible, is_reliable, has_new_worker }
     }
 }
 
@@ -90,6 +105,20 @@ fn spread_bursts(rates: &mut [f64], partitions: &[Partition]) {
     for (rate, partition) in rates.iter_mut().zip(partitions) {
         if partition.load.is_known() {
             *rate = lasting(partition.load) + bursts;
+        }
+    }
+}
+
+/// Adds a standard error to loads that clearly stand out, because the average of a new hot spot lags behind.
+/// Halves their error, which then reflects the rise more than noise.
+fn anticipate_hot_spots(rates: &mut [f64], variances: &mut [f64], partitions: &[Partition]) {
+    let average = mean(known_loads(partitions).map(Load::rate));
+    for ((rate, variance), Partition { load, .. }) in
+        rates.iter_mut().zip(variances).zip(partitions)
+    {
+        if lasting(*load) > average {
+            *rate = load.rate() + load.error();
+            *variance /= 4.0;
         }
     }
 }

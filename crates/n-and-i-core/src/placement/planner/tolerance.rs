@@ -23,18 +23,20 @@ pub(super) struct Tolerance {
     pub(super) below: f64,
     /// The distance that noise cannot explain. Only that justifies an exchange, which takes several moves.
     pub(super) certain: f64,
+    /// The distance at which a correction ends. A worker left at the edge of its band would soon cross it again.
+    pub(super) settled: f64,
     /// The least improvement that is worth a move.
     pub(super) margin: f64,
 }
 
 pub(super) fn of_workers(assignment: &Assignment<'_>, demand: &Demand) -> Vec<Tolerance> {
     let mut variances = vec![0.0; assignment.bins.len()];
-    for (partition, &owner) in assignment.partitions.iter().zip(&assignment.owners) {
-        variances[owner] += partition.load.variance() * assignment.bins[owner].per_cost;
+    for (variance, &owner) in demand.variances.iter().zip(&assignment.owners) {
+        variances[owner] += variance * assignment.bins[owner].per_cost;
     }
     let median = descending(variances.iter().copied())[variances.len() / 2];
     let capacity: f64 = assignment.bins.iter().map(|bin| 1.0 / bin.per_cost).sum();
-    let total: f64 = assignment.partitions.iter().map(|partition| partition.load.variance()).sum();
+    let total: f64 = demand.variances.iter().sum();
     let level = demand.level;
     let tolerances = assignment.bins.iter().zip(variances).map(|(bin, own)| {
         let typical = square_root(median * bin.per_cost);
@@ -42,18 +44,14 @@ pub(super) fn of_workers(assignment: &Assignment<'_>, demand: &Demand) -> Vec<To
             + BEYOND_CHANCE * BEYOND_CHANCE * typical * typical;
         let certain = square_root(chance).max(STEADY * level);
         let noise = if demand.has_new_worker { 0.0 } else { 2.0 * typical / level };
-        let band = |widest: f64| {
-            if demand.is_reliable || demand.has_new_worker {
-                level * (STEADY + noise).min(widest)
-            } else {
-                certain
-            }
-        };
-        Tolerance {
-            above: band(MAX_ABOVE),
-            below: band(MAX_BELOW),
-            certain,
-            margin: level * (0.01 + noise).min(MAX_ABOVE),
+        let margin = level * (0.01 + noise).min(MAX_ABOVE);
+        if demand.is_reliable || demand.has_new_worker {
+            let [above, below] =
+                [MAX_ABOVE, MAX_BELOW].map(|widest| level * (STEADY + noise).min(widest));
+            Tolerance { above, below, certain, settled: margin.max(STEADY / 2.0 * level), margin }
+        } else {
+            // Correct in full: the average still lags behind a load that has only just emerged from the noise.
+            Tolerance { above: certain, below: certain, certain, settled: 0.0, margin }
         }
     });
     tolerances.collect()

@@ -68,7 +68,7 @@ impl Pair<'_> {
             return None;
         }
         *work += 4 + self.receiver().movable.len();
-        // Any net cost within half of the ideal gives three quarters of its gain.
+        // Stop near the ideal, because further partitions would add moves but little gain.
         for &other in self.receiver().movable.iter().rev() {
             if net > 1.25 * ideal
                 && net - costs[other] >= 0.5 * ideal

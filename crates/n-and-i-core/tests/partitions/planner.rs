@@ -1,0 +1,7 @@
+//! The planner, on single plans and on synthetic load over time.
+
+mod constraints;
+mod group;
+mod load;
+mod shapes;
+mod weights;
