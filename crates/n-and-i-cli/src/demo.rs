@@ -1,6 +1,7 @@
 //! Workers that share a stream of tasks. One joins, one is replaced, one crashes, and every task is done once.
 
 mod board;
+mod hot_spot;
 mod screen;
 mod view;
 
@@ -50,12 +51,20 @@ const LIMIT: Duration = Duration::from_mins(2);
 pub(crate) struct Demo {
     /// `None` uses an in-memory registry.
     pub(crate) store: Option<Store>,
-    /// How many partitions the tasks have; none if the workers share by pairs.
-    pub(crate) partitions: Option<i32>,
+    pub(crate) script: Script,
+}
+
+/// What the demo shows.
+#[derive(Debug)]
+pub(crate) enum Script {
+    /// Workers come and go. Without partitions, they share by pairs.
+    Membership { partitions: Option<i32> },
+    /// Load balancing evens out a hot spot.
+    HotSpot,
 }
 
 /// Runs the demo. Exits with 1 if a task was done twice or the script timed out.
-pub(crate) async fn run(Demo { store, partitions }: Demo) -> io::Result<ExitCode> {
+pub(crate) async fn run(Demo { store, script }: Demo) -> io::Result<ExitCode> {
     // Use a random name, because another demo may share the server.
     let name = format!("demo-{:016x}", RandomState::new().hash_one(()));
     // Fail early, because the workers would retry forever.
@@ -65,27 +74,30 @@ pub(crate) async fn run(Demo { store, partitions }: Demo) -> io::Result<ExitCode
     match store {
         None => {
             let registry = MemoryRegistry::new();
-            share("demo", partitions, move || registry.clone()).await
+            share("demo", script, move || registry.clone()).await
         }
         Some(Store::Redis(client)) => {
             let config = AsyncConnectionConfig::new().set_connection_timeout(Some(SERVER_TIMEOUT));
             let connected = client.get_multiplexed_async_connection_with_config(&config).await;
             connected.map_err(|error| unreachable("Redis", &error))?;
-            share(&name, partitions, move || RedisRegistry::from_client(client.clone())).await
+            share(&name, script, move || RedisRegistry::from_client(client.clone())).await
         }
         Some(Store::Postgres(database)) => {
             let registry = database.registry(WORKERS).await;
             let registry = registry.map_err(|error| unreachable("PostgreSQL", &error))?;
-            share(&name, partitions, move || registry.clone()).await
+            share(&name, script, move || registry.clone()).await
         }
     }
 }
 
 async fn share<R: Registry>(
     name: &str,
-    partitions: Option<i32>,
+    script: Script,
     connect: impl Fn() -> R,
 ) -> io::Result<ExitCode> {
+    let Script::Membership { partitions } = script else {
+        return hot_spot::play(name, connect).await;
+    };
     let config = Config::new(name, INTERVAL).map_err(io::Error::other)?;
     let Some(count) = partitions else {
         return play(&config, |lease, task| lease.owns(task as u64), connect).await;

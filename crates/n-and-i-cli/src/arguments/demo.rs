@@ -6,7 +6,7 @@ use crate::arguments::{
     POSTGRES_URL, SharingArguments, check_sharing, from_environment, usage_error,
 };
 use crate::connection::{self, Database, Store};
-use crate::demo::Demo;
+use crate::demo::{Demo, Script};
 
 /// Run a 15-second demo in which workers share tasks, scale up and recover from a crash
 ///
@@ -23,6 +23,9 @@ pub(super) struct DemoArguments {
     /// Coordinate through this PostgreSQL database, with --partitions; the URL defaults to N_AND_I_POSTGRES_URL
     #[arg(long, value_name = "URL", value_hint = ValueHint::Url, conflicts_with = "redis")]
     postgres: Option<Option<String>>,
+    /// Show load balancing instead: one worker's partitions become hot, and the group spreads them
+    #[arg(long, conflicts_with = "partitions")]
+    hot_spot: bool,
     #[command(flatten)]
     sharing: SharingArguments,
 }
@@ -36,6 +39,7 @@ Exit codes:
 Examples:
   n-and-i demo
   n-and-i demo --partitions 12
+  n-and-i demo --hot-spot
   n-and-i demo --redis redis://127.0.0.1:6379
   n-and-i demo --partitions 12 --postgres postgres://postgres@127.0.0.1/postgres";
 
@@ -52,8 +56,11 @@ impl DemoArguments {
             (Some(url), None) => connection::client(url, "redis").map(Store::Redis).map(Some),
         };
         let store = store.map_err(|message| usage_error("demo", &message))?;
+        if self.hot_spot {
+            return Ok(Demo { store, script: Script::HotSpot });
+        }
         let partitions = self.sharing.partitions;
         check_sharing("demo", store.as_ref(), partitions, "--partitions 12")?;
-        Ok(Demo { store, partitions })
+        Ok(Demo { store, script: Script::Membership { partitions } })
     }
 }

@@ -37,6 +37,18 @@ fn in_postgresql_too() {
     check(Program::start(&["demo", "--partitions", "12", "--postgres", &database.url()]));
 }
 
+#[test]
+fn a_hot_spot_is_evened_out() {
+    let output = program(&["demo", "--hot-spot"]).output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(output.status.code(), Some(0), "{output:?}");
+    let (_, after) = text.split_once("become hot").expect(&text);
+    let ratios = after.lines().filter_map(|line| line.rsplit(' ').next()?.parse().ok());
+    let ratios: Vec<f64> = ratios.collect();
+    assert!(ratios.iter().any(|&ratio| ratio > 1.8) && ratios[ratios.len() - 1] <= 1.2, "{text}");
+    assert!(after.contains("0 had two owners"), "{text}");
+}
+
 /// Checks the order of events and the totals in the summary.
 fn check(mut program: Program) {
     let code = program.end().code();
