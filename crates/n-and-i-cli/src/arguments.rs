@@ -26,6 +26,7 @@ use crate::escape;
 #[cfg(unix)]
 use crate::exec::Exec;
 use crate::inspect::{Inspection, Listing};
+use crate::replay::Replay;
 use crate::simulate::Simulation;
 
 /// A subcommand with validated arguments.
@@ -37,6 +38,7 @@ pub(crate) enum Task {
     Exec(Box<Exec>),
     Inspect(Box<Inspection>),
     List(Box<Listing>),
+    Replay(Box<Replay>),
     Simulate(Box<Simulation>),
 }
 
@@ -173,6 +175,9 @@ impl Command {
             #[cfg(unix)]
             Self::Exec(arguments) => arguments.check().map(Box::new).map(Task::Exec),
             Self::Inspect(arguments) => arguments.check(),
+            Self::Simulate(arguments) if arguments.load.is_some() => {
+                arguments.check_replay().map(Box::new).map(Task::Replay)
+            }
             Self::Simulate(arguments) => arguments.check().map(Box::new).map(Task::Simulate),
         }
     }

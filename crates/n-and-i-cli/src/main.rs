@@ -10,6 +10,7 @@ mod escape;
 mod exec;
 mod inspect;
 mod logging;
+mod replay;
 mod signals;
 mod simulate;
 
@@ -42,6 +43,7 @@ fn run(task: Task) -> io::Result<ExitCode> {
         Task::Exec(exec) => on_runtime(exec::run(*exec)),
         Task::Inspect(inspection) => on_runtime(inspect::run(*inspection)),
         Task::List(listing) => on_runtime(inspect::list(*listing)),
+        Task::Replay(replay) => replay::run(&replay),
         Task::Simulate(simulation) => simulate::run(&simulation),
     }
 }

@@ -78,18 +78,18 @@ fn figures(outcome: &Outcome) -> Fields {
 }
 
 /// Rounds to four decimal places. Missing values and NaN become null.
-fn rounded(value: impl Into<Option<f64>>) -> Value {
+pub(crate) fn rounded(value: impl Into<Option<f64>>) -> Value {
     json!(value.into().map(|value| (value * 1e4).round() / 1e4))
 }
 
 #[expect(clippy::cast_precision_loss, reason = "rounded when it is shown")]
-fn to_f64(count: u64) -> f64 {
+pub(crate) fn to_f64(count: u64) -> f64 {
     count as f64
 }
 
 /// Formats the common settings on one line, then one row per run. The first `settings` fields of a row are
 /// settings, and the rest are results.
-fn table(rows: &[Fields], settings: usize) -> String {
+pub(crate) fn table(rows: &[Fields], settings: usize) -> String {
     let (mut common, mut columns) = (Vec::new(), Vec::new());
     for (place, (name, _)) in rows[0].iter().enumerate() {
         let cells: Vec<_> = rows.iter().map(|fields| cell(&fields[place].1)).collect();

@@ -3,15 +3,18 @@
 mod fault_list;
 mod help;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
 use n_and_i::Timing;
+use n_and_i_core::placement::{MAX_PARTITIONS, MAX_WORKERS};
 use n_and_i_sim::{Plan, Scenario};
 use serde_json::json;
 
 use crate::arguments::simulate::fault_list::FaultList;
 use crate::arguments::{duration, one_of, usage_error};
+use crate::replay::Replay;
 use crate::simulate::{Run, Simulation};
 
 /// The limit on simulated time, summed over all workers, that keeps the counters from overflowing.
@@ -21,6 +24,8 @@ const YEAR: f64 = 365.25 * 24.0 * 60.0 * 60.0;
 const STAY: f64 = 24.0;
 /// How many intervals a group has to settle before its first planned change.
 const SETTLING: f64 = 14.0;
+/// The default number of partitions with `--load`.
+const REPLAY_PARTITIONS: u32 = 251;
 /// The selectable scenarios. `None` means storms.
 const SCENARIOS: &[Option<Plan>] =
     &[None, Some(Plan::RollingRestart), Some(Plan::JoinAndLeave), Some(Plan::OneOfEach)];
@@ -75,6 +80,12 @@ pub(super) struct SimulateArguments {
     /// Number of partitions; 0 or omitted uses pairs (task % n == i)
     #[arg(long, value_name = "COUNT", value_delimiter = ',', default_value = "0", hide_default_value = true, value_parser = clap::value_parser!(i32).range(0..=65_536))]
     partitions: Vec<i32>,
+    /// Instead of faults, replay this CSV file of load through the load balancer
+    ///
+    /// The file has a header, a row per key, and a column per minute after the key. Reports the busiest worker's load
+    /// over the mean, and the moves per hour. --partitions defaults to 251, and each --seed hashes the keys anew.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["intervals", "interval", "gap", "delay", "scenario", "every", "lead", "faults"])]
+    pub(super) load: Option<PathBuf>,
     /// Random seed
     #[arg(long, value_name = "NUMBER", value_delimiter = ',', default_value = "1")]
     seed: Vec<u64>,
@@ -106,6 +117,28 @@ impl SimulateArguments {
             runs.push(run);
         }
         Ok(Simulation { runs, json: self.json })
+    }
+
+    pub(super) fn check_replay(self) -> Result<Replay, clap::Error> {
+        let workers: Vec<u32> = self.workers.into_iter().map(u32::from).collect();
+        let or_default =
+            |count: i32| if count == 0 { REPLAY_PARTITIONS } else { count.unsigned_abs() };
+        let partitions: Vec<u32> = self.partitions.into_iter().map(or_default).collect();
+        for (name, counts, most) in
+            [("workers", &workers, MAX_WORKERS), ("partitions", &partitions, MAX_PARTITIONS)]
+        {
+            if let Some(count) = counts.iter().find(|&&count| count > most) {
+                let message = format!("{name} is {count}, must be at most {most} with --load");
+                return Err(usage_error("simulate", &message));
+            }
+        }
+        Ok(Replay {
+            file: self.load.unwrap_or_default(),
+            workers,
+            partitions,
+            seeds: self.seed,
+            json: self.json,
+        })
     }
 
     /// Returns the combination at this index, or `None` past the end.

@@ -15,6 +15,7 @@ mod exec;
 mod inspect;
 #[cfg(unix)]
 mod log;
+mod replay;
 mod simulate;
 #[cfg(unix)]
 mod tls;

@@ -1,0 +1,78 @@
+//! `simulate --load`: recorded load, replayed through the planner.
+
+mod number;
+mod score;
+mod trace;
+
+use std::fs;
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use serde::Serializer;
+use serde_json::json;
+
+use crate::escape;
+use crate::replay::score::Score;
+use crate::replay::trace::Trace;
+use crate::simulate::{Fields, rounded, table};
+
+/// How many of a run's fields are settings.
+const SETTINGS: usize = 6;
+
+/// The validated options. No list is empty, and no count is zero.
+#[derive(Debug)]
+pub(crate) struct Replay {
+    pub(crate) file: PathBuf,
+    pub(crate) workers: Vec<u32>,
+    pub(crate) partitions: Vec<u32>,
+    pub(crate) seeds: Vec<u64>,
+    pub(crate) json: bool,
+}
+
+/// Replays the file for each combination of the options. Exits with 2 if the file is unreadable or invalid.
+pub(crate) fn run(replay: &Replay) -> io::Result<ExitCode> {
+    let bytes = fs::read(&replay.file).map_err(|error| error.to_string());
+    let trace = match bytes.and_then(|bytes| Trace::parse(&bytes)) {
+        Ok(trace) => trace,
+        Err(problem) => {
+            let message = escape::line(format!("{}: {problem}", replay.file.display()));
+            writeln!(io::stderr(), "n-and-i: {message}")?;
+            return Ok(ExitCode::from(2));
+        }
+    };
+    let mut rows = Vec::new();
+    for &partitions in &replay.partitions {
+        for &workers in &replay.workers {
+            for &seed in &replay.seeds {
+                rows.push(run_once(&trace, workers, partitions, seed)?);
+            }
+        }
+    }
+    let mut output = io::stdout().lock();
+    if replay.json {
+        for fields in rows {
+            serde_json::Serializer::new(&mut output).collect_map(fields)?;
+            writeln!(output)?;
+        }
+    } else {
+        writeln!(output, "{}", table(&rows, SETTINGS))?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn run_once(trace: &Trace, workers: u32, partitions: u32, seed: u64) -> io::Result<Fields> {
+    let score = Score::of(trace, workers, partitions, seed).map_err(io::Error::other)?;
+    Ok(vec![
+        ("keys", json!(trace.keys.len())),
+        ("minutes", json!(trace.minutes)),
+        ("warm_up_minutes", json!(score::warm_up(trace))),
+        ("workers", json!(workers)),
+        ("partitions", json!(partitions)),
+        ("seed", json!(seed)),
+        ("busiest_over_mean", rounded(score.by_load.value())),
+        ("moves_per_hour", rounded(score.moves_per_hour.value())),
+        ("by_count", rounded(score.by_count.value())),
+        ("lower_bound", rounded(score.lower_bound.value())),
+    ])
+}

@@ -1,0 +1,109 @@
+//! Reads recorded load from CSV, as spreadsheets save it.
+
+use csv::{ReaderBuilder, StringRecord};
+
+use crate::replay::number;
+
+/// At least one key and one minute.
+pub(super) struct Trace {
+    pub(super) keys: Vec<Key>,
+    pub(super) minutes: usize,
+}
+
+pub(super) struct Key {
+    pub(super) name: String,
+    /// One load per minute.
+    pub(super) loads: Vec<f64>,
+}
+
+struct Row {
+    /// Counts from 1, including blank lines.
+    number: usize,
+    cells: StringRecord,
+}
+
+impl Trace {
+    pub(super) fn parse(bytes: &[u8]) -> Result<Self, String> {
+        let text = decode(bytes).replace("\r\n", "\n").replace('\r', "\n");
+        // A title or a `sep=` line may precede the header. Commas come last, because they also occur within numbers.
+        let splits_rows = |&delimiter: &u8| {
+            table(&text, delimiter).take(2).filter(|row| row.cells.len() > 1).count() == 2
+        };
+        let delimiter = [b'\t', b';'].into_iter().find(splits_rows).unwrap_or(b',');
+        let rows: Vec<Row> = table(&text, delimiter).collect();
+        let Some((header, rows)) = rows.split_first().filter(|(_, rows)| !rows.is_empty()) else {
+            return Err(
+                "must be a CSV file with a header such as key,1,2,3 and a row per key".to_owned()
+            );
+        };
+        let mut cells = rows.iter().flat_map(|row| row.cells.iter().skip(1));
+        let mark = cells
+            .find_map(|cell| number::decimal_mark(cell.trim()))
+            .or((delimiter == b',').then_some('.'));
+        let width = header.width();
+        let keys = rows.iter().map(|row| row.key(width, mark)).collect::<Result<_, _>>()?;
+        Ok(Self { keys, minutes: width - 1 })
+    }
+}
+
+/// Decodes UTF-8, or UTF-16 with a byte order mark. Other encodings can only garble keys.
+fn decode(bytes: &[u8]) -> String {
+    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+        String::from_utf16_lossy(&bytes.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
+    };
+    match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8_lossy(rest).into_owned(),
+    }
+}
+
+/// Returns the rows that are not blank, from the header on.
+fn table(text: &str, delimiter: u8) -> impl Iterator<Item = Row> {
+    let reader = ReaderBuilder::new()
+        .delimiter(delimiter)
+        .has_headers(false)
+        .flexible(true)
+        .from_reader(text.as_bytes());
+    let mut number = 0;
+    // A flexible reader cannot fail on valid text in memory.
+    let rows = reader.into_records().map_while(Result::ok).map(move |cells| {
+        // A record's position is that of the blank lines before it.
+        let rest =
+            cells.position().and_then(|start| text.get(usize::try_from(start.byte()).ok()?..));
+        number += 1 + rest.unwrap_or_default().bytes().take_while(|&byte| byte == b'\n').count();
+        Row { number, cells }
+    });
+    rows.skip_while(|row| row.width() < 2).filter(|row| row.width() > 0)
+}
+
+impl Row {
+    /// Returns the number of cells, without trailing empty ones.
+    fn width(&self) -> usize {
+        self.cells.len() - self.cells.iter().rev().take_while(|cell| cell.trim().is_empty()).count()
+    }
+
+    fn key(&self, width: usize, mark: Option<char>) -> Result<Key, String> {
+        let place = |column: usize| format!("row {}, column {column}", self.number);
+        if self.width() > width {
+            return Err(format!(
+                "{} has no heading: the header has {width} columns",
+                place(self.width())
+            ));
+        }
+        let load = |index: usize| {
+            let Some(cell) = self.cells.get(index) else {
+                return Err(format!(
+                    "{} is missing: the header has {width} columns",
+                    place(index + 1)
+                ));
+            };
+            number::parse(cell.trim(), mark)
+                .map_err(|problem| format!("{} is \"{cell:.40}\", {problem}", place(index + 1)))
+        };
+        Ok(Key {
+            name: self.cells[0].trim().to_owned(),
+            loads: (1..width).map(load).collect::<Result<_, _>>()?,
+        })
+    }
+}

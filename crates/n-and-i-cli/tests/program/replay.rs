@@ -1,0 +1,84 @@
+//! `simulate --load`: scores, file formats and errors.
+
+use std::fs;
+
+use serde_json::Value;
+
+use crate::child::{json, program};
+
+/// Returns the result for four workers, or the error message.
+fn replay(file: impl AsRef<[u8]>) -> Result<Value, String> {
+    let directory = tempfile::tempdir().unwrap();
+    fs::write(directory.path().join("load.csv"), file).unwrap();
+    let mut command = program(&["simulate", "--load", "load.csv", "--workers", "4", "--json"]);
+    let output = command.current_dir(&directory).output().unwrap();
+    match output.status.code() {
+        Some(0) => Ok(json(&String::from_utf8_lossy(&output.stdout))),
+        Some(2) => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+        _ => panic!("{output:?}"),
+    }
+}
+
+/// Returns 20 minutes of skewed load that is constant from minute `start` on.
+fn skewed(start: usize) -> String {
+    let row = |key| {
+        format!("k{key}{}{}", ",0".repeat(start), format!(",{}", 1_000 / key).repeat(20 - start))
+    };
+    format!("key{}\n{}", ",minute".repeat(20), (2..40).map(row).collect::<Vec<_>>().join("\n"))
+}
+
+#[test]
+fn constant_skew_is_evened_out_and_then_nothing_moves() {
+    let result = replay(skewed(0)).unwrap();
+    let [by_load, by_count] =
+        ["busiest_over_mean", "by_count"].map(|name| result[name].as_f64().unwrap());
+    assert!(by_load < 1.12 && by_load < by_count, "{result}");
+    assert_eq!(result["moves_per_hour"], 0.0);
+}
+
+#[test]
+fn a_minute_is_scored_before_the_planner_sees_it() {
+    for start in 15..20 {
+        let result = replay(skewed(start)).unwrap();
+        // The planner reacts to the second sample at the earliest.
+        if start >= 18 {
+            assert_eq!(result["busiest_over_mean"], result["by_count"]);
+        }
+        assert!(result["busiest_over_mean"].as_f64() <= result["by_count"].as_f64(), "{result}");
+    }
+}
+
+#[test]
+fn files_from_spreadsheets_give_the_same_result() {
+    let plain = "key,1,2\na,0,1500\nb,2,499.5\nc,1,0.5\n";
+    let expected = replay(plain).unwrap();
+    assert_eq!(expected["lower_bound"], 3.0);
+    for file in [
+        "\u{feff}key;1;2\r\n\r\na;;1.500\r\nb;2;499,5\r\n;;\r\nc;1;0,5",
+        "sep=,\nkey,1,2,\n\"a\",0,\"1,500\",\nb, 2, 499.5,\nc,1,5E-1,\n",
+        "Calls\rkey\t1\t2\ra\t0\t1 500\rb\t2\t499.5\rc\t1\t.5\r",
+    ] {
+        assert_eq!(replay(file).unwrap(), expected, "{file:?}");
+    }
+    let utf16: Vec<u8> =
+        format!("\u{feff}{plain}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    assert_eq!(replay(utf16).unwrap(), expected);
+}
+
+#[test]
+fn errors_name_the_row_and_the_column() {
+    for (file, expected) in [
+        ("key,1,2\r\n\r\na,1,2\r\n\r\nb,1,x\r\n", "load.csv: row 5, column 3 is \"x\", must be"),
+        ("key,1\na,-1", "row 2, column 2 is \"-1\""),
+        ("key,1\na,NaN", "row 2, column 2 is \"NaN\""),
+        ("key,1\na,\u{1b}", "is \"\\u{1b}\""),
+        ("key;1\na;1,234", "row 2, column 2 is \"1,234\", which is ambiguous"),
+        ("key,1,2\na,1", "row 2, column 3 is missing"),
+        ("key,1\na,1,5", "row 2, column 3 has no heading"),
+        ("key,1\n", "a row per key"),
+        ("", "a header"),
+    ] {
+        let message = replay(file).unwrap_err();
+        assert!(message.contains(expected), "{message}");
+    }
+}
