@@ -64,8 +64,8 @@ impl Failover {
         let owner = |partition: u16| draft.partitions.get(usize::from(partition))?.owner;
         for (index, member) in census.members.iter().enumerate() {
             let own = || member.failing().filter(|it| !it.is_partial).map(|it| it.partition);
-            let owned = (member.view.partitions.len() as usize).min(MAX_FAILING);
-            is_broken.push(2 * own().count() > owned);
+            let reportable = (member.view.partitions.len() as usize).min(MAX_FAILING);
+            is_broken.push(2 * own().count() > reportable);
             failing.extend(own().filter(|it| owner(*it) == Some(index)).map(|it| (it, index)));
         }
         let has_work = |it: &&Worker<'_>| !it.view.partitions.is_empty();

@@ -23,8 +23,8 @@ pub(super) fn changed(
     let too_hot: PartitionSet = too_hot.iter().filter_map(|it| u16::try_from(*it).ok()).collect();
     let sets: BTreeMap<_, _> = plan.shares.iter().map(|it| (it.worker, &it.partitions)).collect();
     let causes = [Cause::Load, Cause::Failure].map(|cause| {
-        let moved = moves.iter().filter(|it| it.cause == cause);
-        (cause, moved.map(|it| it.partition).collect::<PartitionSet>())
+        let affected = moves.iter().filter(|it| it.cause == cause);
+        (cause, affected.map(|it| it.partition).collect::<PartitionSet>())
     });
     let parts = census.members.iter().filter_map(|member| {
         let set = *sets.get(&member.view.id)?;
@@ -36,8 +36,9 @@ pub(super) fn changed(
         let arriving = set.difference(&member.view.partitions);
         let arriving = arriving.lowest(u32::try_from(MAX_LOADS).unwrap_or(u32::MAX));
         let loads = arriving.iter().filter_map(|it| Some((it, *plan.loads.get(&it)?))).collect();
-        let causes = causes.iter().map(|(cause, moved)| (*cause, moved.intersection(&arriving)));
-        let causes = causes.filter(|(_, moved)| !moved.is_empty()).collect();
+        let causes =
+            causes.iter().map(|(cause, affected)| (*cause, affected.intersection(&arriving)));
+        let causes = causes.filter(|(_, affected)| !affected.is_empty()).collect();
         let part = Part { partitions: set.clone(), too_hot, causes, unit: plan.unit, loads };
         Some((member.view.id, part.encode()))
     });
