@@ -185,7 +185,11 @@ impl Command {
 
 impl RegistryArguments {
     fn config(&self, name: &str, interval: Duration) -> Result<Config, ConfigError> {
-        Config::new(name, interval)?.with_gap(self.gap)?.with_prefix(&self.keys.prefix)
+        self.apply(Config::new(name, interval)?)
+    }
+
+    fn apply<S>(&self, config: Config<S>) -> Result<Config<S>, ConfigError> {
+        config.with_gap(self.gap)?.with_prefix(&self.keys.prefix)
     }
 }
 

@@ -12,11 +12,13 @@
 
 mod alarm;
 mod backoff;
+mod crashes;
 mod each;
 mod keeper;
 mod limits;
 mod lines;
 mod link;
+mod load;
 mod place;
 mod processes;
 mod program;
@@ -31,7 +33,7 @@ use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
 use clap::ValueEnum;
-use n_and_i::{Config, Partitions};
+use n_and_i::{Config, Lease, Partitions};
 use rustix::process::Signal;
 
 use crate::escape;
@@ -54,6 +56,7 @@ const TIME_TO_KILL: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(crate) struct Exec {
     pub(crate) group: Group,
+    pub(crate) balances_load: bool,
     pub(crate) place: Place,
     pub(crate) stop: Signal,
     pub(crate) restart: Restart,
@@ -101,7 +104,7 @@ pub(crate) async fn run(exec: Exec) -> io::Result<ExitCode> {
     };
     match exec.group.clone() {
         Group::Pairs(config) => {
-            worker::run(&exec, config, |lease| {
+            worker::run(&exec, config, |_| &[], |lease| {
                 vec![("N_AND_I_I", lease.i().to_string()), ("N_AND_I_N", lease.n().to_string())]
             })
             .await
@@ -110,7 +113,7 @@ pub(crate) async fn run(exec: Exec) -> io::Result<ExitCode> {
             let count = config.group().partitions().unwrap_or_default().to_string();
             let release_after = config.group().time_to_finish() + TIME_TO_KILL;
             let config = config.with_time_to_finish(release_after);
-            worker::run(&exec, config, move |lease| {
+            worker::run(&exec, config, Lease::partitions, move |lease| {
                 let owned: Vec<_> = lease.partitions().iter().map(i32::to_string).collect();
                 vec![
                     ("N_AND_I_PARTITIONS", owned.join(",")),

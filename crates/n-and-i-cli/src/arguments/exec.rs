@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::{Args, ValueHint};
-use n_and_i::Config;
+use n_and_i::{Config, ConfigError};
 use rustix::process::Signal;
 
 use crate::arguments::{
@@ -70,6 +70,14 @@ pub(super) struct ExecArguments {
     /// Owner lookups and inspect return this address. exec does not listen on it or connect to it.
     #[arg(long, value_hint = ValueHint::Other, requires = "partitions")]
     address: Option<String>,
+    /// With --partitions, place partitions by load and weight, and move them away from a program that keeps crashing
+    ///
+    /// The group shares by count until all its workers have this option or --weight.
+    #[arg(long, requires = "partitions")]
+    load_balancing: bool,
+    /// With --partitions, this worker's relative capacity, such as 2 for a double share; implies --load-balancing
+    #[arg(long, value_hint = ValueHint::Other, allow_negative_numbers = true, requires = "partitions")]
+    weight: Option<u32>,
     #[command(flatten)]
     registry: RegistryArguments,
     /// The program and its arguments
@@ -103,6 +111,7 @@ Environment of the program:
   N_AND_I_I, N_AND_I_N     without --partitions, it owns the tasks with task % n == i
   N_AND_I_TOKEN            the fencing token, which increases with each owner of a task
   N_AND_I_DRAIN_SECONDS    the minimum grace period after the stop signal, such as 0.75
+  N_AND_I_LOAD_FILE        where to append load reports: lines of a partition and an amount, such as 3 1500
 
 The program's output is passed through, and its standard input is empty.
 
@@ -110,6 +119,7 @@ With --json-lines, only N_AND_I_PARTITION_COUNT is set, and the program
   reads   {\"type\":\"gained\",\"partition\":3,\"token\":42}
   reads   {\"type\":\"lost\",\"partition\":3,\"token\":42,\"id\":17,\"drain_seconds\":9.5}
   writes  {\"type\":\"released\",\"partition\":3,\"id\":17}
+  writes  {\"type\":\"load\",\"partition\":3,\"amount\":1500}
 Output lines that do not start with { are passed through.
 
 Exit codes:
@@ -140,33 +150,42 @@ impl ExecArguments {
                 "each needs partitions, one for each program: write --each --partitions 16";
             return Err(usage_error("exec", message));
         }
-        let group = self.registry.config(&self.name, self.interval).and_then(|config| {
-            Ok(match self.sharing.partitions {
-                Some(count) => {
-                    let mut config = config.with_partitions(count)?;
-                    if let Some(address) = &self.address {
-                        config = config.with_address(address)?;
-                    }
-                    let at_most = self.time_to_finish.unwrap_or(config.group().time_to_finish());
-                    let config = config.with_time_to_finish(at_most);
-                    if self.each {
-                        Group::Each(config)
-                    } else if self.json_lines {
-                        Group::Lines(config)
-                    } else {
-                        Group::Partitions(config)
-                    }
-                }
-                None => Group::Pairs(config),
-            })
-        });
-        let group = group.map_err(|error| config_error("exec", &error))?;
+        let group = self.group().map_err(|error| config_error("exec", &error))?;
+        let balances_load = self.balances_load();
         let store = self.store.store("exec")?;
         check_sharing("exec", Some(&store), self.sharing.partitions, "--partitions 251")?;
         let old = self.moved.check(&store, group.group())?;
         let place = Place { store, old };
         let ((_, stop), restart) = (self.stop_signal, self.restart);
-        Ok(Exec { group, place, stop, restart, words: self.program })
+        Ok(Exec { group, balances_load, place, stop, restart, words: self.program })
+    }
+
+    fn balances_load(&self) -> bool {
+        self.load_balancing || self.weight.is_some()
+    }
+
+    fn group(&self) -> Result<Group, ConfigError> {
+        let pairs = self.registry.config(&self.name, self.interval)?;
+        let mut config = match self.sharing.partitions {
+            None => return Ok(Group::Pairs(pairs)),
+            Some(1) => self.registry.apply(Config::singleton(&self.name, self.interval)?)?,
+            Some(count) => pairs.with_partitions(count)?,
+        };
+        if let Some(address) = &self.address {
+            config = config.with_address(address)?;
+        }
+        if self.balances_load() {
+            config = config.with_weight(self.weight.unwrap_or(1))?;
+        }
+        let at_most = self.time_to_finish.unwrap_or(config.group().time_to_finish());
+        let config = config.with_time_to_finish(at_most);
+        Ok(if self.each {
+            Group::Each(config)
+        } else if self.json_lines {
+            Group::Lines(config)
+        } else {
+            Group::Partitions(config)
+        })
     }
 }
 

@@ -18,9 +18,11 @@ use tokio::task::yield_now;
 use tokio::time::sleep;
 
 use crate::exec::alarm::{earlier, kill_margin};
+use crate::exec::crashes::{Crashes, RunEvent};
 use crate::exec::keeper::Order;
 use crate::exec::limits::explain_keeper;
 use crate::exec::link::{NEVER, Notice, Notices, below, parent_socket};
+use crate::exec::load::{LOAD_FILE, LoadFile};
 use crate::exec::processes::{KILL_RETRY_DELAY, Processes};
 use crate::exec::program::End;
 use crate::exec::worker::forward_stop_requests;
@@ -41,6 +43,7 @@ pub(super) async fn run(exec: &Exec, config: Config<Partitions>) -> io::Result<E
         poll_interval,
         time_to_finish,
         handle: peers.handle(),
+        load_file: LoadFile::open(exec, peers.handle())?,
         processes,
         may_have_orphans: Cell::default(),
         turn: Mutex::default(),
@@ -78,6 +81,7 @@ struct Keepers<'a> {
     /// A program's maximum grace period.
     time_to_finish: Duration,
     handle: Handle,
+    load_file: LoadFile,
     processes: RefCell<Processes>,
     /// Whether a keeper may have left orphans since the last sweep.
     may_have_orphans: Cell<bool>,
@@ -106,6 +110,7 @@ const KILLED: End = End { code: 128 + 9, refusal: None };
 #[serde(untagged)]
 enum KeeperMessage {
     Notice(Notice),
+    Run(RunEvent),
     /// The final message. `None` if the program should restart when the partition is owned again.
     Ended(Option<End>),
 }
@@ -156,7 +161,8 @@ impl Keepers<'_> {
             is_stopping: self.is_stopping.get(),
         };
 
-        let (command, socket) = below(KEEPER)?;
+        let (mut command, socket) = below(KEEPER)?;
+        command.command_mut().env(LOAD_FILE, &self.load_file.path);
         let (words, orders) = socket.into_split();
         let mut words = BufReader::new(words).lines();
         let pid = self.processes.borrow_mut().start_independent(command)?;
@@ -170,6 +176,8 @@ impl Keepers<'_> {
             end: Some(KILLED),
             is_done: false,
         };
+        let mut crashes = Crashes::new(self.handle.clone());
+        crashes.add(number);
         let mut last_sent = None;
         loop {
             // Subscribe before reading the state, to avoid a lost wake-up.
@@ -191,6 +199,7 @@ impl Keepers<'_> {
                     let Ok(Some(word)) = word else { break };
                     match serde_json::from_str(&word)? {
                         KeeperMessage::Notice((_, group)) => keeper.group = Pid::from_raw(group),
+                        KeeperMessage::Run(event) => crashes.record(event),
                         KeeperMessage::Ended(end) => (keeper.end, keeper.is_done) = (end, true),
                     }
                 }

@@ -58,6 +58,8 @@ pub(super) async fn run(exec: &Exec, config: &Config<Partitions>) -> io::Result<
         ("N_AND_I_PARTITIONS", number),
         ("N_AND_I_PARTITION_COUNT", count),
     ];
+    // A full socket loses the event, which only delays the report of a crash loop.
+    let forward = |notices: &Notices<'_>, event| _ = notices.send(&event);
     // An error-level span identifies the keeper at every log level.
     let span = tracing::error_span!("exec", partition = first.partition);
     tokio::select! {
@@ -66,7 +68,7 @@ pub(super) async fn run(exec: &Exec, config: &Config<Partitions>) -> io::Result<
             program.processes.kill_all().await;
             Ok(ExitCode::FAILURE)
         }
-        end = program.run(&held, &owned).instrument(span) => {
+        end = program.run(&held, &owned, forward).instrument(span) => {
             program.report(end.as_ref());
             Ok(ExitCode::SUCCESS)
         }

@@ -16,6 +16,7 @@ use std::process::ExitCode;
 use n_and_i::{Config, Partitions, boot_time};
 
 use crate::exec::link::{Notices, parent_socket};
+use crate::exec::processes::Processes;
 use crate::exec::worker::forward_stop_requests;
 use crate::exec::{Exec, TIME_TO_KILL, conclude};
 use runner::Runner;
@@ -25,8 +26,7 @@ use shared::Shared;
 pub(super) async fn run(exec: &Exec, config: Config<Partitions>) -> io::Result<ExitCode> {
     let mut socket = parent_socket()?;
     let (mut orders, notices) = socket.split();
-    let shared = Shared::new(config.group());
-    let mut runner = Runner::new(exec, &shared, Notices::new(notices))?;
+    let processes = Processes::adopt()?;
     // The machine enforces the time to finish. If this thread hangs, the supervisor's deadline is up to a lease later.
     // The library's own timeout must come after both.
     let margin = 2 * config.group().interval() + TIME_TO_KILL;
@@ -36,6 +36,8 @@ pub(super) async fn run(exec: &Exec, config: Config<Partitions>) -> io::Result<E
         return Ok(ExitCode::SUCCESS);
     };
     let handle = peers.handle();
+    let shared = Shared::new(exec.group.group(), &handle);
+    let mut runner = Runner::new(exec, &shared, Notices::new(notices), processes);
     let stop = || {
         shared.update(|machine| machine.handle_stop(boot_time()));
         handle.stop();

@@ -14,6 +14,7 @@ use tokio::time::{self, sleep};
 
 use crate::exec::alarm::alarm;
 use crate::exec::backoff::Backoff;
+use crate::exec::crashes::RunEvent;
 use crate::exec::link::{NEVER, Notices, ROLE};
 use crate::exec::processes::Processes;
 use crate::exec::{CANNOT_START, Exec, MOVED_FROM_URL, NOT_FOUND, Restart, exit_code, limits};
@@ -112,6 +113,7 @@ impl<'a> Program<'a> {
         &mut self,
         ownership: &impl Ownership,
         owned: &Variables,
+        mut observe: impl FnMut(&Notices<'_>, RunEvent),
     ) -> Option<End> {
         loop {
             tokio::select! {
@@ -120,6 +122,7 @@ impl<'a> Program<'a> {
                 () = self.backoff.wait() => {}
             }
             let started = time::Instant::now();
+            observe(&self.notices, RunEvent::Started);
             let exit = match self.serve(ownership, owned).await {
                 Ok(exit) => exit,
                 Err(error) => return Some(refused(&limits::explain_program(error, owned))),
@@ -130,6 +133,7 @@ impl<'a> Program<'a> {
                 return Some(End { code: exit_code(exit), refusal: None });
             }
             if by_itself {
+                observe(&self.notices, RunEvent::exited(exit, started.elapsed()));
                 let pause = self.backoff.schedule(started.elapsed());
                 tracing::warn!(%exit, delay = ?pause, "program ended by itself, to be started again");
             }

@@ -8,7 +8,9 @@ use n_and_i::{Config, Lease, Peers};
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::ReadHalf;
 
+use crate::exec::crashes::Crashes;
 use crate::exec::link::{Notices, parent_socket};
+use crate::exec::load::{LOAD_FILE, LoadFile};
 use crate::exec::program::{End, Program, Variables};
 use crate::exec::{Exec, conclude};
 
@@ -16,6 +18,7 @@ use crate::exec::{Exec, conclude};
 pub(super) async fn run<S>(
     exec: &Exec,
     config: Config<S>,
+    partitions: fn(&Lease<S>) -> &[i32],
     owned: impl Fn(&Lease<S>) -> Variables,
 ) -> io::Result<ExitCode> {
     let mut socket = parent_socket()?;
@@ -26,12 +29,14 @@ pub(super) async fn run<S>(
         return Ok(ExitCode::SUCCESS);
     };
     let handle = peers.handle();
+    let load_file = LoadFile::open(exec, handle.clone())?;
+    let owned = |lease: &_| [owned(lease), vec![(LOAD_FILE, load_file.path.clone())]].concat();
     let stop = || {
         is_stopping.set(true);
         handle.stop();
     };
     let work = async {
-        let end = serve(&mut program, &mut peers, owned).await;
+        let end = serve(&mut program, &mut peers, partitions, owned).await;
         let code = end.map_or(ExitCode::SUCCESS, |end| conclude(exec, &end));
         // Leave the group, unless already stopping: a second request would cut the shutdown short.
         if !is_stopping.get() {
@@ -61,13 +66,17 @@ pub(super) async fn forward_stop_requests(mut orders: ReadHalf<'_>, stop: impl F
 async fn serve<S>(
     program: &mut Program<'_>,
     peers: &mut Peers<S>,
+    partitions: fn(&Lease<S>) -> &[i32],
     owned: impl Fn(&Lease<S>) -> Variables,
 ) -> Option<End> {
+    let mut crashes = Crashes::new(peers.handle());
     while let Some(change) = peers.next().await {
         // No program runs.
         peers.finished();
-        if let Some(lease) = change.lease()
-            && let Some(end) = program.run(&lease, &owned(&lease)).await
+        let lease = change.lease();
+        crashes.assign(lease.as_ref().map_or(&[], partitions));
+        if let Some(lease) = lease
+            && let Some(end) = program.run(&lease, &owned(&lease), |_, event| crashes.record(event)).await
         {
             return Some(end);
         }

@@ -21,10 +21,11 @@ pub(super) enum Event {
 }
 
 /// A line from the program. Unknown fields are ignored.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Debug, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub(super) enum Message {
     Released { partition: i32, id: u64 },
+    Load { partition: i32, amount: f64 },
 }
 
 /// A line that starts like a message, but is none. Both fields are short and escaped.
@@ -104,7 +105,7 @@ mod tests {
     fn a_malformed_message_is_named_once() {
         let long = "{".repeat(65_536) + EXAMPLE;
         for (bytes, line, error) in [
-            (&br#"{"type":"load"}"#[..], r#"{"type":"load"}"#, "expected `released`"),
+            (&br#"{"type":"lode"}"#[..], r#"{"type":"lode"}"#, "expected `released`"),
             (br#"{"type":"released","partition":3}"#, ":3}", "missing field `id`"),
             (br#"{"type":"released","partition":3,"id":-1}"#, ":-1}", "`-1`"),
             (b"{\xff\x1b[2J", r"{\xff\x1b[2J", "invalid utf-8"),

@@ -13,6 +13,7 @@ use super::pipes::{Input, Output};
 use super::shared::Shared;
 use crate::exec::alarm::alarm;
 use crate::exec::backoff::Backoff;
+use crate::exec::crashes::RunEvent;
 use crate::exec::link::Notices;
 use crate::exec::processes::Processes;
 use crate::exec::program::{End, command, refused};
@@ -30,8 +31,9 @@ impl<'a> Runner<'a> {
         exec: &'a Exec,
         shared: &'a Shared,
         notices: Notices<'a>,
-    ) -> io::Result<Self> {
-        Ok(Self { exec, shared, notices, processes: Processes::adopt()? })
+        processes: Processes,
+    ) -> Self {
+        Self { exec, shared, notices, processes }
     }
 
     /// Runs the program until its final exit. Returns `None` after a shutdown between two runs.
@@ -44,6 +46,7 @@ impl<'a> Runner<'a> {
                 () = backoff.wait() => {}
             }
             let started = time::Instant::now();
+            self.shared.crashes.borrow_mut().record(RunEvent::Started);
             let exit = match self.run_once().await {
                 Ok(exit) => exit,
                 Err(error) => return Some(refused(&error)),
@@ -52,6 +55,7 @@ impl<'a> Runner<'a> {
             if self.shared.machine().is_stopping() || self.exec.restart == Restart::Never {
                 return Some(End { code: exit_code(exit), refusal: None });
             }
+            self.shared.crashes.borrow_mut().record(RunEvent::exited(exit, started.elapsed()));
             let delay = backoff.schedule(started.elapsed());
             tracing::warn!(%exit, ?delay, "program ended, to be started again");
         }
@@ -121,7 +125,13 @@ impl<'a> Runner<'a> {
     }
 
     fn apply(&self, message: Message) {
-        let Message::Released { partition, id } = message;
+        match message {
+            Message::Released { partition, id } => self.release(partition, id),
+            Message::Load { partition, amount } => self.shared.loads.borrow_mut().record(partition, amount),
+        }
+    }
+
+    fn release(&self, partition: i32, id: u64) {
         let Err(rejection) = self.shared.machine().handle_released(partition, id) else { return };
         let (error, expected) = match rejection {
             Rejection::NotHeld => ("the partition was not gained, or is already released", None),

@@ -4,25 +4,31 @@ use std::cell::{RefCell, RefMut};
 use std::convert::Infallible;
 use std::time::Duration;
 
-use n_and_i::{Group, Instant, Partition, boot_time};
+use n_and_i::{Group, Handle, Instant, Partition, boot_time};
 use tokio::sync::{Notify, oneshot};
 
 use super::machine::{Grant, Machine};
 use crate::exec::alarm::{earlier, kill_margin};
+use crate::exec::crashes::Crashes;
+use crate::exec::load::LoadReports;
 
 /// The machine, shared by the partition tasks and the runner.
 pub(super) struct Shared {
     machine: RefCell<Machine<Leased>>,
+    pub(super) crashes: RefCell<Crashes>,
+    pub(super) loads: RefCell<LoadReports>,
     /// Wakes the runner.
     pub(super) changed: Notify,
     kill_margin: Duration,
 }
 
 impl Shared {
-    pub(super) fn new(group: &Group) -> Self {
+    pub(super) fn new(group: &Group, handle: &Handle) -> Self {
         let drain_window = group.interval() / 4;
         Self {
             machine: RefCell::new(Machine::new(group.time_to_finish())),
+            crashes: RefCell::new(Crashes::new(handle.clone())),
+            loads: RefCell::new(LoadReports::new(handle.clone(), group.partitions().unwrap_or(0))),
             changed: Notify::new(),
             kill_margin: kill_margin(drain_window),
         }
@@ -52,6 +58,7 @@ impl Shared {
         let grant = Leased { partition, kill_margin: self.kill_margin, _release: release };
         let _guard = ExpiryGuard { shared: self, number };
         self.update(|machine| machine.handle_grant(number, grant));
+        self.crashes.borrow_mut().add(number);
         ended.await;
         self.update(|machine| machine.handle_revocation(boot_time(), number));
         let Err(_dropped) = released.await;
@@ -67,6 +74,7 @@ struct ExpiryGuard<'a> {
 
 impl Drop for ExpiryGuard<'_> {
     fn drop(&mut self) {
+        self.shared.crashes.borrow_mut().remove(self.number);
         self.shared.update(|machine| machine.handle_expiry(self.number));
     }
 }

@@ -1,0 +1,86 @@
+//! Reports a program that keeps crashing as failing work on each of its partitions.
+
+use std::collections::BTreeMap;
+use std::process::ExitStatus;
+use std::time::Duration;
+
+use n_and_i::{FailureReport, Handle};
+use serde::{Deserialize, Serialize};
+
+/// The length of a run after which the library regards work as recovered.
+const RECOVERY: Duration = Duration::from_secs(60);
+/// How many of the program's earlier crashes count against a partition that the worker has just been granted.
+const MAX_INHERITED: u32 = 10;
+
+/// The start of a program, or an exit that `exec` did not ask for.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum RunEvent {
+    Started,
+    Succeeded,
+    Crashed { error: String, after: Duration },
+}
+
+impl RunEvent {
+    pub(super) fn exited(exit: ExitStatus, after: Duration) -> Self {
+        if exit.success() {
+            Self::Succeeded
+        } else {
+            Self::Crashed { error: format!("program ended with {exit}"), after }
+        }
+    }
+}
+
+/// The consecutive crashes of one program.
+pub(super) struct Crashes {
+    handle: Handle,
+    partitions: BTreeMap<i32, Option<FailureReport>>,
+    count: u32,
+    /// The latest error, while the program waits for its restart.
+    error: Option<String>,
+}
+
+impl Crashes {
+    pub(super) fn new(handle: Handle) -> Self {
+        Self { handle, partitions: BTreeMap::new(), count: 0, error: None }
+    }
+
+    /// Adds a partition. If the program is in a crash loop, the partition fails at once, not several backoffs later.
+    pub(super) fn add(&mut self, partition: i32) {
+        let report = self.partitions.entry(partition).or_default();
+        if let Some(error) = self.error.as_ref().filter(|_| report.is_none()) {
+            let report = report.insert(self.handle.record_failure(partition, error));
+            (1..self.count.min(MAX_INHERITED)).for_each(|_| report.failed_again(error));
+        }
+    }
+
+    pub(super) fn remove(&mut self, partition: i32) {
+        self.partitions.remove(&partition);
+    }
+
+    /// Replaces the program's partitions by these, which are sorted.
+    pub(super) fn assign(&mut self, partitions: &[i32]) {
+        self.partitions.retain(|partition, _| partitions.binary_search(partition).is_ok());
+        for &partition in partitions {
+            self.partitions.entry(partition).or_default();
+        }
+    }
+
+    pub(super) fn record(&mut self, event: RunEvent) {
+        for (&partition, report) in &mut self.partitions {
+            match (&event, &mut *report) {
+                (RunEvent::Started, Some(report)) => report.restarted(),
+                (RunEvent::Started | RunEvent::Succeeded, _) => *report = None,
+                (RunEvent::Crashed { error, .. }, Some(report)) => report.failed_again(error),
+                (RunEvent::Crashed { error, .. }, None) => {
+                    *report = Some(self.handle.record_failure(partition, error));
+                }
+            }
+        }
+        (self.count, self.error) = match event {
+            RunEvent::Started => (self.count, None),
+            RunEvent::Succeeded => (0, None),
+            RunEvent::Crashed { error, after } if after >= RECOVERY => (1, Some(error)),
+            RunEvent::Crashed { error, .. } => (self.count.saturating_add(1), Some(error)),
+        };
+    }
+}

@@ -1,0 +1,121 @@
+//! Load reports from programs.
+//!
+//! Without JSON lines, the program writes lines such as `3 1500` to a pipe. Short writes to a pipe are atomic, so
+//! all of a worker's programs and their children share one. It needs no writable directory, and leaves no file behind.
+
+use std::io::{self, BufRead, BufReader, PipeWriter, Read};
+use std::os::fd::AsRawFd;
+use std::{mem, thread};
+
+use n_and_i::Handle;
+
+use crate::escape;
+use crate::exec::Exec;
+
+/// The environment variable with the path.
+pub(super) const LOAD_FILE: &str = "N_AND_I_LOAD_FILE";
+/// The longest report, including its newline.
+const LINE_BYTES: u64 = 512;
+
+/// Passes reports on to the library until it is dropped.
+pub(super) struct LoadFile {
+    pub(super) path: String,
+    _pipe: Option<PipeWriter>,
+}
+
+impl LoadFile {
+    /// Without load balancing, the path discards the reports, so that the same program runs in any group.
+    pub(super) fn open(exec: &Exec, handle: Handle) -> io::Result<Self> {
+        let Some(count) = exec.group.group().partitions().filter(|_| exec.balances_load) else {
+            return Ok(Self { path: "/dev/null".into(), _pipe: None });
+        };
+        let (reader, writer) = io::pipe()?;
+        let mut reports = LoadReports::new(handle, count);
+        thread::Builder::new().name("load".into()).spawn(move || {
+            read_lines(BufReader::new(reader), |line| reports.record_line(line))
+        })?;
+        Ok(Self { path: path_of(&writer)?, _pipe: Some(writer) })
+    }
+}
+
+fn path_of(pipe: &PipeWriter) -> io::Result<String> {
+    if cfg!(target_os = "linux") {
+        // This path also works in descendants that close their inherited descriptors.
+        let process = std::fs::canonicalize("/proc/self")?;
+        return Ok(format!("{}/fd/{}", process.display(), pipe.as_raw_fd()));
+    }
+    rustix::io::fcntl_setfd(pipe, rustix::io::FdFlags::empty())?;
+    Ok(format!("/dev/fd/{}", pipe.as_raw_fd()))
+}
+
+/// Delivers each line with its newline. Of a longer line than allowed, it delivers only the start.
+fn read_lines(mut input: impl BufRead, mut deliver: impl FnMut(&str)) -> io::Result<()> {
+    let mut line = Vec::new();
+    while input.by_ref().take(LINE_BYTES).read_until(b'\n', &mut line)? > 0 {
+        deliver(&String::from_utf8_lossy(&line));
+        if !line.ends_with(b"\n") {
+            input.skip_until(b'\n')?;
+        }
+        line.clear();
+    }
+    Ok(())
+}
+
+fn parse(line: &str) -> Option<(i32, f64)> {
+    let (partition, amount) = line.strip_suffix('\n')?.trim().split_once(char::is_whitespace)?;
+    Some((partition.parse().ok()?, amount.trim_start().parse().ok()?))
+}
+
+/// Records a program's reports. It warns about the first bad one only, because a program may report after each job.
+pub(super) struct LoadReports {
+    handle: Handle,
+    partitions: i32,
+    has_warned: bool,
+}
+
+impl LoadReports {
+    pub(super) fn new(handle: Handle, partitions: i32) -> Self {
+        Self { handle, partitions, has_warned: false }
+    }
+
+    /// The library checks the amount.
+    pub(super) fn record(&mut self, partition: i32, amount: f64) {
+        if (0..self.partitions).contains(&partition) {
+            self.handle.record_load(partition, amount);
+        } else {
+            let last = self.partitions - 1;
+            self.warn(format_args!("partition is {partition}, must be from 0 to {last}"));
+        }
+    }
+
+    fn record_line(&mut self, line: &str) {
+        match parse(line) {
+            Some((partition, amount)) => self.record(partition, amount),
+            None if line.trim().is_empty() => {}
+            None => self.warn(format_args!(
+                "line is {:?}, must be a partition and an amount, such as \"3 1500\"",
+                line.trim_end()
+            )),
+        }
+    }
+
+    fn warn(&mut self, error: std::fmt::Arguments<'_>) {
+        if !mem::replace(&mut self.has_warned, true) {
+            tracing::warn!(error = %escape::line(error), "load report ignored");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bad_line_does_not_affect_the_next() {
+        let long = format!("1 {} 2\n", "0".repeat(511));
+        let input = [b" 3\t 1.5e3\r\n\xff 1\n7\n1 2 3\n", long.as_bytes(), b"0 2\n4 1"].concat();
+        let mut reports = Vec::new();
+        read_lines(&input[..], |line| reports.push(parse(line))).unwrap();
+        assert_eq!(reports, [Some((3, 1500.0)), None, None, None, None, Some((0, 2.0)), None]);
+    }
+}
