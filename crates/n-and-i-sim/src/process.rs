@@ -3,8 +3,9 @@
 use std::fmt;
 
 use n_and_i::partitions::Era;
+use n_and_i::store::Store;
 use n_and_i::{Reason, partitions};
-use n_and_i_core::{AttemptId, Diagnostic, Instant, Lease, Timing, WorkerId};
+use n_and_i_core::{AttemptId, Diagnostic, Instant, Lease, ServerTime, Timing, WorkerId};
 
 use crate::clock::WorkerClock;
 use crate::server::{Answer, Envelope, Incarnation, Request};
@@ -146,6 +147,11 @@ pub(crate) trait Program {
 
     /// Whether the program's own checks have failed, which ends the run.
     fn has_failed(&self) -> bool {
+        false
+    }
+
+    /// Lets the program tamper with a store that has just answered. Returns whether the caller crashes.
+    fn on_answer(&mut self, _answer: &Answer, _store: &mut Store, _at: ServerTime) -> bool {
         false
     }
 

@@ -1,6 +1,7 @@
 //! The simulated server: its data, its clock and their faults.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::mem;
 
 use n_and_i::partitions::{self, Era, Says, Table};
 use n_and_i::store::{Counted, Refusal, Store};
@@ -14,6 +15,8 @@ const EPOCH_MICROS: i64 = 1_800_000_000_000_000;
 const NANOS_PER_MICRO: u64 = 1_000;
 /// How many past states a rollback may return to.
 const SNAPSHOTS: usize = 64;
+/// How many nanoseconds of writes a hidden rollback may lose: a tenth of the shortest simulated interval.
+const HIDDEN_LOSS: u64 = 25_000_000;
 
 /// One process in a worker slot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,6 +44,8 @@ pub(crate) struct Envelope {
     pub(crate) terms: Option<(Terms, Timing)>,
     /// The tag of the group, unless it is the simulated group.
     pub(crate) other_group: Option<Box<str>>,
+    /// Whether the request bypasses notes, plans and commands, as the script of `601fc46` does.
+    pub(crate) is_table_only: bool,
 }
 
 /// A request of any protocol.
@@ -87,7 +92,10 @@ pub(crate) struct Server {
     offset: i64,
     /// Changes with every restart and promotion.
     identity: u64,
-    snapshots: VecDeque<Store>,
+    /// Whether the lease table cannot see the identity.
+    pub(crate) hides_data_loss: bool,
+    /// The state before each recent write, and the write's true time.
+    snapshots: VecDeque<(Store, u64)>,
     keep_snapshots: bool,
     next_stamp: u128,
     /// The true times until which the server returns errors, and until which it stalls.
@@ -112,6 +120,7 @@ impl Server {
             other_groups: BTreeMap::new(),
             offset: EPOCH_MICROS + phase,
             identity: 0,
+            hides_data_loss: false,
             snapshots: VecDeque::new(),
             keep_snapshots,
             next_stamp: 0,
@@ -141,7 +150,7 @@ impl Server {
         &mut self,
         now: u64,
         (terms, timing): (Terms, Timing),
-        Envelope { worker, other_group, .. }: Envelope,
+        Envelope { worker, other_group, is_table_only, .. }: Envelope,
         request: Request,
     ) -> Option<(AttemptId, Answer)> {
         if now < self.refuses_until {
@@ -155,7 +164,7 @@ impl Server {
                 Request::Release(_) => None,
             };
         }
-        self.keep_snapshot();
+        self.keep_snapshot(now);
         let (at, server) = (self.time(now), self.identity);
         let failed = |refusal: Refusal| Answer::Failed(refusal.failure(at));
         match request {
@@ -185,11 +194,29 @@ impl Server {
                         let table = self.other_groups.entry(tag).or_default();
                         Table::answer(table, terms.into(), &request, at, Some(server.into()))
                     }
+                    None if is_table_only => self.lease_without_notes(now, terms, &request),
                     None => self.lease(now, terms, &request),
                 };
                 Some((attempt, Answer::Leased(Box::new(answer))))
             }
         }
+    }
+
+    fn lease_without_notes(&mut self, now: u64, terms: Terms, request: &partitions::Request) -> partitions::Answer {
+        // Swaps everything but the leases.
+        let swap = |one: &mut Store, other: &mut Store| {
+            mem::swap(one, other);
+            mem::swap(&mut one.table, &mut other.table);
+            mem::swap(&mut one.counted, &mut other.counted);
+        };
+        let mut aside = Store::new(terms);
+        swap(&mut self.store, &mut aside);
+        let mut answer = self.lease(now, terms, request);
+        swap(&mut self.store, &mut aside);
+        if let partitions::Answer::Renewed(renewed) = &mut answer {
+            renewed.version = None;
+        }
+        answer
     }
 
     fn lease(
@@ -200,7 +227,7 @@ impl Server {
     ) -> partitions::Answer {
         let members = |store: &Store| store.table.as_ref().map_or(0, Table::members);
         let before = members(&self.store);
-        let server = Some(self.identity.into());
+        let server = (!self.hides_data_loss).then_some(self.identity.into());
         let answer = self.store.lease(self.time(now), server, terms, request);
         match &answer {
             partitions::Answer::Renewed(renewed) => {
@@ -225,12 +252,12 @@ impl Server {
         self.era.filter(|_| is_behind).map(|(_, since)| since)
     }
 
-    fn keep_snapshot(&mut self) {
+    fn keep_snapshot(&mut self, now: u64) {
         if self.keep_snapshots {
             if self.snapshots.len() == SNAPSHOTS {
                 self.snapshots.pop_front();
             }
-            self.snapshots.push_back(self.store.clone());
+            self.snapshots.push_back((self.store.clone(), now));
         }
     }
 
@@ -252,9 +279,12 @@ impl Server {
     }
 
     /// Fails over to a replica that lags by this many writes.
-    pub(crate) fn roll_back(&mut self, writes: usize) {
-        let kept = self.snapshots.len().saturating_sub(writes);
-        if let Some(store) = self.snapshots.get(kept) {
+    pub(crate) fn roll_back(&mut self, now: u64, writes: usize) {
+        let mut kept = self.snapshots.len().saturating_sub(writes);
+        if self.hides_data_loss {
+            kept = kept.max(self.snapshots.partition_point(|(_, time)| time + HIDDEN_LOSS < now));
+        }
+        if let Some((store, _)) = self.snapshots.get(kept) {
             self.store = store.clone();
             self.snapshots.truncate(kept);
         }

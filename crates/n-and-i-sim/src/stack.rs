@@ -8,8 +8,10 @@
 //! | something that a task does | `task.rs` |
 //! | something that a request handler does | `requests.rs` |
 //! | an operation | `OPERATIONS` in `release.rs` |
+//! | damage to plans or notes | `ACTS` in `sabotage.rs` |
 //! | a documented limit of the guarantees | `history.rs` |
 
+mod balancing;
 mod catalog;
 mod consumer;
 mod deployment;
@@ -19,6 +21,7 @@ mod pod;
 mod profile;
 mod release;
 mod requests;
+mod sabotage;
 mod search;
 mod task;
 mod watchdog;
@@ -59,9 +62,17 @@ fn simulate(seed: u64, trace: bool) -> Run {
         .with_weather(random.pick(&[3, 8, 24]), 1);
     // Later than any shutdown may take, so that the world does not hide one that hangs.
     scenario.to_finish = Duration::from_secs(120);
+    // A server that hides a failover must not also set its clock back.
+    let occurs = |fault| scenario.faults.rate(fault) > 0.0;
+    let may_hide = !(occurs(Fault::Rollback) && (occurs(Fault::ClockStep) || occurs(Fault::SmallStep)));
+    let hides_data_loss = random.chance(0.15) && may_hide;
     let ledger = SharedLedger::default();
     let deployment = Deployment::new(&scenario, ledger.clone(), random, trace);
-    let outcome = World::new(deployment, &scenario, seed, trace).run();
+    let mut world = World::new(deployment, &scenario, seed, trace);
+    if hides_data_loss {
+        world.hide_data_loss();
+    }
+    let outcome = world.run();
     let (violation, mut coverage) = ledger.lock().finish();
     coverage.extend(outcome.faults.iter().map(|(fault, count)| (fault.as_str(), *count)));
     let violation = violation.or(outcome.violation.map(|violation| violation.to_string()));

@@ -10,7 +10,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use event_listener::{Event, EventListener};
-use n_and_i_core::Instant;
+use n_and_i_core::{Instant, WorkerId};
 
 /// An async runtime's timer and clock. The adapter crates implement it. To support another executor:
 ///
@@ -43,6 +43,12 @@ pub trait Runtime: Send + Sync + 'static {
     /// [`DrainWindow`](crate::DrainWindow) or [run](crate::Peers::run) work. They may do so on any
     /// thread, within any executor.
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + Send;
+
+    /// Replaces a worker's random id, so that a seed determines a simulation. Not part of the public API.
+    #[doc(hidden)]
+    fn simulated_id(&self) -> Option<WorkerId> {
+        None
+    }
 }
 
 /// Several workers can share a runtime that cannot be cloned.

@@ -22,6 +22,8 @@ pub(crate) struct SimulatedRegistry {
     tag: Arc<str>,
     server: usize,
     keeps_leases: bool,
+    /// See [`Envelope::is_table_only`].
+    pub(crate) is_table_only: bool,
     connection: Arc<Mutex<Connection>>,
 }
 
@@ -37,7 +39,7 @@ struct Connection {
 
 impl SimulatedRegistry {
     pub(crate) fn new(id: WorkerId, group: &Group, keeps_leases: bool) -> Self {
-        Self { id, tag: group.tag().into(), server: 0, keeps_leases, connection: Arc::default() }
+        Self { id, tag: group.tag().into(), server: 0, keeps_leases, is_table_only: false, connection: Arc::default() }
     }
 
     /// Returns the same process's registry on another server.
@@ -62,7 +64,7 @@ impl SimulatedRegistry {
 
     /// Replaces a driver's random ID with one that depends only on the seed.
     fn stable_id(&self, worker: WorkerId) -> WorkerId {
-        // Already stable: a successor registers under the ID that the server handed over.
+        // Already stable: the runtime has chosen the ID, or the server has handed it over.
         if worker.as_u128().trailing_zeros() >= 64 {
             return worker;
         }
@@ -74,16 +76,11 @@ impl SimulatedRegistry {
         WorkerId::from_u128(self.id.as_u128() | (index as u128) << 80)
     }
 
-    /// Reverses [`Self::stable_id`], so that a driver recognizes itself in a view.
-    fn random_id(&self, stable: WorkerId) -> WorkerId {
-        let known = self.connection().random_ids.clone();
-        known.into_iter().find(|&id| self.stable_id(id) == stable).unwrap_or(stable)
-    }
-
     fn envelope(&self, group: &Group, worker: WorkerId) -> Envelope {
         Envelope {
             worker: self.stable_id(worker),
             server: self.server,
+            is_table_only: self.is_table_only,
             terms: Some((group.terms(), group.timing())),
             other_group: (group.tag() != &*self.tag).then(|| group.tag().into()),
         }
@@ -159,25 +156,13 @@ impl Registry for SimulatedRegistry {
     async fn view(
         &self,
         group: &Group,
-        mut request: ViewRequest,
+        request: ViewRequest,
     ) -> Result<ViewReply, RegistrationError> {
-        let translate = |worker: &mut WorkerId| *worker = self.stable_id(*worker);
-        match &mut request {
-            ViewRequest::Publish { worker, .. }
-            | ViewRequest::Report { worker, .. }
-            | ViewRequest::Command { worker, .. }
-            | ViewRequest::ReadPart { worker } => translate(worker),
-            ViewRequest::Propose(proposal) => proposal.workers_mut().for_each(translate),
-            _ => {}
+        if self.is_table_only {
+            return Err(RegistrationError::NotExecuted("simulated".into()));
         }
         let send = |attempt| server::Request::View { attempt, request: Box::new(request) };
         match self.exchange(group, self.id, send).await {
-            Answer::Viewed(ViewReply::View(mut view)) => {
-                for worker in &mut view.workers {
-                    worker.id = self.random_id(worker.id);
-                }
-                Ok(ViewReply::View(view))
-            }
             Answer::Viewed(reply) => Ok(reply),
             other => Err(error(group, &other)),
         }

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use n_and_i::Runtime;
-use n_and_i_core::Instant;
+use n_and_i_core::{Instant, WorkerId};
 
 use crate::clock::WorkerClock;
 
@@ -32,6 +32,8 @@ impl TrueTime {
 pub struct Time {
     truth: TrueTime,
     clock: WorkerClock,
+    /// The id of the worker that has this value as its runtime.
+    id: Option<WorkerId>,
     timers: Arc<Mutex<Timers>>,
     notes: Arc<Mutex<Vec<String>>>,
 }
@@ -45,7 +47,14 @@ struct Timers {
 
 impl Time {
     pub(crate) fn new(truth: TrueTime, clock: WorkerClock) -> Self {
-        Self { truth, clock, timers: Arc::default(), notes: Arc::default() }
+        Self { truth, clock, id: None, timers: Arc::default(), notes: Arc::default() }
+    }
+
+    /// Returns the runtime for one of a process's workers. Plans contain worker ids, so these must not be random.
+    pub(crate) fn for_worker(&self, process: WorkerId, index: usize) -> Self {
+        // Counting down avoids the ids that the connection substitutes for random ones.
+        let id = WorkerId::from_u128(process.as_u128() | (0xffff - index as u128) << 80);
+        Self { id: Some(id), ..self.clone() }
     }
 
     /// Reads the member's clock, which may drift. Leases expire by this clock.
@@ -137,6 +146,10 @@ impl Runtime for Time {
 
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + Send {
         Self::sleep(self, duration)
+    }
+
+    fn simulated_id(&self) -> Option<WorkerId> {
+        self.id
     }
 }
 

@@ -3,17 +3,19 @@
 use std::time::Duration;
 
 use n_and_i::partitions::Era;
-use n_and_i_core::Timing;
+use n_and_i::store::Store;
+use n_and_i_core::{ServerTime, Timing};
 
 use super::ledger::SharedLedger;
 use super::pod::Pod;
 use super::release::{OPERATIONS, Operation, Release};
+use super::sabotage::Saboteur;
 use crate::Scenario;
 use crate::clock::WorkerClock;
 use crate::process::{Process, Program, Replica, Step};
 use crate::random::Random;
 use crate::rehearsal::{Time, TrueTime};
-use crate::server::Incarnation;
+use crate::server::{Answer, Incarnation};
 
 const SECOND: u64 = 1_000_000_000;
 
@@ -29,6 +31,7 @@ pub(super) struct Deployment {
     pace: u64,
     /// The world asks for this interval, unless a fault brings in another one.
     default_interval: Duration,
+    saboteur: Saboteur,
     true_time: TrueTime,
     ledger: SharedLedger,
     random: Random,
@@ -52,6 +55,7 @@ impl Deployment {
             misconfigured: random.pick(&[0.0, 0.0, 0.0, 0.2]),
             pace: random.pick(&[1, 3, 6]) * SECOND,
             default_interval: scenario.timing.interval(),
+            saboteur: Saboteur::new(ledger.clone(), random.fork()),
             true_time,
             ledger,
             random,
@@ -143,6 +147,10 @@ impl Program for Deployment {
 
     fn has_failed(&self) -> bool {
         self.ledger.lock().has_failed()
+    }
+
+    fn on_answer(&mut self, answer: &Answer, store: &mut Store, at: ServerTime) -> bool {
+        self.saboteur.act(answer, store, at)
     }
 
     fn on_weather(&mut self, storming: bool) {

@@ -3,16 +3,18 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_lite::future::or;
 use n_and_i::{
     Config, Group, Registered, RegistrationError, Registry, Request, discover, partitions,
 };
 use n_and_i_core::{AttemptId, Instant, WorkerId};
 use tokio::runtime::{Builder, Runtime};
 
+use super::balancing::report_and_drain;
 use super::consumer;
 use super::ledger::{Owner, SharedLedger};
 use super::profile::Loop;
-use super::release::Release;
+use super::release::{Balancing, Release};
 use super::requests;
 use super::task::Worker;
 use super::watchdog::Watchdog;
@@ -48,7 +50,8 @@ impl Pod {
             time.note(format!("{release:?}"));
         }
         let config = Config::new("service", release.interval).unwrap().with_gap(gap).unwrap();
-        let line = SimulatedRegistry::new(who.id(), config.group(), true);
+        let mut line = SimulatedRegistry::new(who.id(), config.group(), true);
+        line.is_table_only = release.is_released();
         let (new, old) = (line.on(release.server), release.moved_from.map(|old| line.on(old)));
         // With this event interval, one yield runs all spawned tasks until they are idle.
         let tokio = || Builder::new_current_thread().event_interval(100_000).build().unwrap();
@@ -83,17 +86,23 @@ impl Pod {
                 watchdog: self.watchdog.clone(),
                 random: Mutex::new(self.random.fork()),
                 failures: 0.into(),
+                is_broken: self.random.chance(release.consumer.broken_workers),
                 trace: self.trace,
             });
-            let (registry, time, config) =
-                (Arc::clone(&registry), self.time.clone(), config.clone());
+            let time = self.time.for_worker(self.id(), worker.owner.worker);
+            let (registry, config) = (Arc::clone(&registry), config.clone());
             let Some(count) = release.partitions else {
                 let (peers, driver) = discover(registry, time, config);
                 self.actor.add_worker(peers.handle(), driver, consumer::by_lease(peers, worker));
                 continue;
             };
             let mut config = config.with_partitions(count).unwrap();
-            config = config.with_address(requests::address(worker.owner)).unwrap();
+            if !release.is_released() {
+                config = config.with_address(requests::address(worker.owner)).unwrap();
+            }
+            if release.balancing == Balancing::ByLoad {
+                config = config.with_weight(self.random.pick(&[1, 1, 1, 2, 3])).unwrap();
+            }
             if let Some(standby) = release.standby {
                 config = config.with_standby(standby);
             }
@@ -103,11 +112,13 @@ impl Pod {
             let (peers, driver) = discover(registry, time, config);
             let handle = peers.handle();
             let consumer = consumer::by_partition(peers, Arc::clone(&worker));
-            self.actor.add_worker(
-                handle.clone(),
-                driver,
-                requests::beside(consumer, handle, worker),
-            );
+            self.actor.add_worker(handle.clone(), driver, async move {
+                if worker.release.is_released() {
+                    return consumer.await;
+                }
+                let service = requests::beside(consumer, handle.clone(), Arc::clone(&worker));
+                or(report_and_drain(&handle, &worker), service).await;
+            });
         }
     }
 

@@ -12,6 +12,10 @@ pub(super) struct Consumer {
     pub(super) long_jobs: f64,
     /// The probability that a job in a storm fails or panics.
     pub(super) failures: f64,
+    /// The probability that all of a worker's jobs fail in storms.
+    pub(super) broken_workers: f64,
+    /// The probability that a worker drains itself in an interval of a storm.
+    pub(super) drains: f64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -71,6 +75,8 @@ impl Consumer {
             gate: random.pick(Gate::CHOICES),
             long_jobs: random.pick(&[0.0, 0.02, 0.3]),
             failures: random.pick(&[0.0, 0.0, 0.005]),
+            broken_workers: random.pick(&[0.0, 0.0, 0.0, 0.3]),
+            drains: random.pick(&[0.0, 0.0, 0.05]),
         }
     }
 }

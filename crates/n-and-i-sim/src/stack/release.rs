@@ -20,7 +20,18 @@ pub(super) struct Release {
     pub(super) time_to_finish: Option<Duration>,
     pub(super) server: usize,
     pub(super) moved_from: Option<usize>,
+    pub(super) balancing: Balancing,
     pub(super) consumer: Consumer,
+}
+
+/// How a release divides partitions.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Balancing {
+    ByCount,
+    /// Each worker draws its weight.
+    ByLoad,
+    /// By count and like `601fc46`: no notes, plans, lookups or drains.
+    Released,
 }
 
 /// A name, and a function that edits the current release. Its second argument is the previous release.
@@ -32,6 +43,11 @@ pub(super) const OPERATIONS: &[Operation] = &[
     ("scale", |next, _, random| next.replicas = 1 + random.index(6)),
     ("new interval", |next, _, random| next.interval = interval(random)),
     ("new partition count", |next, _, random| next.partitions = partitions(random)),
+    ("load balancing on", |next, _, _| next.balancing = Balancing::ByLoad),
+    ("load balancing off", |next, _, _| next.balancing = Balancing::ByCount),
+    ("to or from 601fc46", |next, _, _| {
+        next.balancing = if next.is_released() { Balancing::ByLoad } else { Balancing::Released };
+    }),
     ("rollback", |next, previous, _| *next = *previous),
     ("next step of a move", |next, _, _| {
         if next.moved_from.take().is_none() {
@@ -56,8 +72,13 @@ impl Release {
                 .map(Duration::from_secs),
             server: 0,
             moved_from: None,
+            balancing: random.pick(&[Balancing::ByCount, Balancing::ByLoad, Balancing::ByLoad]),
             consumer: Consumer::generate(random),
         }
+    }
+
+    pub(super) fn is_released(&self) -> bool {
+        self.balancing == Balancing::Released
     }
 
     pub(super) fn uses(&self, server: usize) -> bool {
@@ -85,7 +106,7 @@ fn partitions(random: &mut Random) -> Option<i32> {
 impl fmt::Display for Release {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.partitions {
-            Some(count) => write!(f, "{count} partitions")?,
+            Some(count) => write!(f, "{count} partitions {:?}", self.balancing)?,
             None => f.write_str("pairs")?,
         }
         write!(f, ", {:?}, {:?}, server {}", self.interval, self.consumer.main_loop, self.server)?;

@@ -2,6 +2,7 @@
 
 use super::ledger::{Coverage, WORKER_INTERVALS};
 use super::release::OPERATIONS;
+use super::sabotage::ACTS;
 use super::simulate;
 use crate::Fault;
 
@@ -54,9 +55,19 @@ fn generated_services_keep_the_guarantees() {
         "reloads",
         "permits",
         "settled lookups",
+        "absurd loads",
+        "drains",
+        "refused drains",
+        "resumes",
+        "dead planners",
+        "plans with weights",
+        "plans without loss detection",
+        "plans beside 601fc46",
+        "plans after a move for load",
+        "plans after a move for failure",
     ];
-    for name in faults.chain(operations).chain(events) {
-        assert!(coverage.contains_key(name), "the search never reached {name:?}");
+    for name in faults.chain(operations).chain(ACTS.iter().map(|(name, _)| *name)).chain(events) {
+        assert!(coverage.get(name) > Some(&0), "the search never reached {name:?}");
     }
 }
 

@@ -31,6 +31,8 @@ pub(super) struct Worker {
     pub(super) watchdog: Option<Arc<Watchdog>>,
     pub(super) random: Mutex<Random>,
     pub(super) failures: AtomicU32,
+    /// Whether every job fails during storms.
+    pub(super) is_broken: bool,
     pub(super) trace: bool,
 }
 
@@ -97,7 +99,7 @@ impl Worker {
             job.commit();
             self.check(ownership.token() == token, "the token changed during a job");
         }
-        if self.chance_in_storm(consumer.failures) {
+        if self.chance_in_storm(if self.is_broken { 1.0 } else { consumer.failures }) {
             return self.inject_failure(task);
         }
         self.pause(ownership, interval + self.up_to(3 * interval)).await;

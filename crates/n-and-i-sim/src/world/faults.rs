@@ -17,6 +17,12 @@ pub(crate) struct Ambush {
 }
 
 impl<P: Program> World<P> {
+    /// Makes the servers unable to detect that they have lost writes.
+    #[cfg(test)]
+    pub(crate) fn hide_data_loss(&mut self) {
+        self.servers.iter_mut().for_each(|server| server.hides_data_loss = true);
+    }
+
     pub(super) fn happen(&mut self, fault: Fault) {
         self.happened[fault.number()] += 1;
         self.note(|| format!("fault: {fault}"));
@@ -42,9 +48,7 @@ impl<P: Program> World<P> {
             Fault::Crash => {
                 let struck = self.some_worker();
                 if let Some(number) = struck {
-                    // Replace the worker, unless it was already leaving permanently.
-                    self.workers[number].leaving.get_or_insert(Leaving::ToBeReplaced(None));
-                    self.crash(number);
+                    self.crash_and_replace(number);
                 }
                 struck
             }
@@ -82,6 +86,12 @@ impl<P: Program> World<P> {
         }
     }
 
+    /// Crashes a worker, and replaces it unless it was already leaving permanently.
+    pub(super) fn crash_and_replace(&mut self, number: usize) {
+        self.workers[number].leaving.get_or_insert(Leaving::ToBeReplaced(None));
+        self.crash(number);
+    }
+
     /// Injects a fault that targets no single worker.
     fn inject_server_fault(&mut self, fault: Fault) {
         let server = if P::SERVERS > 1 { self.random.index(P::SERVERS) } else { 0 };
@@ -107,7 +117,7 @@ impl<P: Program> World<P> {
             Fault::RestartEmpty => self.servers[server].restart_empty(),
             Fault::Rollback => {
                 let writes = self.random.index(self.servers[server].snapshots().max(1)) + 1;
-                self.servers[server].roll_back(writes);
+                self.servers[server].roll_back(self.now, writes);
             }
             Fault::ClockStep => {
                 let by = self.span(0.1, 4.0);

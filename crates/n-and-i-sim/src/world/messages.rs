@@ -69,6 +69,7 @@ impl<P: Program> World<P> {
         if self.servers[server].hand_offs > hand_offs {
             self.ambush_hand_off(worker);
         }
+        self.interfere(from, server, &answer);
         // The client sees a lost reply as a broken connection.
         let lost = self.meets(Fault::LostReply, worker);
         let unknown = match self.scenario.partitions {
@@ -78,6 +79,15 @@ impl<P: Program> World<P> {
         let answer = if lost { Answer::Failed(unknown) } else { answer };
         let time = self.now + self.delay(worker);
         self.at(time, Event::Answer(from, attempt, answer));
+    }
+
+    fn interfere(&mut self, from: Incarnation, server: usize, answer: &Answer) {
+        let at = self.servers[server].time(self.now);
+        let crashes = self.program.on_answer(answer, self.servers[server].store(), at);
+        let worker = &self.workers[from.worker];
+        if crashes && worker.who == from && worker.is_alive() && !worker.visits {
+            self.crash_and_replace(from.worker);
+        }
     }
 
     fn registered(&mut self, server: usize, worker: usize) {

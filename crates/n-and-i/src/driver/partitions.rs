@@ -34,6 +34,9 @@ pub(super) async fn drive<R: Registry, T: Runtime>(mut parts: Parts<R, T>) {
 }
 
 async fn new_id(runtime: &impl Runtime, worker: &mut Worker) -> WorkerId {
+    if let Some(id) = runtime.simulated_id() {
+        return id;
+    }
     let interval = worker.mailbox.group.interval();
     loop {
         match random() {
