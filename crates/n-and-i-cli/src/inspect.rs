@@ -10,6 +10,7 @@ mod name;
 mod owner;
 mod pairs;
 mod partitions;
+mod placement;
 mod report;
 mod similar;
 

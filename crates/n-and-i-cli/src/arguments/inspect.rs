@@ -55,7 +55,7 @@ pub(super) struct InspectArguments {
 const MORE: &str = r"States:
   absent    no worker has registered under this name
   starting  no worker has partitions yet; with pairs, fewer than two closed intervals are known
-  settled   every worker has its target number of partitions; with pairs, the last two intervals
+  settled   every worker has its share of the partitions; with pairs, the last two intervals
             have the same count and no worker has joined since
   changing  a rebalance is in progress
   flapping  the worker count changed direction at least twice in the last eight intervals
@@ -69,7 +69,11 @@ With --json:
   sharing, interval_ms  null if there is no group
   workers      with partitions: place (slot), name, address, partitions, for_ms (age of the
                assignment), is_spare (more workers than partitions), leaves (shutting down), gives
-               (number of partitions to release) and is_silent (no request for an interval)
+               (number of partitions to release), is_silent (no request for an interval) and
+               is_drained; with load balancing also weight, load and fair_share (both per second)
+  failing      work that keeps failing: partition, worker, count and error
+  placement    null without load balancing. by_count (null, or reason and text), hottest (partition,
+               worker, load, is_too_hot) and moves (partition, from, to, ago_ms, reason, text)
   move         only during a move away from here: phase (waiting or guarding) and how many workers
   standing_by  names of the standbys that wait for a hand-off
   ownerless    partitions without an owner, and the reason: free, place-kept (reserved for a

@@ -1,33 +1,41 @@
 //! Interprets the library's view of a lease table.
 
 mod analysis;
+mod summary;
 
 use std::time::Duration;
 
 use n_and_i::Terms;
 use n_and_i::partitions::{self, PartitionSet, Phase, View, WorkerView};
-use n_and_i::placement::Note;
+use n_and_i::placement::{Note, Summary};
 
 use crate::inspect::group::RECENT;
 use crate::inspect::report::{Member, Ownerless, OwnerlessReason};
 
 /// A snapshot of the lease table.
 #[derive(Debug)]
-pub(super) struct Leases(pub(super) View);
+pub(super) struct Leases {
+    view: View,
+    summary: Summary,
+}
 
 impl Leases {
+    pub(super) fn new(view: View) -> Self {
+        Self { summary: Summary::of(&view), view }
+    }
+
     pub(super) fn terms(&self) -> Terms {
-        public_terms(self.0.terms)
+        public_terms(self.view.terms)
     }
 
     /// Returns the parameters of refused workers that may still be running.
     pub(super) fn refused(&self) -> Vec<Terms> {
-        self.0.refused.iter().copied().map(public_terms).collect()
+        self.view.refused.iter().copied().map(public_terms).collect()
     }
 
     /// Returns the server's time in microseconds.
     fn now(&self) -> u64 {
-        self.0.at.as_micros()
+        self.view.at.as_micros()
     }
 
     fn micros(&self) -> u64 {
@@ -35,7 +43,7 @@ impl Leases {
     }
 
     fn with(&self, phase: Phase) -> impl Iterator<Item = &WorkerView> {
-        self.0.workers.iter().filter(move |worker| worker.phase == phase)
+        self.view.workers.iter().filter(move |worker| worker.phase == phase)
     }
 
     /// How many workers share the partitions.
@@ -45,24 +53,40 @@ impl Leases {
 
     /// Returns whether all workers are gone, so that the next one starts a new table.
     pub(super) fn is_expired(&self) -> bool {
-        self.0.workers.is_empty()
-            || self.now().saturating_sub(self.0.last_request.as_micros()) > 12 * self.micros()
+        self.view.workers.is_empty()
+            || self.now().saturating_sub(self.view.last_request.as_micros()) > 12 * self.micros()
     }
 
     /// Returns whether no worker has partitions yet.
     pub(super) fn is_starting(&self) -> bool {
-        !self.0.unknown.is_empty()
-            && self.0.workers.iter().all(|worker| worker.partitions.is_empty())
+        !self.view.unknown.is_empty()
+            && self.view.workers.iter().all(|worker| worker.partitions.is_empty())
     }
 
-    /// Returns whether every partition has a live owner and the counts differ by at most one.
+    /// Returns whether every partition has a live owner and no partition has yet to move.
     pub(super) fn is_settled(&self) -> bool {
         let is_at_target = |worker: &WorkerView| match worker.phase {
             Phase::Standby => true,
-            Phase::Member => worker.target == Some(worker.partitions.len()) && !worker.is_silent,
+            Phase::Member => self.has_its_share(worker) && !worker.is_silent,
             Phase::Leaving => false,
         };
-        self.ownerless().is_empty() && self.0.workers.iter().all(is_at_target)
+        self.ownerless().is_empty() && self.view.workers.iter().all(is_at_target)
+    }
+
+    fn has_its_share(&self, worker: &WorkerView) -> bool {
+        match self.planned(worker.id) {
+            Some(planned) => *planned == worker.partitions,
+            None => worker.target == Some(worker.partitions.len()),
+        }
+    }
+
+    /// Returns how many partitions the worker must release.
+    fn surplus(&self, worker: &WorkerView) -> u32 {
+        let owned = &worker.partitions;
+        match self.planned(worker.id) {
+            Some(planned) => owned.iter().map(|it| u32::from(!planned.contains(it))).sum(),
+            None => worker.target.map_or(0, |target| owned.len().saturating_sub(target)),
+        }
     }
 
     /// Returns the closed intervals in which the group must have had its current size, because no partition has
@@ -72,7 +96,7 @@ impl Leases {
         let is_certain = self.is_settled()
             && self.terms().partitions().is_some_and(|all| size <= all.unsigned_abs().into());
         let latest = self
-            .0
+            .view
             .workers
             .iter()
             .map(|worker| granted_millis(worker) / self.terms().interval_millis())
@@ -83,7 +107,7 @@ impl Leases {
 
     pub(super) fn members(&self) -> Vec<Member> {
         let owners =
-            (1..).zip(&self.0.workers).filter(|(_, worker)| worker.phase != Phase::Standby);
+            (1..).zip(&self.view.workers).filter(|(_, worker)| worker.phase != Phase::Standby);
         let mut members: Vec<_> = owners
             .map(|(place, worker)| Member {
                 place,
@@ -93,11 +117,10 @@ impl Leases {
                     .checked_sub(granted_millis(worker))
                     .filter(|_| !worker.partitions.is_empty()),
                 partitions: Some(list(&worker.partitions)),
-                is_spare: worker.target == Some(0),
+                is_spare: self.planned(worker.id).map_or(worker.target == Some(0), PartitionSet::is_empty),
                 leaves: worker.phase == Phase::Leaving,
-                gives: worker
-                    .target
-                    .map_or(0, |target| worker.partitions.len().saturating_sub(target)),
+                gives: self.surplus(worker),
+                share: self.share_of(worker.id),
                 is_silent: worker.is_silent,
             })
             .collect();
@@ -115,8 +138,8 @@ impl Leases {
 
     pub(super) fn ownerless(&self) -> Vec<Ownerless> {
         let free =
-            if self.0.vacancies > 0 { OwnerlessReason::PlaceKept } else { OwnerlessReason::Free };
-        let both = [(&self.0.unknown, OwnerlessReason::PerhapsLeased), (&self.0.free, free)];
+            if self.view.vacancies > 0 { OwnerlessReason::PlaceKept } else { OwnerlessReason::Free };
+        let both = [(&self.view.unknown, OwnerlessReason::PerhapsLeased), (&self.view.free, free)];
         let some = both.into_iter().filter(|(partitions, _)| !partitions.is_empty());
         some.map(|(partitions, reason)| Ownerless { partitions: list(partitions), reason })
             .collect()

@@ -11,6 +11,7 @@ use crate::inspect::group::{Closed, Open, RECENT, State, format_ranges};
 use crate::inspect::moving::Move;
 use crate::inspect::name::GroupName;
 use crate::inspect::owner::OwnerOf;
+use crate::inspect::placement::{Failing, Placement, Share};
 
 /// Serialized directly for `--json`, so the field names are public.
 #[derive(Debug, Default, Serialize)]
@@ -40,6 +41,8 @@ pub(super) struct Report {
     pub(super) standing_by: Vec<String>,
     /// Partitions that have no owner, by reason.
     pub(super) ownerless: Vec<Ownerless>,
+    pub(super) placement: Option<Placement>,
+    pub(super) failing: Vec<Failing>,
     /// Oldest first.
     pub(super) closed: Vec<Closed>,
     pub(super) server: Option<Server>,
@@ -72,6 +75,9 @@ pub(super) struct Member {
     pub(super) gives: u32,
     /// Whether the worker has sent no request for over an interval.
     pub(super) is_silent: bool,
+    /// `None` unless the worker balances by load.
+    #[serde(flatten)]
+    pub(super) share: Option<Share>,
 }
 
 impl fmt::Display for Member {
@@ -90,6 +96,9 @@ impl fmt::Display for Member {
         }
         if let Some(millis) = self.for_ms {
             write!(f, ", for {} s", millis / 1000)?;
+        }
+        if let Some(share) = &self.share {
+            write!(f, ", {share}")?;
         }
         if self.leaves {
             f.write_str(", leaves when its work there is finished")?;
@@ -255,6 +264,9 @@ impl fmt::Display for Report {
         }
         for some in &self.ownerless {
             row("no owner", some)?;
+        }
+        for (label, text) in self.placement.iter().flat_map(Placement::rows) {
+            row(label, &text)?;
         }
         if self.findings.is_empty() {
             row("findings", &"none")?;

@@ -5,6 +5,7 @@ mod group;
 mod leases;
 mod list;
 mod moves;
+mod placement;
 mod postgres;
 mod scripted;
 mod server;

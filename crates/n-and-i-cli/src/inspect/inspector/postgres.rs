@@ -164,7 +164,7 @@ async fn read_group(
                  dump with --exclude-schema=n_and_i",
             ));
         }
-        let leases = Leases(view);
+        let leases = Leases::new(view);
         analyzer.analyze_leases(report, &leases);
         analyzer.analyze_terms(report, leases.terms(), &leases.refused());
     }

@@ -4,6 +4,7 @@ use super::Leases;
 use crate::inspect::analyzer::{Analyzer, FLAPPING_REMEDY, NO_LOSS_DETECTION};
 use crate::inspect::group::{Open, State, is_flapping};
 use crate::inspect::moving::Move;
+use crate::inspect::placement;
 use crate::inspect::report::{Finding, Report};
 
 impl Analyzer {
@@ -37,9 +38,11 @@ impl Analyzer {
         } else {
             State::Changing
         });
-        if !leases.0.detects_data_loss {
+        if !leases.view.detects_data_loss {
             report.notes.push(NO_LOSS_DETECTION);
         }
+        (report.placement, report.failing) = (leases.placement(), leases.failing());
+        report.findings.extend(placement::findings(&report.failing));
         report.workers = leases.members();
         report.standing_by = leases.standing_by();
         report.ownerless = leases.ownerless();

@@ -27,7 +27,7 @@ impl Table {
         let mut client = Eval { connection, error: None };
         let reply = scripts::view(&mut client, group, &ViewRequest::Read).await;
         Ok(match (reply, client.error) {
-            (Ok(ViewReply::View(view)), _) => Self::Read(Box::new(Leases(*view))),
+            (Ok(ViewReply::View(view)), _) => Self::Read(Box::new(Leases::new(*view))),
             (Ok(_), _) => Self::Gone,
             (_, Some(error)) if !is_server_error(&error) => return Err(error),
             (_, Some(error)) if error.to_string().contains("BADGUARD") => Self::UnknownFormat,

@@ -1,0 +1,61 @@
+//! Translates the library's summary of notes and plans for the report.
+
+use n_and_i::WorkerId;
+use n_and_i::partitions::PartitionSet;
+use n_and_i::placement::WorkerLoad;
+
+use super::{Leases, name};
+use crate::inspect::placement::{Failing, HotPartition, Moved, Placement, Reason, Share};
+
+impl Leases {
+    /// Returns `None` unless the group follows a plan or has a reason not to.
+    pub(super) fn placement(&self) -> Option<Placement> {
+        let summary = &self.summary;
+        let hottest = summary.hottest.iter().map(|hot| HotPartition {
+            partition: hot.partition.into(),
+            worker: hot.owner.and_then(|id| self.name_of(id)),
+            load: hot.load,
+            is_too_hot: hot.is_too_hot,
+        });
+        let moves = summary.moves.iter().map(|moved| Moved {
+            partition: moved.partition.into(),
+            from: moved.from.and_then(|id| self.name_of(id)),
+            to: self.name_of(moved.to),
+            ago_ms: self.now().saturating_sub(moved.at.as_micros()) / 1000,
+            why: Reason { reason: moved.cause.as_str(), text: moved.cause.to_string() },
+        });
+        (summary.is_planned || summary.by_count.is_some()).then(|| Placement {
+            by_count: summary.by_count.map(|why| Reason { reason: why.as_str(), text: why.to_string() }),
+            hottest: hottest.collect(),
+            moves: moves.collect(),
+        })
+    }
+
+    pub(super) fn failing(&self) -> Vec<Failing> {
+        let failing = self.summary.failing.iter().map(|(id, failing)| Failing {
+            partition: failing.partition.into(),
+            worker: self.name_of(*id).unwrap_or_default(),
+            count: failing.count,
+            error: failing.error.clone(),
+        });
+        failing.collect()
+    }
+
+    pub(super) fn share_of(&self, id: WorkerId) -> Option<Share> {
+        let &WorkerLoad { weight, load, fair_share, .. } = self.load_of(id)?;
+        Some(Share { weight: weight?, load, fair_share })
+    }
+
+    /// Returns the partitions that the worker should own, if the group follows a plan.
+    pub(super) fn planned(&self, id: WorkerId) -> Option<&PartitionSet> {
+        self.load_of(id)?.planned.as_ref().filter(|_| self.summary.is_planned)
+    }
+
+    fn load_of(&self, id: WorkerId) -> Option<&WorkerLoad> {
+        self.summary.workers.iter().find(|worker| worker.id == id)
+    }
+
+    fn name_of(&self, id: WorkerId) -> Option<String> {
+        self.view.workers.iter().find(|worker| worker.id == id).map(name)
+    }
+}

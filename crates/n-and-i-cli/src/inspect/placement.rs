@@ -1,0 +1,140 @@
+//! The part of a report that covers loads, moves and failing work.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::Serialize;
+
+use crate::inspect::group::format_ranges;
+use crate::inspect::report::Finding;
+
+/// How many hot partitions and moves the text shows.
+const ROWS: usize = 5;
+
+/// The state of a group in which some worker balances by load. The field names are public, through `--json`.
+#[derive(Debug, Serialize)]
+pub(super) struct Placement {
+    /// Why the group shares by count.
+    pub(super) by_count: Option<Reason>,
+    /// Hottest first.
+    pub(super) hottest: Vec<HotPartition>,
+    /// Newest first.
+    pub(super) moves: Vec<Moved>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Reason {
+    pub(super) reason: &'static str,
+    pub(super) text: String,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct HotPartition {
+    pub(super) partition: i32,
+    pub(super) worker: Option<String>,
+    pub(super) load: f64,
+    pub(super) is_too_hot: bool,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Moved {
+    pub(super) partition: i32,
+    /// `None` for a worker that has left.
+    pub(super) from: Option<String>,
+    pub(super) to: Option<String>,
+    pub(super) ago_ms: u64,
+    #[serde(flatten)]
+    pub(super) why: Reason,
+}
+
+/// A worker's weight, and its loads per second.
+#[derive(Debug, Serialize)]
+pub(super) struct Share {
+    pub(super) weight: u32,
+    pub(super) load: f64,
+    pub(super) fair_share: f64,
+}
+
+/// A partition whose work keeps failing.
+#[derive(Debug, Serialize)]
+pub(super) struct Failing {
+    pub(super) partition: i32,
+    pub(super) worker: String,
+    pub(super) count: u32,
+    pub(super) error: String,
+}
+
+impl Placement {
+    /// Returns the label and text of each row.
+    pub(super) fn rows(&self) -> Vec<(&'static str, String)> {
+        let mode = self.by_count.as_ref().map(|why| format!("by count: {}", why.text));
+        let mut rows = vec![("placement", mode.unwrap_or_else(|| "by load".to_owned()))];
+        let hot = self.hottest.iter().enumerate().filter(|(rank, it)| *rank < ROWS || it.is_too_hot);
+        rows.extend(hot.map(|(_, partition)| ("hottest", partition.to_string())));
+        rows.extend(self.moves.iter().take(ROWS).map(|moved| ("moved", moved.to_string())));
+        rows
+    }
+}
+
+/// Returns one finding for each worker with failing work.
+pub(super) fn findings(failing: &[Failing]) -> impl Iterator<Item = Finding> {
+    let mut by_worker = BTreeMap::<_, Vec<_>>::new();
+    for failure in failing {
+        by_worker.entry(&failure.worker).or_default().push(failure);
+    }
+    by_worker.into_iter().map(|(worker, failures)| {
+        let mut partitions: Vec<_> = failures.iter().map(|failure| failure.partition).collect();
+        partitions.sort_unstable();
+        partitions.dedup();
+        let plural = if partitions.len() == 1 { "" } else { "s" };
+        let (partitions, error) = (format_ranges(&partitions), &failures[0].error);
+        Finding::new(
+            format!("work keeps failing on {worker}, in partition{plural} {partitions}: {error}"),
+            "read that worker's log; if its machine is at fault, n-and-i drain moves its partitions away",
+        )
+    })
+}
+
+impl fmt::Display for HotPartition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "partition {}: load {}", self.partition, rounded(self.load))?;
+        if let Some(worker) = &self.worker {
+            write!(f, ", on {worker}")?;
+        }
+        if self.is_too_hot {
+            f.write_str(", TOO HOT: more than any worker's fair share")?;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for Moved {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "partition {}", self.partition)?;
+        for (word, worker) in [("from", &self.from), ("to", &self.to)] {
+            if let Some(worker) = worker {
+                write!(f, " {word} {worker}")?;
+            }
+        }
+        write!(f, ", {} s ago: {}", self.ago_ms / 1000, self.why.text)
+    }
+}
+
+impl fmt::Display for Share {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "weight {}, load {}", self.weight, rounded(self.load))?;
+        if self.fair_share > 0.0 {
+            write!(f, " ({:.0} % of its fair share)", 100.0 * self.load / self.fair_share)?;
+        }
+        Ok(())
+    }
+}
+
+/// Formats a load, whose unit may be as small as a byte or as large as a second.
+fn rounded(load: f64) -> String {
+    match load {
+        0.0 | 100.0..1e12 => format!("{load:.0}"),
+        0.1..100.0 => format!("{load:.2}"),
+        _ => format!("{load:.2e}"),
+    }
+}
