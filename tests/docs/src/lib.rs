@@ -13,6 +13,7 @@ mod snippets {
         GettingStarted: "docs/getting-started.md",
         Sharing: "docs/sharing.md",
         Tasks: "docs/tasks.md",
+        Placement: "docs/placement.md",
         Pairs: "docs/pairs.md",
         Routing: "docs/routing.md",
         Testing: "docs/testing.md",
