@@ -104,9 +104,14 @@ pub(crate) async fn run(exec: Exec) -> io::Result<ExitCode> {
     };
     match exec.group.clone() {
         Group::Pairs(config) => {
-            worker::run(&exec, config, |_| &[], |lease| {
-                vec![("N_AND_I_I", lease.i().to_string()), ("N_AND_I_N", lease.n().to_string())]
-            })
+            worker::run(
+                &exec,
+                config,
+                |_| &[],
+                |lease| {
+                    vec![("N_AND_I_I", lease.i().to_string()), ("N_AND_I_N", lease.n().to_string())]
+                },
+            )
             .await
         }
         Group::Partitions(config) => {

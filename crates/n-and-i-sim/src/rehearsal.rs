@@ -150,7 +150,8 @@ where
         let time = Time::new(self.true_time.clone(), clock);
         let registry = SimulatedRegistry::new(who.id(), self.config.group(), self.keeps_leases);
         let config = self.config.clone().with_timing(timing);
-        let (peers, driver) = n_and_i::discover(registry.clone(), time.for_worker(who.id(), 0), config);
+        let (peers, driver) =
+            n_and_i::discover(registry.clone(), time.for_worker(who.id(), 0), config);
         let handle = peers.handle();
         let member = Member { peers, place: who.worker, time: time.clone() };
         let consumer = (self.consumer)(member);

@@ -202,7 +202,12 @@ impl Server {
         }
     }
 
-    fn lease_without_notes(&mut self, now: u64, terms: Terms, request: &partitions::Request) -> partitions::Answer {
+    fn lease_without_notes(
+        &mut self,
+        now: u64,
+        terms: Terms,
+        request: &partitions::Request,
+    ) -> partitions::Answer {
         // Swaps everything but the leases.
         let swap = |one: &mut Store, other: &mut Store| {
             mem::swap(one, other);

@@ -64,7 +64,8 @@ fn simulate(seed: u64, trace: bool) -> Run {
     scenario.to_finish = Duration::from_secs(120);
     // A server that hides a failover must not also set its clock back.
     let occurs = |fault| scenario.faults.rate(fault) > 0.0;
-    let may_hide = !(occurs(Fault::Rollback) && (occurs(Fault::ClockStep) || occurs(Fault::SmallStep)));
+    let may_hide =
+        !(occurs(Fault::Rollback) && (occurs(Fault::ClockStep) || occurs(Fault::SmallStep)));
     let hides_data_loss = random.chance(0.15) && may_hide;
     let ledger = SharedLedger::default();
     let deployment = Deployment::new(&scenario, ledger.clone(), random, trace);

@@ -31,9 +31,9 @@ impl LoadFile {
         };
         let (reader, writer) = io::pipe()?;
         let mut reports = LoadReports::new(handle, count);
-        thread::Builder::new().name("load".into()).spawn(move || {
-            read_lines(BufReader::new(reader), |line| reports.record_line(line))
-        })?;
+        thread::Builder::new()
+            .name("load".into())
+            .spawn(move || read_lines(BufReader::new(reader), |line| reports.record_line(line)))?;
         Ok(Self { path: path_of(&writer)?, _pipe: Some(writer) })
     }
 }

@@ -76,7 +76,8 @@ async fn serve<S>(
         let lease = change.lease();
         crashes.assign(lease.as_ref().map_or(&[], partitions));
         if let Some(lease) = lease
-            && let Some(end) = program.run(&lease, &owned(&lease), |_, event| crashes.record(event)).await
+            && let Some(end) =
+                program.run(&lease, &owned(&lease), |_, event| crashes.record(event)).await
         {
             return Some(end);
         }

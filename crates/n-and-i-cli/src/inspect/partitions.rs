@@ -68,7 +68,7 @@ impl Leases {
         let is_at_target = |worker: &WorkerView| match worker.phase {
             Phase::Standby => true,
             Phase::Member => self.has_its_share(worker) && !worker.is_silent,
-            Phase::Leaving => false,
+            Phase::Leaving => is_drained(worker),
         };
         self.ownerless().is_empty() && self.view.workers.iter().all(is_at_target)
     }
@@ -117,8 +117,12 @@ impl Leases {
                     .checked_sub(granted_millis(worker))
                     .filter(|_| !worker.partitions.is_empty()),
                 partitions: Some(list(&worker.partitions)),
-                is_spare: self.planned(worker.id).map_or(worker.target == Some(0), PartitionSet::is_empty),
-                leaves: worker.phase == Phase::Leaving,
+                is_spare: !is_drained(worker)
+                    && self
+                        .planned(worker.id)
+                        .map_or(worker.target == Some(0), PartitionSet::is_empty),
+                leaves: worker.phase == Phase::Leaving && !is_drained(worker),
+                is_drained: is_drained(worker),
                 gives: self.surplus(worker),
                 share: self.share_of(worker.id),
                 is_silent: worker.is_silent,
@@ -137,8 +141,11 @@ impl Leases {
     }
 
     pub(super) fn ownerless(&self) -> Vec<Ownerless> {
-        let free =
-            if self.view.vacancies > 0 { OwnerlessReason::PlaceKept } else { OwnerlessReason::Free };
+        let free = if self.view.vacancies > 0 {
+            OwnerlessReason::PlaceKept
+        } else {
+            OwnerlessReason::Free
+        };
         let both = [(&self.view.unknown, OwnerlessReason::PerhapsLeased), (&self.view.free, free)];
         let some = both.into_iter().filter(|(partitions, _)| !partitions.is_empty());
         some.map(|(partitions, reason)| Ownerless { partitions: list(partitions), reason })
@@ -149,6 +156,11 @@ impl Leases {
 fn public_terms(terms: partitions::Terms) -> Terms {
     let count = i32::try_from(terms.partitions).ok().filter(|&count| count > 0);
     Terms::new(Duration::from_millis(terms.interval_millis.into()), count)
+}
+
+/// A worker that shuts down leaves the table with its last partition, but a drained one stays.
+fn is_drained(worker: &WorkerView) -> bool {
+    worker.phase == Phase::Leaving && worker.partitions.is_empty()
 }
 
 fn name(worker: &WorkerView) -> String {

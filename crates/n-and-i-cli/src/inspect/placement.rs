@@ -69,7 +69,8 @@ impl Placement {
     pub(super) fn rows(&self) -> Vec<(&'static str, String)> {
         let mode = self.by_count.as_ref().map(|why| format!("by count: {}", why.text));
         let mut rows = vec![("placement", mode.unwrap_or_else(|| "by load".to_owned()))];
-        let hot = self.hottest.iter().enumerate().filter(|(rank, it)| *rank < ROWS || it.is_too_hot);
+        let hot =
+            self.hottest.iter().enumerate().filter(|(rank, it)| *rank < ROWS || it.is_too_hot);
         rows.extend(hot.map(|(_, partition)| ("hottest", partition.to_string())));
         rows.extend(self.moves.iter().take(ROWS).map(|moved| ("moved", moved.to_string())));
         rows

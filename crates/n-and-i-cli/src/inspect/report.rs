@@ -58,6 +58,7 @@ pub(super) struct Report {
 
 /// A worker of a partitioned group.
 #[derive(Debug, Default, Serialize)]
+#[expect(clippy::struct_excessive_bools, reason = "they are the fields of the JSON")]
 pub(super) struct Member {
     pub(super) place: u32,
     pub(super) name: String,
@@ -71,6 +72,8 @@ pub(super) struct Member {
     pub(super) is_spare: bool,
     /// Whether the worker is draining before it leaves.
     pub(super) leaves: bool,
+    /// Whether the worker runs, but is out of service until it is resumed.
+    pub(super) is_drained: bool,
     /// The number of partitions that the worker must release after draining them.
     pub(super) gives: u32,
     /// Whether the worker has sent no request for over an interval.
@@ -89,6 +92,8 @@ impl fmt::Display for Member {
                 let (count, rows) = (partitions.len(), format_ranges(partitions));
                 write!(f, "{count} partition{}: {rows}", if count == 1 { "" } else { "s" })?;
             }
+            _ if self.is_drained => f.write_str("drained, until it is resumed")?,
+            _ if self.is_spare && self.share.is_some() => f.write_str("in reserve")?,
             _ if self.is_spare => {
                 f.write_str("in reserve, there are more workers than partitions")?;
             }

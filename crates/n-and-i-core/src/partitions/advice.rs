@@ -119,11 +119,6 @@ impl Proposal {
     pub fn parts(&self) -> &[(WorkerId, String)] {
         &self.parts
     }
-
-    /// Returns the parts' workers, for a registry that translates ids.
-    pub fn workers_mut(&mut self) -> impl Iterator<Item = &mut WorkerId> {
-        self.parts.iter_mut().map(|(worker, _)| worker)
-    }
 }
 
 /// An argument of [`Proposal::new`] is invalid.

@@ -39,7 +39,14 @@ struct Connection {
 
 impl SimulatedRegistry {
     pub(crate) fn new(id: WorkerId, group: &Group, keeps_leases: bool) -> Self {
-        Self { id, tag: group.tag().into(), server: 0, keeps_leases, is_table_only: false, connection: Arc::default() }
+        Self {
+            id,
+            tag: group.tag().into(),
+            server: 0,
+            keeps_leases,
+            is_table_only: false,
+            connection: Arc::default(),
+        }
     }
 
     /// Returns the same process's registry on another server.
@@ -142,6 +149,9 @@ impl Registry for SimulatedRegistry {
         // `Moved` looks for its own ID in the epoch of a scratch group.
         if group.tag() == &*self.tag {
             request.worker = worker;
+        }
+        if self.is_table_only {
+            request.overdue = 0;
         }
         let request = Box::new(request);
         match self

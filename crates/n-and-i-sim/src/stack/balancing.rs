@@ -34,7 +34,7 @@ fn report_load(handle: &Handle, worker: &Worker) {
 
 /// A storm may drain every worker, so all of them resume after it.
 fn drain_or_resume(handle: &Handle, worker: &Worker) {
-    if matches!(handle.status().state(), WorkerState::Draining | WorkerState::Drained) {
+    if matches!(handle.status().state, WorkerState::Draining | WorkerState::Drained) {
         worker.disturb(Duration::ZERO);
         if !worker.chance_in_storm(0.8) {
             worker.note(format_args!("resumes"));

@@ -101,12 +101,15 @@ fn damage(text: &str, random: &mut Random) -> String {
 fn garbage_plan(view: &View, random: &mut Random) -> ViewRequest {
     let (header, body) = (damage(&view.plan.text, random), damage(&view.plan_body, random));
     let parts = view.workers.iter().map(|worker| (worker.id, damage(&worker.part.text, random)));
-    ViewRequest::Propose(Proposal::new(view.plan.stamp, header, Some(body), parts.collect()).unwrap())
+    ViewRequest::Propose(
+        Proposal::new(view.plan.stamp, header, Some(body), parts.collect()).unwrap(),
+    )
 }
 
 /// Keeps the valid header, and gives some workers well-formed parts with overlaps, gaps and unknown partitions.
 fn wrong_plan(view: &View, random: &mut Random) -> ViewRequest {
-    let count = u16::try_from(view.terms.partitions).expect("groups are small") + random.pick(&[0, 0, 3]);
+    let count =
+        u16::try_from(view.terms.partitions).expect("groups are small") + random.pick(&[0, 0, 3]);
     let density = random.pick(&[0.0, 0.4, 1.0]);
     let first = random.index(view.workers.len());
     let parts = view.workers[first..].iter().map(|worker| {
@@ -127,5 +130,10 @@ fn garbage_note(view: &View, random: &mut Random) -> ViewRequest {
 
 fn command(view: &View, random: &mut Random) -> ViewRequest {
     let worker = view.workers[random.index(view.workers.len())].id;
-    ViewRequest::Command { era: view.era, expected: view.command_stamp, worker, drain: random.chance(0.6) }
+    ViewRequest::Command {
+        era: view.era,
+        expected: view.command_stamp,
+        worker,
+        drain: random.chance(0.6),
+    }
 }

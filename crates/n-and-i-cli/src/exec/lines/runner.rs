@@ -127,7 +127,9 @@ impl<'a> Runner<'a> {
     fn apply(&self, message: Message) {
         match message {
             Message::Released { partition, id } => self.release(partition, id),
-            Message::Load { partition, amount } => self.shared.loads.borrow_mut().record(partition, amount),
+            Message::Load { partition, amount } => {
+                self.shared.loads.borrow_mut().record(partition, amount)
+            }
         }
     }
 

@@ -44,6 +44,11 @@ impl Analyzer {
         (report.placement, report.failing) = (leases.placement(), leases.failing());
         report.findings.extend(placement::findings(&report.failing));
         report.workers = leases.members();
+        if size == 0 && report.workers.iter().any(|worker| worker.is_drained) {
+            report
+                .notes
+                .push("all workers are drained: no work runs until one is resumed or started");
+        }
         report.standing_by = leases.standing_by();
         report.ownerless = leases.ownerless();
     }

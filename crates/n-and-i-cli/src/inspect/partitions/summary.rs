@@ -25,7 +25,9 @@ impl Leases {
             why: Reason { reason: moved.cause.as_str(), text: moved.cause.to_string() },
         });
         (summary.is_planned || summary.by_count.is_some()).then(|| Placement {
-            by_count: summary.by_count.map(|why| Reason { reason: why.as_str(), text: why.to_string() }),
+            by_count: summary
+                .by_count
+                .map(|why| Reason { reason: why.as_str(), text: why.to_string() }),
             hottest: hottest.collect(),
             moves: moves.collect(),
         })
@@ -48,7 +50,7 @@ impl Leases {
 
     /// Returns the partitions that the worker should own, if the group follows a plan.
     pub(super) fn planned(&self, id: WorkerId) -> Option<&PartitionSet> {
-        self.load_of(id)?.planned.as_ref().filter(|_| self.summary.is_planned)
+        self.load_of(id)?.planned.as_ref()
     }
 
     fn load_of(&self, id: WorkerId) -> Option<&WorkerLoad> {

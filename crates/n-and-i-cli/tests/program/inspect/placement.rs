@@ -51,7 +51,8 @@ fn is_healthy(report: &Value, workers: usize) -> bool {
 #[test]
 fn each_worker_is_within_12_percent_of_its_weighted_share() {
     on_both_stores(|url| {
-        let _workers = [2, 2, 1, 1].map(|it| exec(url, &format!("--partitions=120 --weight={it}"), IDLE));
+        let _workers =
+            [2, 2, 1, 1].map(|it| exec(url, &format!("--partitions=120 --weight={it}"), IDLE));
         let is_fair = |worker: &Value| {
             let fair = 20 * worker["weight"].as_u64().unwrap_or(0);
             100 * fair.abs_diff(list(&worker["partitions"]).len() as u64) < 12 * fair
@@ -73,10 +74,12 @@ fn each_worker_is_within_12_percent_of_its_weighted_share() {
 
 /// Two workers run a script that reports partition 0 as hot, and first a partition that does not exist.
 fn a_hot_partition_is_isolated(url: &str, mode: &str, script: &str) {
-    let workers = [(); 2].map(|()| exec(url, &format!("--partitions=4 --load-balancing {mode}"), script));
+    let workers =
+        [(); 2].map(|()| exec(url, &format!("--partitions=4 --load-balancing {mode}"), script));
     wait_until(url, "the hot partition has its own worker", |report| {
         let placement = &report["placement"];
-        let is_alone = |it: &Value| list(&it["partitions"]) == [0] && it["load"].as_f64() > Some(100.0);
+        let is_alone =
+            |it: &Value| list(&it["partitions"]) == [0] && it["load"].as_f64() > Some(100.0);
         is_healthy(report, 2)
             && list(&report["workers"]).iter().any(is_alone)
             && placement["hottest"][0]["is_too_hot"] == true
@@ -117,14 +120,18 @@ fn a_program_reports_load_as_json_lines() {
 #[test]
 fn a_crash_loop_is_a_finding_in_every_mode() {
     on_both_stores(|url| {
-        let _workers = ["", "--each", "--json-lines"].map(|mode| exec(url, &format!("--partitions=3 {mode}"), CRASH));
+        let _workers = ["", "--each", "--json-lines"]
+            .map(|mode| exec(url, &format!("--partitions=3 {mode}"), CRASH));
         let report = wait_until(url, "all three workers fail", |report| {
             list(&report["failing"]).len() == 3 && list(&report["findings"]).len() == 3
         });
         assert!(report["placement"].is_null(), "{report}");
         let (code, text) = look(url, &[]);
         assert_eq!(code, Some(1), "{text}");
-        assert!(text.contains("work keeps failing on ") && text.contains("exit status: 7"), "{text}");
+        assert!(
+            text.contains("work keeps failing on ") && text.contains("exit status: 7"),
+            "{text}"
+        );
     });
 }
 
