@@ -60,6 +60,10 @@ impl<T: Runtime> Runtime for Arc<T> {
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + Send {
         (**self).sleep(duration)
     }
+
+    fn simulated_id(&self) -> Option<WorkerId> {
+        (**self).simulated_id()
+    }
 }
 
 /// Reads a monotonic clock that keeps running during a system suspend, where the platform has one.

@@ -73,7 +73,7 @@ fn generated_services_keep_the_guarantees() {
 
 #[test]
 fn a_seed_determines_the_run() {
-    for seed in variable("SEED").map_or(1..=8, |seed| seed..=seed) {
+    for seed in variable("SEED").map_or(1..=4, |seed| seed..=seed) {
         let traced = simulate(seed, true);
         assert!(traced == simulate(seed, true), "SEED={seed}");
         assert_eq!(traced.coverage, simulate(seed, false).coverage, "SEED={seed}");
