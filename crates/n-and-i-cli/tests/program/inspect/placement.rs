@@ -86,7 +86,6 @@ fn a_hot_partition_is_isolated(url: &str, mode: &str, script: &str) {
             && !list(&placement["moves"]).is_empty()
     });
     let (_, text) = look(url, &[]);
-    println!("{text}");
     for words in ["hottest    partition 0: load ", "TOO HOT", "moved      partition "] {
         assert!(text.contains(words), "{words}: {text}");
     }
