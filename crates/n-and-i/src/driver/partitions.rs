@@ -150,12 +150,7 @@ async fn lease_loop<'a>(
                 state.answer(worker, &mut machine, answer);
             }
             Event::Command(Command::Leave) => machine.handle_leave(now),
-            Event::Command(Command::Drained) => {
-                // Close the drain windows before the partitions are released.
-                state.set_drain_deadlines(now);
-                state.draining.clear();
-                machine.handle_finished(now);
-            }
+            Event::Command(Command::Drained) => state.finish(&mut machine),
             Event::Command(Command::Stop) => machine.handle_stop(now),
             Event::Finished(finished) => machine.handle_finished_on(now, &finished),
             Event::Steered => {}

@@ -92,10 +92,10 @@ impl Reporter<'_> {
                 tracing::warn!(target: TARGET, group, %partitions, "partitions are too hot");
             }
             Placed::Planned { moves } => {
-                tracing::debug!(target: TARGET, group, moves, "plan stored")
+                tracing::debug!(target: TARGET, group, moves, "plan stored");
             }
             Placed::ReplacedDamagedPlan => {
-                tracing::warn!(target: TARGET, group, "damaged plan replaced")
+                tracing::warn!(target: TARGET, group, "damaged plan replaced");
             }
             _ => {}
         }

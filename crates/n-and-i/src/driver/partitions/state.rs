@@ -135,8 +135,15 @@ impl DriverState {
         self.draining.extend(worker.own_nothing(reason).map(|lease| (lease, by)));
     }
 
+    /// Closes the drain windows, and only then releases the revoked partitions.
+    pub(super) fn finish(&mut self, machine: &mut Machine) {
+        self.set_drain_deadlines(self.now);
+        self.draining.clear();
+        machine.handle_finished(self.now);
+    }
+
     /// Moves every open drain window's deadline to `until`, capped by its drain timeout.
-    pub(super) fn set_drain_deadlines(&mut self, until: Instant) {
+    fn set_drain_deadlines(&mut self, until: Instant) {
         let now = self.now;
         // Never reopen a closed window: another worker may have owned the tasks meanwhile.
         self.draining.retain(|(lease, _)| now < lease.drain_window().deadline());
