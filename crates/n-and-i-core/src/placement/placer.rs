@@ -253,7 +253,10 @@ impl Placer {
         }
         let Next { header, body, parts, moves, replaces_damaged } = next_plan(&view)?;
         let own = parts.iter().find(|(worker, _)| *worker == self.id);
-        if let Some(part) = own.and_then(|(_, text)| self.follower.anticipate(text)) {
+        // Another planner may have written the part since the latest renewal.
+        let stored = view.workers.iter().find(|it| it.id == self.id).map(|it| &it.part.text);
+        let text = own.map(|(_, text)| text).or(stored);
+        if let Some(part) = text.and_then(|text| self.follower.anticipate(text)) {
             self.meter.inherit(&part);
         }
         let has_part = own.is_some();
