@@ -1,6 +1,7 @@
 //! Command-line parsing and validation.
 
 mod demo;
+mod drain;
 #[cfg(unix)]
 mod exec;
 mod inspect;
@@ -16,12 +17,14 @@ use clap_complete::Shell;
 use n_and_i::{Config, ConfigError};
 
 use crate::arguments::demo::DemoArguments;
+use crate::arguments::drain::{DrainArguments, ResumeArguments};
 #[cfg(unix)]
 use crate::arguments::exec::ExecArguments;
 use crate::arguments::inspect::InspectArguments;
 use crate::arguments::simulate::SimulateArguments;
 use crate::connection::{self, Database, Store};
 use crate::demo::Demo;
+use crate::drain::Order;
 use crate::escape;
 #[cfg(unix)]
 use crate::exec::Exec;
@@ -34,6 +37,7 @@ use crate::simulate::Simulation;
 pub(crate) enum Task {
     Completions(Shell),
     Demo(Box<Demo>),
+    Drain(Box<Order>),
     #[cfg(unix)]
     Exec(Box<Exec>),
     Inspect(Box<Inspection>),
@@ -95,7 +99,7 @@ Exit codes:
   0  success, including shutdown by a signal
   1  the run failed, or found a problem
   2  wrong arguments
-exec and inspect have additional codes.
+exec, inspect, drain and resume have additional codes.
 
 Examples:
   n-and-i demo
@@ -107,6 +111,8 @@ enum Command {
     #[cfg(unix)]
     Exec(ExecArguments),
     Inspect(InspectArguments),
+    Drain(DrainArguments),
+    Resume(ResumeArguments),
     Simulate(Box<SimulateArguments>),
     /// Print a shell completion script
     #[command(after_long_help = COMPLETIONS)]
@@ -174,6 +180,8 @@ impl Command {
             Self::Demo(arguments) => arguments.check().map(Box::new).map(Task::Demo),
             #[cfg(unix)]
             Self::Exec(arguments) => arguments.check().map(Box::new).map(Task::Exec),
+            Self::Drain(arguments) => arguments.check(),
+            Self::Resume(arguments) => arguments.check(),
             Self::Inspect(arguments) => arguments.check(),
             Self::Simulate(arguments) if arguments.load.is_some() => {
                 arguments.check_replay().map(Box::new).map(Task::Replay)

@@ -1,10 +1,11 @@
 //! The `n-and-i` program: `demo` shows what the library does, `simulate` puts a group under
 //! faults in virtual time, `exec` makes any program a worker, `inspect` looks at a group and its
-//! server.
+//! server, `drain` and `resume` take a worker out of service and back.
 
 mod arguments;
 mod connection;
 mod demo;
+mod drain;
 mod escape;
 #[cfg(unix)]
 mod exec;
@@ -39,6 +40,7 @@ fn run(task: Task) -> io::Result<ExitCode> {
     match task {
         Task::Completions(shell) => arguments::complete(shell).map(|()| ExitCode::SUCCESS),
         Task::Demo(demo) => on_runtime(demo::run(*demo)),
+        Task::Drain(order) => on_runtime(drain::run(*order)),
         #[cfg(unix)]
         Task::Exec(exec) => on_runtime(exec::run(*exec)),
         Task::Inspect(inspection) => on_runtime(inspect::run(*inspection)),

@@ -46,7 +46,7 @@ fn all_commands_work() {
         let words: Vec<_> = words.iter().map(String::as_str).collect();
         let output = program(&words).output().unwrap();
         // There is no group in this Redis.
-        let expected = if words[0] == "inspect" { 3 } else { 0 };
+        let expected = if ["inspect", "drain", "resume"].contains(&words[0]) { 3 } else { 0 };
         assert_eq!(output.status.code(), Some(expected), "{words:?}: {output:?}");
     }
 }

@@ -7,7 +7,7 @@ mod list;
 mod moves;
 mod placement;
 mod postgres;
-mod scripted;
+pub(crate) mod scripted;
 mod server;
 mod service;
 mod similar;

@@ -10,6 +10,8 @@ mod demo;
 #[cfg(unix)]
 mod documentation;
 #[cfg(unix)]
+mod drain;
+#[cfg(unix)]
 mod exec;
 #[cfg(unix)]
 mod inspect;

@@ -14,13 +14,13 @@ use tokio::runtime::Runtime;
 use crate::database::Database;
 
 /// Where the group is kept.
-pub(super) enum Store {
+pub(crate) enum Store {
     Redis(RedisServer),
     Postgres(Database, PostgresRegistry),
 }
 
 impl Store {
-    pub(super) fn both() -> [Self; 2] {
+    pub(crate) fn both() -> [Self; 2] {
         let database = Database::new();
         let registry = database.runtime.block_on(async {
             let pool = PgPool::connect(&database.url()).await.unwrap();
@@ -29,7 +29,7 @@ impl Store {
         [Self::Redis(RedisServer::start()), Self::Postgres(database, registry)]
     }
 
-    pub(super) fn url(&self) -> String {
+    pub(crate) fn url(&self) -> String {
         match self {
             Self::Redis(server) => server.url(),
             Self::Postgres(database, _) => database.url(),
@@ -50,7 +50,7 @@ impl Store {
         }
     }
 
-    pub(super) fn lose_data(&self) {
+    pub(crate) fn lose_data(&self) {
         match self {
             Self::Redis(server) => drop(server.command::<String>(&["FLUSHALL"])),
             Self::Postgres(database, _) => {
@@ -60,21 +60,21 @@ impl Store {
     }
 }
 
-pub(super) struct Worker<'a> {
+pub(crate) struct Worker<'a> {
     store: &'a Store,
     config: Config<Partitions>,
-    pub(super) request: Request,
+    pub(crate) request: Request,
     /// The number of the latest answer.
-    pub(super) latest: u64,
+    pub(crate) latest: u64,
 }
 
 impl<'a> Worker<'a> {
     /// Creates a worker that knows the era. No lease expires during the test.
-    pub(super) fn new(store: &'a Store, name: &str, partitions: i32) -> Self {
+    pub(crate) fn new(store: &'a Store, name: &str, partitions: i32) -> Self {
         Self::at_interval(Duration::from_hours(1), store, name, partitions)
     }
 
-    pub(super) fn at_interval(
+    pub(crate) fn at_interval(
         interval: Duration,
         store: &'a Store,
         name: &str,
@@ -83,7 +83,7 @@ impl<'a> Worker<'a> {
         Self::in_group(Config::new("x", interval).unwrap(), store, name, partitions)
     }
 
-    pub(super) fn in_group(config: Config, store: &'a Store, name: &str, partitions: i32) -> Self {
+    pub(crate) fn in_group(config: Config, store: &'a Store, name: &str, partitions: i32) -> Self {
         let config = config.with_partitions(partitions).unwrap().with_worker_name(name).unwrap();
         let id = name.bytes().fold(1, |id, byte| id * 256 + u128::from(byte));
         let request = Request::new(WorkerId::from_u128(id), Says::Stays);
@@ -92,7 +92,7 @@ impl<'a> Worker<'a> {
         worker
     }
 
-    pub(super) fn publish(&self, address: &str) {
+    pub(crate) fn publish(&self, address: &str) {
         let mut content = placement::Note::default();
         content.address = Some(address.to_owned());
         let note = Note::new(1, content.encode()).unwrap();
@@ -111,7 +111,7 @@ impl<'a> Worker<'a> {
         assert_eq!(reply.unwrap(), ViewReply::Published { note: 1 });
     }
 
-    pub(super) fn ask(&mut self, says: Says, returns: &str) {
+    pub(crate) fn ask(&mut self, says: Says, returns: &str) {
         (self.request.says, self.request.returns) = (says, returns.parse().unwrap());
         match self.store.answer(self.config.group(), &self.request) {
             Answer::Renewed(renewed) => {

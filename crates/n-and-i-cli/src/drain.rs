@@ -1,0 +1,141 @@
+//! The `drain` and `resume` commands: store a command for one worker, and wait for its effect.
+
+mod progress;
+mod select;
+
+use std::io::{self, Write};
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use n_and_i::partitions::{View, ViewReply, ViewRequest};
+use n_and_i::{Group, RegistrationError, Registry};
+use n_and_i_postgres::PostgresRegistry;
+use n_and_i_redis::RedisRegistry;
+use tokio::time::{sleep, timeout};
+
+use crate::connection::{Database, SERVER_TIMEOUT, Store, code};
+use crate::drain::progress::{Progress, Step};
+use crate::escape;
+
+pub(crate) use crate::drain::progress::Action;
+
+const POLL_PERIOD: Duration = Duration::from_millis(200);
+/// The SQLSTATE codes for a missing table and a missing schema.
+const NOT_INSTALLED: [&str; 2] = ["42P01", "3F000"];
+
+/// The validated options of `drain` or `resume`.
+#[derive(Debug)]
+pub(crate) struct Order {
+    pub(crate) action: Action,
+    /// A name, an address or the start of an id.
+    pub(crate) worker: String,
+    pub(crate) group: Group,
+    pub(crate) store: Store,
+    pub(crate) timeout: Duration,
+}
+
+/// Runs the command. `drain --help` lists the exit codes.
+pub(crate) async fn run(order: Order) -> io::Result<ExitCode> {
+    match &order.store {
+        Store::Redis(client) => order.run_on(&RedisRegistry::from_client(client.clone())).await,
+        // Creating a registry would install the schema in a mistyped database.
+        Store::Postgres(database) if !has_group(database, &order.group).await? => {
+            order.report_no_group()
+        }
+        Store::Postgres(database) => {
+            let registry = timeout(SERVER_TIMEOUT, database.registry(1)).await;
+            order.run_on(&registry.map_err(server_error)?.map_err(server_error)?).await
+        }
+    }
+}
+
+async fn has_group(database: &Database, group: &Group) -> io::Result<bool> {
+    let mut connection = database.connect().await.map_err(server_error)?;
+    match PostgresRegistry::read_view(&mut connection, group).await {
+        Err(error) if NOT_INSTALLED.contains(&&*code(&error)) => Ok(false),
+        view => Ok(view.map_err(server_error)?.is_some()),
+    }
+}
+
+fn server_error(error: impl std::fmt::Display) -> io::Error {
+    io::Error::other(format!("the request to the server failed: {error}"))
+}
+
+impl Order {
+    async fn run_on(&self, registry: &impl Registry) -> io::Result<ExitCode> {
+        let started = Instant::now();
+        let Some(view) = self.read(registry).await.map_err(server_error)? else {
+            return self.report_no_group();
+        };
+        let worker = select::find(&view, &self.worker).map_err(io::Error::other)?;
+        let (name, mut progress) = (select::name(worker), Progress::new(worker.id, self.action));
+        loop {
+            let state = match self.advance(registry, &mut progress).await {
+                Ok(Step::Done(outcome)) => {
+                    return writeln!(io::stdout(), "{name} {outcome}").map(|()| ExitCode::SUCCESS);
+                }
+                Ok(Step::Fail(reason)) => return Err(io::Error::other(format!("{name} {reason}"))),
+                Ok(Step::Wait(state)) => format!("{name} {state}"),
+                // The next view shows whether the command was stored.
+                Ok(Step::Send(_)) => continue,
+                Err(error @ RegistrationError::Configuration(_)) => {
+                    return Err(server_error(error));
+                }
+                Err(error) => server_error(error).to_string(),
+            };
+            if started.elapsed() >= self.timeout {
+                let waited = humantime::format_duration(self.timeout);
+                return Err(io::Error::other(format!(
+                    "timed out after {waited}: {state}. A stored command stays in effect"
+                )));
+            }
+            sleep(POLL_PERIOD).await;
+        }
+    }
+
+    /// Reads the view, and sends the request that it calls for, if any.
+    async fn advance(
+        &self,
+        registry: &impl Registry,
+        progress: &mut Progress,
+    ) -> Result<Step, RegistrationError> {
+        let Some(view) = self.read(registry).await? else {
+            return Ok(Step::Wait("has disappeared with its group".into()));
+        };
+        let step = progress.next(&view);
+        if let Step::Send(request) = &step {
+            let ViewReply::Accepted { stamp } = self.send(registry, request.clone()).await? else {
+                return Ok(Step::Wait(
+                    "was not sent the command, because another came first".into(),
+                ));
+            };
+            progress.accepted(stamp);
+        }
+        Ok(step)
+    }
+
+    async fn read(&self, registry: &impl Registry) -> Result<Option<View>, RegistrationError> {
+        Ok(match self.send(registry, ViewRequest::Read).await? {
+            ViewReply::View(view) if !view.has_expired() => Some(*view),
+            _ => None,
+        })
+    }
+
+    async fn send(
+        &self,
+        registry: &impl Registry,
+        request: ViewRequest,
+    ) -> Result<ViewReply, RegistrationError> {
+        let reply = timeout(SERVER_TIMEOUT, registry.view(&self.group, request)).await;
+        reply.map_err(|_| {
+            RegistrationError::Unknown(format!("no reply within {SERVER_TIMEOUT:?}").into())
+        })?
+    }
+
+    fn report_no_group(&self) -> io::Result<ExitCode> {
+        let name = escape::line(format_args!("{}{}", self.group.prefix(), self.group.name()));
+        let remedy = "`n-and-i inspect --list` shows the groups";
+        writeln!(io::stderr(), "n-and-i: no group with partitions is named {name}. {remedy}")?;
+        Ok(ExitCode::from(3))
+    }
+}

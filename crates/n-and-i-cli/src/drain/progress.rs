@@ -1,0 +1,124 @@
+//! Decides from successive views when to send a command, and when it has taken effect. Does no I/O.
+
+use n_and_i::WorkerId;
+use n_and_i::partitions::{Command, PartitionSet, Phase, View, ViewRequest, WorkerView};
+
+/// What the operator asks for.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(crate) enum Action {
+    Drain,
+    /// Drains even the last worker.
+    ForceDrain,
+    Resume,
+}
+
+/// What to do after a view. Each text continues a sentence that starts with the worker's name.
+#[derive(PartialEq, Debug)]
+pub(super) enum Step {
+    Send(ViewRequest),
+    Wait(String),
+    Done(String),
+    Fail(&'static str),
+}
+
+const LAST: &str =
+    "is the last worker in service, so draining it stops all work. Use --force to do that";
+const IGNORED: &str = "renews its lease but ignores the command, as workers of release 601fc46 do. Stop or upgrade it instead";
+const GONE: &str = "has left the group or was evicted before it obeyed";
+const OVERRIDDEN: &str = "has since received the opposite command";
+
+/// The state of one command.
+pub(super) struct Progress {
+    worker: WorkerId,
+    action: Action,
+    /// The stamp of the stored command.
+    sent: Option<u64>,
+    has_obeyed: bool,
+    /// Every partition that the worker was seen to own.
+    owned: PartitionSet,
+}
+
+impl Progress {
+    pub(super) const fn new(worker: WorkerId, action: Action) -> Self {
+        Self { worker, action, sent: None, has_obeyed: false, owned: PartitionSet::new() }
+    }
+
+    /// Records that the request of [`Step::Send`] was accepted.
+    pub(super) const fn accepted(&mut self, stamp: u64) {
+        self.sent = Some(stamp);
+    }
+
+    pub(super) fn next(&mut self, view: &View) -> Step {
+        let drain = self.action != Action::Resume;
+        let Some(worker) = view.workers.iter().find(|worker| worker.id == self.worker) else {
+            return self.without_worker(view);
+        };
+        self.owned = self.owned.iter().chain(worker.partitions.iter()).collect();
+        // Data loss deletes the command, or restores an earlier one.
+        let is_current = |command: &Command| self.sent.is_some_and(|sent| command.stamp >= sent);
+        let Some(command) = worker.command.filter(is_current) else {
+            if self.action == Action::Drain && is_in_service(worker) && !self.has_successor(view) {
+                return Step::Fail(LAST);
+            }
+            let (era, expected) = (view.era, view.command_stamp);
+            return Step::Send(ViewRequest::Command { era, expected, worker: worker.id, drain });
+        };
+        let obeys = is_in_service(worker) != drain;
+        if command.drain != drain || (self.has_obeyed && !obeys) {
+            return Step::Fail(OVERRIDDEN);
+        }
+        self.has_obeyed = obeys;
+        match (obeys, drain) {
+            (false, _) if worker.is_silent => Step::Wait("is silent".into()),
+            (false, true) if is_overdue(view, command) => Step::Fail(IGNORED),
+            (false, _) => Step::Wait("has not obeyed yet".into()),
+            (true, false) => Step::Done("is in service".into()),
+            (true, true) if worker.partitions.is_empty() => self.after_release(view),
+            (true, true) => Step::Wait(format!("still drains partitions {}", worker.partitions)),
+        }
+    }
+
+    fn without_worker(&self, view: &View) -> Step {
+        if !view.unknown.is_empty() {
+            Step::Wait("has not returned since the server lost its data".into())
+        } else if self.has_obeyed {
+            self.after_release(view)
+        } else {
+            Step::Fail(GONE)
+        }
+    }
+
+    fn after_release(&self, view: &View) -> Step {
+        let is_unowned = |&it: &u16| view.free.contains(it) || view.unknown.contains(it);
+        let unowned: PartitionSet = self.owned.iter().filter(is_unowned).collect();
+        let waiting = format!("is drained, and partitions {unowned} have no owner");
+        if self.owned.is_empty() {
+            Step::Done("is drained, and had no partitions".into())
+        } else if unowned.is_empty() {
+            Step::Done(format!("is drained, and partitions {} have moved", self.owned))
+        } else if self.action == Action::ForceDrain && !self.has_successor(view) {
+            Step::Done(waiting)
+        } else {
+            Step::Wait(waiting)
+        }
+    }
+
+    /// Whether another worker is in service and not about to drain. Commands are stored by compare-and-set, so of two
+    /// concurrent drains, the later one sees the earlier one here.
+    fn has_successor(&self, view: &View) -> bool {
+        view.workers.iter().any(|other| {
+            let will_drain = other.command.is_some_and(|it| it.drain && !is_overdue(view, it));
+            other.id != self.worker && is_in_service(other) && !other.is_silent && !will_drain
+        })
+    }
+}
+
+fn is_in_service(worker: &WorkerView) -> bool {
+    matches!(worker.phase, Phase::Member | Phase::Standby)
+}
+
+/// Whether the group has been active for so long after the command that a worker with a live lease has received it.
+fn is_overdue(view: &View, command: Command) -> bool {
+    let millis = view.last_request.as_micros().saturating_sub(command.stamp) / 1_000;
+    millis > 3 * u64::from(view.terms.interval_millis)
+}

@@ -1,0 +1,106 @@
+//! Tests of `drain` and `resume`.
+
+use std::time::Duration;
+
+use n_and_i::partitions::Says;
+use n_and_i_test_support::{RedisServer, eventually};
+
+use crate::child::Program;
+use crate::database::Database;
+use crate::inspect::scripted::{Store, Worker};
+
+fn start(url: &str, command: &str, more: &[&str]) -> Program {
+    let store = if url.starts_with("postgres:") { "--postgres" } else { "--redis" };
+    Program::start(&[&[command, "--name", "x", store, url], more].concat())
+}
+
+/// Returns the exit code and all output.
+fn finish(mut program: Program) -> (Option<i32>, String) {
+    (program.end().code(), [program.stdout(), program.stderr()].concat().join("\n"))
+}
+
+#[track_caller]
+fn expect(program: Program, code: i32, text: &str) -> String {
+    let (found, output) = finish(program);
+    assert!(found == Some(code) && output.contains(text), "{found:?}: {output}");
+    output
+}
+
+fn drains_and_resumes(url: &str) {
+    expect(start(url, "drain", &["a"]), 3, "no group with partitions is named x");
+    let script =
+        r#"trap 'echo has; exit' TERM; echo has ${N_AND_I_PARTITIONS//,/ }; sleep 600 & wait"#;
+    let workers = ["a", "b"].map(|name| {
+        let identity = ["--worker-name", name, "--address", &format!("{name}:80")];
+        let rest = ["--interval=1s", "--partitions=4", "--", "bash", "-c", script];
+        start(url, "exec", &[&identity[..], &rest].concat())
+    });
+    let wait_for = |shares: [usize; 2]| {
+        let share = |worker: &Program| Some(worker.stdout().last()?.split(' ').count() - 1);
+        eventually(&format!("the shares are {shares:?}"), || {
+            (workers.each_ref().map(share) == shares.map(Some)).then_some(())
+        });
+    };
+    wait_for([2, 2]);
+    expect(start(url, "drain", &["a"]), 0, "have moved");
+    wait_for([0, 4]);
+    expect(start(url, "drain", &["a:80"]), 0, "a is drained, and had no partitions");
+    expect(start(url, "drain", &["b"]), 1, "b is the last worker");
+    expect(start(url, "drain", &["b", "--force"]), 0, "partitions 0-3 have no owner");
+    wait_for([0, 0]);
+    expect(start(url, "resume", &["a"]), 0, "a is in service");
+    wait_for([4, 0]);
+    expect(start(url, "resume", &["b"]), 0, "b is in service");
+    wait_for([2, 2]);
+
+    let mut both = ["a", "b"].map(|name| start(url, "drain", &[name])).map(finish);
+    both.sort();
+    assert!(both[0].0 == Some(0) && both[1].1.contains("--force"), "{both:?}");
+}
+
+#[test]
+fn workers_on_redis_drain_and_resume() {
+    drains_and_resumes(&RedisServer::start().url());
+}
+
+#[test]
+fn workers_on_postgres_drain_and_resume() {
+    drains_and_resumes(&Database::new().url());
+}
+
+#[test]
+fn errors_list_the_candidates_and_a_pending_drain_counts() {
+    for store in Store::both() {
+        let drain = |worker: &str| start(&store.url(), "drain", &[worker, "--timeout=0s"]);
+        let [id, _] = ["a", "b"].map(|name| {
+            let mut worker = Worker::new(&store, name, 4);
+            worker.ask(Says::Stays, "");
+            worker.publish("shared:80");
+            worker.request.worker.to_string()
+        });
+        for (wanted, error) in [
+            ("c\x1b", r#"is "c\u{1b}", must"#),
+            ("0", "must be"),
+            ("shared:80", "several"),
+            ("0000", "several"),
+        ] {
+            let output = expect(drain(wanted), 1, error);
+            assert!(output.contains(&format!("{id}  a at shared:80")), "{output}");
+        }
+        expect(drain(&id), 1, "timed out after 0s: a has not obeyed yet");
+        expect(drain("b"), 1, "b is the last worker");
+    }
+}
+
+#[test]
+fn a_worker_that_only_renews_is_reported() {
+    let store = Store::Redis(RedisServer::start());
+    let mut worker = Worker::at_interval(Duration::from_secs(1), &store, "old", 4);
+    worker.ask(Says::Stays, "");
+    let drain = start(&store.url(), "drain", &["old", "--force"]);
+    eventually("the command gives up", || {
+        worker.ask(Says::Stays, "");
+        drain.stderr().pop()
+    });
+    expect(drain, 1, "old renews its lease but ignores the command");
+}
