@@ -1,7 +1,8 @@
 //! What each event costs a group of ten workers, in seconds of the whole group's work that are lost.
 //!
 //! `cargo bench -p n-and-i-performance --bench events` takes about six minutes. The workers are processes of their own,
-//! and share 256 tasks, one group by pairs and one by partitions. Both meet the same events. All runs five times as fast
+//! and share 256 tasks, in three groups: by pairs, by partition count and by load. All meet the same events.
+//! All runs five times as fast
 //! as with an interval of 5 seconds, and the figures are scaled to that. Only the work on a task, which takes 50 ms, and
 //! the start of a process take as long as ever. So on a busy machine Redis is away for longer than it should be: from 7.5
 //! seconds on, leases end.
@@ -13,7 +14,7 @@ use std::process::Command;
 use std::time::Duration;
 use std::{env, fs, thread};
 
-use n_and_i::{Config, Lease, boot_time};
+use n_and_i::{Config, Lease, Partitions, boot_time};
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{Process, RedisServer};
 use n_and_i_tokio::{discover, shutdown_signal};
@@ -97,7 +98,8 @@ fn main() {
         return runtime.expect("a runtime").block_on(run(url, sharing));
     }
     let server = RedisServer::start_with(&["--appendonly", "yes", "--appendfsync", "no"]);
-    let groups = ["pairs", "partitions"].map(|sharing| Group { sharing, ..Group::default() });
+    let groups =
+        ["pairs", "partitions", "load"].map(|sharing| Group { sharing, ..Group::default() });
     let mut scene = Scene { server, groups };
     (0..WORKERS).for_each(|_| scene.add());
     settle();
@@ -116,30 +118,32 @@ fn main() {
 
     // Work that is begun in the last window ends after it.
     pause(5);
-    println!("| | took up to | pairs | partitions | limit |");
-    println!("|---|---|---|---|---|");
+    println!("| | took up to | pairs | partitions | limit | by load, at most 0.05 more |");
+    println!("|---|---|---|---|---|---|");
     let work = scene.groups.each_ref().map(Group::work);
     let mut told = Vec::new();
     for Event { name, limit, .. } in &EVENTS {
         if !told.contains(name) {
             told.push(name);
-            let [pairs, partitions] = work.each_ref().map(|work| {
+            let [pairs, partitions, load] = work.each_ref().map(|work| {
                 let each: Vec<_> = windows[name].iter().map(|window| lost(work, *window)).collect();
                 let count = u32::try_from(each.len()).expect("some");
                 let mean = each.iter().sum::<f64>() / f64::from(count);
                 let worst = each.into_iter().fold(0.0, f64::max);
-                format!("{mean:.2} (at most {worst:.2})")
+                let moves =
+                    windows[name].iter().map(|window| moves(work, *window)).max().expect("some");
+                format!("{mean:.2} (at most {worst:.2} and {moves} moves)")
             });
             let took = longest[name];
-            println!("| {name} | {took:.1} s | {pairs} | {partitions} | {limit} |");
+            println!("| {name} | {took:.1} s | {pairs} | {partitions} | {limit} | {load} |");
         }
     }
-    let [pairs, partitions] = scene.groups.each_ref().map(|group| {
+    let [pairs, partitions, load] = scene.groups.each_ref().map(|group| {
         let delays = group.delays(&windows["a worker is added"]);
         format!("{:.1}", delays.into_iter().fold(0.0, f64::max))
     });
     println!(
-        "| a worker that is added owns something after it has stood by, at worst | | {pairs} | {partitions} | 1 |"
+        "| a worker that is added owns something after it has stood by, at worst | | {pairs} | {partitions} | 1 | {load} |"
     );
 }
 
@@ -161,7 +165,7 @@ fn copy(from: &Path, to: &Path) {
 
 struct Scene {
     server: RedisServer,
-    groups: [Group; 2],
+    groups: [Group; 3],
 }
 
 #[derive(Default)]
@@ -264,6 +268,12 @@ fn lost(work: &[Vec<Job>], (from, until): Window) -> f64 {
     scaled(idle) / f64::from(TASKS)
 }
 
+/// Counts how often a task changed its worker.
+fn moves(work: &[Vec<Job>], (from, until): Window) -> usize {
+    let successive = work.iter().flat_map(|jobs| jobs.windows(2));
+    successive.filter(|two| two[0].2 != two[1].2 && (from..until).contains(&two[1].0)).count()
+}
+
 /// A worker. It prints when it started, and then for each job from when to when it took, and the tasks.
 async fn run(url: &str, sharing: &str) {
     let client = redis::Client::open(url).expect("a well-formed address");
@@ -273,22 +283,37 @@ async fn run(url: &str, sharing: &str) {
     let Ok(()) = if sharing == "pairs" {
         let peers = discover(registry, config).expect("a runtime");
         let peers = peers.with_graceful_shutdown(shutdown_signal());
-        peers.run(async |lease| work(&lease, |task| lease.owns(task)).await).await
+        peers.run(async |lease| work(&lease, |task| lease.owns(task), || ()).await).await
     } else {
         let config = config.with_partitions(TASKS).expect("not too many");
+        let config = if sharing == "load" { config.with_load_balancing() } else { config };
         let peers = discover(registry, config).expect("a runtime");
         let peers = peers.with_graceful_shutdown(shutdown_signal());
-        peers.run(async |lease| work(&lease, |task| lease.owns_partition(task)).await).await
+        let handle = peers.handle();
+        let serve = async |lease: Lease<Partitions>| {
+            let owns = |task| lease.owns_partition(task);
+            // Every task has the same load, so that lost work is comparable between the groups.
+            let record = || {
+                (0..TASKS).filter(|&task| owns(task)).for_each(|task| handle.record_load(task, 1))
+            };
+            work(&lease, owns, record).await
+        };
+        peers.run(serve).await
     };
 }
 
-async fn work<S>(lease: &Lease<S>, owns: impl Fn(i32) -> bool) -> Result<(), Infallible> {
+async fn work<S>(
+    lease: &Lease<S>,
+    owns: impl Fn(i32) -> bool,
+    after_job: impl Fn(),
+) -> Result<(), Infallible> {
     let tasks: Vec<_> = (0..TASKS).filter(|&task| owns(task)).map(|id| id.to_string()).collect();
     let mut begin = boot_time().as_nanos();
     while lease.is_live() {
         tokio::time::sleep(WORK).await;
         let end = boot_time().as_nanos();
         println!("{begin} {end} {}", tasks.join(" "));
+        after_job();
         begin = end;
     }
     Ok(())

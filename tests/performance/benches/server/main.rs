@@ -1,12 +1,13 @@
 //! What requests cost Redis, beside an `INCR`.
 //!
-//! `cargo bench -p n-and-i-performance --bench server` takes about five minutes. With `-- renewals`, `-- released`,
-//! `-- longest` or `-- crowd` it measures only that.
+//! `cargo bench -p n-and-i-performance --bench server` takes about seven minutes. With `-- renewals`, `-- released`,
+//! `-- longest`, `-- crowd` or `-- rollout` it measures only that.
 
 mod crowd;
 mod longest;
 mod released;
 mod requests;
+mod rollout;
 
 use n_and_i_test_support::RedisServer;
 
@@ -24,6 +25,9 @@ fn main() {
     }
     if is_chosen("crowd") {
         crowd::measure();
+    }
+    if is_chosen("rollout") {
+        rollout::measure();
     }
 }
 
