@@ -27,11 +27,11 @@ fn expect(program: Program, code: i32, text: &str) -> String {
 }
 
 fn drains_and_resumes(url: &str) {
-    expect(start(url, "drain", &["a"]), 3, "no group with partitions is named x");
+    expect(start(url, "drain", &["a:80"]), 3, "no group with partitions is named x");
     let script =
         r#"trap 'echo has; exit' TERM; echo has ${N_AND_I_PARTITIONS//,/ }; sleep 600 & wait"#;
-    let workers = ["a", "b"].map(|name| {
-        let identity = ["--worker-name", name, "--address", &format!("{name}:80")];
+    let workers = ["a:80", "b:80"].map(|address| {
+        let identity = ["--address", address];
         let rest = ["--interval=1s", "--partitions=4", "--", "bash", "-c", script];
         start(url, "exec", &[&identity[..], &rest].concat())
     });
@@ -42,18 +42,18 @@ fn drains_and_resumes(url: &str) {
         });
     };
     wait_for([2, 2]);
-    expect(start(url, "drain", &["a"]), 0, "have moved");
+    expect(start(url, "drain", &["a:80"]), 0, "have moved");
     wait_for([0, 4]);
-    expect(start(url, "drain", &["a:80"]), 0, "a is drained, and had no partitions");
-    expect(start(url, "drain", &["b"]), 1, "b is the last worker");
-    expect(start(url, "drain", &["b", "--force"]), 0, "partitions 0-3 have no owner");
+    expect(start(url, "drain", &["a:80"]), 0, "is drained, and had no partitions");
+    expect(start(url, "drain", &["b:80"]), 1, "is the last worker");
+    expect(start(url, "drain", &["b:80", "--force"]), 0, "partitions 0-3 have no owner");
     wait_for([0, 0]);
-    expect(start(url, "resume", &["a"]), 0, "a is in service");
+    expect(start(url, "resume", &["a:80"]), 0, "is in service");
     wait_for([4, 0]);
-    expect(start(url, "resume", &["b"]), 0, "b is in service");
+    expect(start(url, "resume", &["b:80"]), 0, "is in service");
     wait_for([2, 2]);
 
-    let mut both = ["a", "b"].map(|name| start(url, "drain", &[name])).map(finish);
+    let mut both = ["a:80", "b:80"].map(|address| start(url, "drain", &[address])).map(finish);
     both.sort();
     assert!(both[0].0 == Some(0) && both[1].1.contains("--force"), "{both:?}");
 }
