@@ -71,7 +71,9 @@ fn a_cold_start_overloads_nobody() {
     for mut world in groups(6) {
         let mut workers = 1..;
         // The time between two stops, and before the first start. The last pause lets the table expire.
-        for (stagger, pause) in [(0, 4), (0, 2), (1, 4), (0, 20)] {
+        let cases = [(0, 4), (0, 2), (1, 4), (0, 20)];
+        // Real stores are slow, so they run only the first.
+        for (stagger, pause) in cases.into_iter().take(PHASES as usize) {
             for worker in workers.by_ref().take(6) {
                 world.run(SECOND * stagger);
                 stop(&mut world, worker);

@@ -167,6 +167,21 @@ pub(crate) fn go_back_to_a_claim<R: Registry + Default>() {
     assert!(matches!(ask(&mut both, &mut second, 2), Answer::NewEra { .. }));
 }
 
+/// Sets up two members, of which the first owns all twelve partitions. Returns that member's latest request.
+pub(crate) fn owner_above_target(store: &mut impl Registry, at: ServerTime) -> Request {
+    let mut requests = [1, 2].map(|id| Request::new(WorkerId::from_u128(id << 64), Says::Stays));
+    for worker in [0, 0, 1, 1, 0] {
+        let request = &mut requests[worker];
+        request.number += 1;
+        match store.answer(terms(12), request, at, Some(1)) {
+            Answer::NewEra { era, .. } => (request.era, request.over) = (Some(era), 1),
+            Answer::Renewed(renewed) => request.revision = renewed.revision,
+            other => panic!("{other:?}"),
+        }
+    }
+    requests[0].clone()
+}
+
 /// Assigns versions in the order in which workers first ask: three released ones, three current ones, and so on.
 #[derive(Default)]
 pub(crate) struct Rollout(Vec<WorkerId>);

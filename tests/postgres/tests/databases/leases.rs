@@ -262,3 +262,17 @@ fn a_new_group_deletes_other_tables_only_after_a_day() {
         assert_eq!(block_on(ask(&both.pool, names)), left);
     }
 }
+
+#[test]
+fn a_member_above_its_target_takes_the_fast_path_only_with_a_plan() {
+    let (mut both, at) = (Subject::default(), ServerTime::from_micros(1_800_000_000_000_000));
+    let Request { worker, era, revision, .. } = stores::owner_above_target(&mut both, at);
+    let era = era.unwrap();
+    for (number, is_planned, start) in [(20, true, "same "), (21, false, "ok ")] {
+        let renew = format!(
+            "SELECT n_and_i.serve_renewal_1('{{both}}', 5000, 12, '{worker}', {number}, '{era}', {revision}, 1, true, {is_planned})"
+        );
+        let reply: String = block_on(ask(&both.pool, &renew));
+        assert!(reply.starts_with(start), "{reply}");
+    }
+}

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use n_and_i::scripts::{self, Call};
 use n_and_i::{Config, Group, ServerTime, WorkerId};
-use n_and_i_core::partitions::{Answer, Notes, Request, Says, Table, Terms};
+use n_and_i_core::partitions::{Answer, Notes, PartitionSet, Request, Says, Table, Terms};
 use n_and_i_test_support::{RedisServer, advice_request};
 use redis::Connection;
 
@@ -200,5 +200,18 @@ fn a_failover_restarts_the_wait_for_a_group_that_counts_workers() {
             true
         });
         assert_eq!(refusals, [true, true, false]);
+    }
+}
+
+#[test]
+fn a_member_above_its_target_takes_the_fast_path_only_with_a_plan() {
+    let (mut both, terms) = (Subject::default(), world::terms(12));
+    let at = ServerTime::from_micros(1_800_000_000_000_000);
+    let mut owner = stores::owner_above_target(&mut both, at);
+    for (planned, start) in [(Some(PartitionSet::new()), "same "), (None, "ok ")] {
+        (owner.number, owner.planned) = (owner.number + 1, planned);
+        let mut redis = Staged { connection: &mut both.connection, at, server: Some(1) };
+        let reply = redis.eval(&Call::lease(&group(terms), &owner), false);
+        assert!(reply.starts_with(start), "{reply}");
     }
 }
