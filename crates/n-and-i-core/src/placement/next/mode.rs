@@ -17,10 +17,12 @@ pub(super) fn decide(census: &Census<'_>, plan: &mut Plan) -> Option<Mode> {
     }
     let is_rebuilding =
         plan.shares.is_empty() && census.members.iter().any(|it| it.report.planned.is_some());
+    // Under a plan, owning partitions proves nothing: a successor takes its share before it has a note or a part.
+    let is_first_plan = plan.shares.is_empty() && !is_rebuilding;
     // A note arrives a round trip after its worker, so a missing one gets a grace period.
     for Worker { view, .. } in census.members.iter().filter(|it| it.report.weight.is_none()) {
         let since = census.plan.unannounced.get(&view.id).copied().unwrap_or(now);
-        let took_by_count = !is_rebuilding && view.part.stamp == 0 && !view.partitions.is_empty();
+        let took_by_count = is_first_plan && view.part.stamp == 0 && !view.partitions.is_empty();
         let was_mixed = census.mode == Some(Mode::ByCount(ByCount::MixedGroup));
         if was_mixed || took_by_count || elapsed(since, now) >= periods.interval / 2 {
             plan.unannounced.clear();

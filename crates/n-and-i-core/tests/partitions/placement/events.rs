@@ -11,8 +11,8 @@ use super::group::{BY_COUNT, Group, Tally};
 fn skewed(weight: u32, variant: u32) -> Group {
     static SETTLED: [OnceLock<Group>; 8] = [const { OnceLock::new() }; 8];
     let loads = (0..251).map(|it| 1.0 / f64::from((it + 9) * (37 + 20 * variant) % 251 + 5));
-    // The last small corrections come once the noise estimate of the first samples has decayed.
-    let seconds = if weight == BY_COUNT { 60.0 } else { 1_500.0 } + 0.3 * f64::from(variant);
+    // The planner doubts a load until it has four full samples.
+    let seconds = if weight == BY_COUNT { 60.0 } else { 360.0 } + 0.3 * f64::from(variant);
     let settle = || Group::new(loads.collect()).settle(&[weight; 10], seconds);
     SETTLED[(2 * variant + weight) as usize].get_or_init(settle).clone()
 }
@@ -75,6 +75,22 @@ fn a_vacancy_keeps_its_share_for_the_successor() {
     assert!(moves <= 251.0);
 }
 
+/// A successor whose proposal loses owns partitions before it has a note or a part.
+#[test]
+fn a_successor_that_races_a_planner_does_not_make_the_group_look_mixed() {
+    for ticks in 0..100 {
+        let mut group = skewed(1, 0);
+        let share = group.counts()[0];
+        group.stop();
+        group.run(0.02 * f64::from(ticks));
+        group.start(1);
+        group.run(5.0);
+        let mixed = Diagnostic::SharesByCount(ByCount::MixedGroup);
+        assert!(!group.tally.diagnostics.contains(&mixed), "after {ticks} ticks");
+        assert_eq!(group.tally.moves, share, "after {ticks} ticks");
+    }
+}
+
 #[test]
 fn a_restart_of_the_store_moves_nothing() {
     for seconds in [3, 20] {
@@ -94,11 +110,14 @@ fn a_rolling_update_turns_placement_on_and_off() {
 
 #[test]
 fn constant_load_moves_nothing_and_a_group_that_has_not_opted_in_asks_nothing() {
-    let [mut by_count, mut planned] = [BY_COUNT, 1].map(|weight| skewed(weight, 0));
+    let mut by_count = skewed(BY_COUNT, 0);
     by_count.run(600.0);
-    planned.run(600.0);
-    assert_eq!((by_count.tally.view_requests, planned.tally.moves), (0, 0));
-    assert!(planned.tally.reads <= 20, "{:?}", planned.tally);
+    assert_eq!(by_count.tally.view_requests, 0);
+    for variant in 0..4 {
+        let mut planned = skewed(1, variant);
+        planned.run(1_800.0);
+        assert!(planned.tally.moves == 0 && planned.tally.reads <= 60, "{:?}", planned.tally);
+    }
 }
 
 #[test]
