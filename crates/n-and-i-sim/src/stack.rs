@@ -72,6 +72,7 @@ fn simulate(seed: u64, trace: bool) -> Run {
     let mut world = World::new(deployment, &scenario, seed, trace);
     if hides_data_loss {
         world.hide_data_loss();
+        ledger.lock().history.hides_data_loss = true;
     }
     let outcome = world.run();
     let (violation, mut coverage) = ledger.lock().finish();

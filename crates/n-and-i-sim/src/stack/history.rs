@@ -15,6 +15,7 @@ use crate::server::Incarnation;
 pub(super) struct History {
     pub(super) true_time: TrueTime,
     pub(super) is_storming: bool,
+    pub(super) hides_data_loss: bool,
     /// Every process so far, in order of start.
     pub(super) pods: Vec<PodRecord>,
     servers: [ServerRecord; 2],
@@ -113,6 +114,12 @@ impl History {
     /// Whether the group has been undisturbed for so long that every task must be served.
     pub(super) fn is_recovery_due(&self) -> bool {
         if self.is_storming || self.running().any(|pod| pod.asked_to_stop.is_some()) {
+            return false;
+        }
+        // Pairs renew the guard of a move too rarely for a server on which each renewal needs a confirmation.
+        let is_moving_pairs =
+            |pod: &PodRecord| pod.release.partitions.is_none() && pod.release.moved_from.is_some();
+        if self.hides_data_loss && self.running().any(is_moving_pairs) {
             return false;
         }
         let releases = || self.releases_since(self.storm_began);
