@@ -1,6 +1,7 @@
 //! The `inspect` command: reports on a group and its server without joining.
 
 mod analyzer;
+mod finding;
 mod group;
 mod inspector;
 mod legacy;
@@ -24,11 +25,12 @@ use serde::Serialize;
 
 use crate::connection::Store;
 use crate::escape;
+use crate::inspect::finding::Finding;
 use crate::inspect::group::State;
 use crate::inspect::inspector::Inspector;
 use crate::inspect::list::GroupList;
 use crate::inspect::owner::{OwnerOf, Unanswered};
-use crate::inspect::report::{Finding, Report};
+use crate::inspect::report::Report;
 use crate::signals::Signals;
 
 pub(crate) use crate::inspect::analyzer::trial_config;

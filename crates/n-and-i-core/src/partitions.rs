@@ -21,6 +21,7 @@ mod note;
 mod set;
 mod table;
 mod terms;
+mod version;
 mod view;
 
 pub use advice::{Advice, Command, InvalidProposal, Proposal, Stamped};
@@ -30,4 +31,5 @@ pub use note::{InvalidNote, Note};
 pub use set::{InvalidPartitions, PartitionSet};
 pub use table::{InvalidTable, Notes, Table};
 pub use terms::{InvalidTerms, Terms};
-pub use view::{Phase, View, ViewReply, ViewRequest, ViewVersion, WorkerView};
+pub use version::ViewVersion;
+pub use view::{Phase, View, ViewReply, ViewRequest, WorkerView};

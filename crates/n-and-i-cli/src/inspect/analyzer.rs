@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use n_and_i::{Config, ConfigError, Terms};
 
+use crate::inspect::finding::Finding;
 use crate::inspect::group::History;
 use crate::inspect::moving::{Move, is_guard};
-use crate::inspect::report::{Finding, Report};
+use crate::inspect::report::Report;
 
 /// Turns stored data into a state and findings.
 #[derive(Debug)]

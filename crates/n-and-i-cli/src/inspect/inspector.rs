@@ -13,8 +13,9 @@ use self::postgres::PostgresSource;
 use self::redis::RedisSource;
 use crate::connection::{SERVER_TIMEOUT, Store};
 use crate::inspect::analyzer::Analyzer;
+use crate::inspect::finding::Finding;
 use crate::inspect::name::GroupName;
-use crate::inspect::report::{Finding, Report};
+use crate::inspect::report::Report;
 use crate::inspect::similar::similar;
 
 /// Polls a group and produces reports.

@@ -8,10 +8,11 @@ use serde::Serialize;
 use crate::connection::Store;
 use crate::escape;
 use crate::inspect::analyzer::{Analyzer, trial_config};
+use crate::inspect::finding::Finding;
 use crate::inspect::group::State;
 use crate::inspect::inspector::Source;
 use crate::inspect::name::GroupName;
-use crate::inspect::report::{Finding, Report};
+use crate::inspect::report::Report;
 
 /// Serialized directly for `--json`, so the field names are public.
 #[derive(Debug, Serialize)]

@@ -5,8 +5,8 @@ use std::fmt;
 
 use serde::Serialize;
 
+use crate::inspect::finding::Finding;
 use crate::inspect::group::format_ranges;
-use crate::inspect::report::Finding;
 
 /// How many hot partitions and moves the text shows.
 const ROWS: usize = 5;

@@ -7,6 +7,7 @@ use n_and_i::Terms;
 use serde::Serialize;
 
 use crate::escape;
+use crate::inspect::finding::Finding;
 use crate::inspect::group::{Closed, Open, RECENT, State, format_ranges};
 use crate::inspect::moving::Move;
 use crate::inspect::name::GroupName;
@@ -155,19 +156,6 @@ impl OwnerlessReason {
                 "kept for two intervals, as a worker may have them since before the group began or the server lost its data"
             }
         }
-    }
-}
-
-/// A problem and its remedy.
-#[derive(Debug, Serialize)]
-pub(super) struct Finding {
-    pub(super) problem: String,
-    pub(super) remedy: String,
-}
-
-impl Finding {
-    pub(super) fn new(problem: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { problem: problem.into(), remedy: remedy.into() }
     }
 }
 

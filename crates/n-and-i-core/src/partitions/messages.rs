@@ -7,7 +7,7 @@ use core::str::FromStr;
 use super::advice::Advice;
 use super::set::PartitionSet;
 use super::terms::Terms;
-use super::view::ViewVersion;
+use super::version::ViewVersion;
 use crate::time::ServerTime;
 use crate::worker_id::WorkerId;
 

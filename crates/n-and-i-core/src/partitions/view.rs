@@ -3,14 +3,13 @@
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::fmt::{self, Write};
 
 use super::advice::{Command, Proposal, Stamped};
-use super::checksum::Checksum;
 use super::messages::Era;
 use super::note::Note;
 use super::set::PartitionSet;
 use super::terms::Terms;
+use super::version::ViewVersion;
 use crate::time::ServerTime;
 use crate::worker_id::WorkerId;
 
@@ -91,29 +90,6 @@ pub enum ViewReply {
     Version(ViewVersion),
     /// The registry has no lease table for the group.
     NoGroup,
-}
-
-/// A digest that changes when a partition's owner changes or a note is published.
-///
-/// It is constant in a stable group, and does not repeat in a later era. Versions have no order.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct ViewVersion(Checksum);
-
-impl ViewVersion {
-    /// Returns the digest of a registry's description of its state.
-    pub fn of(state: impl fmt::Display) -> Self {
-        let mut sum = Checksum::EMPTY;
-        // Writing to a checksum cannot fail.
-        let _ = write!(sum, "{state}");
-        Self(sum)
-    }
-}
-
-/// Formats as 16 hexadecimal digits.
-impl fmt::Display for ViewVersion {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
 }
 
 /// A group's workers, their partitions and their notes. It is a hint: only a lease proves ownership.

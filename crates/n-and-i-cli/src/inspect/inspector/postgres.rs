@@ -13,9 +13,10 @@ use self::health::Health;
 use super::SERVER_TIMEOUT;
 use crate::connection::{Database, code};
 use crate::inspect::analyzer::Analyzer;
+use crate::inspect::finding::Finding;
 use crate::inspect::group::State;
 use crate::inspect::partitions::Leases;
-use crate::inspect::report::{Finding, Report, Server};
+use crate::inspect::report::{Report, Server};
 
 const RECOVERED: &str = "this server was promoted or recovered from a crash: if workers of the group are running, \
                          they may still be connected to the former primary";

@@ -14,10 +14,11 @@ use self::table::Table;
 use super::trial::{Protocol, Trial, is_server_error, permissions};
 use super::{SERVER_TIMEOUT, server};
 use crate::inspect::analyzer::{Analyzer, NO_LOSS_DETECTION};
+use crate::inspect::finding::Finding;
 use crate::inspect::group::State;
 use crate::inspect::legacy::members::members;
 use crate::inspect::pairs::counters::Guard;
-use crate::inspect::report::{Finding, Report, Server};
+use crate::inspect::report::{Report, Server};
 
 /// A Redis client and its cached connection.
 #[derive(Debug)]

@@ -2,7 +2,8 @@
 
 use redis::InfoDict;
 
-use crate::inspect::report::{Finding, Server};
+use crate::inspect::finding::Finding;
+use crate::inspect::report::Server;
 
 /// The oldest version that can run the workers' scripts.
 const MIN_VERSION: [u32; 3] = [6, 2, 0];

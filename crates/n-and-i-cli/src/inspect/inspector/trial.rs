@@ -9,7 +9,7 @@ use n_and_i::{Config, Group, HandOff, Request, Stamp, WorkerId};
 use redis::aio::MultiplexedConnection;
 use redis::{ErrorKind, RedisError, RedisResult, cmd};
 
-use crate::inspect::report::Finding;
+use crate::inspect::finding::Finding;
 
 /// How long a trial's result is cached.
 const RESULT_TTL: Duration = Duration::from_secs(5);

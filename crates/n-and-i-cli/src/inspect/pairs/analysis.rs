@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use super::counters::{Guard, not_owned, state};
 use crate::inspect::analyzer::{Analyzer, FLAPPING_REMEDY};
+use crate::inspect::finding::Finding;
 use crate::inspect::group::{RECENT, State};
-use crate::inspect::report::{Finding, Report};
+use crate::inspect::report::Report;
 
 impl Analyzer {
     /// Fills in the report from the counters, and returns the group's state.

@@ -2,10 +2,11 @@
 
 use super::Leases;
 use crate::inspect::analyzer::{Analyzer, FLAPPING_REMEDY, NO_LOSS_DETECTION};
+use crate::inspect::finding::Finding;
 use crate::inspect::group::{Open, State, is_flapping};
 use crate::inspect::moving::Move;
 use crate::inspect::placement;
-use crate::inspect::report::{Finding, Report};
+use crate::inspect::report::Report;
 
 impl Analyzer {
     /// Fills in the report from the lease table.

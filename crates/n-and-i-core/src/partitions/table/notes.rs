@@ -10,7 +10,8 @@ use super::state::Table;
 use crate::partitions::advice::{Advice, Command, Proposal, Stamped};
 use crate::partitions::messages::{Answer, Era};
 use crate::partitions::note::Note;
-use crate::partitions::view::{View, ViewReply, ViewRequest, ViewVersion, WorkerView};
+use crate::partitions::version::ViewVersion;
+use crate::partitions::view::{View, ViewReply, ViewRequest, WorkerView};
 use crate::time::ServerTime;
 use crate::worker_id::WorkerId;
 

@@ -3,7 +3,7 @@
 use n_and_i_postgres::PostgresRegistry;
 use serde::Deserialize;
 
-use crate::inspect::report::Finding;
+use crate::inspect::finding::Finding;
 
 /// The result of [`Health::QUERY`].
 #[derive(Deserialize)]

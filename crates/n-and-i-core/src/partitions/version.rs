@@ -1,0 +1,28 @@
+//! The version of a view, which every renewal reports.
+
+use core::fmt::{self, Write};
+
+use super::checksum::Checksum;
+
+/// A digest that changes when a partition's owner changes or a note is published.
+///
+/// It is constant in a stable group, and does not repeat in a later era. Versions have no order.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct ViewVersion(Checksum);
+
+impl ViewVersion {
+    /// Returns the digest of a registry's description of its state.
+    pub fn of(state: impl fmt::Display) -> Self {
+        let mut sum = Checksum::EMPTY;
+        // Writing to a checksum cannot fail.
+        let _ = write!(sum, "{state}");
+        Self(sum)
+    }
+}
+
+/// Formats as 16 hexadecimal digits.
+impl fmt::Display for ViewVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
