@@ -294,7 +294,7 @@ async fn run(url: &str, sharing: &str) {
             let owns = |task| lease.owns_partition(task);
             // Every task has the same load, so that lost work is comparable between the groups.
             let record = || {
-                (0..TASKS).filter(|&task| owns(task)).for_each(|task| handle.record_load(task, 1))
+                (0..TASKS).filter(|&task| owns(task)).for_each(|task| handle.record_load(task, 1));
             };
             work(&lease, owns, record).await
         };

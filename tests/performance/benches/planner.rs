@@ -15,13 +15,13 @@ const CASES: [(&str, Case); 7] = [
     ("no owners", |partition, _, _| partition.owner = None),
     ("one worker owns all", |partition, _, _| partition.owner = Some(0)),
     ("the group doubles", |partition, index, workers| {
-        partition.owner = Some(index % (workers / 2))
+        partition.owner = Some(index % (workers / 2));
     }),
     ("indivisible load", |partition, index, workers| {
         partition.load = Load::steady(if index < workers * 3 / 2 { 40.0 } else { 1.0 });
     }),
     ("all avoid half the workers", |partition, _, workers| {
-        partition.avoid = (0..workers / 2).collect()
+        partition.avoid = (0..workers / 2).collect();
     }),
 ];
 

@@ -29,7 +29,8 @@ pub fn advice_request(
         }
         1 => {
             let ids = view.workers.iter().map(|worker| worker.id).step_by(2).chain([worker]);
-            let parts = ids.filter_map(|id| (draw(3) > 0).then(|| (id, text(draw(3))))).collect();
+            let ids: Vec<_> = ids.filter(|_| draw(3) > 0).collect();
+            let parts = ids.into_iter().map(|id| (id, text(draw(3)))).collect();
             let (header, body) = (text(draw(3)), (draw(2) == 0).then(|| text(draw(3))));
             ViewRequest::Propose(Proposal::new(view.plan.stamp ^ lag, header, body, parts).ok()?)
         }

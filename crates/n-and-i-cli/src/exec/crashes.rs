@@ -8,7 +8,7 @@ use n_and_i::{FailureReport, Handle};
 use serde::{Deserialize, Serialize};
 
 /// The length of a run after which the library regards work as recovered.
-const RECOVERY: Duration = Duration::from_secs(60);
+const RECOVERY: Duration = Duration::from_mins(1);
 /// How many of the program's earlier crashes count against a partition that the worker has just been granted.
 const MAX_INHERITED: u32 = 10;
 

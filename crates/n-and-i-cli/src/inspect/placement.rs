@@ -49,7 +49,7 @@ pub(super) struct Moved {
 
 /// A worker's weight, and its loads per second.
 #[derive(Debug, Serialize)]
-pub(super) struct Share {
+pub(super) struct Utilization {
     pub(super) weight: u32,
     pub(super) load: f64,
     pub(super) fair_share: f64,
@@ -121,7 +121,7 @@ impl fmt::Display for Moved {
     }
 }
 
-impl fmt::Display for Share {
+impl fmt::Display for Utilization {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "weight {}, load {}", self.weight, rounded(self.load))?;
         if self.fair_share > 0.0 {

@@ -12,7 +12,7 @@ use crate::inspect::group::{Closed, Open, RECENT, State, format_ranges};
 use crate::inspect::moving::Move;
 use crate::inspect::name::GroupName;
 use crate::inspect::owner::OwnerOf;
-use crate::inspect::placement::{Failing, Placement, Share};
+use crate::inspect::placement::{Failing, Placement, Utilization};
 
 /// Serialized directly for `--json`, so the field names are public.
 #[derive(Debug, Default, Serialize)]
@@ -81,7 +81,7 @@ pub(super) struct Member {
     pub(super) is_silent: bool,
     /// `None` unless the worker balances by load.
     #[serde(flatten)]
-    pub(super) share: Option<Share>,
+    pub(super) share: Option<Utilization>,
 }
 
 impl fmt::Display for Member {

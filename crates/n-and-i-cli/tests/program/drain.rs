@@ -29,7 +29,7 @@ fn expect(program: Program, code: i32, text: &str) -> String {
 fn drains_and_resumes(url: &str) {
     expect(start(url, "drain", &["a:80"]), 3, "no group with partitions is named x");
     let script =
-        r#"trap 'echo has; exit' TERM; echo has ${N_AND_I_PARTITIONS//,/ }; sleep 600 & wait"#;
+        r"trap 'echo has; exit' TERM; echo has ${N_AND_I_PARTITIONS//,/ }; sleep 600 & wait";
     let workers = ["a:80", "b:80"].map(|address| {
         let identity = ["--address", address];
         let rest = ["--interval=1s", "--partitions=4", "--", "bash", "-c", script];

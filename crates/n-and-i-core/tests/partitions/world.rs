@@ -166,6 +166,7 @@ impl Process {
     }
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "independent switches")]
 pub(crate) struct World<R: Registry = Option<Table>> {
     now: u64,
     events: BinaryHeap<Reverse<(u64, u64)>>,

@@ -128,7 +128,7 @@ impl<'a> Runner<'a> {
         match message {
             Message::Released { partition, id } => self.release(partition, id),
             Message::Load { partition, amount } => {
-                self.shared.loads.borrow_mut().record(partition, amount)
+                self.shared.loads.borrow_mut().record(partition, amount);
             }
         }
     }

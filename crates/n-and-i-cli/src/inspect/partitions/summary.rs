@@ -5,7 +5,7 @@ use n_and_i::partitions::PartitionSet;
 use n_and_i::placement::WorkerLoad;
 
 use super::{Leases, name};
-use crate::inspect::placement::{Failing, HotPartition, Moved, Placement, Reason, Share};
+use crate::inspect::placement::{Failing, HotPartition, Moved, Placement, Reason, Utilization};
 
 impl Leases {
     /// Returns `None` unless the group follows a plan or has a reason not to.
@@ -43,9 +43,9 @@ impl Leases {
         failing.collect()
     }
 
-    pub(super) fn share_of(&self, id: WorkerId) -> Option<Share> {
+    pub(super) fn share_of(&self, id: WorkerId) -> Option<Utilization> {
         let &WorkerLoad { weight, load, fair_share, .. } = self.load_of(id)?;
-        Some(Share { weight: weight?, load, fair_share })
+        Some(Utilization { weight: weight?, load, fair_share })
     }
 
     /// Returns the partitions that the worker should own, if the group follows a plan.

@@ -50,7 +50,7 @@ impl Table {
                 }
             }
             (Says::Stays | Says::Claims, Phase::Standby) | (Says::Stays, Phase::Leaving) => {
-                self.join(caller)
+                self.join(caller);
             }
             (Says::Leaves, Phase::Standby) => caller.phase = Phase::Leaving,
             (Says::Leaves, Phase::Member) => self.leave(caller, request),

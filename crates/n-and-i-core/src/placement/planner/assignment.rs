@@ -52,7 +52,7 @@ impl<'a> Assignment<'a> {
             match this.current_owner(index) {
                 None => this.reasons[index] = Some(Reason::Unowned),
                 Some(owner) if partitions[index].must_leave(owner) => {
-                    this.reasons[index] = Some(Reason::Avoided)
+                    this.reasons[index] = Some(Reason::Avoided);
                 }
                 Some(owner) => this.assign(index, owner),
             }
