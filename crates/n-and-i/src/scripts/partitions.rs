@@ -22,7 +22,7 @@ pub(super) const LEASE: Script = Script {
         include_str!("partitions/expiry.lua"),
         include_str!("partitions/main.lua")
     ),
-    sha1: "a84fe71d4f748878ed0c7fd952cb31be182c8584",
+    sha1: "9ddb1ae50bc4b3ac104f4246db66d7c40562440d",
 };
 
 impl Call {

@@ -23,7 +23,7 @@ pub(super) const VIEW: Script = Script {
         include_str!("view/read.lua"),
         include_str!("view/main.lua")
     ),
-    sha1: "e47e99f5b5808d304149b568160e482cec60504e",
+    sha1: "ee08e487688b068328774d8da1358f5e29121a53",
 };
 
 /// Serves [`Registry::view`](crate::Registry::view). It reads a large view in pages, so that renewals run in between.

@@ -77,7 +77,7 @@ local function split_record(line)
 end
 
 -- Matches the `rest` of a member's record, and captures the generation of its target.
-local MEMBER_GENERATION = '^m %d+ %d+ %d+ (%d+)'
+local MEMBER_GENERATION = '^m %d+ %d+ %d+ (%d+)' -- luacheck: ignore 211 (unused in the view script)
 
 local function join_record(stable_generation, revision, number, answer, rest)
   return stable_generation .. ' ' .. revision .. ' ' .. number .. ' ' .. answer .. ' ' .. rest
