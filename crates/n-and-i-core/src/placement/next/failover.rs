@@ -56,16 +56,20 @@ struct Failover {
     is_broken: Vec<bool>,
     /// Whether several members have work, and all of them are broken.
     is_outage: bool,
+    /// Whether several members have work, and some of it fails on each. An outage spares idle partitions.
+    is_widespread: bool,
 }
 
 impl Failover {
     fn new(census: &Census<'_>, draft: &Draft) -> Self {
         let (mut failing, mut is_broken) = (BTreeMap::new(), Vec::new());
+        let mut affected = 0;
         let owner = |partition: u16| draft.partitions.get(usize::from(partition))?.owner;
         for (index, member) in census.members.iter().enumerate() {
             let own = || member.failing().filter(|it| !it.is_partial).map(|it| it.partition);
             let reportable = (member.view.partitions.len() as usize).min(MAX_FAILING);
             is_broken.push(2 * own().count() > reportable);
+            affected += usize::from(own().next().is_some());
             failing.extend(own().filter(|it| owner(*it) == Some(index)).map(|it| (it, index)));
         }
         let has_work = |it: &&Worker<'_>| !it.view.partitions.is_empty();
@@ -78,6 +82,7 @@ impl Failover {
             ids,
             failing,
             is_outage: working > 1 && is_broken.iter().filter(|it| **it).count() == working,
+            is_widespread: working > 1 && affected == working,
             is_broken,
         }
     }
@@ -113,11 +118,11 @@ impl Failover {
             let is_recent = backoff.count > 0 && self.age(*backoff) < 4 * self.delay(*backoff);
             is_recent || self.failing.contains_key(partition)
         });
-        for partition in self.failing.keys() {
+        for (partition, &owner) in &self.failing {
             let backoff = Backoff { count: 0, since: self.now };
             let new = Incident { backoff, tried: Vec::new() };
             let incident = incidents.partitions.entry(*partition).or_insert(new);
-            if self.is_outage {
+            if self.is_outage || (self.is_widespread && !self.is_broken[owner]) {
                 // Workers recover from an outage up to a restart delay apart. The first must not get everything.
                 incident.backoff = Backoff { count: incident.backoff.count.max(2), ..backoff };
             }

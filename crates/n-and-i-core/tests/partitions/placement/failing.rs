@@ -45,6 +45,24 @@ fn nothing_moves_during_or_after_a_shared_outage() {
 }
 
 #[test]
+fn nothing_moves_in_a_shared_outage_that_spares_idle_partitions() {
+    let mut group = three(12, 1);
+    let busy: PartitionSet = group.workers.iter().flat_map(|it| it.owned.iter().take(2)).collect();
+    group.workers.iter_mut().for_each(|it| it.broken = busy.clone());
+    group.run(900.0);
+    assert_eq!((group.tally.moves, group.summary().failing.len()), (0, 6));
+}
+
+#[test]
+fn a_broken_worker_loses_its_work_although_something_fails_on_every_worker() {
+    let mut group = three(24, 1);
+    group.workers.iter_mut().for_each(|it| it.broken = it.owned.lowest(1));
+    group.workers[0].broken = PartitionSet::all(24);
+    group.run(25.0);
+    assert_eq!(group.counts(), [0, 12, 12]);
+}
+
+#[test]
 fn a_partition_that_fails_everywhere_tries_each_worker_once() {
     for partitions in [1, 12] {
         let mut group = three(partitions, 1);
