@@ -1,5 +1,6 @@
 //! A view with its notes and its plan decoded.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::header::{Header, Mode};
@@ -25,6 +26,7 @@ pub(super) struct Census<'a> {
 pub(super) struct Worker<'a> {
     pub(super) view: &'a WorkerView,
     pub(super) report: Report,
+    /// `None` if the plan has no share for the worker, because the stored part is then left over, as from before a drain.
     pub(super) part: Option<Part>,
 }
 
@@ -41,15 +43,17 @@ impl Worker<'_> {
 
 impl<'a> Census<'a> {
     pub(super) fn of(view: &'a View) -> Self {
-        let workers = view.workers.iter().map(|worker| Worker {
-            view: worker,
-            report: worker.note.as_ref().map(|it| Report::decode(it.text())).unwrap_or_default(),
-            part: Part::decode(&worker.part.text, view.terms.partitions),
-        });
-        let (members, others): (Vec<_>, _) = workers.partition(|it| it.view.phase == Phase::Member);
         let plan = Plan::decode(&view.plan_body);
         let is_damaged = plan.is_none() && !view.plan_body.is_empty();
         let plan = plan.unwrap_or_default();
+        let planned: BTreeSet<_> = plan.shares.iter().map(|it| it.worker).collect();
+        let workers = view.workers.iter().map(|worker| Worker {
+            view: worker,
+            report: worker.note.as_ref().map(|it| Report::decode(it.text())).unwrap_or_default(),
+            part: Part::decode(&worker.part.text, view.terms.partitions)
+                .filter(|_| planned.contains(&worker.id)),
+        });
+        let (members, others): (Vec<_>, _) = workers.partition(|it| it.view.phase == Phase::Member);
         let reports = members.iter().map(|it| &it.report).filter(|it| !it.loads.is_empty());
         let unit = reports.map(|it| it.unit).max_by_key(|unit| *unit == Unit::Recorded);
         let (unit, mode) = (unit.unwrap_or(plan.unit), Header::decode(&view.plan.text).mode);

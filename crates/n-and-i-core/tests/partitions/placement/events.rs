@@ -160,6 +160,18 @@ fn a_drained_worker_gets_its_weighted_share_back_when_it_resumes() {
 }
 
 #[test]
+fn resuming_after_a_long_drain_keeps_the_plan() {
+    let mut group = Group::new(vec![1.0; 60]).settle(&[2, 2, 1, 1], 100.0);
+    for _ in 0..3 {
+        group.workers[0].machine.handle_drain(group.now);
+        group.run(130.0);
+        group.workers[0].machine.handle_resume(group.now);
+        group.run(15.0);
+        assert!(group.summary().is_planned && group.counts()[0] >= 18, "{:?}", group.counts());
+    }
+}
+
+#[test]
 fn after_a_cold_start_no_worker_exceeds_twice_its_share() {
     let mut group = Group::new(vec![1.0; 24]).settle(&[1; 6], 100.0);
     (0..6).for_each(|_| group.stop());

@@ -4,6 +4,7 @@ use n_and_i_core::partitions::{Note, PartitionSet, Proposal, ViewRequest};
 use n_and_i_core::placement::{ByCount, Diagnostic, Part};
 
 use super::group::Group;
+use crate::world::{Random, seeds};
 
 fn four() -> Group {
     Group::new(vec![1.0; 24]).settle(&[1; 4], 100.0)
@@ -71,5 +72,45 @@ fn workers_share_by_count_while_view_requests_fail_for_some_or_all() {
         group.workers.iter_mut().for_each(|it| it.is_blind = false);
         group.run(700.0);
         assert!(group.workers.iter().all(|it| it.placer.planned() == Some(&it.owned)));
+    }
+}
+
+/// Applies a random event. At least two workers remain that are neither drained nor leaving.
+fn disturb(group: &mut Group, random: &mut Random) {
+    let staying = group.workers.iter().filter(|it| !it.is_leaving && !it.machine.is_drained());
+    let has_spare = staying.count() > 2;
+    let index = random.pick(&Vec::from_iter(0..group.workers.len()));
+    match random.below(8) {
+        0 if has_spare => group.stop(),
+        1 if has_spare => drop(group.workers.remove(index)),
+        2 if has_spare => group.workers[index].machine.handle_drain(group.now),
+        3 => group.workers[index].machine.handle_resume(group.now),
+        4 => group.workers[index].broken = PartitionSet::all(random.pick(&[0, 0, 1, 24])),
+        5 if random.one_in(3) => group.restart_store_empty(random.pick(&[1, 12])),
+        _ if group.workers.len() < 7 => group.start(random.pick(&[1, 2])),
+        _ => {}
+    }
+}
+
+#[test]
+fn random_events_neither_end_the_plan_nor_leave_a_partition_unowned() {
+    for seed in seeds(25) {
+        let random = &mut Random(seed);
+        let mut group = Group::new(vec![1.0; random.pick(&[1, 3, 24])]).settle(&[1; 4], 20.0);
+        for _ in 0..8 {
+            for _ in 0..3 {
+                disturb(&mut group, random);
+                group.run(random.pick(&[0.02, 0.06, 0.3, 3.0]));
+            }
+            group.run(35.0);
+            // A failing partition may be moving just now.
+            let is_owned = (0..10).any(|_| {
+                group.run(0.5);
+                group.counts().iter().sum::<u32>() as usize == group.loads.len()
+            });
+            assert!(is_owned, "{:?}", group.counts());
+            let is_by_count = |it: &&Diagnostic| matches!(it, Diagnostic::SharesByCount(_));
+            assert_eq!(group.tally.diagnostics.iter().find(is_by_count), None);
+        }
     }
 }

@@ -26,7 +26,7 @@ pub(super) struct Worker {
     pub(super) is_blind: bool,
     pub(super) view_request: Option<ViewRequest>,
     request: Option<Request>,
-    is_leaving: bool,
+    pub(super) is_leaving: bool,
     sampled_at: Instant,
 }
 
