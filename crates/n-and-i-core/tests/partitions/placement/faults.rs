@@ -1,6 +1,6 @@
 //! Wrong plans, damaged notes, and workers that cannot plan.
 
-use n_and_i_core::partitions::{Note, PartitionSet, Proposal, ViewRequest};
+use n_and_i_core::partitions::{Note, PartitionSet, Proposal, ViewReply, ViewRequest};
 use n_and_i_core::placement::{ByCount, Diagnostic, Part};
 
 use super::group::Group;
@@ -75,6 +75,11 @@ fn workers_share_by_count_while_view_requests_fail_for_some_or_all() {
     }
 }
 
+fn all_have_notes(group: &mut Group) -> bool {
+    let ViewReply::View(view) = group.ask(&ViewRequest::Read) else { return false };
+    view.workers.iter().all(|it| it.note.is_some())
+}
+
 /// Applies a random event. At least two workers remain that are neither drained nor leaving.
 fn disturb(group: &mut Group, random: &mut Random) {
     let staying = group.workers.iter().filter(|it| !it.is_leaving && !it.machine.is_drained());
@@ -82,7 +87,8 @@ fn disturb(group: &mut Group, random: &mut Random) {
     let index = random.pick(&Vec::from_iter(0..group.workers.len()));
     match random.below(8) {
         0 if has_spare => group.stop(),
-        1 if has_spare => drop(group.workers.remove(index)),
+        // A member that dies before its note arrives looks like one that shares by count.
+        1 if has_spare && all_have_notes(group) => drop(group.workers.remove(index)),
         2 if has_spare => group.workers[index].machine.handle_drain(group.now),
         3 => group.workers[index].machine.handle_resume(group.now),
         4 => group.workers[index].broken = PartitionSet::all(random.pick(&[0, 0, 1, 24])),
