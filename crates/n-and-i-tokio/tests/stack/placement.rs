@@ -140,6 +140,19 @@ async fn hanging_view_requests_delay_no_renewal() {
     assert_eq!((fleet.log.count("lease expired"), fleet.workload.take_moves()), (0, 0));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_successor_plans_at_once_even_if_a_renewal_is_nearly_due() {
+    let mut registry = registry();
+    let fleet = Fleet::of_three(registry.clone(), balanced()).await;
+    fleet.workers.iter().for_each(Handle::stop);
+    pass(2.0).await;
+    // The successor renews 0.3125 s after it has joined.
+    registry.latency = 0.27;
+    let successor = join(registry, balanced());
+    pass(0.29).await;
+    assert_eq!(successor.handle().status().partitions.len(), 4);
+}
+
 /// Partition 0 has nine tasks, and the other three have three each. The tasks in `failing` fail on worker 0.
 async fn run_tasks(registry: &Viewing, failing: std::ops::Range<i32>) -> Vec<Handle> {
     let start = |worker| {

@@ -6,7 +6,7 @@ use std::task::{Context, Poll, ready};
 
 use futures_core::future::BoxFuture;
 use futures_util::FutureExt;
-use n_and_i_core::partitions::{PartitionSet, Renewed, ViewReply, ViewRequest};
+use n_and_i_core::partitions::{PartitionSet, Renewed, View, ViewReply, ViewRequest};
 use n_and_i_core::placement::{Diagnostic, Placer};
 use n_and_i_core::{Instant, WorkerId};
 
@@ -72,16 +72,16 @@ impl<'a, R: Registry> Placement<'a, R> {
 
     /// Is ready after each completed request, which may have changed the plan.
     ///
-    /// A view leads to planning, which can take milliseconds. So unless the lease loop `has_slack`, a view waits for the
-    /// next renewal.
+    /// A view leads to planning. If that can take milliseconds, the view waits for the next renewal, unless the lease
+    /// loop `has_slack`.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>, has_slack: bool) -> Poll<()> {
         let reply = match self.reply.take() {
             Some(reply) => Ok(reply),
             None => ready!(self.poll_request(cx)),
         };
         match reply {
-            Ok(view @ ViewReply::View(_)) if !has_slack && !self.has_waited => {
-                self.reply = Some(view);
+            Ok(ViewReply::View(view)) if is_large(&view) && !has_slack && !self.has_waited => {
+                self.reply = Some(ViewReply::View(view));
                 return Poll::Pending;
             }
             Ok(reply) => self.placer.handle_reply(self.mailbox.time.now(), reply),
@@ -133,4 +133,9 @@ impl<'a, R: Registry> Placement<'a, R> {
             }
         }
     }
+}
+
+/// Returns whether planning could delay a renewal noticeably. In a small group, waiting would only prolong hand-offs.
+fn is_large(view: &View) -> bool {
+    view.workers.len() > 64 || view.terms.partitions > 1_024
 }
