@@ -112,10 +112,11 @@ impl Placer {
         // Without a view, one attempt to publish an address gets the cause into the log.
         self.is_ready = now >= self.retry_at && (renewed.version.is_some() || self.must_probe);
         self.queued.take_if(|(step, _)| matches!(step, Step::TakeTurn));
+        // A drained worker needs its note too, because operators resume it by its address.
+        self.author.handle_renewal(renewed.note, matches!(self.in_flight, Some(Step::Publish)));
         if is_leaving {
             return self.follower.handle_leaving();
         }
-        self.author.handle_renewal(renewed.note, matches!(self.in_flight, Some(Step::Publish)));
         if !self.follows_plans {
             return;
         }

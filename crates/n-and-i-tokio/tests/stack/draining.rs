@@ -81,6 +81,25 @@ async fn a_command_from_outside_is_obeyed_once_and_survives_data_loss() {
     assert_eq!(fleet.counts_after(5.0).await, [0, 6, 6]);
     server.restart();
     assert_eq!(fleet.counts_after(60.0).await, [0, 6, 6]);
+    let view = read_view(&registry).await;
+    let note = view.workers.iter().find(|it| it.id == worker).and_then(|it| it.note.as_ref());
+    assert!(note.is_some_and(|note| note.text().contains("first")), "`resume` needs the address");
     command(&registry, worker, false).await;
     assert_eq!(fleet.counts_after(10.0).await, [4, 4, 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_balanced_group_keeps_a_drain_while_it_moves_to_another_registry() {
+    let (old, new) = (Server::new(), Viewing::of(&Server::new()));
+    let before = Fleet::of_three(old.link(), partitions(12)).await;
+    let moved = std::sync::Arc::new(new.moved_from(old.link()));
+    let fleet = Fleet::of_three(moved, partitions(12).with_load_balancing()).await;
+    fleet.workers[0].drain().unwrap();
+    assert_eq!(fleet.counts_after(60.0).await, [0, 0, 0]);
+    before.workers.iter().for_each(n_and_i::Handle::stop);
+    assert_eq!(fleet.counts_after(5.0).await, [0, 6, 6]);
+    fleet.workers[0].resume();
+    assert_eq!(fleet.counts_after(10.0).await, [4, 4, 4]);
+    // The old workers log that they refuse the new ones.
+    assert!(fleet.warnings().iter().all(|message| message == "workers refused"));
 }

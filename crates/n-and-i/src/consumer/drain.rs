@@ -11,7 +11,8 @@ impl Handle {
     ///
     /// # Errors
     /// See [`DrainError`]. The check for the last worker uses the latest renewal. If the next one shows that no
-    /// member is left, as when all drain at once, the worker resumes and logs a warning.
+    /// member is left, as when all drain at once, the worker resumes and logs a warning. A worker that has just
+    /// crashed still counts as a member.
     #[doc(alias = "cordon")]
     pub fn drain(&self) -> Result<(), DrainError> {
         self.check_can_drain()?;
