@@ -1,5 +1,8 @@
 //! Owner lookups, permits and the status.
 
+mod permits;
+mod staleness;
+
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -217,6 +220,19 @@ async fn drivers_end_with_their_last_handle() {
     drop(handles);
     pass(0.1).await;
     assert_eq!(Arc::strong_count(&registry.sent), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_driver_without_address_or_lookups_ends_with_its_worker() {
+    let (registry, config) = (Viewing::of(&Server::new()), partitions(4).with_load_balancing());
+    let (peers, driver) = n_and_i::discover(registry, Tokio::with_tokio_clock(), config);
+    let (handle, driver) = (run_each(peers), tokio::spawn(driver));
+    pass(15.0).await;
+    handle.force_drain().unwrap();
+    assert_eq!(handle.status().state, WorkerState::Draining);
+    handle.stop();
+    pass(0.1).await;
+    assert!(driver.is_finished());
 }
 
 #[tokio::test(start_paused = true)]

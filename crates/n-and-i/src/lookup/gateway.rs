@@ -30,7 +30,8 @@ pub fn gateway<R: Registry, T: Runtime>(
 
 /// Looks up owners without joining the group. Cheap to clone, and clones share one cache.
 ///
-/// A gateway only reads from the registry. While it is in use, it checks for changes twice per interval.
+/// A gateway only reads from the registry. While it is in use, it checks for changes twice per interval. While
+/// lookups find no owner, it checks as often as [`refresh_owners`](Gateway::refresh_owners) may.
 #[derive(Clone)]
 #[doc(alias = "router", alias = "client")]
 pub struct Gateway {

@@ -54,8 +54,12 @@ impl Owners {
         self.0.get(usize::try_from(partition).ok()?)?.as_ref()
     }
 
-    /// Adopts a view. Leaves out the `local` worker, because only its lease tells what it owns.
-    pub(super) fn apply(&mut self, view: &View, local: Option<WorkerId>) {
+    /// Adopts a view. Leaves out the `local` worker, because only its lease tells what it owns. `are_recent` says
+    /// whether the cached owners may still hold their leases.
+    pub(super) fn apply(&mut self, view: &View, local: Option<WorkerId>, are_recent: bool) {
+        if view.has_expired() {
+            return self.0.clear();
+        }
         let known: BTreeMap<_, _> = self.0.iter().flatten().map(|peer| (peer.id(), peer)).collect();
         let count = view.terms.partitions.min(Config::MAX_PARTITIONS.unsigned_abs()) as usize;
         let mut owners = vec![None; count];
@@ -64,7 +68,7 @@ impl Owners {
                 *entry = owner.cloned();
             }
         };
-        if count == self.0.len() {
+        if are_recent && count == self.0.len() {
             // Leases outlive data loss, so the previous owners are about to claim these partitions.
             view.unknown.iter().for_each(|partition| assign(partition, self.get(partition.into())));
         }

@@ -1,11 +1,12 @@
 //! A view request with a timeout.
 
 use std::pin::pin;
+use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use n_and_i_core::partitions::{ViewReply, ViewRequest};
 
-use super::schedule::MAX_WAIT;
+use super::schedule::request_timeout;
 use crate::config::Group;
 use crate::registry::{RegistrationError, Registry};
 use crate::runtime::Time;
@@ -17,7 +18,17 @@ pub(crate) async fn send_in_time(
     time: &Time,
     request: ViewRequest,
 ) -> Result<ViewReply, RegistrationError> {
-    let deadline = time.now().saturating_add((group.interval() / 2).max(MAX_WAIT));
+    send_within(request_timeout(group.interval()), registry, group, time, request).await
+}
+
+pub(super) async fn send_within(
+    timeout: Duration,
+    registry: &impl Registry,
+    group: &Group,
+    time: &Time,
+    request: ViewRequest,
+) -> Result<ViewReply, RegistrationError> {
+    let deadline = time.now().saturating_add(timeout);
     match select(pin!(registry.view(group, request)), pin!(time.clone().sleep_until(deadline)))
         .await
     {

@@ -1,6 +1,7 @@
 //! Decides when to read the view, as a pure state machine.
 //!
 //! One request is in flight at a time. A *refresh* asks for the view's version, and reads the view if that has changed.
+//! The version also stays the same when all workers crash, so without renewals it is trusted only for a while.
 //!
 //! | input | request |
 //! |---|---|
@@ -17,6 +18,14 @@ use n_and_i_core::partitions::ViewVersion;
 pub(super) const MAX_WAIT: Duration = Duration::from_secs(1);
 /// Caps the pause between two refreshes, so that a caller's turn comes well within [`MAX_WAIT`].
 const MAX_PAUSE: Duration = Duration::from_millis(250);
+/// For how many intervals after a read or a renewal an unchanged version confirms the cache. A silent group takes as
+/// long to expire.
+const TRUSTED_INTERVALS: u32 = 6;
+
+/// Returns how long a view request may normally take.
+pub(super) fn request_timeout(interval: Duration) -> Duration {
+    (interval / 2).max(MAX_WAIT)
+}
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Action {
@@ -42,8 +51,15 @@ pub(super) struct Schedule {
     /// The version of the cached view, and when the registry last confirmed the cache.
     version: Option<ViewVersion>,
     confirmed_at: Option<Instant>,
-    /// Since when the registry has had no such group.
-    absent_since: Option<Instant>,
+    /// When the leases of the cached owners end, unless they were renewed since the registry last showed the group.
+    leased_until: Instant,
+    /// Until when an unchanged version confirms the cache.
+    trusted_until: Instant,
+    /// Whether the cached view is that of an expired group.
+    has_expired: bool,
+    /// When the read in flight was sent, and how long the previous one took to succeed or fail.
+    read_since: Option<Instant>,
+    read_time: Duration,
 }
 
 impl Schedule {
@@ -66,6 +82,18 @@ impl Schedule {
         self.confirmed_at.is_some()
     }
 
+    /// Returns whether the cached owners may still hold leases that the registry has forgotten.
+    pub(super) fn are_owners_recent(&self, now: Instant) -> bool {
+        now < self.leased_until
+    }
+
+    /// Returns how long the request in flight may take. A large view can be slow, so a read gets twice the time of the
+    /// previous one, within limits.
+    pub(super) fn timeout(&self) -> Duration {
+        let usual = request_timeout(self.interval);
+        self.read_since.map_or(usual, |_| (2 * self.read_time).clamp(usual, 4 * usual))
+    }
+
     // ---- inputs from callers and from the lease loop ----
 
     /// Starts to keep the cache current.
@@ -80,7 +108,13 @@ impl Schedule {
         if has_owner && age <= self.interval / 2 {
             return None;
         }
-        self.must_refresh |= self.started == self.ended;
+        if self.started == self.ended {
+            self.must_refresh = true;
+            if now.saturating_duration_since(self.next_refresh) > self.lease() {
+                // An old failure says nothing about the registry's present state.
+                self.refresh_failures = 0;
+            }
+        }
         (age > self.lease() && self.refresh_failures == 0).then_some(Ticket(self.ended + 1))
     }
 
@@ -92,8 +126,12 @@ impl Schedule {
 
     /// `version` is `None` if the registry offers no view.
     pub(super) fn handle_renewal(&mut self, now: Instant, version: Option<ViewVersion>) {
+        if self.has_expired {
+            // The group is alive. If the server's clock has stepped back, even the version is the same.
+            self.version = None;
+        }
         match version {
-            Some(_) if version == self.version => self.confirmed_at = Some(now),
+            Some(_) if version == self.version => self.trust(now),
             Some(_) => self.must_refresh |= self.started > 0,
             None => {}
         }
@@ -102,21 +140,21 @@ impl Schedule {
     // ---- the outcomes of requests ----
 
     pub(super) fn handle_version(&mut self, now: Instant, version: ViewVersion) {
-        if self.version == Some(version) {
+        if self.version == Some(version) && now < self.trusted_until {
+            self.leased_until = now.saturating_add(self.lease());
             self.succeed(now);
         }
     }
 
-    pub(super) fn handle_view(&mut self, now: Instant, version: ViewVersion) {
-        (self.version, self.absent_since) = (Some(version), None);
+    pub(super) fn handle_view(&mut self, now: Instant, version: ViewVersion, has_expired: bool) {
+        (self.version, self.has_expired) = (Some(version), has_expired);
+        self.trust(now);
         self.succeed(now);
     }
 
-    /// Returns whether to forget the cached owners. After an empty restart, they keep working for up to a lease.
-    pub(super) fn handle_no_group(&mut self, now: Instant) -> bool {
+    pub(super) fn handle_no_group(&mut self, now: Instant) {
         self.version = None;
         self.succeed(now);
-        now.saturating_duration_since(*self.absent_since.get_or_insert(now)) >= self.lease()
     }
 
     /// Returns the number of consecutive failures.
@@ -131,10 +169,10 @@ impl Schedule {
     /// Returns what to do next. Report the outcome of a request before you poll again.
     pub(super) fn poll_action(&mut self, now: Instant) -> Action {
         if self.started > self.ended {
-            Action::ReadView
+            self.start_read(now)
         } else if self.must_refresh && now >= self.next_refresh {
             (self.must_refresh, self.started) = (false, self.started + 1);
-            if self.version.is_some() { Action::CheckVersion } else { Action::ReadView }
+            if self.version.is_some() { Action::CheckVersion } else { self.start_read(now) }
         } else {
             Action::Wait(self.must_refresh.then_some(self.next_refresh))
         }
@@ -144,12 +182,26 @@ impl Schedule {
         2 * self.interval
     }
 
+    fn start_read(&mut self, now: Instant) -> Action {
+        self.read_since = Some(now);
+        Action::ReadView
+    }
+
+    fn trust(&mut self, now: Instant) {
+        self.confirmed_at = Some(now);
+        self.leased_until = now.saturating_add(self.lease());
+        self.trusted_until = now.saturating_add(TRUSTED_INTERVALS * self.interval);
+    }
+
     fn succeed(&mut self, now: Instant) {
         (self.confirmed_at, self.refresh_failures) = (Some(now), 0);
         self.end_refresh(now);
     }
 
     fn end_refresh(&mut self, now: Instant) {
+        if let Some(since) = self.read_since.take() {
+            self.read_time = now.saturating_duration_since(since);
+        }
         let pause = (self.interval / 32).min(MAX_PAUSE) * (1 << self.refresh_failures.min(2));
         (self.ended, self.next_refresh) = (self.started, now.saturating_add(pause));
     }
@@ -174,13 +226,13 @@ mod tests {
     fn a_miss_is_not_answered_by_a_read_that_began_before_it() {
         let mut schedule = reading();
         let ticket = schedule.handle_miss();
-        schedule.handle_view(at(0), ViewVersion::of(1));
+        schedule.handle_view(at(0), ViewVersion::of(1), false);
         assert_eq!(schedule.poll_action(at(0)), Action::Wait(Some(at(100))));
         assert_eq!(schedule.poll_action(at(100)), Action::CheckVersion);
         schedule.handle_version(at(100), ViewVersion::of(2));
         assert_eq!(schedule.poll_action(at(100)), Action::ReadView);
         assert!(!schedule.has_ended(ticket));
-        schedule.handle_view(at(100), ViewVersion::of(2));
+        schedule.handle_view(at(100), ViewVersion::of(2), false);
         assert!(schedule.has_ended(ticket));
         assert_eq!(schedule.poll_action(at(100)), Action::Wait(None));
     }

@@ -8,7 +8,7 @@ use n_and_i_core::partitions::{ViewReply, ViewRequest};
 use super::directory::{Directory, OpenDirectory};
 use super::error::LookupError;
 use super::owners::Owners;
-use super::request::send_in_time;
+use super::request::send_within;
 use super::schedule::Action;
 use crate::registry::{RegistrationError, Registry};
 use crate::runtime::first_of;
@@ -58,14 +58,16 @@ impl<R: Registry> SideLoop<'_, R> {
 
     fn apply(&self, reply: ViewReply, is_check: bool) -> Result<(), RegistrationError> {
         let (now, mut state) = (self.directory.time.now(), self.directory.lock());
+        let are_recent = state.schedule.are_owners_recent(now);
         match reply {
             ViewReply::Version(version) if is_check => state.schedule.handle_version(now, version),
-            ViewReply::View(view) if !view.has_expired() => {
-                state.schedule.handle_view(now, view.version);
-                state.owners.apply(&view, self.local);
+            ViewReply::View(view) => {
+                state.schedule.handle_view(now, view.version, view.has_expired());
+                state.owners.apply(&view, self.local, are_recent);
             }
-            ViewReply::View(_) | ViewReply::NoGroup => {
-                if state.schedule.handle_no_group(now) {
+            ViewReply::NoGroup => {
+                state.schedule.handle_no_group(now);
+                if !are_recent {
                     state.owners = Owners::default();
                 }
             }
@@ -91,6 +93,7 @@ impl<R: Registry> SideLoop<'_, R> {
 
     async fn send(&self, request: ViewRequest) -> Result<ViewReply, RegistrationError> {
         let Directory { group, time, .. } = self.directory;
-        send_in_time(self.registry, group, time, request).await
+        let timeout = self.directory.lock().schedule.timeout();
+        send_within(timeout, self.registry, group, time, request).await
     }
 }

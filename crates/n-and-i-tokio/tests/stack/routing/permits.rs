@@ -1,0 +1,58 @@
+//! A permit excludes other workers, whatever moves its partition and whichever loop consumes the changes.
+
+use std::convert::Infallible;
+
+use n_and_i_tokio::{Handle, Lease, Partitions, Peers};
+
+use super::{permit, read_changes, run_each};
+use crate::world::{Server, Viewing, join, partitions, pass};
+
+type Consumer = fn(Peers<Partitions>) -> Handle;
+
+fn run(peers: Peers<Partitions>) -> Handle {
+    let handle = peers.handle();
+    tokio::spawn(peers.run(async |lease: Lease<Partitions>| {
+        lease.ended().await;
+        Ok::<_, Infallible>(())
+    }));
+    handle
+}
+
+/// Holds permits on all partitions of a worker, while a second one joins and `event` happens.
+async fn hold_through(consume: Consumer, event: fn(&Handle, &Server), moved: usize) {
+    for config in [partitions(4), partitions(4).with_load_balancing()] {
+        let server = Server::new();
+        let a = consume(join(Viewing::of(&server), config.clone()));
+        pass(15.0).await;
+        let mut held = Vec::new();
+        for id in 0..4 {
+            held.push(permit(&a, id).await);
+        }
+        let b = run_each(join(Viewing::of(&server), config));
+        event(&a, &server);
+        for tick in 0..400 {
+            pass(0.1).await;
+            let taken = b.status().partitions;
+            for permit in &held {
+                assert!(permit.may_finish() || tick > 40, "{permit:?} expired early");
+                assert!(!(permit.may_finish() && taken.contains(&permit.partition())));
+            }
+        }
+        assert_eq!(b.status().partitions.len(), moved);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_partition_moves_only_after_its_permit_has_expired() {
+    let drain_and_lose_data = |a: &Handle, server: &Server| {
+        a.force_drain().unwrap();
+        server.restart();
+    };
+    for consume in [run, run_each, read_changes] {
+        hold_through(consume, |_, _| (), 2).await;
+        hold_through(consume, |a, _| a.force_drain().unwrap(), 4).await;
+        hold_through(consume, drain_and_lose_data, 4).await;
+        hold_through(consume, |a, _| a.stop(), 4).await;
+        hold_through(consume, |a, _| (0..2).for_each(|_| a.stop()), 4).await;
+    }
+}

@@ -1,0 +1,91 @@
+//! A gateway has no renewals, so it must notice by itself that what it knows is outdated.
+
+use n_and_i::partitions::ViewRequest;
+use n_and_i_tokio::{Gateway, Handle};
+
+use super::run_each;
+use crate::world::{Server, Viewing, pass};
+
+/// Starts worker `a`, and a gateway on a link of its own that has seen it.
+async fn start(server: &Server) -> (Handle, Viewing, Gateway) {
+    let (a, registry) = (run_each(Viewing::of(server).join("a")), Viewing::of(server));
+    pass(15.0).await;
+    let gateway = registry.gateway(4);
+    assert_eq!(owner(&gateway).await, "a");
+    (a, registry, gateway)
+}
+
+async fn owner(gateway: &Gateway) -> String {
+    let peer = gateway.owner_of(&0).await.unwrap();
+    peer.as_ref().map_or("-", |peer| peer.address().unwrap()).to_owned()
+}
+
+async fn keep_busy(gateway: &Gateway, seconds: u32) {
+    for _ in 0..10 * seconds {
+        let _ = tokio::join!(gateway.owner_of(&0), pass(0.1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_failure_is_no_outage() {
+    let server = Server::new();
+    let (a, registry, gateway) = start(&server).await;
+    tokio::join!(registry.link.cut_for(1.0), gateway.refresh_owners()).1.unwrap_err();
+    a.stop();
+    run_each(registry.join("b"));
+    pass(60.0).await;
+    assert_eq!(owner(&gateway).await, "b");
+}
+
+#[tokio::test(start_paused = true)]
+async fn old_owners_do_not_stand_in_for_a_missing_group() {
+    let server = Server::new();
+    let (a, _, gateway) = start(&server).await;
+    a.stop();
+    pass(60.0).await;
+    server.restart();
+    assert_eq!(owner(&gateway).await, "-");
+}
+
+#[tokio::test(start_paused = true)]
+async fn old_owners_do_not_stand_in_for_a_starting_group() {
+    let (a, registry, gateway) = start(&Server::new()).await;
+    a.stop();
+    pass(60.0).await;
+    run_each(registry.join("b"));
+    pass(1.0).await;
+    assert_eq!(owner(&gateway).await, "-");
+}
+
+#[tokio::test(start_paused = true)]
+async fn owners_are_forgotten_if_nobody_is_left_to_evict_them() {
+    let (a, registry, gateway) = start(&Server::new()).await;
+    // A forced stop tells the registry nothing, like a crash.
+    a.stop();
+    a.stop();
+    keep_busy(&gateway, 65).await;
+    assert_eq!(owner(&gateway).await, "-");
+    run_each(registry.join("b"));
+    keep_busy(&gateway, 15).await;
+    assert_eq!(owner(&gateway).await, "b");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_expired_group_is_not_read_over_and_over() {
+    let (a, registry, gateway) = start(&Server::new()).await;
+    a.stop();
+    pass(60.0).await;
+    registry.take_sent();
+    keep_busy(&gateway, 20).await;
+    let sent = registry.take_sent();
+    assert_eq!(sent.iter().filter(|it| **it == ViewRequest::Read).count(), 1);
+    assert!((64..=130).contains(&sent.len()), "{} requests in four intervals", sent.len());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_view_loads_in_the_end() {
+    let (_, registry, _) = start(&Server::new()).await;
+    let gateway = Viewing { latency: 6.0, ..registry }.gateway(4);
+    keep_busy(&gateway, 20).await;
+    assert_eq!(owner(&gateway).await, "a");
+}
