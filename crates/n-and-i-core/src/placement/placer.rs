@@ -12,7 +12,7 @@ use super::diagnostic::Diagnostic;
 use super::header::{Header, Mode};
 use super::next::{Next, next_plan};
 use super::periods::Periods;
-use super::report::{Failing, Report, Unit};
+use super::report::{Failing, Unit};
 use crate::partitions::{PartitionSet, Proposal, Renewed, Terms, View, ViewReply, ViewRequest};
 use crate::time::Instant;
 use crate::worker_id::WorkerId;
@@ -239,18 +239,14 @@ impl Placer {
     }
 
     fn poll_note(&mut self) -> Option<ViewRequest> {
-        let Follower { planned, mode, .. } = &self.follower;
-        self.author.poll_request(self.id, || {
-            let planned = planned.clone().filter(|_| *mode == Some(Mode::Planned));
-            self.meter.report(planned)
-        })
+        self.author.poll_request(self.id, || self.meter.report(self.follower.followed()))
     }
 
     fn propose(&mut self, mut view: View) -> Option<(Step, ViewRequest)> {
-        // A newcomer plans before it publishes its note.
+        // A newcomer plans before it publishes its note, and so may any worker after data loss.
         if let Some(own) = view.workers.iter_mut().find(|it| it.id == self.id && it.note.is_none())
         {
-            own.note = self.author.compose(Report::default());
+            own.note = self.author.compose(self.meter.report(self.follower.followed()));
         }
         let Next { header, body, parts, moves, replaces_damaged } = next_plan(&view)?;
         let own = parts.iter().find(|(worker, _)| *worker == self.id);

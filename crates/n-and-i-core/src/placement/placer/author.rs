@@ -57,7 +57,8 @@ impl Author {
     pub(super) fn handle_renewal(&mut self, stored: u64, is_publishing: bool) {
         let has_content =
             self.address.is_some() || self.weight.is_some() || !self.failing.is_empty();
-        let is_missing = stored == 0 && has_content && self.settled == self.acknowledged;
+        let may_overtake_first = self.settled == 0 && self.acknowledged > 0;
+        let is_missing = stored == 0 && has_content && !may_overtake_first;
         let is_wrong = stored > 0 && !(self.settled..=self.number).contains(&stored);
         if !is_publishing && (is_missing || is_wrong) {
             self.schedule(Urgency::Loud);

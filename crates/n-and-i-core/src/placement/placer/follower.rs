@@ -65,6 +65,11 @@ impl Follower {
         }
     }
 
+    /// Returns the set that the worker has from a stored plan.
+    pub(super) fn followed(&self) -> Option<PartitionSet> {
+        self.planned.clone().filter(|_| self.mode == Some(Mode::Planned))
+    }
+
     pub(super) fn must_read_part(&self) -> bool {
         self.header.mode == Some(Mode::Planned) && self.stored_part != self.read_part
     }

@@ -99,6 +99,17 @@ fn a_restart_of_the_store_moves_nothing() {
 }
 
 #[test]
+fn a_restart_of_the_store_just_after_the_reports_moves_nothing() {
+    for step in 0..40 {
+        let seconds = 56.0 + 0.2 * f64::from(step);
+        let mut group = Group::new(vec![1.0; 24]).settle(&[2, 1], seconds);
+        group.restart_store_empty(1);
+        group.run(20.0);
+        assert_eq!(group.tally.moves, 0, "after {seconds} s");
+    }
+}
+
+#[test]
 fn a_rolling_update_turns_placement_on_and_off() {
     compare("to the other kind", |group, weight| {
         roll(group, 1 - weight);
