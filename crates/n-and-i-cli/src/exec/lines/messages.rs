@@ -45,18 +45,23 @@ pub(super) fn split_output(
     let (mut chunk, mut starts_line, mut is_message) = (Vec::new(), true, false);
     while output.by_ref().take(MESSAGE_BYTES).read_until(b'\n', &mut chunk)? > 0 {
         if starts_line {
-            is_message = chunk.starts_with(b"{");
+            is_message = trim_start(&chunk).starts_with(b"{");
         }
         if !is_message {
             // Acknowledgements must arrive even if our own output is closed.
             let _ = prints.write_all(&chunk).and_then(|()| prints.flush());
         } else if starts_line {
-            deliver(parse(&chunk));
+            deliver(parse(trim_start(&chunk)));
         }
         starts_line = chunk.ends_with(b"\n");
         chunk.clear();
     }
     Ok(())
+}
+
+/// Skips a byte order mark and whitespace.
+fn trim_start(line: &[u8]) -> &[u8] {
+    line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line).trim_ascii_start()
 }
 
 fn parse(chunk: &[u8]) -> Result<Message, Malformed> {

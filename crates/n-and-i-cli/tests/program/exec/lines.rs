@@ -54,6 +54,19 @@ fn a_program_survives_its_bad_lines_and_an_outage() {
 }
 
 #[test]
+fn an_acknowledgement_may_follow_a_byte_order_mark_and_whitespace() {
+    let script =
+        r"LC_ALL=C exec sed -un 's/.*gained.*/ready/p; s/^/\xef\xbb\xbf \t/; s/lost/released/p'";
+    retry_after_stall("the program is not killed", Duration::from_secs(1), |interval| {
+        let server = RedisServer::start();
+        let options = ["--json-lines", "--partitions=2", "--time-to-finish=5s", "-v"];
+        let mut worker = start_shell(&server, &format!("{interval:?}"), &options, script);
+        worker.wait_for("ready");
+        stop_first_run(&mut worker)
+    });
+}
+
+#[test]
 fn an_unacknowledged_partition_moves_only_after_the_process_tree_is_dead() {
     let wrong_id = r#"sed -un 's/lost/released/; s/"id":/&9/p'"#;
     for (manner, log) in [(":", "program killed"), (wrong_id, "the id must be")] {
