@@ -24,7 +24,7 @@ struct App {
     db: sqlx::PgPool,
     http: Client<HttpConnector, String>,
     worker: Handle,
-    tasks: Reloader,
+    tasks: Reloader<Uuid>,
     latest: Arc<Mutex<HashMap<Uuid, String>>>,
 }
 

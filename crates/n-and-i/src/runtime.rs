@@ -205,6 +205,19 @@ pub(crate) async fn first_of(mut a: Pin<&mut impl Future>, mut b: Pin<&mut impl 
     .await;
 }
 
+/// Returns to the executor once.
+pub(crate) async fn yield_now() {
+    let mut has_yielded = false;
+    poll_fn(|cx| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
 /// A dyn-compatible [`Runtime`].
 trait AnyRuntime: Send + Sync {
     fn now(&self) -> Instant;

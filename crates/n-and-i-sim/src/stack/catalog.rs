@@ -62,7 +62,7 @@ impl Catalog {
     }
 
     /// Edits the catalog during storms, and checks that a reload ends the outdated run. Never returns.
-    async fn edit(&self, reloader: Reloader) -> Outcome {
+    async fn edit(&self, reloader: Reloader<u8>) -> Outcome {
         let (worker, mut version) = (&self.worker, 0);
         loop {
             worker.time.sleep(worker.up_to(2 * worker.release.interval)).await;

@@ -1,10 +1,10 @@
 //! The failing work in a worker's status.
 
-use n_and_i_tokio::Handle;
+use n_and_i_tokio::{Handle, TaskSource};
 use tokio::time::Instant;
 
 use crate::service::Service;
-use crate::world::{Server, join, partitions, pass};
+use crate::world::{Server, Viewing, join, partitions, pass};
 
 fn failing(handle: &Handle) -> Vec<String> {
     handle.status().failing.iter().map(ToString::to_string).collect()
@@ -37,7 +37,7 @@ async fn a_bad_load_is_listed_until_the_next_good_one() {
     worker.reloader.reload_key(&5).await.unwrap_err();
     assert_eq!(
         failing(&worker.handle),
-        ["partition 1, failure 2: loading tasks failed: no connection"]
+        [duplicate, "partition 1, failure 1: loading tasks failed: no connection"]
     );
     service.state().loader = "works";
     service.set(&[(5, "a")]);
@@ -63,4 +63,23 @@ async fn a_partition_is_listed_until_it_recovers_or_is_lost() {
     handle.stop();
     pass(5.0).await;
     assert_eq!(handle.status().failing, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_duplicate_key_moves_no_partition() {
+    let (registry, (started, starts)) = (Viewing::of(&Server::new()), std::sync::mpsc::channel());
+    for started in [started.clone(), started] {
+        let peers = join(registry.clone(), partitions(4).with_load_balancing());
+        let source =
+            TaskSource::new(async |_| std::io::Result::Ok([0, 0, 1, 2, 3].map(|key| (key, ()))));
+        tokio::spawn(peers.run_tasks(source, async move |task| {
+            started.send(*task.key()).unwrap();
+            task.ended().await;
+            std::io::Result::Ok(())
+        }));
+    }
+    pass(25.0).await;
+    assert!(starts.try_iter().count() >= 4);
+    pass(600.0).await;
+    assert_eq!(starts.try_iter().count(), 0);
 }

@@ -118,3 +118,14 @@ fn a_zero_period_or_timeout_is_refused() {
         ["period is 0ns, must be at least 1ms", "timeout is 0ns, must be at least 1ms"]
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_reload_does_not_wait_for_run_tasks_to_start() {
+    let source = TaskSource::new(async |_| std::io::Result::Ok([("key".to_owned(), ())]));
+    let reloader = source.reloader();
+    let reload = async || [reloader.reload().await, reloader.reload_key("key").await];
+    let results = tokio::time::timeout(Duration::from_secs(60), reload()).await;
+    assert_eq!(results, Ok([Ok(()), Err(ReloadError::NotOwned)]));
+    drop(source);
+    assert_eq!(reload().await, [Err(ReloadError::Stopped), Err(ReloadError::Stopped)]);
+}

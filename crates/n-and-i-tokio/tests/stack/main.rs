@@ -1,5 +1,6 @@
 //! Ownership as the user's code sees it, through the driver and the consumer loops, on Tokio's paused clock.
 
+mod cancellation;
 mod draining;
 mod failures;
 mod fleet;

@@ -29,7 +29,7 @@ pub(crate) struct State {
 
 pub(crate) struct Worker {
     pub(crate) handle: Handle,
-    pub(crate) reloader: Reloader,
+    pub(crate) reloader: Reloader<i32>,
     pub(crate) result: JoinHandle<Result<(), &'static str>>,
 }
 

@@ -1,6 +1,5 @@
 //! Cooperative scheduling, so that a driver on the same thread can renew the lease.
 
-use std::future::poll_fn;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
@@ -24,17 +23,4 @@ impl Budget {
         cx.waker().wake_by_ref();
         Poll::Pending
     }
-}
-
-/// Returns to the executor once.
-pub(super) async fn yield_now() {
-    let mut has_yielded = false;
-    poll_fn(|cx| {
-        if std::mem::replace(&mut has_yielded, true) {
-            return Poll::Ready(());
-        }
-        cx.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
 }

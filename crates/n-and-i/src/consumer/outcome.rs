@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::fmt::Display;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub(super) enum Outcome<E> {
     Returned(Result<(), E>),
@@ -29,6 +30,11 @@ impl<E: Display> Outcome<E> {
             Self::Returned(Ok(())) | Self::Dropped => None,
         }
     }
+}
+
+/// Drops the user's future. A panic in its destructor reaches the panic hook, but not the other work.
+pub(super) fn cancel(drop_work: impl FnOnce()) {
+    _ = catch_unwind(AssertUnwindSafe(drop_work));
 }
 
 pub(super) fn describe_panic(panic: &(dyn Any + Send)) -> String {

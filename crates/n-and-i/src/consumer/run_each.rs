@@ -9,12 +9,13 @@ use std::sync::Arc;
 use std::task::{Poll, ready};
 
 use futures_core::stream::FusedStream;
+use futures_util::future::Fuse;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 
 use super::backoff::{Backoff, with_jitter};
 use super::budget::Budget;
-use super::outcome::Outcome;
+use super::outcome::{Outcome, cancel};
 use super::peers::Peers;
 use crate::config::Partitions;
 use crate::log_target::TARGET;
@@ -148,8 +149,11 @@ where
         let work = work.clone();
         let outcome = {
             let supervisor = partition.supervisor();
-            let work = pin!(AssertUnwindSafe(async move { work(partition).await }).catch_unwind());
-            Outcome::new(supervisor.run(work).await)
+            let work = AssertUnwindSafe(async move { work(partition).await }).catch_unwind();
+            let mut work = pin!(work.fuse());
+            let caught = supervisor.run(work.as_mut()).await;
+            cancel(|| work.set(Fuse::terminated()));
+            Outcome::new(caught)
         };
         let (was_lost, token) = (!task.life.is_live(), task.life.token());
         drop(task);

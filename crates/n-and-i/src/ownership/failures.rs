@@ -16,6 +16,8 @@ pub struct Failure {
     task: Option<String>,
     count: u32,
     error: String,
+    /// The work runs, and any other worker would get the same input.
+    pub(crate) is_bad_input: bool,
 }
 
 impl Failure {
@@ -78,7 +80,8 @@ impl Failures {
 
     /// Starts to record the failures of a partition, or of one of its tasks.
     pub(crate) fn streak(&self, partition: i32, task: Option<String>) -> Streak {
-        let failure = Failure { partition, task, count: 0, error: String::new() };
+        let failure =
+            Failure { partition, task, count: 0, error: String::new(), is_bad_input: false };
         let index = self.lock().insert(Record { failure, recovers_at: Some(Instant::ORIGIN) });
         Streak { failures: self.clone(), index }
     }
@@ -95,6 +98,12 @@ pub(crate) struct Streak {
 }
 
 impl Streak {
+    /// Marks the failures as no reason to move the partition.
+    pub(crate) fn for_bad_input(self) -> Self {
+        self.failures.lock()[self.index].failure.is_bad_input = true;
+        self
+    }
+
     pub(crate) fn fail(&self, now: Instant, error: String) {
         let record = &mut self.failures.lock()[self.index];
         let before = if record.is_failing(now) { record.failure.count } else { 0 };

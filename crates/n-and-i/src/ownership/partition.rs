@@ -16,7 +16,7 @@ use std::time::Duration;
 use super::drain::DrainWindow;
 use super::load::Load;
 use crate::config::partition_of_key;
-use crate::runtime::{Time, first_of, poll_while};
+use crate::runtime::{Time, first_of, poll_while, yield_now};
 use holders::{Caller, Holder};
 use shared::Hold;
 
@@ -122,6 +122,10 @@ impl Partition {
         let over = shared.time.now().saturating_add(at_most);
         let ended = shared.until_not(|| shared.is_live());
         first_of(pin!(ended), pin!(shared.time.clone().sleep_until(over))).await;
+        if shared.token_in_use().is_none() {
+            // The drain deadline has passed, and only work that yields can be cancelled.
+            yield_now().await;
+        }
     }
 
     /// Returns whether in-flight work may still finish. After the drain deadline, another worker may have

@@ -16,7 +16,7 @@ use n_and_i_core::Instant;
 use super::drain::{DrainWindow, MovingDeadline};
 use super::load::Load;
 use super::partition::Partition;
-use crate::runtime::{first_of, poll_while};
+use crate::runtime::{first_of, poll_while, yield_now};
 
 /// The key, value and lease of one run of a task in [`run_tasks`](crate::Peers::run_tasks). Thread-safe and cheap to
 /// clone.
@@ -81,6 +81,10 @@ impl<K, V> Task<K, V> {
     /// Sleeps for `at_most`, or until the run is no longer live.
     #[doc(alias = "sleep")]
     pub async fn pause(&self, at_most: Duration) {
+        if at_most.is_zero() || !self.is_live() {
+            // A loop that never yields blocks all other tasks, and cannot be cancelled.
+            return yield_now().await;
+        }
         let time = self.lease.partition.time();
         let sleep = time.clone().sleep_until(time.now().saturating_add(at_most));
         first_of(pin!(self.ended()), pin!(sleep)).await;

@@ -16,10 +16,10 @@ use super::roster::List;
 use super::schedule::Schedule;
 use super::source::TaskSource;
 use super::subscriptions::{Delivery, Subscribers, Subscriptions};
-use crate::consumer::budget::yield_now;
 use crate::consumer::outcome::describe_panic;
 use crate::log_target::TARGET;
 use crate::mailbox::Mailbox;
+use crate::runtime::yield_now;
 use crate::telemetry::metrics;
 
 /// How many keys are hashed between two yields.
@@ -121,7 +121,7 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
     async fn divide(&mut self, tasks: Vec<(K, V)>, mut lists: Lists<K, V>) -> Lists<K, V> {
         let (group, mut invalid) = (self.mailbox.group.name(), None);
         for (index, (key, value)) in tasks.into_iter().enumerate() {
-            let partition = (self.source.partition_of)(&key, self.partition_count);
+            let partition = (self.source.reloader.partition_of)(&key, self.partition_count);
             if let Some(list) = lists.get_mut(&partition) {
                 list.insert(key, value);
             } else if !(0..self.partition_count).contains(&partition) {
@@ -148,11 +148,9 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
         let (group, (receipt, accepted)) = (self.mailbox.group.name(), mpsc::unbounded());
         for (partition, subscriber) in subscribers {
             let list = lists.as_mut().ok().and_then(|lists| lists.remove(&partition));
-            let mut error =
-                lists.as_ref().err().map(|error| format!("loading tasks failed: {error}"));
+            let error = lists.as_ref().err().map(|error| format!("loading tasks failed: {error}"));
             if let Some(key) = list.as_ref().and_then(List::duplicate) {
                 tracing::warn!(target: TARGET, group, partition, ?key, "duplicate task key");
-                error = Some(format!("duplicate task key {key:?}, each key must be loaded once"));
             }
             subscriber.unbounded_send(Delivery { list, error, receipt: receipt.clone() }).ok();
         }

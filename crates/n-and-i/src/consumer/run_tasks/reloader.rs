@@ -1,15 +1,14 @@
 //! Loads on demand.
 
+use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use futures_channel::{mpsc, oneshot};
 
-use crate::config::Key;
-
 /// Makes this worker load its tasks now. Thread-safe and cheap to clone. See
 /// [`TaskSource::reloader`](crate::TaskSource::reloader).
-#[derive(Clone, Debug)]
-pub struct Reloader {
+pub struct Reloader<K> {
+    pub(super) partition_of: fn(&K, i32) -> i32,
     requests: mpsc::UnboundedSender<Request>,
     /// Set when `run_tasks` starts.
     pub(super) partition_count: Arc<OnceLock<i32>>,
@@ -22,33 +21,48 @@ pub(super) struct Request {
     pub(super) reply: Option<oneshot::Sender<Result<(), ReloadError>>>,
 }
 
-impl Reloader {
-    pub(super) fn new() -> (Self, mpsc::UnboundedReceiver<Request>) {
+impl<K> Reloader<K> {
+    pub(super) fn new(
+        partition_of: fn(&K, i32) -> i32,
+    ) -> (Self, mpsc::UnboundedReceiver<Request>) {
         let (requests, receiver) = mpsc::unbounded();
-        (Self { requests, partition_count: Arc::default() }, receiver)
+        (Self { partition_of, requests, partition_count: Arc::default() }, receiver)
     }
 
     /// Loads the tasks of all partitions that this worker owns. Concurrent calls share a load. Cancel safe.
     ///
     /// Returns when a load that began after this call is applied: new tasks have run up to their first wait, and the
-    /// runs of removed or changed tasks are no longer live. It does not wait for those runs to drain.
+    /// runs of removed or changed tasks are no longer live. It does not wait for those runs to drain. Before
+    /// `run_tasks` starts, there is nothing to load, and it returns at once.
     ///
     /// # Errors
     /// If the load fails, or `run_tasks` has ended.
     pub async fn reload(&self) -> Result<(), ReloadError> {
+        if self.count_if_started()?.is_none() {
+            return Ok(());
+        }
         self.request(None).await
     }
 
     /// Like [`reload`](Reloader::reload), but loads only the partition of `key`.
     ///
+    /// The key must have the source's key type, because a number or a UUID has another partition than its text:
+    ///
+    /// ```compile_fail,E0271
+    /// async fn created(reloader: n_and_i::Reloader<i64>) {
+    ///     _ = reloader.reload_key("42").await;
+    /// }
+    /// ```
+    ///
     /// # Errors
     /// Also if this worker does not own that partition.
-    pub async fn reload_key<Kind>(
+    pub async fn reload_key(
         &self,
-        key: &(impl Key<Kind> + ?Sized),
+        key: &(impl ToOwned<Owned = K> + ?Sized),
     ) -> Result<(), ReloadError> {
-        let &count = self.partition_count.get().ok_or(ReloadError::NotOwned)?;
-        self.request(Some(key.partition_among(count))).await
+        let count = self.count_if_started()?.ok_or(ReloadError::NotOwned)?;
+        let partition = (self.partition_of)(&key.to_owned(), count);
+        self.request(Some(partition)).await
     }
 
     /// Requests the first load of a partition.
@@ -56,11 +70,34 @@ impl Reloader {
         self.requests.unbounded_send(Request { partition: Some(partition), reply: None }).ok();
     }
 
+    fn count_if_started(&self) -> Result<Option<i32>, ReloadError> {
+        if self.requests.is_closed() {
+            return Err(ReloadError::Stopped);
+        }
+        Ok(self.partition_count.get().copied())
+    }
+
     async fn request(&self, partition: Option<i32>) -> Result<(), ReloadError> {
         let (reply, result) = oneshot::channel();
         // A failed send drops `reply`.
         self.requests.unbounded_send(Request { partition, reply: Some(reply) }).ok();
         result.await.unwrap_or(Err(ReloadError::Stopped))
+    }
+}
+
+impl<K> Clone for Reloader<K> {
+    fn clone(&self) -> Self {
+        Self {
+            partition_of: self.partition_of,
+            requests: self.requests.clone(),
+            partition_count: Arc::clone(&self.partition_count),
+        }
+    }
+}
+
+impl<K> fmt::Debug for Reloader<K> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Reloader").finish_non_exhaustive()
     }
 }
 

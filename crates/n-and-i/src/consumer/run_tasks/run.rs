@@ -11,7 +11,7 @@ use n_and_i_core::Instant;
 
 use super::subscriptions::Receipt;
 use crate::consumer::budget::Budget;
-use crate::consumer::outcome::Outcome;
+use crate::consumer::outcome::{Outcome, cancel};
 use crate::ownership::Task;
 
 /// Runs `work` within the budget and the task's lease. Holds `receipt` until it has polled the work once.
@@ -68,5 +68,6 @@ where
 impl<K, V, W, F> Drop for Run<K, V, W, F> {
     fn drop(&mut self) {
         self.task.lease.stop(Instant::ORIGIN);
+        cancel(|| self.future = None);
     }
 }

@@ -57,6 +57,7 @@ pub(super) struct Runner<'a, K, V, E> {
     leases: BTreeMap<K, Arc<TaskLease>>,
     failing_tasks: BTreeMap<K, Streak>,
     failing_load: Option<Streak>,
+    duplicate_key: Option<Streak>,
 }
 
 impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
@@ -75,6 +76,7 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
             leases: BTreeMap::new(),
             failing_tasks: BTreeMap::new(),
             failing_load: None,
+            duplicate_key: None,
         }
     }
 
@@ -125,6 +127,7 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
             let streak = self.failing_load.take();
             self.failing_load = error.map(|error| self.record_failure(streak, None, error));
             if let Some(list) = list {
+                self.record_duplicate(list.duplicate());
                 self.set_task_count(Some(list.task_count()));
                 self.roster.handle_list(self.now(), list);
                 effort += self.leases.len();
@@ -217,6 +220,14 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
         });
         streak.fail(self.now(), error);
         streak
+    }
+
+    fn record_duplicate(&mut self, key: Option<&K>) {
+        let streak = self.duplicate_key.take();
+        self.duplicate_key = key.map(|key| {
+            let error = format!("duplicate task key {key:?}, each key must be loaded once");
+            self.record_failure(streak, None, error).for_bad_input()
+        });
     }
 
     fn set_task_count(&self, count: Option<usize>) {

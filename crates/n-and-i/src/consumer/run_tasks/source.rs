@@ -15,10 +15,9 @@ type Load<K, V> = dyn FnMut(Vec<i32>) -> BoxFuture<'static, Result<Vec<(K, V)>, 
 #[must_use = "it loads nothing until it is passed to `run_tasks`"]
 pub struct TaskSource<K, V = ()> {
     pub(super) load: Box<Load<K, V>>,
-    pub(super) partition_of: fn(&K, i32) -> i32,
     pub(super) period: Duration,
     pub(super) timeout: Duration,
-    pub(super) reloader: Reloader,
+    pub(super) reloader: Reloader<K>,
     pub(super) requests: UnboundedReceiver<Request>,
 }
 
@@ -37,7 +36,7 @@ impl<K, V> TaskSource<K, V> {
         E: Display,
         K: Key<Kind>,
     {
-        let (reloader, requests) = Reloader::new();
+        let (reloader, requests) = Reloader::new(K::partition_among);
         Self {
             load: Box::new(move |partitions| {
                 let loading = load.clone()(partitions);
@@ -45,7 +44,6 @@ impl<K, V> TaskSource<K, V> {
                     loading.await.map(Vec::from_iter).map_err(|error| error.to_string())
                 })
             }),
-            partition_of: K::partition_among,
             period: Duration::from_secs(10),
             timeout: Duration::from_secs(30),
             reloader,
@@ -70,7 +68,7 @@ impl<K, V> TaskSource<K, V> {
     }
 
     /// Returns a handle that requests a load, for example from an HTTP handler that has created a task.
-    pub fn reloader(&self) -> Reloader {
+    pub fn reloader(&self) -> Reloader<K> {
         self.reloader.clone()
     }
 }

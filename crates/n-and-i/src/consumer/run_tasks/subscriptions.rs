@@ -26,11 +26,11 @@ pub(super) type Subscribers<K, V> = BTreeMap<i32, UnboundedSender<Delivery<K, V>
 
 pub(super) struct Subscriptions<K, V> {
     subscribers: Mutex<Subscribers<K, V>>,
-    reloader: Reloader,
+    reloader: Reloader<K>,
 }
 
 impl<K, V> Subscriptions<K, V> {
-    pub(super) fn new(reloader: Reloader) -> Arc<Self> {
+    pub(super) fn new(reloader: Reloader<K>) -> Arc<Self> {
         Arc::new(Self { subscribers: Mutex::default(), reloader })
     }
 

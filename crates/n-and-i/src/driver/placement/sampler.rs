@@ -47,9 +47,9 @@ fn summarize(failures: &[Failure], task_count: Option<usize>) -> Option<Failing>
         None => worst.error(),
     };
     let failing = Failing::new(u16::try_from(worst.partition()).ok()?, worst.count(), error);
-    let counted = || {
-        failures.iter().filter(|failure| failure.count() >= worst.count().min(Failing::PERSISTENT))
-    };
+    let threshold = worst.count().min(Failing::PERSISTENT);
+    let counted =
+        || failures.iter().filter(|failure| !failure.is_bad_input && failure.count() >= threshold);
     let is_whole = counted().any(|failure| failure.task().is_none())
         || task_count.is_some_and(|count| 2 * counted().count() > count);
     Some(if is_whole { failing } else { failing.partial() })
