@@ -707,7 +707,9 @@ impl<R: Registry> World<R> {
 /// Returns the seeds to run, and prints each. `SEED=n` selects one, `SCALE=n` multiplies their number.
 pub(crate) fn seeds(count: u64) -> impl Iterator<Item = u64> {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect(name));
-    let seeds = number("SEED").map_or(1..=count * number("SCALE").unwrap_or(1), |seed| seed..=seed);
+    let last = count * number("SCALE").unwrap_or(1);
+    let first = if number("QUICK") == Some(1) { last - (last - 1) / 4 } else { 1 };
+    let seeds = number("SEED").map_or(first..=last, |seed| seed..=seed);
     seeds.inspect(|seed| println!("SEED={seed}"))
 }
 
