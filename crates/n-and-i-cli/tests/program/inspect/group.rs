@@ -41,7 +41,7 @@ fn a_group_is_seen_to_settle() {
     let expected = json!({
         "t_ms": null, "prefix": "", "group": "x", "state": "absent", "similar": [], "sharing": null, "interval_ms": null,
         "open": null, "workers": [], "standing_by": [], "ownerless": [], "closed": [], "server": null,
-        "findings": [], "notes": [], "unchecked": null,
+        "findings": [], "notes": [], "unchecked": null, "placement": null, "failing": [],
     });
     assert_eq!(absent, expected);
 
