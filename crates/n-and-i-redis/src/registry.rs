@@ -211,9 +211,7 @@ impl Client for Borrowed<'_> {
         let command = command_of(command, script, call);
         // A cluster connection returns some server errors as values.
         let answer = match self.connection().req_packed_command(&command).await {
-            Ok(answer) => {
-                answer.extract_error().and_then(|text| Ok(redis::from_redis_value(text)?))
-            }
+            Ok(answer) => answer.extract_error().and_then(text_of),
             Err(error) => Err(error),
         };
         match answer {
@@ -227,6 +225,15 @@ impl Client for Borrowed<'_> {
                 Ok(Answer::Error(line))
             }
         }
+    }
+}
+
+/// Decodes a reply. Invalid UTF-8 in one damaged note must not hide the rest of a view.
+fn text_of(reply: redis::Value) -> redis::RedisResult<String> {
+    match reply {
+        redis::Value::BulkString(bytes) => Ok(String::from_utf8(bytes)
+            .unwrap_or_else(|invalid| String::from_utf8_lossy(invalid.as_bytes()).into_owned())),
+        other => Ok(redis::from_redis_value(other)?),
     }
 }
 

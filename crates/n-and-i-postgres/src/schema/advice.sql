@@ -1,4 +1,5 @@
 -- The plan, its parts and the operators' commands. notes.sql adds their columns. No lease depends on this.
+-- A null or negative stamp of a group counts as 0, as it does for the workers.
 
 -- Changes the plan if its stamp is `expected`. A null body keeps the stored one. Returns null if there is no such group.
 CREATE OR REPLACE FUNCTION n_and_i.propose_1(
@@ -11,10 +12,10 @@ BEGIN
     UPDATE n_and_i.groups_1 AS mine
     SET plan_stamp = greatest(expected + 1, n_and_i.clock_1()), plan_header = in_header,
         plan_body = coalesce(in_body, mine.plan_body)
-    WHERE mine.name = in_group AND mine.generation = in_generation AND coalesce(mine.plan_stamp, 0) = expected
+    WHERE mine.name = in_group AND mine.generation = in_generation AND greatest(mine.plan_stamp, 0) = expected
     RETURNING mine.plan_stamp INTO stamp;
     IF NOT FOUND THEN
-        RETURN (SELECT 'conflict ' || coalesce(mine.plan_stamp, 0) FROM n_and_i.groups_1 AS mine
+        RETURN (SELECT 'conflict ' || greatest(mine.plan_stamp, 0) FROM n_and_i.groups_1 AS mine
             WHERE mine.name = in_group AND mine.generation = in_generation);
     END IF;
     FOR at IN 1 .. cardinality(ids) LOOP
@@ -44,7 +45,7 @@ DECLARE
     g record;
     stamp bigint;
 BEGIN
-    SELECT mine.era, coalesce(mine.command_stamp, 0) AS latest INTO g FROM n_and_i.groups_1 AS mine
+    SELECT mine.era, greatest(mine.command_stamp, 0) AS latest INTO g FROM n_and_i.groups_1 AS mine
     WHERE mine.name = in_group AND mine.generation = in_generation;
     stamp := greatest(g.latest + 1, n_and_i.clock_1());
     UPDATE n_and_i.workers_1 AS own SET command = CASE WHEN drain THEN stamp ELSE -stamp END

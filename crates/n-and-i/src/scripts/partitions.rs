@@ -22,7 +22,7 @@ pub(super) const LEASE: Script = Script {
         include_str!("partitions/expiry.lua"),
         include_str!("partitions/main.lua")
     ),
-    sha1: "9ddb1ae50bc4b3ac104f4246db66d7c40562440d",
+    sha1: "da1ceb715cd30d741e0714322c845fd4d6d3f55f",
 };
 
 impl Call {

@@ -23,7 +23,7 @@ pub(super) const VIEW: Script = Script {
         include_str!("view/read.lua"),
         include_str!("view/main.lua")
     ),
-    sha1: "ee08e487688b068328774d8da1358f5e29121a53",
+    sha1: "80a1e19412caadace9131b6748f6ad961ef48711",
 };
 
 /// Serves [`Registry::view`](crate::Registry::view). It reads a large view in pages, so that renewals run in between.

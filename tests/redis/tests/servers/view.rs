@@ -1,5 +1,7 @@
 //! Notes, views and the list of groups on a real server.
 
+mod damage;
+
 use std::time::Duration;
 
 use n_and_i::partitions::{Answer, Note, Proposal, Request, Says, View, ViewReply, ViewRequest};

@@ -87,14 +87,25 @@ local function token_of(more)
   return match(more, '^%S+ (%d+)')
 end
 
--- The end of a reply: the receipt without its ticket, and the plan's stamp and header.
+-- Returns the stamp that a field starts with, or '0' if the field is missing or damaged. Lua counts exactly up to 2^53.
+local function stamp_of(text)
+  local digits = text and match(text, '^[1-9]%d*')
+  return digits and digits + 0 < 2 ^ 53 and digits or '0'
+end
+
+-- Returns the plan's stamp and header in valid syntax, even if the field is damaged.
+local function sanitize_plan(plan)
+  return stamp_of(plan) .. ' ' .. (match(plan, ' ([ -~]*)') or '')
+end
+
+-- The end of a reply: the receipt without its ticket, and the plan's stamp and header. Damage must not fail a renewal.
 local function join_advice(receipt, plan)
-  local numbers = receipt and sub(receipt, 17) or '0'
-  return plan and numbers .. ' p ' .. plan or numbers
+  local numbers = receipt and match(receipt, '^%d+ (%d+/%d+/%-?%d+)$') or '0'
+  return plan and numbers .. ' p ' .. sanitize_plan(plan) or numbers
 end
 
 -- The view's version while every partition has an owner. It derives from values that released workers maintain too.
 local function join_version(era, generation, token, stamp)
-  return era .. '/' .. generation .. '/' .. token .. '/' .. (stamp or '0')
+  return era .. '/' .. generation .. '/' .. token .. '/' .. stamp_of(stamp)
 end
 

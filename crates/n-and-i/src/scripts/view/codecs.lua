@@ -1,7 +1,9 @@
--- The encoding of the fields that only this script writes. ../partitions/layout.lua lists them.
+-- The encoding of the fields that only this script writes. ../partitions/layout.lua lists them. A damaged value counts as
+-- missing, so that the next write replaces it.
 
 local function decode_receipt(text)
-  local ticket, note, part, command = match(text or '', '^(%d+) (%d+)/(%d+)/(%S+)')
+  local ticket, note, part, command = match(text or '', '^(%d+) (%d+)/(%d+)/(%-?%d+)$')
+  note = note and #note == 15 and note
   return { ticket = ticket and ticket + 0, note = note or '0', part = part or '0', command = command or '0' }
 end
 
@@ -10,16 +12,16 @@ local function encode_receipt(receipt)
 end
 
 local function decode_tickets(tickets)
-  local head, tail = match(tickets, '(%d+) (%d+)')
-  return head + 0, tail + 0
+  local head, tail = match(tickets or '', '(%d+) (%d+)')
+  return stamp_of(head) + 0, stamp_of(tail) + 0
 end
 
 local function encode_tickets(head, tail)
   return format('%.0f %.0f', head, tail)
 end
 
--- Returns the stamp that a field starts with, or '0' if the field is missing or damaged.
-local function stamp_of(text)
-  return match(text or '', '^(%d+) ') or '0'
+-- Returns a stored text, or '' if it is missing or contains a separator of pages.
+local function sanitize_text(text)
+  return text and not (string.find(text, '\n', 1, true) or string.find(text, '\t', 1, true)) and text or ''
 end
 

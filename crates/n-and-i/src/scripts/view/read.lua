@@ -10,7 +10,7 @@ end
 
 local function read_part(worker)
   local record, receipt, part = unpack(call('HMGET', key, 'w' .. worker, 'v' .. worker, 'p' .. worker))
-  return 'part ' .. decode_receipt(record and receipt).part .. ' ' .. (record and part or '')
+  return 'part ' .. decode_receipt(record and receipt).part .. ' ' .. sanitize_text(record and part)
 end
 
 local function describe_group(state)
@@ -24,7 +24,8 @@ local function describe_group(state)
       words[#words + 1] = entry.terms
     end
   end
-  return table.concat({ table.concat(words, ' '), command_stamp or '0', plan or '', body or '' }, '\t')
+  return table.concat({ table.concat(words, ' '), stamp_of(command_stamp), sanitize_plan(plan or ''),
+    sanitize_text(body) }, '\t')
 end
 
 local function describe_worker(state, slot)
@@ -33,7 +34,8 @@ local function describe_worker(state, slot)
   local record, partitions = layout.decode_record(id, line)
   local target = record.generation == state.generation and format('%.0f', record.target) or '-'
   return table.concat({ id, record.phase, format('%.0f %.0f %.0f', record.answer, record.last_request, record.token),
-    target, partitions, layout.name_in_slot(slot), join_advice(receipt) }, ' ') .. '\t' .. (note or '') .. '\t' .. (part or '')
+    target, partitions, layout.name_in_slot(slot), join_advice(receipt) }, ' ')
+    .. '\t' .. sanitize_text(note) .. '\t' .. sanitize_text(part)
 end
 
 -- Returns the page below a slot, or the first page. Pages run from the last slot down, like a sweep, so a worker that

@@ -33,7 +33,7 @@ end
 
 local function issue_ticket(worker)
   local tickets, stamp = unpack(call('HMGET', key, 'tickets', 'stamp'))
-  local head, tail = decode_tickets(tickets or '0 0')
+  local head, tail = decode_tickets(tickets)
   -- The lease script deletes receipts only in a group that has a stamp.
   call('HSET', key, ticket_field(tail), worker, 'stamp', stamp or '0')
   local new_head, new_tail = math.min(head + TICKETS_TO_CHECK, tail), tail + 1

@@ -12,7 +12,7 @@ local function publish(worker, number, text, changes_version)
     receipt.note = number
     save_receipt(worker, receipt, 'n' .. worker, text)
     if changes_version then
-      call('HSET', key, 'stamp', next_stamp(call('HGET', key, 'stamp') or 0))
+      call('HSET', key, 'stamp', next_stamp(stamp_of(call('HGET', key, 'stamp'))))
     end
   end
   return 'published ' .. (receipt and receipt.note or '0')
@@ -41,7 +41,7 @@ local function propose(expected, header, body, first_part)
 end
 
 local function command(is_same_era, expected, worker, drain)
-  local current, receipt = call('HGET', key, 'command') or '0', find_receipt(worker)
+  local current, receipt = stamp_of(call('HGET', key, 'command')), find_receipt(worker)
   if not (is_same_era and current == expected and receipt) then
     return 'conflict ' .. current
   end
