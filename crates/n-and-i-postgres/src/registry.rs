@@ -36,7 +36,7 @@ pub struct PostgresRegistry {
 struct Shared {
     connections: Connections,
     view_connections: Connections,
-    /// False from a lease request that found the schema too old for notes, until a view request succeeds.
+    /// False from a lease request that found the schema too old for notes, until a probe or a view request succeeds.
     has_notes: AtomicBool,
     /// Whether the default isolation level is stricter than `READ COMMITTED`.
     is_strict: AtomicBool,

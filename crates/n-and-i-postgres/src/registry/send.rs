@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use n_and_i::partitions::Request;
 use n_and_i::{Group, RegistrationError};
+use sqlx::postgres::PgRow;
 use sqlx::{AssertSqlSafe, Error, PgConnection, Row};
 
 use super::{PostgresRegistry, TARGET, setup};
@@ -13,6 +14,13 @@ use crate::request::{Format, statement};
 use crate::timeout::{STEP, within};
 use crate::transaction::{LOCAL_COMMIT, READ_COMMITTED};
 use crate::{error, limits};
+
+/// A second column for a basic request: whether the schema can now serve annotated ones. Unlike a failed attempt, it costs
+/// no round trip and leaves no error in the server's log.
+const PROBE: &str = ", has_function_privilege(to_regproc('n_and_i.annotate_1')::oid, 'EXECUTE') AND EXISTS (
+    SELECT FROM pg_attribute WHERE attrelid = to_regclass('n_and_i.workers_1') AND attname = 'command')";
+/// One in this many requests has the probe, which is about one per interval.
+const PROBE_PERIOD: u64 = 4;
 
 impl PostgresRegistry {
     /// Runs a request's statement and returns its reply.
@@ -66,14 +74,20 @@ impl PostgresRegistry {
         if self.shared.has_notes.load(Relaxed) {
             let reply = self.fetch(connection, &statement(group, request, Format::Annotated)).await;
             if !reply.as_ref().is_err_and(error::may_lack_notes) {
-                return reply;
+                return reply?.try_get(0);
             }
             self.shared.has_notes.store(false, Relaxed);
         }
-        self.fetch(connection, &statement(group, request, Format::Basic)).await
+        let probe = if request.number.is_multiple_of(PROBE_PERIOD) { PROBE } else { "" };
+        let row =
+            self.fetch(connection, &(statement(group, request, Format::Basic) + probe)).await?;
+        if !probe.is_empty() && row.try_get::<Option<bool>, _>(1)? == Some(true) {
+            self.shared.has_notes.store(true, Relaxed);
+        }
+        row.try_get(0)
     }
 
-    async fn fetch(&self, connection: &mut PgConnection, sql: &str) -> sqlx::Result<String> {
+    async fn fetch(&self, connection: &mut PgConnection, sql: &str) -> sqlx::Result<PgRow> {
         let isolation = if self.shared.is_strict.load(Relaxed) { READ_COMMITTED } else { "" };
         let message = sqlx::raw_sql(AssertSqlSafe(format!("{isolation}{LOCAL_COMMIT}{sql}")));
         let row = within(STEP, "reply", message.fetch_one(connection)).await?;
@@ -81,7 +95,7 @@ impl PostgresRegistry {
         if row.as_ref().is_err_and(error::is_serialization_failure) {
             self.shared.is_strict.store(true, Relaxed);
         }
-        row?.try_get(0)
+        row
     }
 }
 

@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use n_and_i::partitions::{Answer, Note, Renewed, Request, Says, View, ViewReply, ViewRequest};
+use n_and_i::partitions::{
+    Answer, Note, Proposal, Renewed, Request, Says, View, ViewReply, ViewRequest,
+};
 use n_and_i::{Config, Group, RegistrationError, Registry as _, WorkerId};
 use n_and_i_postgres::PostgresRegistry;
 use sqlx::PgPool;
@@ -132,6 +134,41 @@ async fn an_old_schema_names_the_remedy_which_needs_no_grant_and_no_restart() {
     execute(&admin, RELEASED_SCHEMA).await;
     owner.renew_as_released(&pool).await;
     owner.assert_publishes(2, "after a rollback").await;
+}
+
+#[tokio::test]
+async fn a_worker_that_only_renews_gets_commands_after_an_upgrade() {
+    let (_database, admin, pool) = released_database().await;
+    let mut owner = Owner::start(&pool).await;
+    for _ in 0..4 {
+        assert_eq!(owner.renew().await.advice.command, None);
+    }
+    let operator = PostgresRegistry::connect(&admin).await.unwrap();
+    let (era, worker) = (owner.request.era.unwrap(), owner.request.worker);
+    let drain = ViewRequest::Command { era, expected: 0, worker, drain: true };
+    operator.view(&group("", "x"), drain).await.unwrap();
+    for _ in 0..4 {
+        owner.renew().await;
+    }
+    assert!(owner.renew().await.advice.command.is_some_and(|command| command.drain));
+}
+
+#[tokio::test]
+async fn a_plan_and_a_command_with_damaged_stamps_are_replaced() {
+    let (_database, pool) = database_with("").await;
+    let mut owner = Owner::start(&pool).await;
+    let damage =
+        "UPDATE n_and_i.groups_1 SET plan_stamp = -7, plan_header = 'x', command_stamp = -7";
+    execute(&pool, damage).await;
+    let (plan, view) = (owner.renew().await.advice.plan, owner.read().await);
+    let (expected, worker) = (view.command_stamp, owner.request.worker);
+    for write in [
+        ViewRequest::Propose(Proposal::new(plan.stamp, "y".into(), None, Vec::new()).unwrap()),
+        ViewRequest::Command { era: view.era, expected, worker, drain: true },
+    ] {
+        let reply = owner.view(write).await;
+        assert!(matches!(reply, Ok(ViewReply::Accepted { .. })), "{reply:?}");
+    }
 }
 
 #[tokio::test]
