@@ -224,7 +224,7 @@ pub struct Renewed {
     /// Whether the table is recovering: unclaimed partitions stay reserved until the leases of earlier eras expire.
     #[doc(alias = "recovering")]
     pub is_filling: bool,
-    /// The number of members in the group.
+    /// The number of members in the group, including vacancies. A drained worker gets 0 if only vacancies are left.
     pub members: u32,
     /// The number of workers recently refused for conflicting parameters, and the parameters of one of them.
     pub refused: Option<(u32, Terms)>,

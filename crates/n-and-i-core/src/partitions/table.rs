@@ -123,7 +123,8 @@ impl Table {
             more: lacks_some,
             waits: caller.phase == Phase::Standby,
             is_filling: is_recovering,
-            members: self.members,
+            // Vacancies must not hide from a drained worker that no member is left.
+            members: if request.is_drained && self.is_deserted() { 0 } else { self.members },
             refused: self.refused(),
             ..Renewed::default()
         })

@@ -679,7 +679,9 @@ DECLARE
         ELSE -n_and_i.count_1(n_and_i.pad_1(r.planned, w.partitions) & ~w.partitions)
     END;
 BEGIN
-    RETURN concat_ws(' ', 'ok', g.answers, w.revision, g.members,
+    RETURN concat_ws(' ', 'ok', g.answers, w.revision,
+        -- Vacancies must not hide from a drained worker that no member is left.
+        CASE WHEN r.is_drained AND cardinality(g.places) = 3 * g.members THEN 0 ELSE g.members END,
         greatest(surplus, 0), (surplus < 0)::int, (w.phase = 'w')::int, is_recovering::int,
         CASE
             WHEN w.revision = r.revision THEN '- -'

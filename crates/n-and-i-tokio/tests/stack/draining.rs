@@ -49,6 +49,16 @@ async fn if_all_drain_at_once_the_last_one_resumes() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_last_worker_resumes_if_the_others_have_just_stopped() {
+    let fleet = Fleet::of_three(Server::new().link(), partitions(12)).await;
+    fleet.workers[0].stop();
+    fleet.workers[1].stop();
+    fleet.counts_after(0.5).await;
+    fleet.workers[2].drain().unwrap();
+    assert_eq!(fleet.counts_after(15.0).await, [0, 0, 12]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn pairs_cannot_drain() {
     let peers = join(Server::new().link(), pairs("feeds"));
     assert_eq!(peers.handle().force_drain(), Err(DrainError::Unsupported));

@@ -22,7 +22,7 @@ pub(super) const LEASE: Script = Script {
         include_str!("partitions/expiry.lua"),
         include_str!("partitions/main.lua")
     ),
-    sha1: "da1ceb715cd30d741e0714322c845fd4d6d3f55f",
+    sha1: "faa96192798a2bd6390c7628990aea97a1f36d51",
 };
 
 impl Call {

@@ -33,11 +33,16 @@ impl Table {
         self.last_request = at;
     }
 
+    /// Whether the member count consists only of vacancies.
+    pub(super) const fn is_deserted(&self) -> bool {
+        self.vacancies.len() == self.members as usize
+    }
+
     /// Shrinks the group by the vacancies that no newcomer has filled in time. A group without members keeps them, so that
     /// the first worker of a cold start takes only one share.
     pub(super) fn expire_vacancies(&mut self, at: ServerTime) {
         let before = self.vacancies.len();
-        if before == self.members as usize {
+        if self.is_deserted() {
             for (deadline, _) in &mut self.vacancies {
                 *deadline = ServerTime::from_micros(at.as_micros() + self.terms.micros() / 2);
             }

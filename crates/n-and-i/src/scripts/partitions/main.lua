@@ -20,7 +20,9 @@ local function build_reply(caller)
     assignment = format('%.0f %s', caller.token, is_empty(caller.assigned) and '-' or set_text(caller.assigned))
   end
   local _, refused_summary = split_trailer(layout.encode_trailer(state.refused))
-  return format('ok %016.0f %09.0f %05.0f %.0f %s %s %s %s%s', state.answers, caller.revision, state.members, max(surplus, 0),
+  -- Vacancies must not hide from a drained worker that no member is left.
+  local members = request.is_drained and #state.vacancies == state.members and 0 or state.members
+  return format('ok %016.0f %09.0f %05.0f %.0f %s %s %s %s%s', state.answers, caller.revision, members, max(surplus, 0),
     surplus < 0 and '1' or '0', caller.phase == STANDBY and '1' or '0', is_recovering and '1' or '0', assignment,
     refused_summary)
 end
