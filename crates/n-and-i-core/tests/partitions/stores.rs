@@ -1,6 +1,6 @@
 //! Shared tests that compare a store with the reference table.
 
-use n_and_i_core::partitions::{Answer, Era, PartitionSet, Request, Says, Table};
+use n_and_i_core::partitions::{Answer, Era, Machine, PartitionSet, Request, Says, Table};
 use n_and_i_core::{ServerTime, WorkerId};
 
 use super::world::{Faults, INTERVAL, Registry, World, seeds, terms};
@@ -209,4 +209,40 @@ pub(crate) fn upgrade_and_roll_back<R: Registry>() {
         (world.lost(), world.moved)
     }
     assert_eq!(cost::<R>(), (cost::<Option<Table>>().0, 24));
+}
+
+/// A current worker drains and resumes beside released ones, and is rolled back while it is drained.
+pub(crate) fn drain_during_a_rollout<R: Registry>() {
+    let mut world: World<R> = World::settled(6, 60);
+    let mut step = |change: fn(&mut World<R>), owned: &[u32]| {
+        change(&mut world);
+        world.run(INTERVAL * 5);
+        assert_eq!(world.owned(), owned);
+    };
+    step(|world| world.input(4, Machine::handle_drain), &[12, 12, 12, 0, 12, 12]);
+    step(|world| world.crash(1), &[15, 15, 0, 15, 15]);
+    // On PostgreSQL, this worker brings the released functions back.
+    step(World::start, &[12, 12, 0, 12, 12, 12]);
+    step(|world| world.input(4, Machine::handle_resume), &[10; 6]);
+    step(
+        |world| (4..=6).for_each(|it| world.input(it, Machine::handle_drain)),
+        &[20, 20, 0, 0, 0, 20],
+    );
+    step(|world| world.leave(4), &[20, 20, 0, 0, 20]);
+    step(|world| (5..=6).for_each(|it| world.crash(it)), &[20; 3]);
+    step(World::start, &[15; 4]);
+}
+
+/// The last member drains just after another one has shut down. It must learn that no one is left, so that it can resume.
+pub(crate) fn drain_beside_a_vacancy<R: Registry>() {
+    let (mut store, at) = (R::default(), ServerTime::from_micros(1_800_000_000_000_000));
+    let mut last = owner_above_target(&mut store, at);
+    (last.says, last.number) = (Says::Leaves, 20);
+    let mut other = last.clone();
+    (other.worker, other.revision) = (WorkerId::from_u128(2 << 64), 0);
+    last.is_drained = true;
+    for (request, members) in [(other, 2), (last, 0)] {
+        let answer = store.answer(terms(12), &request, at, Some(1));
+        assert!(matches!(&answer, Answer::Renewed(it) if it.members == members), "{answer:?}");
+    }
 }

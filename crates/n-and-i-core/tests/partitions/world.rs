@@ -16,8 +16,6 @@ const LENGTH: u64 = 5_000_000 * MICRO;
 /// The store under test. Its data can be lost or rolled back.
 pub(crate) trait Registry: Default {
     type State: Clone;
-    /// False if a release without plans serves some workers.
-    const FOLLOWS_PLANS: bool = true;
 
     fn answer(
         &mut self,
@@ -28,6 +26,15 @@ pub(crate) trait Registry: Default {
     ) -> Answer;
     fn state(&mut self) -> Self::State;
     fn go_back(&mut self, state: &Self::State);
+
+    fn lose_data(&mut self) {
+        *self = Self::default();
+    }
+
+    /// False for a worker of a release without plans and drains.
+    fn can_steer(&mut self, _: WorkerId) -> bool {
+        true
+    }
 }
 
 /// The in-memory reference table.
@@ -106,6 +113,7 @@ enum Event {
 }
 
 struct Process {
+    id: WorkerId,
     machine: Machine,
     /// The clock's offset, and its drift in parts per million.
     offset: u64,
@@ -314,6 +322,7 @@ impl<R: Registry> World<R> {
         let start = clock(offset, fast, self.now);
         let machine = Machine::new(id, terms, start, patience, to_finish);
         let process = Process {
+            id,
             machine,
             offset,
             fast,
@@ -543,7 +552,7 @@ impl<R: Registry> World<R> {
         let next = self.now + self.random.below(2 * u64::try_from(every.as_nanos()).unwrap());
         let present: Vec<_> = self.processes.keys().copied().collect();
         let any = if present.is_empty() { 0 } else { present[self.random.index(present.len())] };
-        if self.steers && R::FOLLOWS_PLANS {
+        if self.steers {
             for &worker in &present {
                 self.steer(worker);
             }
@@ -587,6 +596,9 @@ impl<R: Registry> World<R> {
 
     /// May drain or resume the worker, or give it a plan that ignores the others and the partition count.
     fn steer(&mut self, worker: usize) {
+        if !self.registry.can_steer(self.processes[&worker].id) {
+            return;
+        }
         let beyond = PartitionSet::all(self.partitions + 2);
         match self.random.below(12) {
             0 => self.input(worker, Machine::handle_drain),
@@ -629,7 +641,7 @@ impl<R: Registry> World<R> {
     }
 
     pub(crate) fn lose_data(&mut self) {
-        self.registry = R::default();
+        self.registry.lose_data();
     }
 
     /// No faults from now on.

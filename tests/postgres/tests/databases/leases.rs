@@ -17,7 +17,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use futures_lite::future::block_on;
-use n_and_i::{Config, Group, Registry as _, ServerTime};
+use n_and_i::{Config, Group, Registry as _, ServerTime, WorkerId};
 use n_and_i_core::partitions::{
     Answer, Note, Notes, Phase, Request, Table, Terms, ViewReply, ViewRequest, ViewVersion,
 };
@@ -149,7 +149,6 @@ impl<const MIXED: bool> Both<MIXED> {
 }
 
 impl<const MIXED: bool> Registry for Both<MIXED> {
-    const FOLLOWS_PLANS: bool = !MIXED;
     type State = (Option<Table>, Notes, String);
 
     fn answer(
@@ -170,6 +169,10 @@ impl<const MIXED: bool> Registry for Both<MIXED> {
         {
             self.is_released = !self.is_released;
             let schema = if self.is_released { RELEASED_SCHEMA } else { PostgresRegistry::SCHEMA };
+            // Otherwise the registry would bypass the released functions.
+            let entry_points =
+                "DROP FUNCTION IF EXISTS n_and_i.annotate_1, n_and_i.serve_renewal_1";
+            block_on(execute(&self.pool, entry_points));
             block_on(install(&self.pool, schema));
         }
         let set =
@@ -187,6 +190,11 @@ impl<const MIXED: bool> Registry for Both<MIXED> {
             }
         }
         found
+    }
+
+    /// The released functions may serve any worker, and a real worker gets no plan from them.
+    fn can_steer(&mut self, _: WorkerId) -> bool {
+        !MIXED
     }
 
     fn state(&mut self) -> Self::State {
@@ -242,6 +250,16 @@ fn workers_on_random_terms_get_the_same_answers() {
 #[test]
 fn an_upgrade_and_a_rollback_cause_no_pause() {
     stores::upgrade_and_roll_back::<Both<true>>();
+}
+
+#[test]
+fn workers_drain_and_resume_beside_released_ones() {
+    stores::drain_during_a_rollout::<Both<true>>();
+}
+
+#[test]
+fn a_vacancy_does_not_hide_that_the_last_member_drained() {
+    stores::drain_beside_a_vacancy::<Both>();
 }
 
 #[test]

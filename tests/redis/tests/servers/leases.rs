@@ -84,7 +84,6 @@ fn group(terms: Terms) -> Group {
 }
 
 impl<const MIXED: bool> Registry for Both<MIXED> {
-    const FOLLOWS_PLANS: bool = !MIXED;
     type State = (Option<Table>, Notes, Vec<u8>);
 
     fn answer(
@@ -122,6 +121,14 @@ impl<const MIXED: bool> Registry for Both<MIXED> {
             }
         }
         found
+    }
+
+    fn lose_data(&mut self) {
+        *self = Self { rollout: std::mem::take(&mut self.rollout), ..Self::default() };
+    }
+
+    fn can_steer(&mut self, worker: WorkerId) -> bool {
+        !(MIXED && self.rollout.is_released(worker))
     }
 
     fn state(&mut self) -> Self::State {
@@ -178,8 +185,18 @@ fn an_upgrade_and_a_rollback_cause_no_pause() {
 }
 
 #[test]
+fn workers_drain_and_resume_beside_released_ones() {
+    stores::drain_during_a_rollout::<Both<true>>();
+}
+
+#[test]
+fn a_vacancy_does_not_hide_that_the_last_member_drained() {
+    stores::drain_beside_a_vacancy::<Both>();
+}
+
+#[test]
 fn mixed_versions_stay_exclusive_under_faults() {
-    stores::misbehave::<Both<true>>(2, 60, |_| true);
+    stores::misbehave::<Both<true>>(4, 60, |_| true);
 }
 
 #[test]
