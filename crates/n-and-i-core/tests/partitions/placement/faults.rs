@@ -84,7 +84,7 @@ fn all_have_notes(group: &mut Group) -> bool {
 fn disturb(group: &mut Group, random: &mut Random) {
     let staying = group.workers.iter().filter(|it| !it.is_leaving && !it.machine.is_drained());
     let has_spare = staying.count() > 2;
-    let index = random.pick(&Vec::from_iter(0..group.workers.len()));
+    let index = random.pick(&(0..group.workers.len()).collect::<Vec<_>>());
     match random.below(8) {
         0 if has_spare => group.stop(),
         // A member that dies before its note arrives looks like one that shares by count.
