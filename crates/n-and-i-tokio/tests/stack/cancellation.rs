@@ -71,6 +71,22 @@ async fn a_singleton_that_only_pauses_is_cancelled_at_its_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_run_that_only_pauses_is_cancelled_at_its_deadline() {
+    let (link, late_jobs) = (Server::new().link(), Counter::default());
+    let late = late_jobs.clone();
+    tokio::spawn(join(link.clone(), partitions(1)).run(async move |lease| {
+        while late.add(!lease.may_finish()) < 100 {
+            blocking_job().await;
+            lease.pause(SECOND).await;
+        }
+        io::Result::Ok(())
+    }));
+    pass(20.0).await;
+    link.cut_for(30.0).await;
+    assert_eq!(late_jobs.get(), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_removed_task_ends_with_an_unlimited_time_to_finish() {
     let peers = join(Server::new().link(), partitions(1).with_time_to_finish(Duration::MAX));
     let ends = Counter::default();

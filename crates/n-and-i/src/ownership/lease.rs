@@ -14,7 +14,7 @@ use n_and_i_core::Instant;
 use super::drain::{Deadline, DrainWindow};
 use super::tasks::Tasks;
 use crate::config::{Pairs, Partitions, Terms, partition_of_key};
-use crate::runtime::{Time, first_of, poll_while};
+use crate::runtime::{Time, first_of, poll_while, yield_now};
 
 /// An exclusive lease on some of the group's tasks. Thread-safe and cheap to clone.
 ///
@@ -202,6 +202,10 @@ impl<S> Lease<S> {
     pub async fn pause(&self, at_most: Duration) {
         let over = self.state.time.now().saturating_add(at_most);
         first_of(pin!(self.ended()), pin!(self.state.time.clone().sleep_until(over))).await;
+        if !self.may_finish() {
+            // Only work that yields can be cancelled.
+            yield_now().await;
+        }
     }
 
     /// Returns whether the [drain deadline](Lease::drain_window) is still ahead, so that in-flight work may
