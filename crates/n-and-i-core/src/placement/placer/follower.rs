@@ -15,6 +15,8 @@ use crate::time::Instant;
 
 /// Up to this many members, a stale plan is replaced at once. Larger groups pause between plans.
 const SMALL_GROUP: u32 = 32;
+/// Beyond this many members the pause grows faster, because their renewals already keep the registry busy.
+const LARGE_GROUP: u32 = 250;
 /// How many diagnostics wait for a caller that does not poll them.
 const MAX_DIAGNOSTICS: usize = 32;
 
@@ -157,7 +159,8 @@ impl Follower {
     fn pause(&self, renewed: &Renewed, is_stale: bool) -> Duration {
         let Periods { interval, report } = Periods::new(self.terms);
         // A read costs the registry in proportion to the group's size.
-        let shortest = Duration::from_millis(renewed.members.saturating_sub(SMALL_GROUP).into());
+        let beyond = |size| Duration::from_millis(renewed.members.saturating_sub(size).into());
+        let shortest = beyond(SMALL_GROUP) + 2 * beyond(LARGE_GROUP);
         if self.header.is_taken {
             interval / 2
         } else if is_stale {
