@@ -200,12 +200,12 @@ impl<S> Lease<S> {
     /// Sleeps for `at_most`, or until the lease ends. Use it when a polling loop finds no task.
     #[doc(alias = "sleep")]
     pub async fn pause(&self, at_most: Duration) {
-        let over = self.state.time.now().saturating_add(at_most);
-        first_of(pin!(self.ended()), pin!(self.state.time.clone().sleep_until(over))).await;
         if !self.may_finish() {
             // Only work that yields can be cancelled.
             yield_now().await;
         }
+        let over = self.state.time.now().saturating_add(at_most);
+        first_of(pin!(self.ended()), pin!(self.state.time.clone().sleep_until(over))).await;
     }
 
     /// Returns whether the [drain deadline](Lease::drain_window) is still ahead, so that in-flight work may
