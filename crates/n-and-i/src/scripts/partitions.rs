@@ -22,7 +22,7 @@ pub(super) const LEASE: Script = Script {
         include_str!("partitions/expiry.lua"),
         include_str!("partitions/main.lua")
     ),
-    sha1: "faa96192798a2bd6390c7628990aea97a1f36d51",
+    sha1: "5d4ace3b4a41c4931295bc8a1742f2797aebfd21",
 };
 
 impl Call {

@@ -23,7 +23,7 @@ pub(super) const VIEW: Script = Script {
         include_str!("view/read.lua"),
         include_str!("view/main.lua")
     ),
-    sha1: "80a1e19412caadace9131b6748f6ad961ef48711",
+    sha1: "85b63f781f8585a28f4ab2550de3bb2820d50e3b",
 };
 
 /// Serves [`Registry::view`](crate::Registry::view). It reads a large view in pages, so that renewals run in between.

@@ -221,6 +221,22 @@ fn a_failover_restarts_the_wait_for_a_group_that_counts_workers() {
 }
 
 #[test]
+fn free_partitions_keep_a_member_with_a_plan_on_the_fast_path() {
+    let (mut both, terms) = (Subject::default(), world::terms(12));
+    let at = ServerTime::from_micros(1_800_000_000_000_000);
+    let mut owner = stores::owner_above_target(&mut both, at);
+    let mut redis = Staged { connection: &mut both.connection, at, server: Some(1) };
+    owner.planned = Some(PartitionSet::new());
+    (owner.number, owner.returns) = (owner.number + 1, PartitionSet::all(1));
+    let released = redis.eval(&Call::lease(&group(terms), &owner), false);
+    (owner.number, owner.returns) = (owner.number + 1, PartitionSet::new());
+    owner.revision += 1;
+    let renewed = redis.eval(&Call::lease(&group(terms), &owner), false);
+    assert!(renewed.starts_with("same "), "{renewed}");
+    assert_eq!(renewed.split(" v ").last(), released.split(" v ").last(), "the view's version");
+}
+
+#[test]
 fn a_member_above_its_target_takes_the_fast_path_only_with_a_plan() {
     let (mut both, terms) = (Subject::default(), world::terms(12));
     let at = ServerTime::from_micros(1_800_000_000_000_000);

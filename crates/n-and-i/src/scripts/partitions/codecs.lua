@@ -116,11 +116,7 @@ end
 -- A grant raises the token. A release, an eviction or a claim changes the stored texts `free` or `unknown`. Those can
 -- be very long, so only their lengths and their starts count. The next grant reveals any change that this misses.
 function layout.encode_version(state, stamp, free, unknown)
-  local version = join_version(state.era, format('%09.0f', state.generation), format('%.0f', state.token), stamp)
-  if free == '' and unknown == '' then
-    return version
-  end
-  return format('%s/%d/%d/%s', version, #free, #unknown, redis.sha1hex(sub(free, 1, 4096) .. sub(unknown, 1, 4096)))
+  return join_version(state.era, format('%09.0f', state.generation), format('%.0f', state.token), stamp, free, unknown)
 end
 
 function layout.encode_era(worker, started)

@@ -79,6 +79,9 @@ end
 -- Matches the `rest` of a member's record, and captures the generation of its target.
 local MEMBER_GENERATION = '^m %d+ %d+ %d+ (%d+)' -- luacheck: ignore 211 (unused in the view script)
 
+-- Matches `more` if the server detects data loss and no sweep runs. Captures the generation and the vacancies.
+local QUIET_MORE = '^%x+ %d+ %d+ %-1 %d+ (%d+) %d+ %d+ %d+ %d+ %d+ (%S+)' -- luacheck: ignore 211 (unused in the view script)
+
 local function join_record(stable_generation, revision, number, answer, rest)
   return stable_generation .. ' ' .. revision .. ' ' .. number .. ' ' .. answer .. ' ' .. rest
 end
@@ -104,8 +107,12 @@ local function join_advice(receipt, plan)
   return plan and numbers .. ' p ' .. sanitize_plan(plan) or numbers
 end
 
--- The view's version while every partition has an owner. It derives from values that released workers maintain too.
-local function join_version(era, generation, token, stamp)
-  return era .. '/' .. generation .. '/' .. token .. '/' .. stamp_of(stamp)
+-- The view's version. It derives from values that released workers maintain too.
+local function join_version(era, generation, token, stamp, free, unknown)
+  local version = era .. '/' .. generation .. '/' .. token .. '/' .. stamp_of(stamp)
+  if free == '' and unknown == '' then
+    return version
+  end
+  return format('%s/%d/%d/%s', version, #free, #unknown, redis.sha1hex(sub(free, 1, 4096) .. sub(unknown, 1, 4096)))
 end
 

@@ -18,9 +18,21 @@ if request.is_plain and (request.intent == 'stays' or request.intent == 'keeps')
   local trailer_deadline, refused_summary = split_trailer(trailer)
   -- Only workers on the table's terms learn its era, so the terms need no check.
   local is_current = request.era == era and request.revision == revision + 0 and request.number > number
+  -- Free partitions and pending vacancies do not concern a member that has all of its plan. A rolling update always has some.
+  local generation, free = stable_generation, ''
+  if request.intent == 'keeps' and not tonumber(generation) and watermark < oldest_answer then
+    local current, vacancies = match(stored_more, QUIET_MORE)
+    for deadline in string.gmatch(vacancies or '', '(%d+):%d+:%d+') do
+      current = deadline - now > 0 and deadline - now <= interval / 2 and current
+    end
+    local unowned = current and call('HMGET', key, 'free', 'unknown')
+    if unowned and unowned[2] == '' then
+      generation, free = format('%09.0f', current + 0), unowned[1]
+    end
+  end
   -- A member with a plan need not meet its target. Its record stays unstable, in case it shares by count again.
   local is_settled = caller_generation == stable_generation
-    or request.intent == 'keeps' and (match(rest, MEMBER_GENERATION) or 0) + 0 == tonumber(stable_generation)
+    or request.intent == 'keeps' and (match(rest, MEMBER_GENERATION) or 0) + 0 == tonumber(generation)
   local is_stable = is_settled and now < trailer_deadline
   local needs_sweep, needs_grace_period = request.watermark >= oldest_answer, idle < 0 or idle > interval / 2
 
@@ -37,7 +49,7 @@ if request.is_plain and (request.intent == 'stays' or request.intent == 'keeps')
       'table', join_header(terms, era, stable_generation, oldest_answer, members, watermark, answer, at, trailer),
       caller_field, join_record(caller_generation, revision, request.number, answer, rest))
     return 'same ' .. answer .. ' ' .. revision .. ' ' .. members .. refused_summary .. ' v '
-      .. join_version(era, stable_generation, token_of(stored_more), stored_stamp) .. ' '
+      .. join_version(era, generation, token_of(stored_more), stored_stamp, free, '') .. ' '
       .. join_advice(stored_receipt, stored_plan)
   end
 end
