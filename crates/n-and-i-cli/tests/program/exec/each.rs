@@ -57,7 +57,9 @@ fn only_the_programs_of_partitions_that_move_end_and_each_moves_when_its_own_has
     second.wait_for("started 3");
     first.wait_for("ended 3");
     assert_eq!(first.stdout()[4..], ["ended 2", "ended 3"]);
-    for worker in [&mut second, &mut first] {
+    // The first worker regains two partitions. Their shells must set their traps before it stops.
+    for (worker, starts) in [(&mut second, 2), (&mut first, 6)] {
+        wait_for_starts(worker, "started", starts);
         worker.signal(Signal::TERM);
         assert_eq!(worker.end().code(), Some(0), "{:?}", worker.stderr());
     }
