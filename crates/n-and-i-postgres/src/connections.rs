@@ -2,44 +2,68 @@
 //!
 //! An sqlx pool does not fit: it pings on every release, and finds silent connections one timeout at a time.
 
+mod abandoned;
+
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Wake, Waker};
 use std::time::{Duration, Instant};
 
+use async_io::Timer;
 use async_lock::{Semaphore, SemaphoreGuard};
 use sqlx::pool::CloseEvent;
+use sqlx::postgres::PgRow;
 use sqlx::{Error, PgConnection, PgPool};
 
 use crate::dialer::Dialer;
 use crate::timeout::within;
+use abandoned::{Abandoned, InFlight};
 
 /// How long an unused spare connection stays open.
 const SPARE_TIMEOUT: Duration = Duration::from_mins(1);
+/// How often a request that may not open a connection checks for a late reply.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// One connection for each concurrent request, up to a limit.
 pub(crate) struct Connections {
     template: PgPool,
     dialer: Dialer,
+    limit: usize,
     permits: Semaphore,
-    idle: Arc<IdleList>,
-    /// Wakes `idle` when the pool closes. The registry has no runtime on which a task could await this.
+    unused: Arc<SharedUnused>,
+    /// Wakes `unused` when the pool closes. The registry has no runtime on which a task could await this.
     _closing: CloseEvent,
 }
 
-/// The most recently used connection comes last. Waking the list closes all of them.
+/// Waking this closes all of its connections.
 #[derive(Default)]
-struct IdleList(Mutex<Vec<Idle>>);
+struct SharedUnused(Mutex<Unused>);
 
-impl IdleList {
-    fn lock(&self) -> MutexGuard<'_, Vec<Idle>> {
+impl SharedUnused {
+    fn lock(&self) -> MutexGuard<'_, Unused> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Wake for IdleList {
+impl Wake for SharedUnused {
     fn wake(self: Arc<Self>) {
-        self.lock().clear();
+        *self.lock() = Unused::default();
+    }
+}
+
+/// The connections that no caller holds.
+#[derive(Default)]
+struct Unused {
+    /// The most recently used connection comes last.
+    idle: Vec<Idle>,
+    abandoned: Abandoned,
+}
+
+impl Unused {
+    fn collect_late_replies(&mut self) {
+        self.abandoned.collect(|connection, opened| {
+            self.idle.push(Idle { connection, opened, used: Instant::now() });
+        });
     }
 }
 
@@ -51,11 +75,11 @@ struct Idle {
 
 impl Connections {
     pub(crate) fn like(template: &PgPool, limit: u32) -> Self {
-        let permits = Semaphore::new(limit as usize);
-        let (idle, mut closing) = (Arc::<IdleList>::default(), template.close_event());
-        let _ = Pin::new(&mut closing).poll(&mut Context::from_waker(&Waker::from(idle.clone())));
-        let template = template.clone();
-        Self { template, dialer: Dialer::default(), permits, idle, _closing: closing }
+        let limit = limit as usize;
+        let (unused, mut closing) = (Arc::<SharedUnused>::default(), template.close_event());
+        let _ = Pin::new(&mut closing).poll(&mut Context::from_waker(&Waker::from(unused.clone())));
+        let (template, permits) = (template.clone(), Semaphore::new(limit));
+        Self { template, dialer: Dialer::default(), limit, permits, unused, _closing: closing }
     }
 
     /// Takes an idle connection or opens one, within `limit`.
@@ -65,11 +89,18 @@ impl Connections {
         }
         let checkout = async {
             let permit = self.permits.acquire().await;
-            let (connection, opened, is_reused) = match self.take_idle() {
-                Some(idle) => (idle.connection, idle.opened, true),
-                None => (self.dialer.dial(&self.template).await?, Instant::now(), false),
+            let (connection, opened, is_reused) = loop {
+                if let Some(idle) = self.take_idle() {
+                    break (idle.connection, idle.opened, true);
+                }
+                // Silence can hit every connection at once. If a replacement does not answer either, the server is slow.
+                if self.unused.lock().abandoned.len() <= self.limit {
+                    break (self.dialer.dial(&self.template).await?, Instant::now(), false);
+                }
+                Timer::after(POLL_INTERVAL).await;
             };
-            let guard = Guard { owner: self, suspect_since: Some(Instant::now()), _permit: permit };
+            let suspect_since = Some(Instant::now());
+            let guard = Guard { owner: self, suspect_since, in_flight: None, _permit: permit };
             Ok(Checkout { connection, is_reused, opened, guard })
         };
         within(limit, "connection", checkout)
@@ -79,12 +110,14 @@ impl Connections {
 
     /// Closes the connections that have been unused for a minute, even the last one.
     pub(crate) fn close_unused(&self) {
-        self.idle.lock().retain(|idle| idle.used.elapsed() < SPARE_TIMEOUT);
+        self.unused.lock().idle.retain(|idle| idle.used.elapsed() < SPARE_TIMEOUT);
     }
 
     fn take_idle(&self) -> Option<Idle> {
         let lifetime = self.template.options().get_max_lifetime().unwrap_or(Duration::MAX);
-        let mut idle = self.idle.lock();
+        let mut unused = self.unused.lock();
+        unused.collect_late_replies();
+        let idle = &mut unused.idle;
         idle.retain(|it| it.opened.elapsed() < lifetime);
         let latest = idle.pop();
         idle.retain(|spare| spare.used.elapsed() < SPARE_TIMEOUT);
@@ -103,13 +136,28 @@ pub(crate) struct Checkout<'a> {
 }
 
 impl Checkout<'_> {
+    /// Fetches one row. If the caller gives up, the request becomes [abandoned] instead of closing the connection.
+    ///
+    /// The row must be small, because nobody may read it for a while, and `sql` must leave no transaction open.
+    pub(crate) async fn fetch(self, sql: String) -> (Self, sqlx::Result<PgRow>) {
+        let Self { connection, is_reused, opened, mut guard } = self;
+        let request = guard.in_flight.insert(InFlight::new(connection, opened, sql));
+        let (connection, row) = (&mut request.reply).await;
+        guard.in_flight = None;
+        (Self { connection, is_reused, opened, guard }, row)
+    }
+
     /// Keeps a healthy connection for the next request.
     pub(crate) fn release(self) {
         let Self { connection, opened, mut guard, .. } = self;
-        guard.suspect_since = None;
-        let mut idle = guard.owner.idle.lock();
+        let mut unused = guard.owner.unused.lock();
+        if let Some(since) = guard.suspect_since.take() {
+            // The server answers, so connections with an older unanswered request are silent.
+            unused.collect_late_replies();
+            unused.abandoned.close_before(since);
+        }
         if !guard.owner.template.is_closed() {
-            idle.push(Idle { connection, opened, used: Instant::now() });
+            unused.idle.push(Idle { connection, opened, used: Instant::now() });
         }
     }
 }
@@ -117,13 +165,19 @@ impl Checkout<'_> {
 struct Guard<'a> {
     owner: &'a Connections,
     suspect_since: Option<Instant>,
+    in_flight: Option<InFlight>,
     _permit: SemaphoreGuard<'a>,
 }
 
 impl Drop for Guard<'_> {
     fn drop(&mut self) {
-        if let Some(since) = self.suspect_since {
-            self.owner.idle.lock().retain(|idle| idle.used > since);
+        let Some(since) = self.suspect_since else { return };
+        let mut unused = self.owner.unused.lock();
+        unused.idle.retain(|idle| idle.used > since);
+        // A future that has panicked must not be polled again.
+        let may_keep = !self.owner.template.is_closed() && !std::thread::panicking();
+        if let Some(request) = self.in_flight.take().filter(|_| may_keep) {
+            unused.abandoned.push(request);
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use n_and_i::partitions::Request;
 use n_and_i::{Group, RegistrationError};
 use sqlx::postgres::PgRow;
-use sqlx::{AssertSqlSafe, Error, PgConnection, Row};
+use sqlx::{Error, Row};
 
 use super::{PostgresRegistry, TARGET, setup};
 use crate::connections::Checkout;
@@ -29,8 +29,8 @@ impl PostgresRegistry {
         group: &Group,
         request: &Request,
     ) -> Result<String, RegistrationError> {
-        let mut checkout = self.check_out(group).await?;
-        match self.call(&mut checkout.connection, group, request).await {
+        let (mut checkout, reply) = self.call(self.check_out(group).await?, group, request).await;
+        match reply {
             Err(lost) if checkout.is_reused && error::is_disconnect(&lost) => {
                 drop(checkout);
                 // The server recognizes a duplicate by its request number, and calls it stale.
@@ -44,7 +44,7 @@ impl PostgresRegistry {
                 let repair = repair.map_err(error::while_connecting)?;
                 repair.map_err(|error| error::while_repairing(&error))?;
                 tracing::warn!(target: TARGET, "PostgreSQL schema was recreated");
-                let reply = self.call(&mut checkout.connection, group, request).await;
+                let (checkout, reply) = self.call(checkout, group, request).await;
                 finish(checkout, group, reply)
             }
             reply => finish(checkout, group, reply),
@@ -52,8 +52,7 @@ impl PostgresRegistry {
     }
 
     async fn resend(&self, group: &Group, request: &Request) -> Result<String, RegistrationError> {
-        let mut checkout = self.check_out(group).await?;
-        let reply = self.call(&mut checkout.connection, group, request).await;
+        let (checkout, reply) = self.call(self.check_out(group).await?, group, request).await;
         finish(checkout, group, reply)
     }
 
@@ -65,37 +64,45 @@ impl PostgresRegistry {
     }
 
     /// Asks for an annotated reply, unless the schema is too old for one. The server rolls back a refused attempt.
-    async fn call(
+    async fn call<'a>(
         &self,
-        connection: &mut PgConnection,
+        mut checkout: Checkout<'a>,
         group: &Group,
         request: &Request,
-    ) -> sqlx::Result<String> {
+    ) -> (Checkout<'a>, sqlx::Result<String>) {
         if self.shared.has_notes.load(Relaxed) {
-            let reply = self.fetch(connection, &statement(group, request, Format::Annotated)).await;
-            if !reply.as_ref().is_err_and(error::may_lack_notes) {
-                return reply?.try_get(0);
+            let row;
+            (checkout, row) =
+                self.fetch(checkout, &statement(group, request, Format::Annotated)).await;
+            if !row.as_ref().is_err_and(error::may_lack_notes) {
+                return (checkout, row.and_then(|row| row.try_get(0)));
             }
             self.shared.has_notes.store(false, Relaxed);
         }
         let probe = if request.number.is_multiple_of(PROBE_PERIOD) { PROBE } else { "" };
-        let row =
-            self.fetch(connection, &(statement(group, request, Format::Basic) + probe)).await?;
-        if !probe.is_empty() && row.try_get::<Option<bool>, _>(1)? == Some(true) {
-            self.shared.has_notes.store(true, Relaxed);
-        }
-        row.try_get(0)
+        let (checkout, row) =
+            self.fetch(checkout, &(statement(group, request, Format::Basic) + probe)).await;
+        let reply = row.and_then(|row| {
+            if !probe.is_empty() && row.try_get::<Option<bool>, _>(1)? == Some(true) {
+                self.shared.has_notes.store(true, Relaxed);
+            }
+            row.try_get(0)
+        });
+        (checkout, reply)
     }
 
-    async fn fetch(&self, connection: &mut PgConnection, sql: &str) -> sqlx::Result<PgRow> {
+    async fn fetch<'a>(
+        &self,
+        checkout: Checkout<'a>,
+        sql: &str,
+    ) -> (Checkout<'a>, sqlx::Result<PgRow>) {
         let isolation = if self.shared.is_strict.load(Relaxed) { READ_COMMITTED } else { "" };
-        let message = sqlx::raw_sql(AssertSqlSafe(format!("{isolation}{LOCAL_COMMIT}{sql}")));
-        let row = within(STEP, "reply", message.fetch_one(connection)).await?;
+        let (checkout, row) = checkout.fetch(format!("{isolation}{LOCAL_COMMIT}{sql}")).await;
         // The default can change after `connect`, for example in a cut-over.
         if row.as_ref().is_err_and(error::is_serialization_failure) {
             self.shared.is_strict.store(true, Relaxed);
         }
-        row
+        (checkout, row)
     }
 }
 

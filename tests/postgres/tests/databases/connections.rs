@@ -226,3 +226,46 @@ async fn a_slow_handshake_needs_only_one_free_slot() {
     execute(&admin, &format!("ALTER ROLE {user} CONNECTION LIMIT 1")).await;
     timeout(Duration::from_mins(1), Client::connect(&pool)).await.unwrap();
 }
+
+/// A new session costs far more than a request, so reconnecting would keep an overloaded server overloaded.
+#[tokio::test]
+async fn a_slow_server_causes_no_reconnect_storm() {
+    let (database, proxy, pool) = proxied(2).await;
+    let (admin, mut client) = (database.pool(1), Client::connect(&pool).await);
+    let slow_down = "CREATE TABLE overload AS SELECT 1;
+        CREATE FUNCTION stall() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+            WHILE EXISTS (SELECT FROM public.overload) LOOP PERFORM pg_sleep(0.05); END LOOP; RETURN NULL; END $$;
+        CREATE TRIGGER stall BEFORE UPDATE ON n_and_i.groups_1 EXECUTE FUNCTION stall()";
+    execute(&admin, slow_down).await;
+    let busy = async || {
+        let count = "SELECT count(*)::text FROM pg_stat_activity WHERE datname = current_database()
+            AND backend_type = 'client backend' AND state = 'active' AND pid <> pg_backend_pid()";
+        ask(&admin, count).await.parse::<u32>().unwrap()
+    };
+    for _ in 0..20 {
+        let reply = timeout(Duration::from_millis(100), client.renew()).await;
+        assert!(!matches!(reply, Ok(Ok(()))));
+    }
+    let sessions = busy().await;
+    assert!((1..=4).contains(&sessions), "{sessions} busy sessions");
+
+    execute(&admin, "DELETE FROM overload").await;
+    while busy().await > 0 {
+        sleep(Duration::from_millis(50)).await;
+    }
+    let before = proxy.connections();
+    client.renew().await.unwrap();
+    assert_eq!(proxy.connections(), before, "a connection that answered late is reused");
+}
+
+#[tokio::test]
+async fn repeated_silence_never_delays_a_reconnect() {
+    let (_database, proxy, pool) = proxied(2).await;
+    let mut client = Client::connect(&pool).await;
+    for _ in 0..5 {
+        proxy.silence();
+        timeout(Duration::from_millis(50), client.renew()).await.unwrap_err();
+        // Abandoned requests expire only after ten seconds.
+        timeout(Duration::from_secs(8), client.renew()).await.unwrap().unwrap();
+    }
+}
