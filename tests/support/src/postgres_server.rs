@@ -1,7 +1,6 @@
 //! A PostgreSQL server of the test's own.
 
 use std::env;
-use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::mem::swap;
 use std::os::unix::fs::chown;
@@ -48,12 +47,7 @@ impl PostgresServer {
 
     /// Starts a server with new data and more settings, such as `["max_connections=9"]`.
     pub fn start_with(options: &[&str]) -> Self {
-        Self::start_on(options, |data| {
-            let mut initdb = program("initdb");
-            initdb.args(["--username=postgres", "--auth=trust", "--encoding=UTF8", "--locale=C"]);
-            initdb.args(["--no-sync".as_ref(), "--pgdata".as_ref(), data.as_os_str()]);
-            run(initdb);
-        })
+        Self::start_on(options, create_data)
     }
 
     /// Restarts this server with a replica, which can [take over](Self::fail_over).
@@ -64,9 +58,7 @@ impl PostgresServer {
         let primary =
             format!("primary_conninfo = 'host=127.0.0.1 port={} user=postgres'\n", self.port());
         let replica = Self::start_on(&[], |data| {
-            let mut copy = as_nobody("cp");
-            copy.arg("-r").args([&source, data]);
-            run(copy);
+            copy(&source, data);
             fs::write(data.join("standby.signal"), "").expect("a file");
             fs::write(data.join("postgresql.auto.conf"), primary).expect("a file");
         });
@@ -194,6 +186,33 @@ impl Drop for PostgresServer {
     }
 }
 
+/// Creates a data directory. `initdb` costs more CPU time than most tests, so the tests of one run share its result at
+/// the path in `POSTGRES_TEMPLATE`.
+fn create_data(data: &Path) {
+    let template = env::var_os("POSTGRES_TEMPLATE").map(PathBuf::from);
+    if let Some(template) = template.as_ref().filter(|template| template.exists()) {
+        return copy(template, data);
+    }
+    let mut initdb = program("initdb");
+    initdb.args(["--username=postgres", "--auth=trust", "--encoding=UTF8", "--locale=C"]);
+    initdb.args(["--no-sync", "--pgdata"]).arg(data);
+    run(initdb);
+    if let Some(template) = template {
+        let staging = TempDir::new_in(template.with_file_name("")).expect("a temporary directory");
+        let staged = staging.path().join("data");
+        copy(data, &staged);
+        // Fails if another test was first.
+        let _ = fs::rename(staged, template);
+    }
+}
+
+/// Copies a directory with its owner and permissions.
+fn copy(source: &Path, destination: &Path) {
+    let mut command = Command::new("cp");
+    command.arg("-Rp").args([source, destination]);
+    run(command);
+}
+
 /// One of the server's programs, which does not run as root.
 fn program(name: &str) -> Command {
     let Some(directory) = programs() else {
@@ -201,11 +220,7 @@ fn program(name: &str) -> Command {
             "there is no PostgreSQL server: install one of version 13 to 18 (on Debian the package postgresql), or set POSTGRES_BIN to the directory with postgres and initdb"
         );
     };
-    as_nobody(directory.join(name))
-}
-
-fn as_nobody(program: impl AsRef<OsStr>) -> Command {
-    let mut command = Command::new(program);
+    let mut command = Command::new(directory.join(name));
     command.stdin(Stdio::null()).stdout(Stdio::null()).current_dir("/");
     if getuid().is_root() {
         command.uid(NOBODY).gid(NOBODY);
