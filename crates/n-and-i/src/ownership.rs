@@ -6,6 +6,7 @@ mod failures;
 mod lease;
 mod load;
 mod partition;
+mod pause;
 mod permits;
 mod reason;
 mod task;

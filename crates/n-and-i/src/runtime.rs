@@ -112,6 +112,11 @@ impl Time {
         self.0.now()
     }
 
+    /// Sleeps for `duration`, counted from this call.
+    pub(crate) fn sleep_for(&self, duration: Duration) -> impl Future<Output = ()> + use<> {
+        self.clone().sleep_until(self.now().saturating_add(duration))
+    }
+
     /// Sleeps until `time`. May wake late after a system suspend.
     pub(crate) async fn sleep_until(self, time: Instant) {
         loop {

@@ -1,89 +1,32 @@
-//! Work that ignores the end of its lease, or panics when it is cancelled.
+//! Work that has no drain timeout, or panics when it is cancelled.
 
-use std::future::{pending, poll_fn};
+use std::future::pending;
 use std::io;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::task::Poll;
 use std::time::Duration;
 
 use n_and_i_tokio::TaskSource;
 
 use crate::world::{Server, join, partitions, pass};
 
-const SECOND: Duration = Duration::from_secs(1);
-
 #[derive(Clone, Default)]
-struct Counter(Arc<AtomicU32>);
+pub(crate) struct Counter(Arc<AtomicU32>);
 
 impl Counter {
-    fn add(&self, condition: bool) -> u32 {
+    pub(crate) fn add(&self, condition: bool) -> u32 {
         self.0.fetch_add(condition.into(), Ordering::Relaxed)
     }
 
-    fn get(&self) -> u32 {
+    pub(crate) fn get(&self) -> u32 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
 /// Lists task 0 in the first load only.
-fn removed_task() -> TaskSource<i32> {
+pub(crate) fn removed_task() -> TaskSource<i32> {
     let loads = Counter::default();
     TaskSource::new(async move |_| io::Result::Ok((loads.add(true) == 0).then_some((0, ()))))
-}
-
-/// Takes a quarter of a second without yielding.
-async fn blocking_job() {
-    let mut advance = pin!(tokio::time::advance(SECOND / 4));
-    _ = poll_fn(|cx| Poll::Ready(advance.as_mut().poll(cx))).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_task_that_only_pauses_is_cancelled_at_its_deadline() {
-    let (peers, late_jobs) = (join(Server::new().link(), partitions(1)), Counter::default());
-    let late = late_jobs.clone();
-    tokio::spawn(peers.run_tasks(removed_task(), async move |task| {
-        while late.add(!task.may_finish()) < 100 {
-            blocking_job().await;
-            task.pause(SECOND).await;
-        }
-        io::Result::Ok(())
-    }));
-    pass(60.0).await;
-    assert_eq!(late_jobs.get(), 0);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_singleton_that_only_pauses_is_cancelled_at_its_deadline() {
-    let (link, late_jobs) = (Server::new().link(), Counter::default());
-    let late = late_jobs.clone();
-    tokio::spawn(join(link.clone(), partitions(1)).run_singleton(async move |lease| {
-        while late.add(!lease.may_finish()) < 100 {
-            blocking_job().await;
-            lease.pause(SECOND).await;
-        }
-        io::Result::Ok(())
-    }));
-    pass(20.0).await;
-    link.cut_for(30.0).await;
-    assert_eq!(late_jobs.get(), 0);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_run_that_only_pauses_is_cancelled_at_its_deadline() {
-    let (link, late_jobs) = (Server::new().link(), Counter::default());
-    let late = late_jobs.clone();
-    tokio::spawn(join(link.clone(), partitions(1)).run(async move |lease| {
-        while late.add(!lease.may_finish()) < 100 {
-            blocking_job().await;
-            lease.pause(SECOND).await;
-        }
-        io::Result::Ok(())
-    }));
-    pass(20.0).await;
-    link.cut_for(30.0).await;
-    assert_eq!(late_jobs.get(), 0);
 }
 
 #[tokio::test(start_paused = true)]

@@ -7,6 +7,7 @@ mod fleet;
 mod loads;
 mod moved;
 mod outages;
+mod pausing;
 mod placement;
 mod routing;
 mod service;

@@ -12,9 +12,10 @@ use event_listener::Event;
 use n_and_i_core::Instant;
 
 use super::drain::{Deadline, DrainWindow};
+use super::pause::pause;
 use super::tasks::Tasks;
 use crate::config::{Pairs, Partitions, Terms, partition_of_key};
-use crate::runtime::{Time, first_of, poll_while, yield_now};
+use crate::runtime::{Time, poll_while};
 
 /// An exclusive lease on some of the group's tasks. Thread-safe and cheap to clone.
 ///
@@ -198,14 +199,11 @@ impl<S> Lease<S> {
     }
 
     /// Sleeps for `at_most`, or until the lease ends. Use it when a polling loop finds no task.
+    ///
+    /// It always yields to the executor, so a loop that awaits nothing else can still be cancelled.
     #[doc(alias = "sleep")]
     pub async fn pause(&self, at_most: Duration) {
-        if !self.may_finish() {
-            // Only work that yields can be cancelled.
-            yield_now().await;
-        }
-        let over = self.state.time.now().saturating_add(at_most);
-        first_of(pin!(self.ended()), pin!(self.state.time.clone().sleep_until(over))).await;
+        pause(pin!(self.ended()), pin!(self.state.time.sleep_for(at_most))).await;
     }
 
     /// Returns whether the [drain deadline](Lease::drain_window) is still ahead, so that in-flight work may

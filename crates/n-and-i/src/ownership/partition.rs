@@ -15,8 +15,9 @@ use std::time::Duration;
 
 use super::drain::DrainWindow;
 use super::load::Load;
+use super::pause::pause;
 use crate::config::partition_of_key;
-use crate::runtime::{Time, first_of, poll_while, yield_now};
+use crate::runtime::{Time, poll_while};
 use holders::{Caller, Holder};
 use shared::Hold;
 
@@ -116,16 +117,14 @@ impl Partition {
     }
 
     /// Sleeps for `at_most`, or until the lease ends. Use it when a polling loop finds no job.
+    ///
+    /// It always yields to the executor, so a loop that awaits nothing else can still be cancelled.
     #[doc(alias = "sleep")]
     pub async fn pause(&self, at_most: Duration) {
         let shared = &self.hold.shared;
-        let over = shared.time.now().saturating_add(at_most);
-        let ended = shared.until_not(|| shared.is_live());
-        first_of(pin!(ended), pin!(shared.time.clone().sleep_until(over))).await;
-        if shared.token_in_use().is_none() {
-            // The drain deadline has passed, and only work that yields can be cancelled.
-            yield_now().await;
-        }
+        // Unlike `ended`, this does not tell the work about a lapse, so the work may still wait in `live`.
+        pause(pin!(shared.until_not(|| shared.is_live())), pin!(shared.time.sleep_for(at_most)))
+            .await;
     }
 
     /// Returns whether in-flight work may still finish. After the drain deadline, another worker may have
@@ -141,7 +140,8 @@ impl Partition {
     }
 
     /// Waits until the lease is valid, and returns `true`, usually at once. Returns `false` if the partition
-    /// is lost, which is final for all clones.
+    /// is lost, which is final for all clones. It yields only if it waits, so a loop with synchronous jobs must
+    /// also [`pause`](Partition::pause).
     ///
     /// It differs from [`is_live`](Partition::is_live) when the lease expires during a registry outage. Work
     /// that checks `is_live` returns, and restarts with the next grant. Work that waits here keeps its state,

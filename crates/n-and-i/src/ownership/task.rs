@@ -16,7 +16,8 @@ use n_and_i_core::Instant;
 use super::drain::{DrainWindow, MovingDeadline};
 use super::load::Load;
 use super::partition::Partition;
-use crate::runtime::{first_of, poll_while, yield_now};
+use super::pause::pause;
+use crate::runtime::poll_while;
 
 /// The key, value and lease of one run of a task in [`run_tasks`](crate::Peers::run_tasks). Thread-safe and cheap to
 /// clone.
@@ -63,6 +64,8 @@ impl<K, V> Task<K, V> {
     }
 
     /// Returns [`is_live`](Task::is_live). Unlike [`Partition::live`], it does not wait for an outage to end.
+    ///
+    /// It never yields, so a loop with synchronous jobs must also [`pause`](Task::pause).
     pub async fn live(&self) -> bool {
         lazy(|_| self.is_live()).await
     }
@@ -79,15 +82,11 @@ impl<K, V> Task<K, V> {
     }
 
     /// Sleeps for `at_most`, or until the run is no longer live.
+    ///
+    /// It always yields to the executor, so a loop that awaits nothing else can still be cancelled.
     #[doc(alias = "sleep")]
     pub async fn pause(&self, at_most: Duration) {
-        if at_most.is_zero() || !self.is_live() {
-            // A loop that never yields blocks all other tasks, and cannot be cancelled.
-            return yield_now().await;
-        }
-        let time = self.lease.partition.time();
-        let sleep = time.clone().sleep_until(time.now().saturating_add(at_most));
-        first_of(pin!(self.ended()), pin!(sleep)).await;
+        pause(pin!(self.ended()), pin!(self.lease.partition.time().sleep_for(at_most))).await;
     }
 
     /// Returns whether in-flight work may still finish. After the drain deadline, the next run may have started, here

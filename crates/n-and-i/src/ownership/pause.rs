@@ -1,0 +1,30 @@
+//! The rule that `pause` follows on a lease, a partition and a task.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::Poll;
+
+/// Completes when either future does, but never on its first poll.
+///
+/// A loop may await nothing else. Unless it yields, it cannot be cancelled, and it blocks the other work and the
+/// renewals on its thread.
+///
+/// Every idle task stores this future, and an `async fn` would be larger.
+pub(super) fn pause(
+    mut ended: Pin<&mut impl Future>,
+    mut sleep: Pin<&mut impl Future>,
+) -> impl Future<Output = ()> {
+    let (mut is_over, mut has_yielded) = (false, false);
+    poll_fn(move |cx| {
+        is_over =
+            is_over || ended.as_mut().poll(cx).is_ready() || sleep.as_mut().poll(cx).is_ready();
+        if is_over {
+            if has_yielded {
+                return Poll::Ready(());
+            }
+            cx.waker().wake_by_ref();
+        }
+        has_yielded = true;
+        Poll::Pending
+    })
+}
