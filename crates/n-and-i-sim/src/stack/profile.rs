@@ -8,6 +8,8 @@ pub(super) struct Consumer {
     pub(super) main_loop: Loop,
     pub(super) fan_out: FanOut,
     pub(super) gate: Gate,
+    /// Read it through [`Consumer::only_pauses`].
+    skips_gate: bool,
     /// The probability that a job in a storm takes up to 25 s.
     pub(super) long_jobs: f64,
     /// The probability that a job in a storm fails or panics.
@@ -54,6 +56,13 @@ impl Consumer {
         self.main_loop == Loop::Spawned && self.fan_out != FanOut::Reference
     }
 
+    /// Whether tasks skip their gate in storms, and await only `pause`. That is safe only where the library drops them.
+    pub(super) fn only_pauses(&self) -> bool {
+        self.skips_gate
+            && !matches!(self.main_loop, Loop::Next | Loop::Stream)
+            && !self.spawns_tasks()
+    }
+
     pub(super) fn generate(random: &mut Random) -> Self {
         Self {
             main_loop: random.pick(&[
@@ -77,6 +86,7 @@ impl Consumer {
             failures: random.pick(&[0.0, 0.0, 0.005]),
             broken_workers: random.pick(&[0.0, 0.0, 0.0, 0.3]),
             drains: random.pick(&[0.0, 0.0, 0.05]),
+            skips_gate: random.chance(0.2),
         }
     }
 }

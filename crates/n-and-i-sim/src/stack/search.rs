@@ -46,6 +46,7 @@ fn generated_services_keep_the_guarantees() {
         "failures",
         "panics",
         "resumed in live()",
+        "pauses while draining",
         "spawned",
         "singletons",
         "added tasks",

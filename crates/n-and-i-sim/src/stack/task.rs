@@ -2,11 +2,12 @@
 
 use std::fmt;
 use std::panic::resume_unwind;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use futures_lite::future::or;
+use futures_lite::future::{or, poll_once};
 use futures_util::FutureExt;
 use n_and_i::{DrainWindow, Lease, Partition, Task};
 
@@ -45,7 +46,7 @@ impl Worker {
         gate: Gate,
         refused: &Arc<AtomicBool>,
     ) -> Outcome {
-        if gate == Gate::IsLive {
+        if gate == Gate::IsLive || self.release.consumer.only_pauses() {
             return self.serve_while_live(task, partition).await;
         }
         while self.live(partition, gate).await {
@@ -66,10 +67,38 @@ impl Worker {
     }
 
     pub(super) async fn serve_while_live(&self, task: u8, ownership: &impl Ownership) -> Outcome {
+        if self.release.consumer.only_pauses() {
+            Box::pin(self.serve_without_gate(task, ownership)).await;
+            return Ok(());
+        }
         while ownership.is_live() {
             self.job(task, ownership).await?;
         }
         Ok(())
+    }
+
+    /// Alternates synchronous jobs and pauses. In a storm, only cancellation ends the loop.
+    ///
+    /// Virtual time stands still during a poll, so a loop that never yields would hang instead of missing its deadline.
+    /// It is reported at its first pause that does not yield.
+    async fn serve_without_gate(&self, task: u8, ownership: &impl Ownership) {
+        let interval = self.release.interval;
+        while self.chance_in_storm(1.0) || ownership.is_live() {
+            self.check(ownership.may_finish(), "a job began after the drain deadline");
+            let _job = Job::begin(&self.ledger, task, self.owner, ownership.token());
+            let at_most = interval * self.random().pick(&[0, 1, 2, 4]);
+            let (began, mut pause) = (self.time.now(), pin!(self.pause(ownership, at_most)));
+            if poll_once(pause.as_mut()).await.is_some() {
+                return self.check(false, &format!("pause({at_most:?}) did not yield"));
+            }
+            pause.await;
+            if self.time.now() == began && !at_most.is_zero() {
+                // The lease has ended, and a real loop would spin. Skip some of its turns.
+                self.ledger.lock().count("pauses while draining", 1);
+                self.disturb(interval / 4);
+                self.time.sleep(self.up_to(interval / 4)).await;
+            }
+        }
     }
 
     /// Runs one job and the pause after it. The ledger sees both as work, so it misses no overlap, however short.
