@@ -1,4 +1,4 @@
-//! What a generated service does beside its tasks: it reports load, drains and resumes.
+//! The load reports, drains and resumes of a generated service.
 
 use std::time::Duration;
 

@@ -13,7 +13,7 @@ use crate::telemetry::events::printable;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Status {
-    /// What the worker is doing.
+    /// The worker's current state.
     pub state: WorkerState,
     /// The partitions of its live lease, in ascending order. Empty with pairs.
     pub partitions: Vec<i32>,
@@ -57,7 +57,7 @@ impl fmt::Display for Status {
     }
 }
 
-/// What a worker is doing.
+/// The state of a worker.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub enum WorkerState {

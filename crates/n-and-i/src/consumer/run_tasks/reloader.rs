@@ -31,7 +31,7 @@ impl<K> Reloader<K> {
 
     /// Loads the tasks of all partitions that this worker owns. Concurrent calls share a load. Cancel safe.
     ///
-    /// Returns when a load that began after this call is applied: new tasks have run up to their first wait, and the
+    /// Returns when a load that began after this call is applied. By then, new tasks have run up to their first wait, and the
     /// runs of removed or changed tasks are no longer live. It does not wait for those runs to drain. Before
     /// `run_tasks` starts, there is nothing to load, and it returns at once.
     ///
