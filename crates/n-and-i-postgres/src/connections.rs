@@ -4,6 +4,7 @@
 
 mod abandoned;
 
+use std::future::pending;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Wake, Waker};
@@ -11,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use async_lock::{Semaphore, SemaphoreGuard};
+use futures_lite::future::or;
 use sqlx::pool::CloseEvent;
 use sqlx::postgres::PgRow;
 use sqlx::{Error, PgConnection, PgPool};
@@ -21,7 +23,7 @@ use abandoned::{Abandoned, InFlight};
 
 /// How long an unused spare connection stays open.
 const SPARE_TIMEOUT: Duration = Duration::from_mins(1);
-/// How often a request that may not open a connection checks for a late reply.
+/// How often a request without a connection checks for a late reply.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// One connection for each concurrent request, up to a limit.
@@ -87,18 +89,10 @@ impl Connections {
         if self.template.is_closed() {
             return Err(Error::PoolClosed);
         }
+        self.dialer.close_expired();
         let checkout = async {
             let permit = self.permits.acquire().await;
-            let (connection, opened, is_reused) = loop {
-                if let Some(idle) = self.take_idle() {
-                    break (idle.connection, idle.opened, true);
-                }
-                // Silence can hit every connection at once. If a replacement does not answer either, the server is slow.
-                if self.unused.lock().abandoned.len() <= self.limit {
-                    break (self.dialer.dial(&self.template).await?, Instant::now(), false);
-                }
-                Timer::after(POLL_INTERVAL).await;
-            };
+            let (connection, opened, is_reused) = self.reuse_or_open().await?;
             let suspect_since = Some(Instant::now());
             let guard = Guard { owner: self, suspect_since, in_flight: None, _permit: permit };
             Ok(Checkout { connection, is_reused, opened, guard })
@@ -106,6 +100,37 @@ impl Connections {
         within(limit, "connection", checkout)
             .await
             .map_err(|timeout| self.dialer.explain(timeout))?
+    }
+
+    /// Returns a connection, when it was opened, and whether it is reused.
+    async fn reuse_or_open(&self) -> sqlx::Result<(PgConnection, Instant, bool)> {
+        let reused = |idle: Idle| Ok((idle.connection, idle.opened, true));
+        loop {
+            if self.template.is_closed() {
+                return Err(Error::PoolClosed);
+            }
+            if let Some(idle) = self.take_idle() {
+                return reused(idle);
+            }
+            if !self.unused.lock().abandoned.is_full(self.limit) {
+                break;
+            }
+            Timer::after(POLL_INTERVAL).await;
+        }
+        // An abandoned request may hold the server's last slot, so that the handshake cannot succeed.
+        let open = async { Ok((self.dialer.dial(&self.template).await?, Instant::now(), false)) };
+        or(open, async { reused(self.late_reply().await) }).await
+    }
+
+    /// Waits for the connection of an abandoned request. Never returns if none answers.
+    async fn late_reply(&self) -> Idle {
+        while !self.unused.lock().abandoned.is_empty() {
+            Timer::after(POLL_INTERVAL).await;
+            if let Some(idle) = self.take_idle() {
+                return idle;
+            }
+        }
+        pending().await
     }
 
     /// Closes the connections that have been unused for a minute, even the last one.
@@ -139,9 +164,10 @@ impl Checkout<'_> {
     /// Fetches one row. If the caller gives up, the request becomes [abandoned] instead of closing the connection.
     ///
     /// The row must be small, because nobody may read it for a while, and `sql` must leave no transaction open.
-    pub(crate) async fn fetch(self, sql: String) -> (Self, sqlx::Result<PgRow>) {
+    /// `lease` is how long the caller's leases last.
+    pub(crate) async fn fetch(self, sql: String, lease: Duration) -> (Self, sqlx::Result<PgRow>) {
         let Self { connection, is_reused, opened, mut guard } = self;
-        let request = guard.in_flight.insert(InFlight::new(connection, opened, sql));
+        let request = guard.in_flight.insert(InFlight::new(connection, opened, sql, lease));
         let (connection, row) = (&mut request.reply).await;
         guard.in_flight = None;
         (Self { connection, is_reused, opened, guard }, row)

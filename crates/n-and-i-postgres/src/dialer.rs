@@ -47,6 +47,13 @@ impl Dialer {
         opened
     }
 
+    /// Closes a kept handshake that has timed out. It holds a server slot, and the next dial may never come.
+    pub(crate) fn close_expired(&self) {
+        if let Some(mut slot) = self.kept.try_lock() {
+            slot.take_if(|kept| kept.started.elapsed() >= STEP);
+        }
+    }
+
     /// Returns the likely cause of a timeout while connecting.
     pub(crate) fn explain(&self, timeout: Error) -> Error {
         self.refusal.try_lock().and_then(|mut refusal| refusal.take()).unwrap_or(timeout)

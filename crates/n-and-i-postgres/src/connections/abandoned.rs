@@ -5,7 +5,7 @@
 //! overloaded, and fill its `max_connections`. So a request outlives its caller, and its connection can be reused.
 
 use std::task::{Context, Poll, Waker};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures_lite::future::Boxed;
 use sqlx::postgres::PgRow;
@@ -14,21 +14,30 @@ use sqlx::{AssertSqlSafe, PgConnection};
 use crate::error::is_statement_error;
 use crate::timeout::{STEP, within};
 
+/// How many requests a worker can abandon and still renew its lease with the next one.
+const RETRIES_PER_LEASE: usize = 3;
+
 /// A request that owns its connection until the reply or the timeout.
 pub(super) struct InFlight {
     pub(super) reply: Boxed<(PgConnection, sqlx::Result<PgRow>)>,
     opened: Instant,
     sent: Instant,
+    lease: Duration,
 }
 
 impl InFlight {
-    pub(super) fn new(mut connection: PgConnection, opened: Instant, sql: String) -> Self {
+    pub(super) fn new(
+        mut connection: PgConnection,
+        opened: Instant,
+        sql: String,
+        lease: Duration,
+    ) -> Self {
         let reply = Box::pin(async move {
             let row = sqlx::raw_sql(AssertSqlSafe(sql)).fetch_one(&mut connection);
             let row = within(STEP, "reply", row).await.flatten();
             (connection, row)
         });
-        Self { reply, opened, sent: Instant::now() }
+        Self { reply, opened, sent: Instant::now(), lease }
     }
 }
 
@@ -37,8 +46,18 @@ impl InFlight {
 pub(super) struct Abandoned(Vec<InFlight>);
 
 impl Abandoned {
-    pub(super) fn len(&self) -> usize {
-        self.0.len()
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns whether callers must wait for a late reply instead of connecting. Up to `concurrency` run at once.
+    ///
+    /// Replacements can be silent too, for example behind a pooler that has lost its server. So every retry that can still
+    /// save a lease may connect. After that, each connection gets only one replacement.
+    pub(super) fn is_full(&self, concurrency: usize) -> bool {
+        let can_save_leases = self.0.iter().all(|request| request.sent.elapsed() < request.lease);
+        let replacements = if can_save_leases { RETRIES_PER_LEASE } else { 1 };
+        self.0.len() > replacements * concurrency
     }
 
     pub(super) fn push(&mut self, request: InFlight) {

@@ -73,7 +73,7 @@ impl PostgresRegistry {
         if self.shared.has_notes.load(Relaxed) {
             let row;
             (checkout, row) =
-                self.fetch(checkout, &statement(group, request, Format::Annotated)).await;
+                self.fetch(checkout, group, &statement(group, request, Format::Annotated)).await;
             if !row.as_ref().is_err_and(error::may_lack_notes) {
                 return (checkout, row.and_then(|row| row.try_get(0)));
             }
@@ -81,7 +81,7 @@ impl PostgresRegistry {
         }
         let probe = if request.number.is_multiple_of(PROBE_PERIOD) { PROBE } else { "" };
         let (checkout, row) =
-            self.fetch(checkout, &(statement(group, request, Format::Basic) + probe)).await;
+            self.fetch(checkout, group, &(statement(group, request, Format::Basic) + probe)).await;
         let reply = row.and_then(|row| {
             if !probe.is_empty() && row.try_get::<Option<bool>, _>(1)? == Some(true) {
                 self.shared.has_notes.store(true, Relaxed);
@@ -94,10 +94,12 @@ impl PostgresRegistry {
     async fn fetch<'a>(
         &self,
         checkout: Checkout<'a>,
+        group: &Group,
         sql: &str,
     ) -> (Checkout<'a>, sqlx::Result<PgRow>) {
         let isolation = if self.shared.is_strict.load(Relaxed) { READ_COMMITTED } else { "" };
-        let (checkout, row) = checkout.fetch(format!("{isolation}{LOCAL_COMMIT}{sql}")).await;
+        let message = format!("{isolation}{LOCAL_COMMIT}{sql}");
+        let (checkout, row) = checkout.fetch(message, group.interval() * 2).await;
         // The default can change after `connect`, for example in a cut-over.
         if row.as_ref().is_err_and(error::is_serialization_failure) {
             self.shared.is_strict.store(true, Relaxed);

@@ -1,5 +1,7 @@
 //! The registry's own connections: how many, how they are configured, and when they are replaced.
 
+mod abandoned;
+
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::time::Duration;
@@ -34,20 +36,24 @@ pub(crate) async fn proxied(connections: u32) -> (Database, FaultProxy, PgPool) 
 struct Client {
     registry: PostgresRegistry,
     request: Request,
+    interval: Duration,
 }
 
 impl Client {
     async fn connect(pool: &PgPool) -> Self {
+        Self::with_interval(pool, Duration::from_secs(100)).await
+    }
+
+    async fn with_interval(pool: &PgPool, interval: Duration) -> Self {
         let registry = PostgresRegistry::connect(pool).await.unwrap();
         let mut client =
-            Self { registry, request: Request::new(WorkerId::from_u128(1), Says::Stays) };
+            Self { registry, request: Request::new(WorkerId::from_u128(1), Says::Stays), interval };
         client.renew().await.unwrap();
         client
     }
 
     async fn renew(&mut self) -> Result<(), RegistrationError> {
-        let config =
-            Config::new("own", Duration::from_secs(100)).unwrap().with_partitions(5).unwrap();
+        let config = Config::new("own", self.interval).unwrap().with_partitions(5).unwrap();
         self.request.number += 1;
         match self.registry.lease(config.group(), self.request.clone()).await? {
             Answer::NewEra { era, .. } => self.request.era = Some(era),
@@ -225,47 +231,4 @@ async fn a_slow_handshake_needs_only_one_free_slot() {
     assert!(warning.fields["error"].contains("too many connections"), "{warning:?}");
     execute(&admin, &format!("ALTER ROLE {user} CONNECTION LIMIT 1")).await;
     timeout(Duration::from_mins(1), Client::connect(&pool)).await.unwrap();
-}
-
-/// A new session costs far more than a request, so reconnecting would keep an overloaded server overloaded.
-#[tokio::test]
-async fn a_slow_server_causes_no_reconnect_storm() {
-    let (database, proxy, pool) = proxied(2).await;
-    let (admin, mut client) = (database.pool(1), Client::connect(&pool).await);
-    let slow_down = "CREATE TABLE overload AS SELECT 1;
-        CREATE FUNCTION stall() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
-            WHILE EXISTS (SELECT FROM public.overload) LOOP PERFORM pg_sleep(0.05); END LOOP; RETURN NULL; END $$;
-        CREATE TRIGGER stall BEFORE UPDATE ON n_and_i.groups_1 EXECUTE FUNCTION stall()";
-    execute(&admin, slow_down).await;
-    let busy = async || {
-        let count = "SELECT count(*)::text FROM pg_stat_activity WHERE datname = current_database()
-            AND backend_type = 'client backend' AND state = 'active' AND pid <> pg_backend_pid()";
-        ask(&admin, count).await.parse::<u32>().unwrap()
-    };
-    for _ in 0..20 {
-        let reply = timeout(Duration::from_millis(100), client.renew()).await;
-        assert!(!matches!(reply, Ok(Ok(()))));
-    }
-    let sessions = busy().await;
-    assert!((1..=4).contains(&sessions), "{sessions} busy sessions");
-
-    execute(&admin, "DELETE FROM overload").await;
-    while busy().await > 0 {
-        sleep(Duration::from_millis(50)).await;
-    }
-    let before = proxy.connections();
-    client.renew().await.unwrap();
-    assert_eq!(proxy.connections(), before, "a connection that answered late is reused");
-}
-
-#[tokio::test]
-async fn repeated_silence_never_delays_a_reconnect() {
-    let (_database, proxy, pool) = proxied(2).await;
-    let mut client = Client::connect(&pool).await;
-    for _ in 0..5 {
-        proxy.silence();
-        timeout(Duration::from_millis(50), client.renew()).await.unwrap_err();
-        // Abandoned requests expire only after ten seconds.
-        timeout(Duration::from_secs(8), client.renew()).await.unwrap().unwrap();
-    }
 }
