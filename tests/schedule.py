@@ -29,6 +29,7 @@ LONG = re.compile(r"reports_load|exec::group::|killed_or_stopped|devices::|uptim
 
 CORES = len(os.sched_getaffinity(0)) if sys.platform == "linux" else os.cpu_count() or 1
 TESTS_PER_CORE = 7
+TEST_TIMEOUT_SECONDS = 600
 NICE = ["nice", "-n", "19"]
 
 
@@ -66,21 +67,30 @@ def build(cargo_test: list[str]) -> list[Job]:
         if message.get("executable") and message["profile"]["test"]:
             package = Path(message["manifest_path"]).parent
             suites.append(Job(f"{package.name}/{message['target']['name']}", [message["executable"]], package))
+    if not suites:
+        sys.exit("cargo built no tests")
     return suites
 
 
 def split(suite: Job) -> list[Job]:
     """Returns a job for each test of the suite."""
-    listing = subprocess.check_output([*suite.command, "--list"], cwd=suite.directory, text=True)
-    tests = re.findall(r"^(.*): test$", listing, re.MULTILINE)
+    listing = subprocess.check_output([*suite.command, "--list", "--format=terse"], cwd=suite.directory, text=True)
+    tests = [line.removesuffix(": test") for line in listing.splitlines()]
     return [Job(suite.suite, [*suite.command, "--exact", test], suite.directory, test) for test in tests]
 
 
 def run(job: Job, is_background: bool = False) -> Result:
     command = NICE + job.command if is_background else job.command
+    timeout = None if is_background else TEST_TIMEOUT_SECONDS
     # A pipe would stay open if the test left a process behind.
-    with tempfile.TemporaryFile("w+", errors="replace") as log:
-        code = subprocess.call(command, cwd=job.directory, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+    with tempfile.TemporaryFile("a+", errors="replace") as log:
+        try:
+            code = subprocess.call(
+                command, cwd=job.directory, stdin=subprocess.DEVNULL, stdout=log, stderr=log, timeout=timeout
+            )
+        except subprocess.TimeoutExpired:
+            code = 1
+            log.write(f"\nKilled after {timeout} s. Its servers may still be running.")
         log.seek(0)
         output = log.read()
     counts: Counter[str] = Counter()
