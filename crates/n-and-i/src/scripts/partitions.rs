@@ -22,7 +22,7 @@ pub(super) const LEASE: Script = Script {
         include_str!("partitions/expiry.lua"),
         include_str!("partitions/main.lua")
     ),
-    sha1: "5d4ace3b4a41c4931295bc8a1742f2797aebfd21",
+    sha1: "748000fcac6c7cd4d6b75afac5365174b886b4ed",
 };
 
 impl Call {

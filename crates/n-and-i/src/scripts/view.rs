@@ -23,7 +23,7 @@ pub(super) const VIEW: Script = Script {
         include_str!("view/read.lua"),
         include_str!("view/main.lua")
     ),
-    sha1: "85b63f781f8585a28f4ab2550de3bb2820d50e3b",
+    sha1: "3d4e32850f792d33e74c652c774437fb41c9794d",
 };
 
 /// Serves [`Registry::view`](crate::Registry::view). It reads a large view in pages, so that renewals run in between.

@@ -248,3 +248,25 @@ fn a_member_above_its_target_takes_the_fast_path_only_with_a_plan() {
         assert!(reply.starts_with(start), "{reply}");
     }
 }
+
+#[test]
+fn a_member_with_a_plan_ends_a_vacancy_at_its_deadline_or_after_a_clock_step() {
+    let start = 1_800_000_000_000_000;
+    let half = u64::from(world::terms(12).interval_millis) * 500;
+    for times in [[start + half - 1, start + half], [start, start - 1]] {
+        let (mut both, at) = (Subject::default(), ServerTime::from_micros(start));
+        let mut owner = stores::owner_above_target(&mut both, at);
+        let mut other = owner.clone();
+        (other.worker, other.says, other.revision) =
+            (WorkerId::from_u128(2 << 64), Says::Leaves, 0);
+        both.answer(world::terms(12), &other, at, Some(1));
+        for (at, expected) in times.into_iter().zip([("same", "00002"), ("ok", "00001")]) {
+            (owner.number, owner.planned) = (owner.number + 1, Some(PartitionSet::new()));
+            let at = ServerTime::from_micros(at);
+            let mut redis = Staged { connection: &mut both.connection, at, server: Some(1) };
+            let reply = redis.eval(&Call::lease(&group(world::terms(12)), &owner), false);
+            let words: Vec<_> = reply.split(' ').collect();
+            assert_eq!((words[0], words[3]), expected, "the path and the member count");
+        }
+    }
+}

@@ -17,11 +17,6 @@
 -- How many records one request checks. This bounds the time for which the script blocks the server.
 local SWEEP_BATCH = 200
 
--- Whether a deadline is ahead. Deadlines are set half an interval ahead, so a more distant one predates a clock step.
-local function is_pending(deadline)
-  return deadline > now and deadline - now <= state.interval / 2
-end
-
 local function advance_watermark()
   state.watermark = max(state.watermark, request.watermark + 0)
 end
@@ -40,7 +35,7 @@ local function expire_vacancies()
   local pending, is_deserted = {}, #state.vacancies == state.members
   for _, vacancy in ipairs(state.vacancies) do
     vacancy.deadline = is_deserted and now + state.interval / 2 or vacancy.deadline
-    if is_pending(vacancy.deadline) then
+    if is_pending(vacancy.deadline - now, state.interval) then
       pending[#pending + 1] = vacancy
     else
       resize(-1)

@@ -82,12 +82,11 @@ local MEMBER_GENERATION = '^m %d+ %d+ %d+ (%d+)' -- luacheck: ignore 211 (unused
 -- Matches `more` if the server detects data loss and no sweep runs. Captures the generation and the vacancies.
 local QUIET_MORE = '^%x+ %d+ %d+ %-1 %d+ (%d+) %d+ %d+ %d+ %d+ %d+ (%S+)' -- luacheck: ignore 211 (unused in the view script)
 
+-- Matches `more`, and captures the greatest fencing token.
+local MORE_TOKEN = '^%S+ (%d+)' -- luacheck: ignore 211 (unused in the view script)
+
 local function join_record(stable_generation, revision, number, answer, rest)
   return stable_generation .. ' ' .. revision .. ' ' .. number .. ' ' .. answer .. ' ' .. rest
-end
-
-local function token_of(more)
-  return match(more, '^%S+ (%d+)')
 end
 
 -- Returns the stamp that a field starts with, or '0' if the field is missing or damaged. Lua counts exactly up to 2^53.

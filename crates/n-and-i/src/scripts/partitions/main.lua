@@ -56,7 +56,7 @@ local function serve()
   apply_intent(caller, is_queued)
   claim(caller)
   release(caller)
-  if not is_pending(state.grace_until) then
+  if not is_pending(state.grace_until - now, state.interval) then
     check_overdue()
     evict_expired()
     finish_recovery()

@@ -4,6 +4,11 @@
 -- The key's time to live, in intervals.
 local TTL_INTERVALS, EMPTY_TTL_INTERVALS = 7, 4
 
+-- Whether a deadline is ahead. Deadlines are set half an interval ahead, so a more distant one predates a clock step.
+local function is_pending(time_left, interval)
+  return time_left > 0 and time_left <= interval / 2
+end
+
 local caller_field = 'w' .. request.worker
 local first_read = try('HMGET', key, 'table', caller_field, 'more', 'stamp', 'v' .. request.worker, 'plan')
 local stored_header, stored_caller, stored_more, stored_stamp, stored_receipt, stored_plan = unpack(first_read)
@@ -23,7 +28,7 @@ if request.is_plain and (request.intent == 'stays' or request.intent == 'keeps')
   if request.intent == 'keeps' and not tonumber(generation) and watermark < oldest_answer then
     local current, vacancies = match(stored_more, QUIET_MORE)
     for deadline in string.gmatch(vacancies or '', '(%d+):%d+:%d+') do
-      current = deadline - now > 0 and deadline - now <= interval / 2 and current
+      current = is_pending(deadline - now, interval) and current
     end
     local unowned = current and call('HMGET', key, 'free', 'unknown')
     if unowned and unowned[2] == '' then
@@ -49,7 +54,7 @@ if request.is_plain and (request.intent == 'stays' or request.intent == 'keeps')
       'table', join_header(terms, era, stable_generation, oldest_answer, members, watermark, answer, at, trailer),
       caller_field, join_record(caller_generation, revision, request.number, answer, rest))
     return 'same ' .. answer .. ' ' .. revision .. ' ' .. members .. refused_summary .. ' v '
-      .. join_version(era, generation, token_of(stored_more), stored_stamp, free, '') .. ' '
+      .. join_version(era, generation, match(stored_more, MORE_TOKEN), stored_stamp, free, '') .. ' '
       .. join_advice(stored_receipt, stored_plan)
   end
 end

@@ -2,7 +2,7 @@
 --
 -- ../view.rs concatenates this file, the lease table's layout.lua and codecs.lua, and the other files of this folder.
 -- `Notes` in n-and-i-core is the reference implementation.
--- luacheck: ignore 211/STANDBY 211/MEMBER 211/LEAVING 211/split_trailer 211/token_of (only the lease script uses these)
+-- luacheck: ignore 211/STANDBY 211/MEMBER 211/LEAVING 211/split_trailer (only the lease script uses these)
 local call, try = redis.call, redis.pcall
 local format, match, sub = string.format, string.match, string.sub
 
