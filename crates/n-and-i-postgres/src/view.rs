@@ -4,10 +4,9 @@ use std::collections::HashSet;
 use std::str::{FromStr, Split};
 
 use n_and_i::partitions::{
-    Command, Note, Phase, Proposal, Stamped, Terms, View, ViewReply, ViewRequest, ViewVersion,
-    WorkerView,
+    Command, Note, Proposal, Stamped, Terms, View, ViewReply, ViewRequest, ViewVersion, WorkerView,
 };
-use n_and_i::{Group, ServerTime, WorkerId, wire};
+use n_and_i::{Group, ServerTime, wire};
 use sqlx::Error;
 
 use crate::request::{Format, literal, partitions, stored_name};
@@ -123,15 +122,8 @@ fn parse_plan(view: &mut View, words: &mut Words<'_>) {
 /// Returns a worker and its slot. A damaged note counts as none.
 fn parse_worker(view: &View, words: &mut Words<'_>) -> Option<(u32, WorkerView)> {
     let slot = number(words)?;
-    let id = WorkerId::from_u128(u128::from_str_radix(words.next()?, 16).ok()?);
-    let phase = match words.next()? {
-        "w" => Phase::Standby,
-        "m" => Phase::Member,
-        "l" => Phase::Leaving,
-        _ => return None,
-    };
-    let mut worker = WorkerView::new(id, phase);
-    worker.is_silent = view.is_overdue(phase, time(words)?);
+    let mut worker = wire::parse_worker(words)?;
+    worker.is_silent = view.is_overdue(worker.phase, time(words)?);
     (worker.token, worker.target) = (number(words)?, number(words));
     worker.partitions = partitions(words.next()?)?;
     worker.name = text(words).filter(|name| !name.is_empty());

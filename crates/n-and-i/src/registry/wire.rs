@@ -1,11 +1,11 @@
 //! The text format of the partitions protocol's replies, which the Redis script and the PostgreSQL functions share.
 //! Not a stable interface.
 
-use n_and_i_core::ServerTime;
 use n_and_i_core::partitions::{
-    Answer, Command, Era, Granted, PartitionSet, Renewed, Request, Says, Seen, Stamped, Terms,
-    ViewReply, ViewVersion,
+    Answer, Command, Era, Granted, PartitionSet, Phase, Renewed, Request, Says, Seen, Stamped,
+    Terms, ViewReply, ViewVersion, WorkerView,
 };
+use n_and_i_core::{ServerTime, WorkerId};
 
 use super::error::RegistrationError;
 use crate::config::Group;
@@ -59,6 +59,18 @@ pub fn parse_view_reply(reply: &str) -> Option<ViewReply> {
         ("version", state) => ViewReply::Version(ViewVersion::of(state)),
         _ => return None,
     })
+}
+
+/// Parses `<id> <phase>` in a worker's line of a view.
+pub fn parse_worker<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<WorkerView> {
+    let id = WorkerId::from_u128(u128::from_str_radix(words.next()?, 16).ok()?);
+    let phase = match words.next()? {
+        "w" => Phase::Standby,
+        "m" => Phase::Member,
+        "l" => Phase::Leaving,
+        _ => return None,
+    };
+    Some(WorkerView::new(id, phase))
 }
 
 /// Parses `<stamp> <text>`. A damaged value counts as none, so that it cannot fail a renewal.

@@ -4,12 +4,12 @@ use std::collections::HashSet;
 use std::mem;
 use std::str::Lines;
 
+use n_and_i_core::ServerTime;
 use n_and_i_core::partitions::{
     Era, Note, PartitionSet, Phase, Stamped, Terms, View, ViewVersion, WorkerView,
 };
-use n_and_i_core::{ServerTime, WorkerId};
 
-use crate::registry::wire::{Receipt, next, parse_stamped};
+use crate::registry::wire::{Receipt, next, parse_stamped, parse_worker};
 
 /// A partly read view. Its parsers return `None` for a malformed page.
 pub(super) struct Pages {
@@ -97,15 +97,8 @@ impl Record {
     fn parse(line: &str) -> Option<Self> {
         let texts = &mut line.split('\t');
         let words = &mut texts.next()?.split(' ');
-        let id = WorkerId::from_u128(u128::from_str_radix(words.next()?, 16).ok()?);
-        let phase = match words.next()? {
-            "w" => Phase::Standby,
-            "m" => Phase::Member,
-            "l" => Phase::Leaving,
-            _ => return None,
-        };
+        let mut worker = parse_worker(words)?;
         let (answer, last_request) = (next(words)?, ServerTime::from_micros(next(words)?));
-        let mut worker = WorkerView::new(id, phase);
         (worker.token, worker.target, worker.partitions) =
             (next(words)?, next(words), next(words)?);
         worker.name = next(words);
