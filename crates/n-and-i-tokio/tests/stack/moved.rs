@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use n_and_i::Registry;
+use n_and_i::partitions::ViewRequest;
 use n_and_i_tokio::{Config, Handle, Lease, MemoryRegistry, Peers};
 
-use crate::world::{Ledger, Link, Server, join, pairs, partitions, pass};
+use crate::fleet::{Fleet, read_view};
+use crate::world::{Ledger, Link, Server, Viewing, join, pairs, partitions, pass};
 
 /// Runs jobs on those of twelve tasks that the worker owns.
 fn work<S: Send + 'static>(peers: Peers<S>, worker: u32, ledger: &Ledger) -> Handle {
@@ -144,6 +146,27 @@ async fn the_same_place_is_recognized_despite_a_restart_during_the_comparison() 
     server.restart();
     pass(30.0).await;
     assert_eq!(ledger.served_within(1.0).await, (12, vec![1]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_group_settles_and_still_takes_over_at_once() {
+    for config in [partitions(12).with_load_balancing(), partitions(12)] {
+        let (old, server) = (Server::new(), Server::new());
+        let before = work(join(old.link(), partitions(12)), 1, &Ledger::default());
+        pass(20.0).await;
+        let new = Viewing::of(&server);
+        let fleet = Fleet::of_three(Arc::new(new.clone().moved_from(old.link())), config).await;
+        server.restart();
+        pass(60.0).await;
+        let version = read_view(&new).await.version;
+        new.take_sent();
+        assert_eq!(fleet.counts_after(60.0).await, [0; 3]);
+        let plans = new.take_sent().iter().filter(|it| **it == ViewRequest::Read).count();
+        assert!(plans <= 2, "{plans} plans in a minute");
+        assert_eq!(read_view(&new).await.version, version);
+        before.stop();
+        assert_eq!(fleet.counts_after(2.0).await, [4; 3]);
+    }
 }
 
 #[test]

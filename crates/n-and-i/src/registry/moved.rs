@@ -1,12 +1,14 @@
 //! Migration of a group to another registry or name.
 
 mod guard;
+mod waiting;
 
 use std::collections::HashMap;
+use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use n_and_i_core::partitions::{self, Answer, Era, PartitionSet, Says, ViewReply, ViewRequest};
+use n_and_i_core::partitions::{self, Answer, Era, Says, ViewReply, ViewRequest};
 use n_and_i_core::{HandOff, HandOffReply, Instant, Left, WorkerId};
 
 use crate::config::{Config, ConfigError, Group};
@@ -37,6 +39,8 @@ struct Move {
     stage: Stage,
     /// Whether the new registry has refused the latest request.
     is_refused: bool,
+    /// Whether the latest request was withheld, and left the worker with no surplus.
+    is_settled: bool,
     clock: WorkerClock,
     /// When to forget a worker that has no driver, unless it makes another request.
     keep_until: Instant,
@@ -113,6 +117,7 @@ impl<R, O> Moved<R, O> {
                 guard,
                 stage: Stage::New,
                 is_refused: false,
+                is_settled: false,
                 clock: old.clock.clone(),
                 keep_until: now,
             }))
@@ -237,19 +242,17 @@ impl<R: Registry, O: Registry> Moved<R, O> {
     }
 
     /// Keeps a waiting worker a member of the new group, so that it can start at once, but withholds every grant.
-    ///
-    /// The worker stays at revision 0. So its first request after the wait gets its assignment with a fresh token.
     async fn lease_nothing(
         &self,
         group: &Group,
         mut request: partitions::Request,
+        is_settled: bool,
     ) -> Result<Answer, RegistrationError> {
-        // The worker cannot release what it was never told of.
-        request.returns = PartitionSet::all(partitions::Terms::from(group.terms()).partitions);
+        let worker = request.worker;
+        waiting::rewrite(&mut request, group.terms().into(), is_settled);
         let mut answer = self.lease_new(group, request).await?;
-        if let Answer::Renewed(renewed) = &mut answer {
-            (renewed.revision, renewed.has, renewed.give) = (0, None, 0);
-        }
+        let is_settled = waiting::withhold(&mut answer);
+        self.with_move(worker, |progress| progress.is_settled = is_settled);
         Ok(answer)
     }
 }
@@ -306,15 +309,18 @@ impl<R: Registry, O: Registry> Registry for Moved<R, O> {
             return self.new.lease(group, request).await;
         }
         let holds_nothing = request.revision == 0 && request.says != Says::Claims;
+        let state =
+            |progress: &mut Move| (progress.is_refused, mem::take(&mut progress.is_settled));
+        let (is_refused, is_settled) = self.with_move(request.worker, state).unwrap_or_default();
         // A worker that cannot join the new group must not keep that group's guards out of the old registry.
-        if holds_nothing
-            && self.with_move(request.worker, |progress| progress.is_refused) == Some(true)
-        {
-            return self.lease_nothing(group, request).await;
+        if holds_nothing && is_refused {
+            return self.lease_nothing(group, request, false).await;
         }
         // Renew the old registry's guard first. The lease is timed from before both calls.
         match self.check(group, request.worker).await? {
-            Verdict::Wait if holds_nothing => return self.lease_nothing(group, request).await,
+            Verdict::Wait if holds_nothing => {
+                return self.lease_nothing(group, request, is_settled).await;
+            }
             Verdict::Wait => return Err(old_group_is_back()),
             Verdict::Clear { token } if holds_nothing => request.token = request.token.max(token),
             Verdict::Clear { .. } => {}
