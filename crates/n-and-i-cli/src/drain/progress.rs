@@ -1,7 +1,7 @@
 //! Decides from successive views when to send a command, and when it has taken effect. Does no I/O.
 
-use n_and_i::WorkerId;
 use n_and_i::partitions::{Command, PartitionSet, Phase, View, ViewRequest, WorkerView};
+use n_and_i::{ServerTime, WorkerId};
 
 /// What the operator asks for.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -24,6 +24,7 @@ pub(super) enum Step {
 const LAST: &str =
     "is the last worker in service, so draining it stops all work. Use --force to do that";
 const IGNORED: &str = "renews its lease but ignores the command, as workers of release 601fc46 do. Stop or upgrade it instead";
+const PENDING: &str = "has not obeyed yet";
 const GONE: &str = "has left the group or was evicted before it obeyed";
 const OVERRIDDEN: &str = "has since received the opposite command";
 
@@ -34,22 +35,33 @@ pub(super) struct Progress {
     /// The stamp of the stored command.
     sent: Option<u64>,
     has_obeyed: bool,
+    /// Since when every view has shown the worker renewing despite an overdue command.
+    ignores_since: Option<ServerTime>,
     /// Every partition that the worker was seen to own.
     owned: PartitionSet,
 }
 
 impl Progress {
     pub(super) const fn new(worker: WorkerId, action: Action) -> Self {
-        Self { worker, action, sent: None, has_obeyed: false, owned: PartitionSet::new() }
+        Self {
+            worker,
+            action,
+            sent: None,
+            has_obeyed: false,
+            ignores_since: None,
+            owned: PartitionSet::new(),
+        }
     }
 
     /// Records that the request of [`Step::Send`] was accepted.
     pub(super) const fn accepted(&mut self, stamp: u64) {
-        self.sent = Some(stamp);
+        // After data loss, a drained worker is a member again while it claims its partitions.
+        (self.sent, self.has_obeyed) = (Some(stamp), false);
     }
 
     pub(super) fn next(&mut self, view: &View) -> Step {
         let drain = self.action != Action::Resume;
+        let ignores_since = self.ignores_since.take().unwrap_or(view.last_request);
         let Some(worker) = view.workers.iter().find(|worker| worker.id == self.worker) else {
             return self.without_worker(view);
         };
@@ -58,7 +70,7 @@ impl Progress {
         let is_current = |command: &Command| self.sent.is_some_and(|sent| command.stamp >= sent);
         let Some(command) = worker.command.filter(is_current) else {
             if self.action == Action::Drain && is_in_service(worker) && !self.has_successor(view) {
-                return Step::Fail(LAST);
+                return self.without_successor(view);
             }
             let (era, expected) = (view.era, view.command_stamp);
             return Step::Send(ViewRequest::Command { era, expected, worker: worker.id, drain });
@@ -70,11 +82,31 @@ impl Progress {
         self.has_obeyed = obeys;
         match (obeys, drain) {
             (false, _) if worker.is_silent => Step::Wait("is silent".into()),
-            (false, true) if is_overdue(view, command) => Step::Fail(IGNORED),
-            (false, _) => Step::Wait("has not obeyed yet".into()),
+            (false, true) if is_overdue(view, command) => self.while_ignored(view, ignores_since),
+            (false, _) => Step::Wait(PENDING.into()),
             (true, false) => Step::Done("is in service".into()),
             (true, true) if worker.partitions.is_empty() => self.after_release(view),
             (true, true) => Step::Wait(format!("still drains partitions {}", worker.partitions)),
+        }
+    }
+
+    /// A worker that was stalled receives the command late, and obeys with its next request.
+    fn while_ignored(&mut self, view: &View, since: ServerTime) -> Step {
+        self.ignores_since = Some(since);
+        if is_active_after(view, since.as_micros(), 1) {
+            Step::Fail(IGNORED)
+        } else {
+            Step::Wait(PENDING.into())
+        }
+    }
+
+    /// A silent worker soon renews or is evicted, and a recovery soon ends. Only then is it clear who is left.
+    fn without_successor(&self, view: &View) -> Step {
+        let has_lost_data = self.sent.is_some() && !view.unknown.is_empty();
+        if has_lost_data || self.candidates(view).next().is_some() {
+            Step::Wait("was not sent the command, because the other workers are silent".into())
+        } else {
+            Step::Fail(LAST)
         }
     }
 
@@ -103,12 +135,16 @@ impl Progress {
         }
     }
 
-    /// Whether another worker is in service and not about to drain. Commands are stored by compare-and-set, so of two
-    /// concurrent drains, the later one sees the earlier one here.
     fn has_successor(&self, view: &View) -> bool {
-        view.workers.iter().any(|other| {
+        self.candidates(view).any(|other| !other.is_silent)
+    }
+
+    /// Returns the other workers that are in service and not about to drain. Commands are stored by compare-and-set, so
+    /// of two concurrent drains, the later one sees the earlier one here.
+    fn candidates<'a>(&self, view: &'a View) -> impl Iterator<Item = &'a WorkerView> {
+        view.workers.iter().filter(move |other| {
             let will_drain = other.command.is_some_and(|it| it.drain && !is_overdue(view, it));
-            other.id != self.worker && is_in_service(other) && !other.is_silent && !will_drain
+            other.id != self.worker && is_in_service(other) && !will_drain
         })
     }
 }
@@ -119,6 +155,10 @@ fn is_in_service(worker: &WorkerView) -> bool {
 
 /// Whether the group has been active for so long after the command that a worker with a live lease has received it.
 fn is_overdue(view: &View, command: Command) -> bool {
-    let millis = view.last_request.as_micros().saturating_sub(command.stamp) / 1_000;
-    millis > 3 * u64::from(view.terms.interval_millis)
+    is_active_after(view, command.stamp, 3)
+}
+
+fn is_active_after(view: &View, micros: u64, intervals: u64) -> bool {
+    let millis = view.last_request.as_micros().saturating_sub(micros) / 1_000;
+    millis > intervals * u64::from(view.terms.interval_millis)
 }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use n_and_i::partitions::Says;
+use n_and_i::partitions::{Says, ViewReply, ViewRequest};
+use n_and_i::{Config, Registry};
 use n_and_i_test_support::{RedisServer, eventually};
 
 use crate::child::Program;
@@ -103,4 +104,54 @@ fn a_worker_that_only_renews_is_reported() {
         drain.stderr().pop()
     });
     expect(drain, 1, "old renews its lease but ignores the command");
+}
+
+fn member<'a>(store: &'a Store, name: &str) -> Worker<'a> {
+    let mut worker = Worker::new(store, name, 4);
+    worker.ask(Says::Stays, "");
+    worker
+}
+
+#[test]
+fn a_stalled_worker_is_waited_for() {
+    let [_, store] = Store::both();
+    let Store::Postgres(database, _) = &store else { unreachable!() };
+    let drain = || finish(start(&store.url(), "drain", &["a", "--timeout=0s"])).1;
+    let [_, mut other] = ["a", "b"].map(|name| member(&store, name));
+    database.execute("UPDATE n_and_i.workers_1 SET asked = 1 WHERE worker_name = 'b'");
+    let beside_silent = drain();
+    other.ask(Says::Stays, "");
+    // As if `a` had only just received the command, four intervals late.
+    database.execute("UPDATE n_and_i.groups_1 SET asked = asked + 4 * 3600e6");
+    let late = drain();
+    assert!(
+        beside_silent.contains("0s: a was not sent the command") && late.contains("not obeyed yet"),
+        "{beside_silent}\n{late}"
+    );
+}
+
+#[test]
+fn after_data_loss_a_drain_waits_for_the_other_workers() {
+    let [_, store] = Store::both();
+    let Store::Postgres(database, registry) = &store else { unreachable!() };
+    let config = Config::new("x", Duration::from_hours(1)).unwrap().with_partitions(4).unwrap();
+    let _ = ["a", "b"].map(|name| member(&store, name));
+    let drain = start(&store.url(), "drain", &["a"]);
+    let wait_for_command = || {
+        eventually("the command is stored", || {
+            assert_eq!(drain.stderr().pop(), None);
+            let reply = database.runtime.block_on(registry.view(config.group(), ViewRequest::Read));
+            matches!(reply, Ok(ViewReply::View(view)) if view.command_stamp > 0).then_some(())
+        });
+    };
+    wait_for_command();
+    store.lose_data();
+    let mut worker = member(&store, "a");
+    // Long enough for the command to see this worker alone.
+    std::thread::sleep(Duration::from_millis(600));
+    member(&store, "b");
+    wait_for_command();
+    worker.request.is_drained = true;
+    worker.ask(Says::Leaves, "");
+    expect(drain, 0, "is drained");
 }
