@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
-use n_and_i::partitions::{ViewReply, ViewRequest, ViewVersion};
-use n_and_i::{Group, Registered, RegistrationError, Registry, Request, partitions};
+use n_and_i::partitions::{ViewReply, ViewRequest};
+use n_and_i::{Group, Registered, RegistrationError, Registry, Request, partitions, wire};
 use sqlx::PgPool;
 
 use crate::connections::Connections;
@@ -150,8 +150,7 @@ impl Registry for PostgresRegistry {
         self.shared.view_connections.close_unused();
         let mut answer = request::parse(&self.send(group, &request).await?)?;
         if let partitions::Answer::Renewed(renewed) = &mut answer {
-            // No view has this version. So a worker that needs one keeps asking, and gets the remedy or notices the upgrade.
-            renewed.version.get_or_insert_with(|| ViewVersion::of("outdated schema"));
+            renewed.version.get_or_insert_with(wire::outdated_schema);
         }
         if request.era.is_some() && matches!(answer, partitions::Answer::NewEra { .. }) {
             // Best effort: old functions still serve requests, and the worker needs its answer in time.

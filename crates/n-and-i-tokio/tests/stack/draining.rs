@@ -49,6 +49,19 @@ async fn if_all_drain_at_once_the_last_one_resumes() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn data_loss_neither_cancels_a_drain_nor_lets_all_drain() {
+    for (draining, expected) in [(1, [0, 6, 6]), (3, [0, 0, 12])] {
+        let server = Server::new();
+        let fleet = Fleet::of_three(server.link(), partitions(12)).await;
+        server.restart();
+        fleet.workers[..draining].iter().for_each(|worker| worker.drain().unwrap());
+        let mut counts = fleet.counts_after(30.0).await;
+        counts.sort_unstable();
+        assert_eq!(counts, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_last_worker_resumes_if_the_others_have_just_stopped() {
     let fleet = Fleet::of_three(Server::new().link(), partitions(12)).await;
     fleet.workers[0].stop();

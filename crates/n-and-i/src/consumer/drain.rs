@@ -10,7 +10,7 @@ impl Handle {
     /// has ended.
     ///
     /// # Errors
-    /// See [`DrainError`]. The check for the last worker uses the latest renewal. If the next one shows that no
+    /// See [`DrainError`]. The check for the last worker uses the latest renewal. If the drain shows that no
     /// member is left, as when all drain at once, the worker resumes and logs a warning. A worker that has just
     /// crashed still counts as a member.
     #[doc(alias = "cordon")]

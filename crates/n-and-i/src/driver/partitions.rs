@@ -73,6 +73,7 @@ async fn lease_loop<'a>(
                 }
                 Output::Ask(request) => {
                     in_flight.set(None);
+                    steering.handle_request(&request);
                     state.pending = Some(request);
                 }
                 Output::Own(lease) if registry.may_own(id) => state.own(worker, &lease),

@@ -1,15 +1,18 @@
 //! Passes plans and drain commands on to the lease machine.
 
+mod last_worker;
+
 use std::mem::replace;
 use std::task::{Context, Poll};
 
-use n_and_i_core::partitions::{Machine, Renewed};
+use n_and_i_core::partitions::{Machine, Renewed, Request};
 use n_and_i_core::{Instant, WorkerId};
 
 use super::placement::Placement;
 use crate::mailbox::{Drain, Mailbox};
 use crate::registry::Registry;
 use crate::telemetry::events::Reporter;
+use last_worker::LastWorkerCheck;
 
 pub(super) struct Steering<'a, R> {
     mailbox: &'a Mailbox,
@@ -20,8 +23,7 @@ pub(super) struct Steering<'a, R> {
     drain: Drain,
     /// The stamp of the latest command from outside. Each is obeyed once, so a handle can override it.
     obeyed: u64,
-    /// How many answers come before the one that shows who is left after a new drain.
-    unconfirmed: Option<u8>,
+    last_worker: LastWorkerCheck,
 }
 
 impl<'a, R: Registry> Steering<'a, R> {
@@ -34,12 +36,16 @@ impl<'a, R: Registry> Steering<'a, R> {
             placement,
             drain: Drain::default(),
             obeyed: 0,
-            unconfirmed: None,
+            last_worker: LastWorkerCheck::Idle,
         }
     }
 
+    pub(super) fn handle_request(&mut self, request: &Request) {
+        self.last_worker.handle_request(request.says);
+    }
+
     pub(super) fn handle_renewal(&mut self, now: Instant, renewed: &Renewed) {
-        self.confirm_drain(renewed.members);
+        self.confirm_drain(now, renewed);
         // A command that the store has lost stays in force.
         if let Some(command) = &renewed.advice.command
             && replace(&mut self.obeyed, command.stamp) != command.stamp
@@ -54,10 +60,9 @@ impl<'a, R: Registry> Steering<'a, R> {
         }
     }
 
-    fn confirm_drain(&mut self, members: u32) {
-        let Some(earlier) = self.unconfirmed else { return };
-        self.unconfirmed = earlier.checked_sub(1);
-        if members == 0 && self.mailbox.vitals().drain.spares_last {
+    fn confirm_drain(&mut self, now: Instant, renewed: &Renewed) {
+        let was_last = self.last_worker.handle_renewal(now, renewed, self.mailbox.group.interval());
+        if was_last && self.mailbox.vitals().drain.spares_last {
             Reporter(&self.mailbox.group).drain_cancelled();
             self.mailbox.request_drain(false);
         }
@@ -79,11 +84,12 @@ impl<'a, R: Registry> Steering<'a, R> {
         match (replace(&mut self.drain.is_wanted, is_wanted), is_wanted) {
             (false, true) => {
                 reporter.drain("started");
-                self.unconfirmed = Some(machine.in_flight().is_some().into());
+                self.last_worker = LastWorkerCheck::Unannounced;
                 machine.handle_drain(now);
             }
             (true, false) => {
                 reporter.drain("resumed");
+                self.last_worker = LastWorkerCheck::Idle;
                 machine.handle_resume(now);
             }
             _ => {}
