@@ -11,6 +11,7 @@ use core::time::Duration;
 use super::diagnostic::Diagnostic;
 use super::header::{Header, Mode};
 use super::next::{Next, next_plan};
+use super::note::Note;
 use super::periods::Periods;
 use super::report::{Failing, Unit};
 use crate::partitions::{PartitionSet, Proposal, Renewed, Terms, View, ViewReply, ViewRequest};
@@ -136,6 +137,12 @@ impl Placer {
                 turn.map(|turn| (Step::TakeTurn, ViewRequest::Propose(turn)))
             };
         }
+    }
+
+    /// Takes the worker's own note from a current view, and publishes it again if its address is damaged. Renewals
+    /// show only the note's number.
+    pub fn handle_stored_note(&mut self, stored: &Note) {
+        self.author.handle_stored(stored);
     }
 
     /// Takes every owned partition with the amount recorded since the previous sample, and all current failures.

@@ -144,8 +144,9 @@ async fn lease_loop<'a>(
                 worker.meter.answered(now);
                 if let Ok(Answer::Renewed(renewed)) = &answer {
                     steering.handle_renewal(now, renewed);
-                    if let Some(side) = &side {
-                        side.handle_renewal(now, renewed);
+                    if let Some(note) = side.as_ref().and_then(|it| it.handle_renewal(now, renewed))
+                    {
+                        steering.handle_stored_note(&note);
                     }
                 }
                 state.answer(worker, &mut machine, answer);

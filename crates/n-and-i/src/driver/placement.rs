@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 use futures_core::future::BoxFuture;
 use futures_util::FutureExt;
 use n_and_i_core::partitions::{PartitionSet, Renewed, View, ViewReply, ViewRequest};
-use n_and_i_core::placement::{Diagnostic, Placer};
+use n_and_i_core::placement::{Diagnostic, Note, Placer};
 use n_and_i_core::{Instant, WorkerId};
 
 use crate::config::Profile;
@@ -68,6 +68,10 @@ impl<'a, R: Registry> Placement<'a, R> {
         if let Some(meter) = &mut self.meter {
             meter.update(&self.placer);
         }
+    }
+
+    pub(super) fn handle_stored_note(&mut self, stored: &Note) {
+        self.placer.handle_stored_note(stored);
     }
 
     /// Is ready after each completed request, which may have changed the plan.

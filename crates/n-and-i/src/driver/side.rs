@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use n_and_i_core::partitions::Renewed;
+use n_and_i_core::placement::Note;
 use n_and_i_core::{Instant, WorkerId};
 
 use crate::lookup::{Directory, side_loop};
@@ -34,8 +35,9 @@ impl<'a> Side<'a> {
         Some(Self { directory, running: Box::pin(side_loop(served, registry, Some(id)).fuse()) })
     }
 
-    pub(super) fn handle_renewal(&self, now: Instant, renewed: &Renewed) {
-        self.directory.handle_renewal(now, renewed);
+    /// Returns the worker's stored note, if a lookup has just read it.
+    pub(super) fn handle_renewal(&self, now: Instant, renewed: &Renewed) -> Option<Note> {
+        self.directory.handle_renewal(now, renewed)
     }
 
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) {

@@ -6,6 +6,7 @@ use std::mem::replace;
 use std::task::{Context, Poll};
 
 use n_and_i_core::partitions::{Machine, Renewed, Request};
+use n_and_i_core::placement::Note;
 use n_and_i_core::{Instant, WorkerId};
 
 use super::placement::Placement;
@@ -57,6 +58,12 @@ impl<'a, R: Registry> Steering<'a, R> {
         }
         if let Some(placement) = &mut self.placement {
             placement.handle_renewal(now, renewed);
+        }
+    }
+
+    pub(super) fn handle_stored_note(&mut self, stored: &Note) {
+        if let Some(placement) = &mut self.placement {
+            placement.handle_stored_note(stored);
         }
     }
 

@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use event_listener::Event;
 use n_and_i_core::Instant;
-use n_and_i_core::partitions::Renewed;
+use n_and_i_core::partitions::{Renewed, ViewVersion};
+use n_and_i_core::placement::Note;
 
 use super::error::LookupError;
 use super::owners::{Owners, Peer};
@@ -30,6 +31,8 @@ pub(crate) struct Directory {
 pub(super) struct State {
     pub(super) schedule: Schedule,
     pub(super) owners: Owners,
+    /// The local worker's note in the latest view, until the next renewal.
+    pub(super) own_note: Option<(ViewVersion, Note)>,
     /// The error of the latest refresh, if it failed.
     pub(super) error: Option<LookupError>,
     /// Why there will be no more refreshes.
@@ -103,10 +106,13 @@ impl Directory {
         self.input(self.lock(), Schedule::handle_first_use);
     }
 
-    pub(crate) fn handle_renewal(&self, now: Instant, renewed: &Renewed) {
-        self.input(self.lock(), |schedule| {
-            schedule.handle_renewal(now, renewed.version);
-        });
+    /// Returns the worker's stored note, if a view has shown it since the previous renewal and is still current.
+    pub(crate) fn handle_renewal(&self, now: Instant, renewed: &Renewed) -> Option<Note> {
+        let mut state = self.lock();
+        let own_note = state.own_note.take();
+        self.input(state, |schedule| schedule.handle_renewal(now, renewed.version));
+        let (version, note) = own_note?;
+        (renewed.version == Some(version) && renewed.note != 0).then_some(note)
     }
 
     /// Ends the side loop, and fails all lookups from now on. Keeps the first error.

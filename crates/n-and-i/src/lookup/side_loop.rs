@@ -3,7 +3,8 @@
 use std::pin::pin;
 
 use n_and_i_core::WorkerId;
-use n_and_i_core::partitions::{ViewReply, ViewRequest};
+use n_and_i_core::partitions::{View, ViewReply, ViewRequest};
+use n_and_i_core::placement::Note;
 
 use super::directory::{Directory, OpenDirectory};
 use super::error::LookupError;
@@ -64,6 +65,7 @@ impl<R: Registry> SideLoop<'_, R> {
             ViewReply::View(view) => {
                 state.schedule.handle_view(now, view.version, view.has_expired());
                 state.owners.apply(&view, self.local, are_recent);
+                state.own_note = self.own_note(&view).map(|note| (view.version, note));
             }
             ViewReply::NoGroup => {
                 state.schedule.handle_no_group(now);
@@ -78,6 +80,12 @@ impl<R: Registry> SideLoop<'_, R> {
         }
         state.error = None;
         Ok(())
+    }
+
+    /// An unreadable note counts as an empty one.
+    fn own_note(&self, view: &View) -> Option<Note> {
+        let own = view.workers.iter().find(|worker| Some(worker.id) == self.local)?;
+        Some(own.note.as_ref().map(|note| Note::decode(note.text())).unwrap_or_default())
     }
 
     fn fail(&self, error: RegistrationError) {

@@ -66,6 +66,12 @@ impl Author {
         (self.settled, self.number) = (self.acknowledged, self.number.max(stored));
     }
 
+    pub(super) fn handle_stored(&mut self, stored: &Note) {
+        if stored.address != self.address {
+            self.schedule(Urgency::Loud);
+        }
+    }
+
     pub(super) const fn handle_published(&mut self, stored: u64) {
         self.acknowledged = stored;
     }

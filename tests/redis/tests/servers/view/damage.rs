@@ -1,11 +1,14 @@
 //! Damage to the fields of notes, plans and commands fails no request, and the next write repairs it.
 
+use std::time::Duration;
+
 use n_and_i::partitions::{
     Answer, Note, PartitionSet, Proposal, Renewed, Request, Says, ViewReply, ViewRequest,
 };
-use n_and_i::{Registry, WorkerId};
+use n_and_i::{Config, Registry, WorkerId};
 use n_and_i_redis::RedisRegistry;
-use n_and_i_test_support::RedisServer;
+use n_and_i_test_support::{RedisServer, eventually};
+use n_and_i_tokio::{discover, gateway};
 
 use super::{Workers, group, publish, read};
 
@@ -83,4 +86,29 @@ async fn a_damaged_note_is_replaced() {
 #[tokio::test]
 async fn a_damaged_counter_is_replaced() {
     assert_repaired(&["stamp", "command", "tickets"]).await;
+}
+
+#[test]
+fn a_worker_that_reads_its_damaged_address_publishes_it_again() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let _context = runtime.enter();
+    let server = RedisServer::start();
+    let registry = RedisRegistry::from_client(server.client());
+    for (name, damage) in [("wrong", "address=b"), ("unreadable", "\u{1b}")] {
+        let config = Config::new(name, Duration::from_millis(400)).unwrap();
+        let config = config.with_partitions(2).unwrap();
+        let peers = discover(registry.clone(), config.clone().with_address("a").unwrap()).unwrap();
+        let find = |what| {
+            let gateway = gateway(registry.clone(), config.clone()).unwrap();
+            eventually(what, || {
+                runtime.block_on(gateway.owner_of(&0)).ok()?.filter(|it| it.address() == Some("a"))
+            })
+        };
+        let field = format!("n{}", find("the address is published").id());
+        server.command::<()>(&["HSET", &format!("{{{name}}}:guard"), &field, damage]);
+        eventually("the worker reads the view", || {
+            runtime.block_on(peers.handle().refresh_owners()).ok()
+        });
+        find("the address is repaired");
+    }
 }
