@@ -9,6 +9,7 @@ mod moved;
 mod outages;
 mod pausing;
 mod placement;
+mod rollback;
 mod routing;
 mod service;
 mod shapes;

@@ -11,7 +11,7 @@ use n_and_i_core::{Instant, WorkerId};
 
 use super::placement::Placement;
 use crate::mailbox::{Drain, Mailbox};
-use crate::registry::Registry;
+use crate::registry::{Registry, wire};
 use crate::telemetry::events::Reporter;
 use last_worker::LastWorkerCheck;
 
@@ -20,6 +20,8 @@ pub(super) struct Steering<'a, R> {
     registry: &'a R,
     id: WorkerId,
     placement: Option<Box<Placement<'a, R>>>,
+    /// Whether the store's schema predates plans. It would grant again whatever the worker declines.
+    ignores_plans: bool,
     /// The drain as the machine knows it.
     drain: Drain,
     /// The stamp of the latest command from outside. Each is obeyed once, so a handle can override it.
@@ -35,6 +37,7 @@ impl<'a, R: Registry> Steering<'a, R> {
             registry,
             id,
             placement,
+            ignores_plans: false,
             drain: Drain::default(),
             obeyed: 0,
             last_worker: LastWorkerCheck::Idle,
@@ -57,6 +60,7 @@ impl<'a, R: Registry> Steering<'a, R> {
             self.placement = Placement::start(self.mailbox, self.registry, self.id);
         }
         if let Some(placement) = &mut self.placement {
+            self.ignores_plans = renewed.version == Some(wire::outdated_schema());
             placement.handle_renewal(now, renewed);
         }
     }
@@ -85,7 +89,7 @@ impl<'a, R: Registry> Steering<'a, R> {
 
     pub(super) fn apply(&mut self, now: Instant, machine: &mut Machine) {
         if let Some(placement) = &self.placement {
-            machine.handle_plan(now, placement.planned().cloned());
+            machine.handle_plan(now, placement.planned().filter(|_| !self.ignores_plans).cloned());
         }
         let (reporter, is_wanted) = (Reporter(&self.mailbox.group), self.mailbox.wants_drain());
         match (replace(&mut self.drain.is_wanted, is_wanted), is_wanted) {
