@@ -4,6 +4,7 @@ mod balancing;
 mod connections;
 mod contract;
 mod database;
+mod draining;
 mod faults;
 mod leases;
 mod limits;

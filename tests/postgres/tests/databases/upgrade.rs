@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use n_and_i::partitions::{Answer, Request, Says};
-use n_and_i::{Config, Registry as _, WorkerId, WorkerState};
+use n_and_i::{Config, Registry as _, WorkerId};
 use n_and_i_postgres::PostgresRegistry;
-use n_and_i_test_support::{Log, Workload, eventually_async, partition_counts};
-use n_and_i_tokio::discover;
+use n_and_i_test_support::Log;
 use sqlx::PgPool;
 use tokio::task::JoinSet;
 use tracing::instrument::WithSubscriber;
@@ -135,34 +134,4 @@ async fn the_owner_of_a_prepared_schema_installs_and_keeps_what_an_administrator
     execute(&admin, &format!("DROP FUNCTION n_and_i.workers_match_1; {RELEASED_SCHEMA}")).await;
     PostgresRegistry::connect(&admin).await.unwrap();
     assert_eq!(functions(&admin, "proowner").await, owners);
-}
-
-/// The released functions count the vacancy of a drained worker as a member.
-#[tokio::test]
-async fn if_all_drain_at_once_on_the_released_schema_one_resumes() {
-    let (database, admin) = database_with(RELEASED_SCHEMA).await;
-    let (user, pool) = database.user().await;
-    let grant = format!(
-        "GRANT USAGE ON SCHEMA n_and_i TO {user};
-        GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA n_and_i TO {user}"
-    );
-    execute(&admin, &grant).await;
-    let registry = PostgresRegistry::connect(&pool).await.unwrap();
-    let config =
-        Config::new("old", Duration::from_millis(400)).unwrap().with_partitions(4).unwrap();
-    let workload = Workload::new(Duration::from_millis(50), 1.0);
-    let workers = [0, 1].map(|index| {
-        let peers = discover(registry.clone(), config.clone()).unwrap();
-        let handle = peers.handle();
-        tokio::spawn(workload.clone().run(index, peers));
-        handle
-    });
-    eventually_async("both work", || (partition_counts(&workers) == [2, 2]).then_some(())).await;
-    for worker in &workers {
-        worker.drain().unwrap();
-    }
-    eventually_async("one resumes", || {
-        workers.iter().find(|worker| worker.status().state == WorkerState::Active)
-    })
-    .await;
 }

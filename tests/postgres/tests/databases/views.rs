@@ -98,7 +98,7 @@ impl Owner {
 }
 
 /// Returns a released schema, its owner's pool, and the pool of a user with the grants of that release.
-async fn released_database() -> (Database, PgPool, PgPool) {
+pub(crate) async fn released_database() -> (Database, PgPool, PgPool) {
     let (database, admin) = database_with(RELEASED_SCHEMA).await;
     let (user, pool) = database.user().await;
     let grant = format!(
