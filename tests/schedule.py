@@ -57,9 +57,7 @@ class Result:
 def build(cargo_test: list[str]) -> list[Job]:
     """Returns a job for each suite."""
     command = [*cargo_test, "--no-run", "--message-format=json-render-diagnostics"]
-    # Huge pages make rustc faster. Redis has the same allocator, and must not see this.
-    huge_pages = {"MALLOC_CONF": "thp:always,metadata_thp:always"} if sys.platform == "linux" else {}
-    built = subprocess.run(command, stdout=subprocess.PIPE, env={**huge_pages, **os.environ}, check=False)
+    built = subprocess.run(command, stdout=subprocess.PIPE, check=False)
     if built.returncode:
         sys.exit("the tests do not build")
     suites = []
