@@ -16,14 +16,13 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
-# These patterns match a suite, which is named PACKAGE-DIRECTORY/TARGET.
+# These patterns search a job's name: PACKAGE-DIRECTORY/TARGET, and then the test.
 # Skipped without SEARCHES=1.
-SLOW = re.compile(r"n-and-i-sim/(?!ends|server_clock)|redis/(many_workers|busy_threads)")
+SLOW = re.compile(r"redis/(many_workers|busy_threads)|reports_load|devices::|documentation::all_commands_work")
 # No real-time deadlines: these use the CPU time that the others leave.
-COMPUTING = re.compile(r"(n-and-i-core|n-and-i-sim|model|performance)/|n-and-i-tokio/stack")
+COMPUTING = re.compile(r"^(n-and-i-core|n-and-i-sim|model|performance)/|n-and-i-tokio/stack")
 # Real-time tests that need a whole core or more: one at a time, after the others.
 HEAVY = re.compile(r"redis/(many_workers|busy_threads)")
-
 # Tests that wait for half a minute or more start first.
 LONG = re.compile(r"reports_load|exec::group::|killed_or_stopped|devices::|uptime_monitor::|redis/deployments")
 
@@ -101,7 +100,7 @@ def run(job: Job, is_background: bool = False) -> Result:
 
 
 def run_all(computing: list[Job], real_time: list[Job]) -> list[Result]:
-    heavy = [job for job in real_time if HEAVY.match(job.suite)]
+    heavy = [job for job in real_time if HEAVY.search(str(job))]
     light = [job for job in real_time if job not in heavy]
     # The checksum mixes the suites, so that the CPU-intensive tests of one module do not run together.
     light.sort(key=lambda job: (not LONG.search(str(job)), zlib.crc32(str(job).encode())))
@@ -135,12 +134,14 @@ def main() -> int:
     computing = [Job("doctests", [*cargo_test, "--doc", "--no-fail-fast"], Path.cwd())]
     real_time = []
     for suite in build(cargo_test):
-        if SLOW.match(suite.suite) and not os.environ.get("SEARCHES"):
-            print(f"{suite}: a slow suite, which runs with SEARCHES=1")
-        elif COMPUTING.match(suite.suite):
+        if COMPUTING.search(str(suite)):
             computing.append(suite)
         else:
             real_time += split(suite)
+    if not os.environ.get("SEARCHES"):
+        for job in [job for job in real_time if SLOW.search(str(job))]:
+            print(f"skipped without SEARCHES=1: {job}")
+            real_time.remove(job)
     results = run_all(computing, real_time)
     report(results)
     return 0 if all(result.has_passed for result in results) else 1

@@ -146,7 +146,12 @@ impl PostgresServer {
         let log = File::create(self.log_file()).expect("a log file");
         let mut server = program("postgres");
         server.arg("-D").arg(self.data()).args(["-p", &self.port().to_string()]);
-        let settings = ["listen_addresses=127.0.0.1", "unix_socket_directories=", "fsync=off"];
+        let settings = [
+            "listen_addresses=127.0.0.1",
+            "unix_socket_directories=",
+            "fsync=off",
+            "shared_buffers=16MB",
+        ];
         for setting in settings.into_iter().chain(self.options.iter().map(String::as_str)) {
             server.args(["-c", setting]);
         }
@@ -195,7 +200,7 @@ fn create_data(data: &Path) {
     }
     let mut initdb = program("initdb");
     initdb.args(["--username=postgres", "--auth=trust", "--encoding=UTF8", "--locale=C"]);
-    initdb.args(["--no-sync", "--pgdata"]).arg(data);
+    initdb.args(["--no-sync", "--wal-segsize=1", "--pgdata"]).arg(data);
     run(initdb);
     if let Some(template) = template {
         let staging = TempDir::new_in(template.with_file_name("")).expect("a temporary directory");
