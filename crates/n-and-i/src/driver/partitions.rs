@@ -143,11 +143,8 @@ async fn lease_loop<'a>(
                 in_flight.set(None);
                 worker.meter.answered(now);
                 if let Ok(Answer::Renewed(renewed)) = &answer {
-                    steering.handle_renewal(now, renewed);
-                    if let Some(note) = side.as_ref().and_then(|it| it.handle_renewal(now, renewed))
-                    {
-                        steering.handle_stored_note(&note);
-                    }
+                    let note = side.as_ref().and_then(|side| side.handle_renewal(now, renewed));
+                    steering.handle_renewal(now, renewed, note.as_ref());
                 }
                 state.answer(worker, &mut machine, answer);
             }

@@ -48,7 +48,8 @@ impl<'a, R: Registry> Steering<'a, R> {
         self.last_worker.handle_request(request.says);
     }
 
-    pub(super) fn handle_renewal(&mut self, now: Instant, renewed: &Renewed) {
+    /// `note` is the worker's stored note, if a lookup has just read it.
+    pub(super) fn handle_renewal(&mut self, now: Instant, renewed: &Renewed, note: Option<&Note>) {
         self.confirm_drain(now, renewed);
         // A command that the store has lost stays in force.
         if let Some(command) = &renewed.advice.command
@@ -62,12 +63,9 @@ impl<'a, R: Registry> Steering<'a, R> {
         if let Some(placement) = &mut self.placement {
             self.ignores_plans = renewed.version == Some(wire::outdated_schema());
             placement.handle_renewal(now, renewed);
-        }
-    }
-
-    pub(super) fn handle_stored_note(&mut self, stored: &Note) {
-        if let Some(placement) = &mut self.placement {
-            placement.handle_stored_note(stored);
+            if let Some(note) = note {
+                placement.handle_stored_note(note);
+            }
         }
     }
 
