@@ -28,8 +28,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # `servers` reuses the build and the PgBouncer of `tests`.
-        parts: [tests servers, lints scripts, alone, oldest, outside, instructions]
+        # `servers` and `newest` reuse the build and the PgBouncer of `tests`.
+        parts: [tests servers newest, lints scripts, alone adapters, oldest, outside, instructions]
     steps:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory '*'
