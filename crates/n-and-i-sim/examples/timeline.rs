@@ -2,7 +2,7 @@
 //! `cargo run -p n-and-i-sim --example timeline -- docs/one-of-each.svg`.
 //!
 //! Above, each worker has a row of bars: the partitions that it owns, or why it owns none. Below is the
-//! share of the tasks that had an owner. For a picture of another group, change [`scenario`].
+//! share of the tasks that had an owner. For a picture of another group, change `scenario`.
 
 use std::error::Error;
 

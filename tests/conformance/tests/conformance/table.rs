@@ -17,7 +17,7 @@ each table is a test that passes on Redis 7.0 and 8.8 and on Valkey 9.1. On Redi
 
 ```sh
 cargo test -p n-and-i-conformance --test conformance  # with the redis-server that is installed
-.ci/run servers                                       # with the others
+.ci/run servers newest                                # with the others
 ```
 
 A column that stands for several clients, runtimes or ways to connect is run with one of them in each row. They take
