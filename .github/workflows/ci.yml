@@ -29,7 +29,7 @@ jobs:
       fail-fast: false
       matrix:
         # `servers` and `newest` reuse the build and the PgBouncer of `tests`.
-        parts: [tests servers newest, lints scripts, alone adapters, oldest, outside, instructions]
+        parts: [tests servers newest, lints scripts, alone, oldest, outside, instructions]
     steps:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory '*'
