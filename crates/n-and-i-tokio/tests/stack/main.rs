@@ -2,6 +2,7 @@
 
 mod cancellation;
 mod draining;
+mod failed_loads;
 mod failures;
 mod fleet;
 mod loads;

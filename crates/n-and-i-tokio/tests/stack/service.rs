@@ -2,15 +2,19 @@
 
 use std::future::pending;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use n_and_i::Registry;
-use n_and_i_tokio::{Handle, Reloader, Task, TaskSource};
+use n_and_i_tokio::{Config, Handle, Partitions, Reloader, Task, TaskSource};
 use tokio::task::JoinHandle;
 
 use crate::world::{Ledger, join, partitions, pass};
 
 /// A key, and a word that says how the task behaves.
 type Row = (i32, &'static str);
+
+/// The word of a row that fails each load of its partition.
+pub(crate) const UNDECODABLE: &str = "cannot be decoded";
 
 #[derive(Clone, Default)]
 pub(crate) struct Service {
@@ -49,9 +53,24 @@ impl Service {
     }
 
     pub(crate) fn join(&self, registry: impl Registry, worker: u32, count: i32) -> Worker {
-        let (peers, loading, serving) =
-            (join(registry, partitions(count)), self.clone(), self.clone());
-        let source = TaskSource::new(async move |partitions| loading.load(partitions).await);
+        self.join_with(registry, worker, partitions(count), None)
+    }
+
+    /// Like `join`, with any configuration, and optionally another period than the default.
+    pub(crate) fn join_with(
+        &self,
+        registry: impl Registry,
+        worker: u32,
+        config: Config<Partitions>,
+        period: Option<Duration>,
+    ) -> Worker {
+        let count = config.group().partitions().unwrap();
+        let (peers, loading, serving) = (join(registry, config), self.clone(), self.clone());
+        let mut source =
+            TaskSource::new(async move |partitions| loading.load(worker, partitions, count).await);
+        if let Some(period) = period {
+            source = source.with_period(period).unwrap();
+        }
         let (handle, reloader) = (peers.handle(), source.reloader());
         let result = tokio::spawn(
             peers.run_tasks(source, async move |task| serving.serve(worker, task).await),
@@ -80,11 +99,31 @@ impl Service {
         rows
     }
 
-    async fn load(&self, partitions: Vec<i32>) -> Result<Vec<Row>, &'static str> {
-        self.state().loads.push(partitions);
+    async fn load(
+        &self,
+        worker: u32,
+        partitions: Vec<i32>,
+        count: i32,
+    ) -> Result<Vec<Row>, &'static str> {
+        self.state().loads.push(partitions.clone());
         let rows = self.state().rows.clone();
         let behaviour = self.state().loader;
-        misbehave(behaviour).await.map(|()| rows)
+        misbehave(if behaviour == "fails on worker 0" && worker == 0 {
+            "fails"
+        } else {
+            behaviour
+        })
+        .await?;
+        let is_read = |key| behaviour == "reads all rows" || partitions.contains(&(key % count));
+        for &(key, word) in &rows {
+            match word {
+                UNDECODABLE if is_read(key) => return Err(UNDECODABLE),
+                "panics in the loader" if is_read(key) => misbehave("panics").await?,
+                "is locked" if is_read(key) => misbehave("hangs").await?,
+                _ => {}
+            }
+        }
+        Ok(rows)
     }
 
     async fn serve(&self, worker: u32, task: Task<i32, &'static str>) -> Result<(), &'static str> {

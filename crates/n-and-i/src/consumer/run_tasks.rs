@@ -1,11 +1,12 @@
 //! The loop that runs one future per task.
 //!
 //! It is `run_each` with a [`Runner`] as each partition's work, so it drains and releases partitions by the same rules.
-//! One [`Loader`] sends each runner its partition's tasks. Two pure state machines decide: `Schedule` when to load, and
-//! `Roster` which task to start, stop or cancel.
+//! One [`Loader`] sends each runner its partition's tasks. Two pure state machines decide: `Schedule` which partitions
+//! to load when, and `Roster` which task to start, stop or cancel.
 
 mod loader;
 mod reloader;
+mod requests;
 mod roster;
 mod run;
 mod runner;
@@ -39,7 +40,8 @@ impl Peers<Partitions> {
     ///   timeout](crate::Config::with_time_to_finish). Otherwise it is cancelled.
     /// - **A task that returns early, fails or panics restarts alone**, with exponential backoff from a second up to a
     ///   minute.
-    /// - **If a load fails**, running tasks continue.
+    /// - **If a load fails**, running tasks continue. The worker narrows the failure down to the partitions that cause
+    ///   it, and loads the others without them.
     /// - **If a registry outage outlasts the lease**, all tasks end. They restart after the outage, from a new load.
     ///
     /// Each run gets a clone of `work`. All tasks run inside this future, so they must not block.

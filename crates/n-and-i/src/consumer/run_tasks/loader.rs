@@ -1,6 +1,6 @@
 //! Calls the user's loader, and divides the result among the partitions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fmt::Debug;
 use std::panic::AssertUnwindSafe;
@@ -10,10 +10,12 @@ use std::sync::Arc;
 use futures_channel::mpsc;
 use futures_util::future::{Either, select};
 use futures_util::{FutureExt, StreamExt};
+use n_and_i_core::Instant;
 
-use super::reloader::{ReloadError, Request};
+use super::reloader::Request;
+use super::requests::Requests;
 use super::roster::List;
-use super::schedule::Schedule;
+use super::schedule::{Batch, Schedule};
 use super::source::TaskSource;
 use super::subscriptions::{Delivery, Subscribers, Subscriptions};
 use crate::consumer::outcome::describe_panic;
@@ -53,36 +55,46 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
     pub(super) async fn run(mut self) -> Infallible {
         let time = self.mailbox.time.clone();
         let mut schedule = Schedule::new(time.now(), self.source.period);
+        let mut requests = Requests::default();
         loop {
-            let requests = self.next_requests(&schedule).await;
-            let mut subscribers = self.subscriptions.current();
-            let owned = subscribers.len();
-            let wanted: Option<BTreeSet<_>> =
-                requests.iter().map(|request| request.partition).collect();
-            if let Some(wanted) = wanted.filter(|_| time.now() < schedule.due()) {
-                subscribers.retain(|partition, _| wanted.contains(partition));
-            }
-            let lists = self.load(subscribers.keys().copied().collect()).await;
-            schedule.handle_load(time.now(), subscribers.len() == owned, lists.is_err());
-            let error = lists.as_ref().err().cloned().map(|error| ReloadError::Failed { error });
-            let accepted: BTreeSet<_> = self.deliver(subscribers, lists).collect().await;
-            for Request { partition, reply } in requests {
-                let Some(reply) = reply else { continue };
-                let is_owned = partition.is_none_or(|partition| accepted.contains(&partition));
-                let error = if is_owned { error.clone() } else { Some(ReloadError::NotOwned) };
-                reply.send(error.map_or(Ok(()), Err)).ok();
+            let due = if requests.is_empty() { schedule.due() } else { Instant::ORIGIN };
+            let new = self.next_requests(due).await;
+            let subscribers = self.subscriptions.current();
+            let owned = subscribers.keys().copied().collect();
+            requests.update(new, &owned);
+            let Some(call) = schedule.poll_call(time.now(), &owned, &requests.wanted()) else {
+                continue;
+            };
+            match self.load(&call.partitions).await {
+                Ok(lists) => {
+                    schedule.handle_success(time.now(), &call, &owned);
+                    self.log_duplicates(&lists);
+                    let results = lists.into_iter().map(|(partition, list)| (partition, Ok(list)));
+                    let accepted = deliver(&subscribers, results).collect().await;
+                    requests.handle_applied(&accepted);
+                    requests.handle_lost(|partition| call.partitions.contains(partition));
+                }
+                Err(error) => {
+                    let failing = schedule.handle_failure(time.now(), &call);
+                    let results = failing.iter().map(|&partition| (partition, Err(error.clone())));
+                    deliver(&subscribers, results).count().await;
+                    requests.handle_lost(|partition| !self.subscriptions.contains(*partition));
+                    requests.handle_failure(&(&failing | &call.partitions), &error);
+                }
             }
         }
     }
 
-    /// Waits for requests, or until the periodic load is due.
-    async fn next_requests(&mut self, schedule: &Schedule) -> Vec<Request> {
+    /// Waits for requests, but no longer than until `due`.
+    async fn next_requests(&mut self, due: Instant) -> Vec<Request> {
         yield_now().await;
-        let due = pin!(self.mailbox.time.clone().sleep_until(schedule.due()));
-        let first = match select(self.source.requests.next(), due).await {
-            Either::Left((request, _)) => request,
-            Either::Right(_) => None,
-        };
+        let mut first = None;
+        if self.mailbox.time.now() < due {
+            let timer = pin!(self.mailbox.time.clone().sleep_until(due));
+            if let Either::Left((request, _)) = select(self.source.requests.next(), timer).await {
+                first = request;
+            }
+        }
         // `run_each` starts a large grant over several polls. Let it finish, so that one load covers the grant.
         for partition in self.mailbox.partitions() {
             if !self.subscriptions.contains(partition) {
@@ -94,15 +106,14 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
     }
 
     /// Loads the partitions, and logs a failure or a panic.
-    async fn load(&mut self, partitions: Vec<i32>) -> Result<Lists<K, V>, String> {
-        if partitions.is_empty() {
-            return Ok(Lists::new());
-        }
-        let caught = AssertUnwindSafe(self.call_source(partitions)).catch_unwind().await;
+    async fn load(&mut self, partitions: &Batch) -> Result<Lists<K, V>, String> {
+        let call = self.call_source(partitions.iter().copied().collect());
+        let caught = AssertUnwindSafe(call).catch_unwind().await;
         caught.unwrap_or_else(|panic| Err(describe_panic(&*panic))).inspect_err(|error| {
             metrics::work_failed(&self.mailbox.group);
             let group = self.mailbox.group.name();
-            tracing::warn!(target: TARGET, group, error, "loading tasks failed");
+            let partition = partitions.first().filter(|_| partitions.len() == 1);
+            tracing::warn!(target: TARGET, group, partition, error, "loading tasks failed");
         })
     }
 
@@ -139,21 +150,26 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
         lists
     }
 
-    /// Sends each runner its result. Returns the partitions that accept it, as a stream that ends once it is applied.
-    fn deliver(
-        &self,
-        subscribers: Subscribers<K, V>,
-        mut lists: Result<Lists<K, V>, String>,
-    ) -> mpsc::UnboundedReceiver<i32> {
-        let (group, (receipt, accepted)) = (self.mailbox.group.name(), mpsc::unbounded());
-        for (partition, subscriber) in subscribers {
-            let list = lists.as_mut().ok().and_then(|lists| lists.remove(&partition));
-            let error = lists.as_ref().err().map(|error| format!("loading tasks failed: {error}"));
-            if let Some(key) = list.as_ref().and_then(List::duplicate) {
+    fn log_duplicates(&self, lists: &Lists<K, V>) {
+        let group = self.mailbox.group.name();
+        for (partition, list) in lists {
+            if let Some(key) = list.duplicate() {
                 tracing::warn!(target: TARGET, group, partition, ?key, "duplicate task key");
             }
-            subscriber.unbounded_send(Delivery { list, error, receipt: receipt.clone() }).ok();
         }
-        accepted
     }
+}
+
+/// Sends each runner its result. Returns the partitions that accept it, as a stream that ends once it is applied.
+fn deliver<K, V>(
+    subscribers: &Subscribers<K, V>,
+    results: impl Iterator<Item = (i32, Result<List<K, V>, String>)>,
+) -> mpsc::UnboundedReceiver<i32> {
+    let (receipt, accepted) = mpsc::unbounded();
+    for (partition, result) in results {
+        if let Some(subscriber) = subscribers.get(&partition) {
+            subscriber.unbounded_send(Delivery { result, receipt: receipt.clone() }).ok();
+        }
+    }
+    accepted
 }

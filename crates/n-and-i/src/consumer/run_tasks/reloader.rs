@@ -36,7 +36,7 @@ impl<K> Reloader<K> {
     /// `run_tasks` starts, there is nothing to load, and it returns at once.
     ///
     /// # Errors
-    /// If the load fails, or `run_tasks` has ended.
+    /// If the load fails for any partition, or `run_tasks` has ended. Other partitions may have been loaded by then.
     pub async fn reload(&self) -> Result<(), ReloadError> {
         if self.count_if_started()?.is_none() {
             return Ok(());
@@ -101,7 +101,7 @@ impl<K> fmt::Debug for Reloader<K> {
     }
 }
 
-/// Why a [`Reloader`] applied no load.
+/// Why a [`Reloader`] did not load all that it was asked for.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReloadError {

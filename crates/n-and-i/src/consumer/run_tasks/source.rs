@@ -28,6 +28,9 @@ impl<K, V> TaskSource<K, V> {
     /// The worker calls a clone of `load` when it gains partitions, [periodically](TaskSource::with_period) and [on
     /// demand](TaskSource::reloader). Calls never overlap. The partitions are in ascending order, and never empty. A call
     /// that fails, panics or [times out](TaskSource::with_timeout) changes nothing, and is retried with backoff.
+    ///
+    /// After a failure, the worker also calls `load` with fewer partitions, to find those that cause it. If `load` reads
+    /// only the given partitions, a bad row then affects only its own partition.
     pub fn new<L, F, I, E, Kind>(load: L) -> Self
     where
         L: FnOnce(Vec<i32>) -> F + Clone + Send + 'static,

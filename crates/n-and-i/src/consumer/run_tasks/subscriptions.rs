@@ -13,9 +13,7 @@ use super::roster::List;
 
 /// The result of a load for one partition.
 pub(super) struct Delivery<K, V> {
-    /// `None` if the load failed.
-    pub(super) list: Option<List<K, V>>,
-    pub(super) error: Option<String>,
+    pub(super) result: Result<List<K, V>, String>,
     pub(super) receipt: Receipt,
 }
 

@@ -1,0 +1,263 @@
+use super::*;
+
+const PERIOD: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Drives a schedule against a database in which some partitions are bad.
+struct Bench {
+    schedule: Schedule,
+    now: Instant,
+    owned: Batch,
+    bad: Batch,
+    /// How long a failing call takes.
+    latency: Duration,
+    calls: Vec<Batch>,
+    /// The partitions with a reported failure since their last load.
+    failing: Batch,
+}
+
+impl Bench {
+    fn new(count: i32, bad: impl IntoIterator<Item = i32>) -> Self {
+        Self {
+            schedule: Schedule::new(Instant::ORIGIN, PERIOD),
+            now: Instant::ORIGIN,
+            owned: (0..count).collect(),
+            bad: bad.into_iter().collect(),
+            latency: Duration::ZERO,
+            calls: Vec::new(),
+            failing: Batch::new(),
+        }
+    }
+
+    /// Makes the next call. Returns its partitions, and those that it reports as failing.
+    fn call(&mut self, requests: &[&Batch]) -> (Batch, Batch) {
+        let call = self.schedule.poll_call(self.now, &self.owned, requests).expect("a call");
+        assert!(!call.partitions.is_empty() && call.partitions.is_subset(&self.owned));
+        let mut reported = Batch::new();
+        if call.partitions.is_disjoint(&self.bad) {
+            self.schedule.handle_success(self.now, &call, &self.owned);
+            self.failing = &self.failing - &call.partitions;
+        } else {
+            self.now = self.now.saturating_add(self.latency);
+            reported = self.schedule.handle_failure(self.now, &call);
+            self.failing.extend(&reported);
+        }
+        self.calls.push(call.partitions.clone());
+        (call.partitions, reported)
+    }
+
+    /// Runs the next round, and returns its calls.
+    fn round(&mut self) -> Vec<Batch> {
+        self.now = self.now.max(self.schedule.due());
+        self.calls.clear();
+        let mut reported = Batch::new();
+        while self.schedule.due() <= self.now {
+            for partition in self.call(&[]).1 {
+                assert!(reported.insert(partition), "partition {partition} is reported twice");
+            }
+        }
+        let failures = self.calls.iter().filter(|call| !call.is_disjoint(&self.bad));
+        assert!(failures.count() <= 16);
+        self.calls.clone()
+    }
+
+    /// Runs rounds until only the bad partitions fail, and returns how many that took.
+    fn settle(&mut self) -> usize {
+        let is_settled = |_: &usize| {
+            self.round();
+            self.failing == self.bad
+        };
+        (1..200).find(is_settled).expect("the search ends")
+    }
+
+    fn pause(&self) -> u64 {
+        self.schedule.due().saturating_duration_since(self.now).as_secs()
+    }
+
+    fn healthy(&self) -> Batch {
+        &self.owned - &self.bad
+    }
+}
+
+#[test]
+fn a_healthy_round_is_one_call() {
+    let mut bench = Bench::new(63, []);
+    assert!(bench.schedule.poll_call(bench.now, &bench.owned, &[]).is_none());
+    assert_eq!(bench.round(), [bench.owned.clone()]);
+    assert_eq!(bench.pause(), 10);
+}
+
+#[test]
+fn one_bad_partition_is_found_in_one_round_unless_it_is_the_probe() {
+    for count in [2, 3, 63, 64] {
+        let rounds: usize = (0..count).map(|bad| Bench::new(count, [bad]).settle()).sum();
+        assert_eq!(rounds, count.unsigned_abs() as usize + 1, "{count} partitions");
+    }
+    let mut bench = Bench::new(16_384, [16_383]);
+    assert_eq!(bench.settle(), 1);
+    assert!(bench.calls.len() <= 3 + 2 * 14);
+}
+
+#[test]
+fn any_set_of_bad_partitions_is_found() {
+    for bits in 0..1 << 9 {
+        let mut bench = Bench::new(9, (0..9).filter(|partition| bits >> partition & 1 == 1));
+        assert!(bench.settle() <= 9, "{:?}", bench.bad);
+    }
+    assert!(Bench::new(63, [3, 30, 60]).settle() <= 2);
+    assert!(Bench::new(251, 0..125).settle() <= 3);
+}
+
+#[test]
+fn bad_partitions_stay_apart_until_each_is_repaired() {
+    let mut bench = Bench::new(63, [3, 60]);
+    bench.settle();
+    for pause in [2, 4, 8, 10, 10] {
+        assert_eq!(bench.round(), [bench.healthy(), [60].into(), [3].into()]);
+        assert_eq!(bench.pause(), pause);
+    }
+    bench.bad.remove(&60);
+    assert_eq!(bench.settle(), 1);
+    assert_eq!(bench.round(), [bench.healthy(), [3].into()]);
+    bench.bad.clear();
+    assert_eq!(bench.settle(), 1);
+    assert_eq!(bench.round(), [bench.owned.clone()]);
+}
+
+#[test]
+fn many_bad_partitions_take_turns() {
+    let mut bench = Bench::new(63, 0..40);
+    for _ in 0..20 {
+        bench.round();
+    }
+    let calls: BTreeSet<_> = (0..3).flat_map(|_| bench.round()).collect();
+    assert!((0..40).all(|partition| calls.contains(&Batch::from([partition]))));
+}
+
+#[test]
+fn a_repaired_suspect_loads_even_if_all_others_fail() {
+    let mut bench = Bench::new(4, [0]);
+    bench.settle();
+    bench.bad = [1, 2, 3].into();
+    assert!(bench.settle() <= 4);
+}
+
+#[test]
+fn an_outage_costs_two_calls_per_backoff_step_and_one_call_ends_it() {
+    for latency in [Duration::ZERO, TIMEOUT] {
+        let mut bench = Bench { latency, ..Bench::new(63, 0..63) };
+        for pause in [1, 2, 4, 8, 10, 10, 10] {
+            let sizes: Vec<_> = bench.round().iter().map(Batch::len).collect();
+            assert_eq!((sizes, bench.pause()), (vec![63, 1], pause));
+        }
+        bench.bad.clear();
+        assert_eq!(bench.round(), [bench.owned.clone()]);
+    }
+}
+
+#[test]
+fn an_outage_that_ends_before_the_probe_needs_no_bisection() {
+    let mut bench = Bench { latency: TIMEOUT, ..Bench::new(63, 0..63) };
+    bench.now = bench.schedule.due();
+    bench.call(&[]);
+    bench.bad.clear();
+    assert_eq!(bench.round().iter().map(Batch::len).collect::<Vec<_>>(), [1, 62]);
+    assert_eq!(bench.pause(), 10);
+}
+
+#[test]
+fn an_outage_stops_a_search_and_is_reported_for_all_partitions() {
+    let mut bench = Bench::new(251, [7]);
+    bench.now = bench.schedule.due();
+    for _ in 0..4 {
+        bench.call(&[]);
+    }
+    bench.bad = bench.owned.clone();
+    bench.round();
+    for _ in 0..5 {
+        bench.failing.clear();
+        assert_eq!(bench.round().len(), 2);
+        assert_eq!(bench.failing, bench.owned);
+    }
+    bench.bad.clear();
+    assert_eq!(bench.settle(), 1);
+}
+
+#[test]
+fn a_partition_that_hangs_is_found_with_one_timeout_per_round() {
+    let mut bench = Bench { latency: TIMEOUT, ..Bench::new(63, [7]) };
+    assert_eq!(bench.round().len(), 3);
+    for _ in 0..7 {
+        assert_eq!(bench.round().iter().filter(|call| call.contains(&7)).count(), 1);
+    }
+    assert_eq!(bench.round(), [bench.healthy(), [7].into()]);
+}
+
+#[test]
+fn lost_partitions_are_forgotten_and_a_gained_bad_one_stays_apart() {
+    let mut bench = Bench::new(8, [3, 20]);
+    bench.round();
+    bench.round();
+    bench.owned.remove(&3);
+    assert_eq!(bench.round(), [bench.healthy()]);
+    bench.owned.insert(20);
+    bench.call(&[&[20].into()]);
+    assert_eq!(bench.pause(), 1);
+    assert_eq!(bench.round(), [bench.healthy(), [20].into()]);
+}
+
+#[test]
+fn a_round_ends_when_its_partitions_are_lost() {
+    let mut bench = Bench::new(8, [3]);
+    bench.now = bench.schedule.due();
+    bench.call(&[]);
+    assert!(bench.schedule.poll_call(bench.now, &Batch::new(), &[]).is_none());
+    assert!(bench.pause() > 0);
+}
+
+#[test]
+fn requests_share_a_call_but_not_with_a_suspect() {
+    let mut bench = Bench::new(8, [3]);
+    bench.settle();
+    let (all, one, bad) = (bench.owned.clone(), Batch::from([1]), Batch::from([3]));
+    assert_eq!(bench.call(&[&one, &bad, &[2].into()]).0, [1, 2].into());
+    assert_eq!(bench.call(&[&bad, &one]).0, bad);
+    assert_eq!(bench.call(&[&all]).0, bench.healthy());
+}
+
+#[test]
+fn requests_and_a_search_take_turns() {
+    let mut bench = Bench::new(63, [7]);
+    bench.now = bench.schedule.due();
+    bench.owned.insert(100);
+    let request = Batch::from([100]);
+    while bench.schedule.due() <= bench.now {
+        assert_ne!(bench.call(&[&request]).0, request);
+        assert_eq!(bench.call(&[&request]).0, request);
+    }
+    assert_eq!(bench.failing, bench.bad);
+}
+
+#[test]
+fn a_request_that_fails_during_a_round_is_retried_after_it() {
+    let mut bench = Bench::new(8, 0..9);
+    bench.now = bench.schedule.due();
+    bench.call(&[]);
+    bench.owned.insert(8);
+    bench.call(&[&[8].into()]);
+    bench.bad.clear();
+    bench.round();
+    assert_eq!(bench.pause(), 1);
+    assert_eq!(bench.round(), [bench.owned.clone()]);
+}
+
+#[test]
+fn requests_that_keep_failing_do_not_prevent_the_search() {
+    let mut bench = Bench { latency: Duration::from_secs(2), ..Bench::new(63, [7]) };
+    let all = bench.owned.clone();
+    for _ in 0..60 {
+        bench.call(&[&all]);
+        bench.now = bench.now.saturating_add(Duration::from_millis(100));
+    }
+    assert_eq!(bench.schedule.suspects, [bench.bad]);
+}
