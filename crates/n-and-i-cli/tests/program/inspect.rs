@@ -11,6 +11,7 @@ pub(crate) mod scripted;
 mod server;
 mod service;
 mod similar;
+mod tasks;
 mod trial;
 
 use std::time::Duration;
