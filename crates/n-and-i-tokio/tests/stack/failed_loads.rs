@@ -38,7 +38,11 @@ impl Deployment {
         let (service, registry) = (Service::default(), Viewing::of(&Server::new()));
         service.state().rows = (0..).map(|key| (key, "a")).take(tasks).collect();
         let mut this = Self { service, registry, config, period, workers: Vec::new() };
-        this.workers = (0..4).map(|worker| this.join(worker)).collect();
+        // Workers whose periods are out of phase notice an outage one after another.
+        for worker in 0..4 {
+            this.workers.push(this.join(worker));
+            pass(7.0).await;
+        }
         pass(600.0).await;
         assert_eq!(this.service.live().len(), tasks);
         this
@@ -77,11 +81,12 @@ fn failing(worker: &Worker) -> Vec<i32> {
 #[tokio::test(start_paused = true)]
 async fn a_database_outage_moves_nothing_in_a_balanced_group() {
     // With 60 tasks, most partitions have an empty list.
-    for tasks in [TASKS, 60] {
+    for (tasks, phase) in [(TASKS, 0.0), (TASKS, 15.0), (60, 0.0), (60, 15.0)] {
         let group = Deployment::balanced(tasks).await;
+        pass(phase).await;
         let before = (group.run_count(), group.partition_counts());
         group.service.state().loader = "fails";
-        pass(900.0).await;
+        pass(600.0).await;
         assert_eq!(group.service.live().len(), tasks);
         assert_eq!((group.run_count(), group.partition_counts()), before);
         group.service.state().loader = "works";
