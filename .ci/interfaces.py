@@ -3,7 +3,7 @@ tests/released/interfaces.txt: the public items of the published crates, metrics
 and what `cargo doc --workspace --no-deps` has made.
 
     python3 .ci/interfaces.py            fails if something is missing or different; what is new is all right
-    python3 .ci/interfaces.py release    also lists what is new: for the next release
+    python3 .ci/interfaces.py release    also adds what is new to the list, for the next release
 """
 
 import re
@@ -133,4 +133,4 @@ if __name__ == "__main__":
     if lost := missing(released, today):
         sys.exit("Programs may use these, which are missing now or have changed:\n" + "\n".join(sorted(lost)))
     if sys.argv[1:] == ["release"]:
-        LIST.write_text("".join(f"{line}\n" for line in sorted(today)))
+        LIST.write_text("".join(f"{line}\n" for line in sorted(released | today)))
