@@ -1,13 +1,15 @@
-//! Upgrades of a database that release 601fc46 set up.
+//! Upgrades of a database that an earlier release set up: 601fc46, unless a test names 869f397.
 
 use std::time::Duration;
 
 use n_and_i::partitions::{Answer, Request, Says};
 use n_and_i::{Config, Registry as _, WorkerId};
 use n_and_i_postgres::PostgresRegistry;
-use n_and_i_test_support::Log;
+use n_and_i_test_support::{Group, Log, check_placement};
+use n_and_i_tokio::discover;
 use sqlx::PgPool;
-use tokio::task::JoinSet;
+use tokio::runtime::Handle;
+use tokio::task::{JoinSet, block_in_place};
 use tracing::instrument::WithSubscriber;
 
 use super::{Database, ask, execute, pool};
@@ -16,6 +18,7 @@ pub(crate) const RELEASED_SCHEMA: &str = concat!(
     include_str!("../../../released/schema/tables.sql"),
     include_str!("../../../released/schema/functions.sql")
 );
+const SCHEMA_869F397: &str = include_str!("../../../released/schema/869f397.sql");
 const WARNING: &str = "PostgreSQL schema is outdated";
 
 pub(crate) async fn database_with(schema: &str) -> (Database, PgPool) {
@@ -134,4 +137,47 @@ async fn the_owner_of_a_prepared_schema_installs_and_keeps_what_an_administrator
     execute(&admin, &format!("DROP FUNCTION n_and_i.workers_match_1; {RELEASED_SCHEMA}")).await;
     PostgresRegistry::connect(&admin).await.unwrap();
     assert_eq!(functions(&admin, "proowner").await, owners);
+}
+
+/// Fails if the functions have changed without a new revision.
+#[tokio::test]
+async fn connecting_upgrades_the_functions_of_869f397() {
+    let (_fresh, current) = database_with(PostgresRegistry::SCHEMA).await;
+    let (_database, pool) = database_with(SCHEMA_869F397).await;
+    PostgresRegistry::connect(&pool).await.unwrap();
+    assert_eq!(functions(&pool, "prosrc").await, functions(&current, "prosrc").await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_balanced_group_stays_exclusive_while_the_schema_of_869f397_comes_and_goes() {
+    let (_database, pool) = database_with(SCHEMA_869F397).await;
+    let registry = PostgresRegistry::connect(&pool).await.unwrap();
+    execute(&pool, SCHEMA_869F397).await;
+    let config = Config::new("versions", Duration::from_millis(500)).unwrap();
+    let config = config.with_partitions(12).unwrap().with_load_balancing();
+    let mut group = Group::of(&config);
+    for _ in 0..3 {
+        group.join(registry.clone(), &config);
+    }
+    group.settled().await;
+    for (worker, schema) in [PostgresRegistry::SCHEMA, SCHEMA_869F397].into_iter().enumerate() {
+        execute(&pool, schema).await;
+        group.join(registry.clone(), &config);
+        group.leave(worker).await;
+        group.settled().await;
+    }
+    group.check();
+}
+
+/// Workers that may not upgrade the schema keep running on the old one.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn placement_works_on_the_schema_of_869f397() {
+    let (_database, pool) = database_with(SCHEMA_869F397).await;
+    let registry = PostgresRegistry::connect(&pool).await.unwrap();
+    execute(&pool, SCHEMA_869F397).await;
+    let lose_data = || Handle::current().block_on(execute(&pool, "DELETE FROM n_and_i.groups_1"));
+    check_placement(
+        |_, config| discover(registry.clone(), config).unwrap(),
+        || block_in_place(lose_data),
+    );
 }

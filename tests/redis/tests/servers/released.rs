@@ -1,5 +1,7 @@
 //! Workers of the released version and of this one in one group, as while a service is deployed.
 
+mod scripts_869f397;
+
 use std::time::Duration;
 
 use n_and_i::scripts::{self, Answer, Call, Client};

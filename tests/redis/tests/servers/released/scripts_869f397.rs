@@ -1,0 +1,177 @@
+//! The scripts of `869f397` and the current ones serve one group. `tests/released/tests/balancing` adds that release's
+//! planner and driver.
+
+use std::time::Duration;
+
+use n_and_i::partitions::{self, ViewReply, ViewRequest};
+use n_and_i::scripts::{self, Answer, Call, Client};
+use n_and_i::{
+    Config, Group as Named, HandOff, HandOffReply, Left, Registered, RegistrationError, Registry,
+    Request, WorkerId,
+};
+use n_and_i_redis::RedisRegistry;
+use n_and_i_test_support::{Group, RedisServer, Sharing, check_placement, check_routing};
+use n_and_i_tokio::{discover, gateway};
+use redis::Script;
+use redis::aio::MultiplexedConnection;
+
+const LEASES: &str = include_str!("../../../../released/scripts/leases-869f397.lua");
+const VIEW: &str = include_str!("../../../../released/scripts/view-869f397.lua");
+const PAIRS: &str = include_str!("../../../../released/scripts/pairs-869f397.lua");
+const HAND_OFF: &str = include_str!("../../../../released/scripts/hand-off-869f397.lua");
+
+/// A registry that runs the released scripts.
+#[derive(Clone)]
+struct Released(MultiplexedConnection);
+
+impl Released {
+    fn client(&self, script: &'static str) -> Substitute {
+        Substitute { connection: self.0.clone(), script }
+    }
+}
+
+/// A client that runs its own script in place of the current one.
+struct Substitute {
+    connection: MultiplexedConnection,
+    script: &'static str,
+}
+
+impl Client for Substitute {
+    async fn run(
+        &mut self,
+        _: &'static str,
+        _: &'static str,
+        call: &Call,
+    ) -> Result<Answer, RegistrationError> {
+        let mut eval = redis::cmd("EVAL");
+        eval.arg(self.script).arg(1).arg(&call.key).arg(&call.arguments);
+        let reply = eval.query_async(&mut self.connection).await;
+        reply.map(Answer::Text).map_err(|error| RegistrationError::Unknown(error.into()))
+    }
+}
+
+impl Registry for Released {
+    fn kind(&self) -> &'static str {
+        "869f397"
+    }
+
+    fn keeps_leases(&self) -> bool {
+        true
+    }
+
+    async fn lease(
+        &self,
+        group: &Named,
+        request: partitions::Request,
+    ) -> Result<partitions::Answer, RegistrationError> {
+        scripts::lease(&mut self.client(LEASES), group, &request).await
+    }
+
+    async fn view(
+        &self,
+        group: &Named,
+        request: ViewRequest,
+    ) -> Result<ViewReply, RegistrationError> {
+        scripts::view(&mut self.client(VIEW), group, &request).await
+    }
+
+    async fn register(&self, request: Request<'_>) -> Result<Registered, RegistrationError> {
+        scripts::register(&mut self.client(PAIRS), &request).await
+    }
+
+    async fn hand_off(
+        &self,
+        group: &Named,
+        worker: WorkerId,
+        message: HandOff,
+    ) -> Result<HandOffReply, RegistrationError> {
+        scripts::hand_off(&mut self.client(HAND_OFF), group, worker, message).await
+    }
+
+    async fn release(&self, group: &Named, worker: WorkerId, left: Left) {
+        scripts::release(&mut self.client(HAND_OFF), group, worker, left).await;
+    }
+}
+
+async fn start() -> (RedisServer, Released, RedisRegistry) {
+    let server = RedisServer::start();
+    let released = Released(server.client().get_multiplexed_async_connection().await.unwrap());
+    let current = RedisRegistry::from_client(server.client());
+    (server, released, current)
+}
+
+/// The hashes are the constants in the source of `869f397`.
+#[test]
+fn the_frozen_scripts_are_those_of_the_release() {
+    for (script, sha1) in [
+        (LEASES, "748000fcac6c7cd4d6b75afac5365174b886b4ed"),
+        (VIEW, "3d4e32850f792d33e74c652c774437fb41c9794d"),
+        (PAIRS, "a18c4a42a9719f6705690c3ff48c86ece7040792"),
+        (HAND_OFF, "cb82684d6862bc484a464e1d8dee9506798d0637"),
+    ] {
+        assert_eq!(Script::new(script).get_hash(), sha1);
+    }
+}
+
+/// Replaces three released workers one by one, and then rolls back. The group settles after each step.
+async fn upgrade_and_roll_back<S: Sharing>(config: Config<S>) {
+    let (_server, released, current) = start().await;
+    let mut group = Group::of(&config);
+    for _ in 0..3 {
+        group.join(released.clone(), &config);
+    }
+    group.settled().await;
+    for worker in 0..6 {
+        if worker < 3 {
+            group.join(current.clone(), &config);
+        } else {
+            group.join(released.clone(), &config);
+        }
+        group.leave(worker).await;
+        group.settled().await;
+    }
+    group.check();
+}
+
+fn config() -> Config {
+    Config::new("versions", Duration::from_millis(500)).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_by_count_is_upgraded_and_rolled_back() {
+    upgrade_and_roll_back(config().with_partitions(12).unwrap()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_by_load_is_upgraded_and_rolled_back() {
+    upgrade_and_roll_back(config().with_partitions(12).unwrap().with_load_balancing()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_by_pairs_is_upgraded_and_rolled_back() {
+    // This gap leaves a busy machine time.
+    upgrade_and_roll_back(config().with_gap(0.4).unwrap()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn partitions_follow_load_drains_and_failures() {
+    let (server, released, current) = start().await;
+    let join = |index, config| match index {
+        1 => discover(released.clone(), config).unwrap(),
+        _ => discover(current.clone(), config).unwrap(),
+    };
+    check_placement(join, || server.command(&["FLUSHALL"]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn workers_and_a_released_gateway_find_the_owners() {
+    let (server, released, current) = start().await;
+    check_routing(
+        |index, config| match index {
+            1 => discover(released.clone(), config).unwrap(),
+            _ => discover(current.clone(), config).unwrap(),
+        },
+        |config| gateway(released.clone(), config).unwrap(),
+        || server.command(&["FLUSHALL"]),
+    );
+}
