@@ -210,6 +210,152 @@ fn a_lease_registry_of_ones_own_withholds_ownership_and_moves() {
     share_partitions(&[&new]);
 }
 
+/// Waits until the numbers that these processes list as their own are each of `0..count` once, and each lists some.
+fn share(count: usize, processes: &[&Process], own: impl Fn(&Process) -> Vec<usize>) {
+    eventually("they share the tasks", || {
+        let owned: Vec<_> = processes.iter().map(|process| own(process)).collect();
+        let mut all = owned.concat();
+        all.sort_unstable();
+        (owned.iter().all(|own| !own.is_empty()) && all.into_iter().eq(0..count)).then_some(())
+    });
+}
+
+/// Returns what follows the word `starts` more often than the word `ends`.
+fn running(process: &Process, starts: &str, ends: &str) -> Vec<String> {
+    let mut running = Vec::new();
+    for line in process.lines() {
+        if let Some(started) = line.strip_prefix(starts) {
+            running.push(started.trim().to_owned());
+        } else if let Some(ended) = line.strip_prefix(ends) {
+            running.retain(|it| !ended.trim().starts_with(it.as_str()));
+        }
+    }
+    running
+}
+
+#[test]
+fn the_program_of_the_readme_of_869f397() {
+    let (server, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());
+    let start = || start!("device-poller-869f397", directory.path(), &server.url());
+    let devices = |process: &Process| {
+        let lists = running(process, "connects to", "leaves");
+        let numbers = lists.iter().flat_map(|list| list.trim_matches(['[', ']']).split(", "));
+        numbers.map(|number| number.parse().unwrap()).collect()
+    };
+    let (mut one, other) = (start(), start());
+    share(1000, &[&one, &other], devices);
+    leaves(&mut one);
+    share(1000, &[&other], devices);
+}
+
+#[test]
+fn the_tutorial_of_869f397() {
+    let (server, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());
+    let program = env!("CARGO_BIN_EXE_feed-reader-869f397");
+    let mut first = start(program, directory.path(), &server.url(), &[]);
+    eventually("it owns everything", || first.says("owns 251 partitions").then_some(()));
+    let feeds: Vec<_> = (0..20).map(|n| format!("https://example.com/{n}")).collect();
+    let feeds: Vec<_> = feeds.iter().map(String::as_str).collect();
+    let second = start(program, directory.path(), &server.url(), &feeds);
+    eventually("they share the partitions", || {
+        let mut counts = [said(&first, "owns").pop()?, said(&second, "owns").pop()?];
+        counts.sort_unstable();
+        (counts == ["125 partitions", "126 partitions"]).then_some(())
+    });
+    eventually("all feeds are read", || {
+        let read = [said(&first, "reads"), said(&second, "reads")].concat();
+        feeds.iter().all(|feed| read.iter().any(|it| it == feed)).then_some(())
+    });
+    leaves(&mut first);
+}
+
+#[test]
+fn tasks_are_created_changed_and_deleted() {
+    let (server, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());
+    let store = |count: usize, site: &str| {
+        let monitors: String = (0..count).map(|id| format!("{id} {site}\n")).collect();
+        // Renamed, so that no load sees half of the file.
+        std::fs::write(directory.path().join("next"), monitors + "101 invalid\n").unwrap();
+        std::fs::rename(directory.path().join("next"), directory.path().join("monitors")).unwrap();
+    };
+    // A run that still has an earlier value counts as an unknown task.
+    let checking = |site: &'static str| {
+        move |process: &Process| {
+            let id = |run: &String| run.strip_suffix(site)?.trim().parse().ok();
+            running(process, "starts", "ends").iter().map(|run| id(run).unwrap_or(999)).collect()
+        }
+    };
+    store(24, "https://a.example");
+    let start = || start!("task-runner", directory.path(), &server.url());
+    let (mut one, other) = (start(), start());
+    share(24, &[&one, &other], checking("https://a.example"));
+    store(12, "https://b.example");
+    share(12, &[&one, &other], checking("https://b.example"));
+    for line in ["failing 101 in 5: not a URL", "reloaded key 0"] {
+        eventually(line, || (one.says(line) || other.says(line)).then_some(()));
+    }
+    leaves(&mut one);
+    share(12, &[&other], checking("https://b.example"));
+}
+
+#[test]
+fn a_singleton_leaves_a_broken_worker() {
+    let (server, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());
+    let start =
+        |name| start(env!("CARGO_BIN_EXE_singleton"), directory.path(), &server.url(), name);
+    let tokens = |process: &Process| -> Vec<i64> {
+        said(process, "reports with token").iter().map(|token| token.parse().unwrap()).collect()
+    };
+    let first = start(&["first"]);
+    eventually("the first worker reports", || tokens(&first).pop());
+    let mut second = start(&["second"]);
+    std::fs::write(directory.path().join("first.broken"), "").unwrap();
+    let token = eventually("the second worker reports", || tokens(&second).pop());
+    assert!(tokens(&first).iter().all(|earlier| *earlier < token));
+    leaves(&mut second);
+}
+
+#[test]
+fn workers_and_a_gateway_agree_on_the_routes() {
+    let (server, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());
+    let start =
+        |address| start(env!("CARGO_BIN_EXE_router"), directory.path(), &server.url(), address);
+    let agree = |processes: &[&Process], addresses: &[&str]| {
+        eventually("they agree on the routes", || {
+            let latest = processes.iter().map(|process| said(process, "routes").pop());
+            let routes: Vec<_> = latest.collect::<Option<_>>()?;
+            let count = |address| routes[0].split(' ').filter(|it| it == address).count();
+            let is_fair = addresses.iter().all(|address| count(address) == 12 / addresses.len());
+            (is_fair && routes.iter().all(|it| *it == routes[0])).then_some(())
+        });
+    };
+    let (mut one, other, gateway) = (start(&["one:80"]), start(&["other:80"]), start(&[]));
+    agree(&[&one, &other, &gateway], &["one:80", "other:80"]);
+    leaves(&mut one);
+    agree(&[&other, &gateway], &["other:80"]);
+}
+
+#[test]
+fn a_lease_store_of_ones_own_carries_loads_failures_and_commands() {
+    let directory = tempfile::tempdir().unwrap();
+    let start =
+        |arguments| start(env!("CARGO_BIN_EXE_lease-store"), directory.path(), "", arguments);
+    let shows = |expected: &[&str]| {
+        eventually(&expected.join(", "), || {
+            let mut show = start(&["show"]);
+            (show.end().success() && expected.iter().all(|line| show.says(line))).then_some(())
+        });
+    };
+    let _workers = [start(&["work", "a", "1"]), start(&["work", "b", "2"])];
+    shows(&[r#"groups ["store"]"#, "a is Member", "b is Member", "hottest 0"]);
+    assert!(start(&["drain", "b"]).end().success());
+    shows(&["a owns 12 partitions", "b is Leaving"]);
+    std::fs::write(directory.path().join("7.broken"), "").unwrap();
+    shows(&["failing 7: disk 100% full; stopped"]);
+    assert!(start(&["resume", "b"]).end().success());
+    shows(&["b is Member"]);
+}
+
 /// `601fc46` wrote this table: two members, a standby and a refused worker.
 #[test]
 fn a_stored_table_keeps_its_assignments() {
