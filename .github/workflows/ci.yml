@@ -28,10 +28,13 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # `servers` and `newest` reuse the build and the PgBouncer of `tests`.
-        parts: [tests servers newest, lints scripts, alone, oldest, outside, instructions]
+        # `releases`, `servers` and `newest` reuse the build and the PgBouncer of `tests`.
+        parts: [tests releases servers newest, lints scripts, alone, oldest, outside, instructions]
     steps:
       - uses: actions/checkout@v4
+        with:
+          # `releases` builds earlier commits.
+          fetch-depth: 0
       - run: git config --global --add safe.directory '*'
       - run: rustup component add clippy rustfmt
       - uses: mamba-org/setup-micromamba@v2
