@@ -1,5 +1,6 @@
 //! What workers tell each other through the registry. All of it is advice: only the lease table grants ownership.
 
+mod baselines;
 mod census;
 mod diagnostic;
 mod fields;
@@ -14,6 +15,7 @@ mod placer;
 mod plan;
 pub mod planner;
 mod report;
+mod streak;
 mod summary;
 
 pub use diagnostic::{ByCount, Cause, Diagnostic};
@@ -23,4 +25,5 @@ pub use part::Part;
 pub use placer::Placer;
 pub use plan::{MAX_PARTITIONS, MAX_WORKERS, Move};
 pub use report::{Failing, Unit};
+pub use streak::Streak;
 pub use summary::{PartitionLoad, Summary, WorkerLoad};

@@ -71,6 +71,7 @@ With --json:
                assignment), is_spare (more workers than partitions), leaves (shutting down), gives
                (number of partitions to release), is_silent (no request for an interval) and
                is_drained; with load balancing also weight, load and fair_share (both per second)
+               and is_slow
   failing      work that keeps failing: partition, worker, count and error
   placement    null without load balancing. by_count (null, or reason and text), hottest (partition,
                worker, load, is_too_hot) and moves (partition, from, to, ago_ms, reason, text)

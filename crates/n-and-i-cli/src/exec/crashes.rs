@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::process::ExitStatus;
 use std::time::Duration;
 
+use n_and_i::placement::Streak;
 use n_and_i::{FailureReport, Handle};
 use serde::{Deserialize, Serialize};
 
-/// The length of a run after which the library regards work as recovered.
-const RECOVERY: Duration = Duration::from_mins(1);
 /// How many of the program's earlier crashes count against a partition that the worker has just been granted.
 const MAX_INHERITED: u32 = 10;
 
@@ -79,7 +78,7 @@ impl Crashes {
         (self.count, self.error) = match event {
             RunEvent::Started => (self.count, None),
             RunEvent::Succeeded => (0, None),
-            RunEvent::Crashed { error, after } if after >= RECOVERY => (1, Some(error)),
+            RunEvent::Crashed { error, after } if after >= Streak::RECOVERY => (1, Some(error)),
             RunEvent::Crashed { error, .. } => (self.count.saturating_add(1), Some(error)),
         };
     }

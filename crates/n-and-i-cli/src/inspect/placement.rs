@@ -53,6 +53,7 @@ pub(super) struct Utilization {
     pub(super) weight: u32,
     pub(super) load: f64,
     pub(super) fair_share: f64,
+    pub(super) is_slow: bool,
 }
 
 /// A partition whose work keeps failing.
@@ -96,6 +97,16 @@ pub(super) fn findings(failing: &[Failing]) -> impl Iterator<Item = Finding> {
     })
 }
 
+/// Returns the finding for a worker that has slowed down.
+pub(super) fn slowdown(worker: &str) -> Finding {
+    Finding::new(
+        format!(
+            "{worker} has slowed down: nearly all of its loads have fallen, and those of other workers have not"
+        ),
+        "check that worker for hung work or an overloaded machine; n-and-i drain moves its partitions away",
+    )
+}
+
 impl fmt::Display for HotPartition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "partition {}: load {}", self.partition, rounded(self.load))?;
@@ -126,6 +137,9 @@ impl fmt::Display for Utilization {
         write!(f, "weight {}, load {}", self.weight, rounded(self.load))?;
         if self.fair_share > 0.0 {
             write!(f, " ({:.0} % of its fair share)", 100.0 * self.load / self.fair_share)?;
+        }
+        if self.is_slow {
+            f.write_str(", SLOW")?;
         }
         Ok(())
     }

@@ -31,6 +31,11 @@ pub enum Diagnostic {
     },
     /// This worker has replaced a damaged plan.
     ReplacedDamagedPlan,
+    /// Nearly all of this worker's loads have fallen together, and those of other workers have not. It gets no more
+    /// partitions than it would by count.
+    SlowedDown,
+    /// This worker's loads are in line with the group's again.
+    NoLongerSlow,
 }
 
 /// Why a partition moved.

@@ -4,10 +4,12 @@ mod draft;
 mod failover;
 mod mode;
 mod parts;
+mod slowdown;
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use super::baselines::Baselines;
 use super::census::Census;
 use super::header::{Header, Mode};
 use super::plan::Plan;
@@ -49,6 +51,8 @@ pub(super) fn next_plan(view: &View) -> Option<Next> {
     };
     if mode != Some(Mode::Planned) {
         plan.shares.clear();
+        plan.baselines = Baselines::default();
+        plan.incidents.trials.clear();
     } else if !census.members.is_empty() {
         assign(&census, &mut plan, &mut next);
     }
@@ -58,7 +62,9 @@ pub(super) fn next_plan(view: &View) -> Option<Next> {
 
 fn assign(census: &Census<'_>, plan: &mut Plan, next: &mut Next) {
     let mut draft = Draft::new(census);
+    slowdown::detect(census, &mut plan.baselines, &mut draft);
     next.header.is_provisional |= failover::apply(census, &mut plan.incidents, &mut draft);
+    slowdown::shed(census, &plan.baselines, &mut draft);
     let outcome = planner::plan(&draft.workers, &draft.partitions);
     let moves = draft.moves(census, &outcome);
     let loads = (0..=u16::MAX).zip(draft.partitions.iter().map(|it| it.load));

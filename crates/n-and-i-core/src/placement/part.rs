@@ -15,6 +15,8 @@ use crate::partitions::PartitionSet;
 pub struct Part {
     pub(super) partitions: PartitionSet,
     pub(super) too_hot: PartitionSet,
+    /// Whether the worker has slowed down.
+    pub(super) is_slow: bool,
     /// The partitions that arrive for another cause than membership.
     pub(super) causes: BTreeMap<Cause, PartitionSet>,
     pub(super) unit: Unit,
@@ -32,6 +34,7 @@ impl Part {
     pub fn encode(&self) -> String {
         let mut text = format!("set={}", self.partitions);
         put(&mut text, "hot", Some(&self.too_hot).filter(|set| !set.is_empty()));
+        put(&mut text, "slow", self.is_slow.then_some(1));
         let causes = self.causes.iter().map(|(cause, set)| format!("{}:{set}", cause.as_str()));
         put(&mut text, "causes", causes);
         self.unit.encode(&mut text);
@@ -45,6 +48,7 @@ impl Part {
         partitions.last().is_none_or(|last| u32::from(last) < count).then(|| Self {
             partitions,
             too_hot: get(text, "hot").and_then(|set| set.parse().ok()).unwrap_or_default(),
+            is_slow: get(text, "slow").is_some(),
             causes: list(text, "causes", |[cause, set]| Cause::parse(cause).zip(set.parse().ok())),
             unit: Unit::decode(text),
             loads: fields::get_loads(text),

@@ -102,6 +102,11 @@ impl Placer {
         &self.follower.too_hot
     }
 
+    /// Returns whether the plan says that this worker has slowed down.
+    pub const fn is_slow(&self) -> bool {
+        self.follower.is_slow
+    }
+
     /// Returns whether [`handle_sample`](Self::handle_sample) is due. Check this after each renewal.
     pub fn wants_sample(&self, now: Instant) -> bool {
         self.sampled_at
@@ -121,7 +126,7 @@ impl Placer {
         if !self.follows_plans {
             return;
         }
-        let is_failing = self.author.failing().iter().any(|it| !it.is_partial);
+        let is_failing = self.author.failing().iter().any(Failing::is_acute);
         let was_planned = self.follower.mode == Some(Mode::Planned);
         let turn = self.follower.handle_renewal(now, renewed, is_failing);
         if was_planned != (self.follower.mode == Some(Mode::Planned)) {
@@ -156,7 +161,8 @@ impl Placer {
         let time = now.saturating_duration_since(self.sampled_at.replace(now).unwrap_or(now));
         self.author.set_failures(failures);
         if self.follows_plans {
-            self.meter.add(unit, time, loads);
+            let failing = self.author.failing().iter().filter(|it| it.is_acute());
+            self.meter.add(unit, time, loads, &failing.map(|it| it.partition).collect());
         }
         self.sampled += time;
         if self.sampled + time / 2 >= self.periods.report {

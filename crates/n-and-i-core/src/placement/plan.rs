@@ -5,6 +5,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use super::baselines::Baselines;
 use super::diagnostic::Cause;
 use super::fields::{self, get, list, put, worker};
 use super::incidents::Incidents;
@@ -78,6 +79,7 @@ pub(super) struct Plan {
     /// When planning was suspended because a member did not follow its part.
     pub(super) suspended_at: Option<u64>,
     pub(super) incidents: Incidents,
+    pub(super) baselines: Baselines,
     /// The latest moves, newest first.
     pub(super) moves: Vec<Move>,
 }
@@ -96,6 +98,7 @@ impl Plan {
             unannounced: list(text, "unannounced", |[id, at]| worker(id).zip(at.parse().ok())),
             suspended_at: get(text, "suspended").and_then(|at| at.parse().ok()),
             incidents: Incidents::decode(text),
+            baselines: Baselines::decode(text),
             moves: list(text, "moves", Move::decode),
         })
     }
@@ -109,6 +112,7 @@ impl Plan {
         put(&mut text, "unannounced", self.unannounced.iter().map(|(id, at)| format!("{id}:{at}")));
         put(&mut text, "suspended", self.suspended_at);
         self.incidents.encode(&mut text);
+        self.baselines.encode(&mut text);
         put(&mut text, "moves", self.moves.iter().map(Move::encode));
         format!("{text}&sum={}", ViewVersion::of(&text))
     }

@@ -34,6 +34,15 @@ pub fn plan(workers: &[Worker], partitions: &[Partition]) -> Outcome {
     Outcome { owners, moves, too_hot: too_hot(workers, partitions) }
 }
 
+/// Returns each partition's fraction of the group's work. Idle partitions count a little, and all count the same if
+/// none has a load.
+pub(super) fn fractions(partitions: &[Partition]) -> Vec<f64> {
+    let mut costs = demand::rates(partitions);
+    demand::add_base_cost(&mut costs);
+    let total: f64 = costs.iter().sum();
+    costs.into_iter().map(|cost| cost / total).collect()
+}
+
 /// Returns the partitions whose lasting load alone exceeds the biggest worker's fair share by over 10 %, in ascending
 /// order. With fewer partitions than workers, only as many workers count as there are partitions.
 pub fn too_hot(workers: &[Worker], partitions: &[Partition]) -> Vec<usize> {

@@ -5,6 +5,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::num::NonZeroU32;
+use core::time::Duration;
 
 use super::fields::{self, get, list, put};
 use super::load::Load;
@@ -48,6 +49,11 @@ pub struct Failing {
     pub error: String,
     /// Whether the partition's other tasks are healthy, so that the partition stays with its worker.
     pub is_partial: bool,
+    /// Whether the work [runs again](super::Streak::is_running), so that the partition stays with its worker.
+    pub is_running: bool,
+    /// The time from the first failure to the third. It decides how long the work must run elsewhere to count as
+    /// recovered. A note keeps only the worker's longest, in whole seconds.
+    pub onset: Duration,
 }
 
 impl Failing {
@@ -58,13 +64,25 @@ impl Failing {
     pub fn new(partition: u16, count: u32, error: &str) -> Self {
         let kept = error.char_indices().take_while(|(at, it)| at + it.len_utf8() <= MAX_ERROR_LEN);
         let error = kept.map(|(_, it)| if it.is_control() { ' ' } else { it }).collect();
-        Self { partition, count, error, is_partial: false }
+        Self {
+            partition,
+            count,
+            error,
+            is_partial: false,
+            is_running: false,
+            onset: Duration::ZERO,
+        }
     }
 
     /// Marks the failure as [partial](Self::is_partial).
     #[must_use]
     pub fn partial(self) -> Self {
         Self { is_partial: true, ..self }
+    }
+
+    /// Returns whether the failure is a reason to move the partition.
+    pub(super) const fn is_acute(&self) -> bool {
+        !self.is_partial && !self.is_running
     }
 
     fn decode([partition, count, partial, error]: [&str; 4]) -> Option<Self> {
@@ -74,7 +92,8 @@ impl Failing {
     }
 
     fn encode(&self, has_error: bool) -> String {
-        let mut item = format!("{}:{}:{}:", self.partition, self.count, u8::from(self.is_partial));
+        // Planners of format 3 know only one reason to leave a partition where it is.
+        let mut item = format!("{}:{}:{}:", self.partition, self.count, u8::from(!self.is_acute()));
         if has_error {
             fields::escape(&self.error, &mut item);
         }
@@ -104,7 +123,7 @@ impl Report {
             unit: Unit::decode(text),
             loads: fields::get_loads(text),
             rest: get(text, "rest").and_then(fields::load),
-            failing: list(text, "failing", Failing::decode),
+            failing: decode_failing(text),
         }
     }
 
@@ -117,5 +136,26 @@ impl Report {
         put(text, "rest", self.rest.map(|load| format!("{:x}", load.to_bits())));
         let failing = self.failing.iter().enumerate();
         put(text, "failing", failing.map(|(index, it)| it.encode(index < MAX_ERRORS)));
+        let whole = || self.failing.iter().filter(|it| !it.is_partial);
+        let running: PartitionSet =
+            whole().filter(|it| it.is_running).map(|it| it.partition).collect();
+        put(text, "running", Some(running).filter(|set| !set.is_empty()));
+        put(text, "onset", whole().map(|it| it.onset.as_secs()).max().filter(|it| *it > 0));
     }
+}
+
+fn decode_failing(text: &str) -> Vec<Failing> {
+    let running: PartitionSet =
+        get(text, "running").and_then(|set| set.parse().ok()).unwrap_or_default();
+    let onset = Duration::from_secs(get(text, "onset").and_then(|it| it.parse().ok()).unwrap_or(0));
+    list(text, "failing", |words| {
+        let failing = Failing::decode(words)?;
+        let is_running = running.contains(failing.partition);
+        Some(Failing {
+            is_partial: failing.is_partial && !is_running,
+            is_running,
+            onset,
+            ..failing
+        })
+    })
 }

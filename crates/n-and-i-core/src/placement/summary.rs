@@ -44,6 +44,8 @@ pub struct WorkerLoad {
     pub fair_share: f64,
     /// The worker's part, if the group follows a plan.
     pub planned: Option<PartitionSet>,
+    /// Whether the worker [has slowed down](super::Diagnostic::SlowedDown).
+    pub is_slow: bool,
 }
 
 /// One partition in a [`Summary`].
@@ -99,6 +101,7 @@ fn workers(census: &Census<'_>, partitions: &[Partition], is_planned: bool) -> V
             load: owned.fold(0.0, |sum, it| sum + it.load.rate()),
             fair_share: if is_member { level * f64::from(worker.weight()) } else { 0.0 },
             planned: worker.part.as_ref().filter(|_| is_planned).map(|it| it.partitions.clone()),
+            is_slow: is_planned && is_member && census.plan.baselines.is_slow(worker.view.id),
         }
     };
     census.workers().map(summarize).collect()

@@ -2,7 +2,6 @@
 
 use std::fmt::{self, Display};
 
-use super::backoff::Backoff;
 use super::handle::Handle;
 use crate::ownership::{Load, Streak};
 use crate::runtime::Time;
@@ -41,9 +40,10 @@ impl FailureReport {
         self.streak.fail(self.time.now(), error.to_string());
     }
 
-    /// Reports that the work runs again. It has recovered unless it fails within a minute.
+    /// Reports that the work runs again. It has recovered unless it fails within a minute, plus twice the time that
+    /// its last failed run lasted.
     pub fn restarted(&self) {
-        self.streak.recover_at(self.time.now().saturating_add(Backoff::MAX));
+        self.streak.restart(self.time.now());
     }
 }
 

@@ -144,7 +144,7 @@ where
     while let Some(task) = PartitionTask::begin(mailbox, number, true) {
         let (began, partition) = (mailbox.time.now(), Partition::new(&task.life));
         if let Some(streak) = &streak {
-            streak.recover_at(began.saturating_add(Backoff::MAX));
+            streak.restart(began);
         }
         let work = work.clone();
         let outcome = {

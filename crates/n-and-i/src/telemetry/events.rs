@@ -91,6 +91,12 @@ impl Reporter<'_> {
             Placed::TooHot { partitions } => {
                 tracing::warn!(target: TARGET, group, %partitions, "partitions are too hot");
             }
+            Placed::SlowedDown => {
+                tracing::warn!(target: TARGET, group, worker, "worker has slowed down");
+            }
+            Placed::NoLongerSlow => {
+                tracing::info!(target: TARGET, group, worker, "worker is no longer slow");
+            }
             Placed::Planned { moves } => {
                 tracing::debug!(target: TARGET, group, moves, "plan stored");
             }

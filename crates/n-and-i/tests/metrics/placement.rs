@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use n_and_i::{MemoryRegistry, discover};
+use n_and_i::{Config, MemoryRegistry, discover};
 
 use crate::numbers::Numbers;
 use crate::support::{Driver, Time, partitioned};
@@ -27,4 +27,30 @@ fn the_load_and_the_hottest_partitions_show_until_the_worker_ends() {
     assert_eq!(totals(), [10.0, 1.0]);
     drop(driver);
     assert_eq!(totals(), [0.0, 0.0]);
+}
+
+#[test]
+fn a_worker_that_has_slowed_down_is_counted_until_it_recovers() {
+    let (numbers, time) = (Numbers::new(), Time::default());
+    let clock = time.clone();
+    let registry = MemoryRegistry::with_clock(move || clock.server());
+    let config = Config::new("feeds", Duration::from_secs(5)).unwrap().with_partitions(8).unwrap();
+    let start = || discover(registry.clone(), time.clone(), config.clone().with_load_balancing());
+    let ((first, one), (second, other)) = (start(), start());
+    let mut drivers = Driver::of(&time, async {
+        futures_util::future::join(one, other).await;
+    });
+    for (amount, slow) in [(10, 0.0), (1, 1.0), (10, 0.0)] {
+        for _second in 0..900 {
+            for partition in 0..8 {
+                first.handle().record_load(partition, amount);
+                second.handle().record_load(partition, 10);
+            }
+            numbers.during(|| drivers.run(Duration::from_secs(1)));
+        }
+        assert_eq!(
+            numbers.gauges("n_and_i_slow_workers").into_values().collect::<Vec<_>>(),
+            [slow]
+        );
+    }
 }

@@ -45,6 +45,9 @@ impl Analyzer {
         (report.placement, report.failing) = (leases.placement(), leases.failing());
         report.findings.extend(placement::findings(&report.failing));
         report.workers = leases.members();
+        let slow =
+            report.workers.iter().filter(|it| it.share.as_ref().is_some_and(|it| it.is_slow));
+        report.findings.extend(slow.map(|worker| placement::slowdown(&worker.name)));
         if size == 0 && report.workers.iter().any(|worker| worker.is_drained) {
             report
                 .notes

@@ -44,8 +44,8 @@ impl Leases {
     }
 
     pub(super) fn share_of(&self, id: WorkerId) -> Option<Utilization> {
-        let &WorkerLoad { weight, load, fair_share, .. } = self.load_of(id)?;
-        Some(Utilization { weight: weight?, load, fair_share })
+        let &WorkerLoad { weight, load, fair_share, is_slow, .. } = self.load_of(id)?;
+        Some(Utilization { weight: weight?, load, fair_share, is_slow })
     }
 
     /// Returns the partitions that the worker should own, if the group follows a plan.

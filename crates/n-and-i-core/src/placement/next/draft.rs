@@ -1,5 +1,7 @@
 //! Translates between a group and the numeric planner, which knows workers only by index.
 
+mod relocation;
+
 use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -9,7 +11,7 @@ use crate::placement::census::Census;
 use crate::placement::diagnostic::Cause;
 use crate::placement::header::Mode;
 use crate::placement::plan::{Move, Share};
-use crate::placement::planner::{Outcome, Partition, Reason, Worker};
+use crate::placement::planner::{self, Outcome, Partition, Worker};
 use crate::worker_id::WorkerId;
 
 /// The planner's input: the members in the order of the census, and then the vacancies.
@@ -19,13 +21,24 @@ pub(super) struct Draft {
     pub(super) partitions: Vec<Partition>,
     /// Each partition's owner before this plan.
     previous: Vec<Option<WorkerId>>,
+    /// Each partition's fraction of the group's work.
+    costs: Vec<f64>,
+    /// The partitions that have moved before the planner runs.
+    relocated: BTreeMap<u16, Cause>,
 }
 
 impl Draft {
     pub(super) fn new(census: &Census<'_>) -> Self {
         let partitions = census.partitions();
         let previous = vec![None; partitions.len()];
-        let mut draft = Self { ids: Vec::new(), workers: Vec::new(), partitions, previous };
+        let mut draft = Self {
+            ids: Vec::new(),
+            workers: Vec::new(),
+            costs: planner::fractions(&partitions),
+            partitions,
+            previous,
+            relocated: BTreeMap::new(),
+        };
         let shares = previous_shares(census);
         for share in &shares {
             for partition in share.partitions.iter() {
@@ -73,7 +86,9 @@ impl Draft {
         for index in departed.len()..count {
             self.add(WorkerId::from_u128(index as u128), Worker::new(weight), None);
         }
-        self.partitions.iter_mut().for_each(|it| it.is_pinned |= count > 0 && it.owner.is_some());
+        if count > 0 {
+            self.pin_all();
+        }
     }
 
     fn add(&mut self, id: WorkerId, worker: Worker, share: Option<&Share>) {
@@ -90,12 +105,13 @@ impl Draft {
 
     pub(super) fn moves(&self, census: &Census<'_>, outcome: &Outcome) -> Vec<Move> {
         let mut causes = vec![Cause::Membership; self.partitions.len()];
-        for step in &outcome.moves {
-            causes[step.partition] = match step.reason {
-                Reason::Avoided => Cause::Failure,
-                _ if step.from.is_none() || self.workers[step.to].is_new => Cause::Membership,
-                _ => Cause::Load,
-            };
+        for step in outcome.moves.iter().filter(|it| it.from.is_some()) {
+            if !self.workers[step.to].is_new {
+                causes[step.partition] = Cause::Load;
+            }
+        }
+        for (partition, cause) in &self.relocated {
+            causes[usize::from(*partition)] = *cause;
         }
         let all = (0..=u16::MAX).zip(&outcome.owners).map(|(partition, owner)| {
             let index = usize::from(partition);

@@ -29,7 +29,10 @@ pub(super) fn changed(
     let parts = census.members.iter().filter_map(|member| {
         let set = *sets.get(&member.view.id)?;
         let too_hot = too_hot.intersection(set);
-        let is_current = |stored: &Part| stored.partitions == *set && stored.too_hot == too_hot;
+        let is_slow = plan.baselines.is_slow(member.view.id);
+        let is_current = |stored: &Part| {
+            stored.partitions == *set && stored.too_hot == too_hot && stored.is_slow == is_slow
+        };
         if census.mode == Some(Mode::Planned) && member.part.as_ref().is_some_and(is_current) {
             return None;
         }
@@ -39,7 +42,8 @@ pub(super) fn changed(
         let causes =
             causes.iter().map(|(cause, affected)| (*cause, affected.intersection(&arriving)));
         let causes = causes.filter(|(_, affected)| !affected.is_empty()).collect();
-        let part = Part { partitions: set.clone(), too_hot, causes, unit: plan.unit, loads };
+        let part =
+            Part { partitions: set.clone(), too_hot, is_slow, causes, unit: plan.unit, loads };
         Some((member.view.id, part.encode()))
     });
     parts.collect()

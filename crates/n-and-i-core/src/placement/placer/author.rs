@@ -80,10 +80,10 @@ impl Author {
     pub(super) fn set_failures(&mut self, failures: impl IntoIterator<Item = Failing>) {
         let persistent = failures.into_iter().filter(|it| it.count >= Failing::PERSISTENT);
         let mut failing: Vec<_> = persistent.collect();
-        failing.sort_by_key(|it| (it.partition, it.is_partial, Reverse(it.count)));
+        failing.sort_by_key(|it| (it.partition, it.is_partial, it.is_running, Reverse(it.count)));
         failing.dedup_by_key(|it| it.partition);
         failing.truncate(MAX_FAILING);
-        let key = |it: &Failing| (it.partition, it.is_partial);
+        let key = |it: &Failing| (it.partition, it.is_partial, it.is_running);
         if failing.iter().map(key).ne(self.failing.iter().map(key)) {
             self.schedule(if self.weight.is_some() { Urgency::Loud } else { Urgency::Quiet });
         }

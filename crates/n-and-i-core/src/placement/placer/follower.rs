@@ -41,6 +41,7 @@ pub(super) struct Follower {
     pub(super) mode: Option<Mode>,
     pub(super) planned: Option<PartitionSet>,
     pub(super) too_hot: PartitionSet,
+    pub(super) is_slow: bool,
     pub(super) diagnostics: VecDeque<Diagnostic>,
 }
 
@@ -63,6 +64,7 @@ impl Follower {
             mode: None,
             planned: awaits_plan.then(PartitionSet::new),
             too_hot: PartitionSet::new(),
+            is_slow: false,
             diagnostics: VecDeque::new(),
         }
     }
@@ -177,6 +179,7 @@ impl Follower {
         (self.was_member, self.waited) = (false, Duration::ZERO);
         self.planned = self.planned.take().map(|_| PartitionSet::new());
         self.too_hot = PartitionSet::new();
+        self.is_slow = false;
     }
 
     /// The registry has accepted this worker's plan.
@@ -224,6 +227,13 @@ impl Follower {
         if !partitions.is_empty() {
             self.report(Diagnostic::TooHot { partitions });
         }
+        if mem::replace(&mut self.is_slow, part.is_slow) != part.is_slow {
+            self.report(if part.is_slow {
+                Diagnostic::SlowedDown
+            } else {
+                Diagnostic::NoLongerSlow
+            });
+        }
         (self.too_hot, self.part) = (part.too_hot.clone(), Some(part));
     }
 
@@ -242,6 +252,7 @@ impl Follower {
 
     fn share_by_count(&mut self, reason: ByCount) {
         (self.planned, self.too_hot) = (None, PartitionSet::new());
+        self.is_slow = false;
         if self.mode.replace(Mode::ByCount(reason)) != Some(Mode::ByCount(reason)) {
             self.report(Diagnostic::SharesByCount(reason));
         }

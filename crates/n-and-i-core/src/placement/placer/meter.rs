@@ -37,12 +37,14 @@ impl Meter {
         self.awaited.retain(|partition, _| part.partitions.contains(*partition));
     }
 
-    /// Adds the amounts that the owned partitions have recorded within `time`.
+    /// Adds the amounts that the owned partitions have recorded within `time`. The `failing` partitions keep their
+    /// loads, because work that fails says nothing about demand.
     pub(super) fn add(
         &mut self,
         unit: Unit,
         time: Duration,
         amounts: impl IntoIterator<Item = (u16, f64)>,
+        failing: &PartitionSet,
     ) {
         let mut before = mem::take(&mut self.owned);
         if mem::replace(&mut self.unit, unit) != unit {
@@ -50,6 +52,9 @@ impl Meter {
         }
         for (partition, amount) in amounts {
             let gauge = match before.remove(&partition) {
+                Some(it) if failing.contains(partition) => {
+                    Gauge { load: it.load, ..Gauge::default() }
+                }
                 Some(it) => Gauge { amount: it.amount + amount, time: it.time + time, ..it },
                 // The first sample covers an unknown time, and includes the backlog of the move.
                 None => Gauge { load: self.awaited(partition), ..Gauge::default() },

@@ -44,10 +44,7 @@ impl Demand {
             anticipate_hot_spots(&mut costs, &mut variances, partitions);
         }
         let average = mean(costs.iter().copied());
-        let base = if average > 0.0 { BASE_COST * average } else { 1.0 };
-        for cost in &mut costs {
-            *cost += base;
-        }
+        let base = add_base_cost(&mut costs);
         let level = fair_level(workers, partitions, &costs);
         // Cap the costs, so that one too-hot partition does not make all others look idle.
         let idle = base + IDLE * mean(costs.iter().map(|cost| (cost - base).min(level)));
@@ -61,6 +58,16 @@ pub(super) fn rates(partitions: &[Partition]) -> Vec<f64> {
     let average = mean(known_loads(partitions).map(Load::rate));
     let rate = |load: Load| if load.is_known() { load.rate() } else { average };
     partitions.iter().map(|partition| rate(partition.load)).collect()
+}
+
+/// Adds the cost that even an idle partition has, and returns it.
+pub(super) fn add_base_cost(rates: &mut [f64]) -> f64 {
+    let average = mean(rates.iter().copied());
+    let base = if average > 0.0 { BASE_COST * average } else { 1.0 };
+    for rate in rates {
+        *rate += base;
+    }
+    base
 }
 
 /// Returns the part of a load that no burst explains.

@@ -21,7 +21,7 @@ impl Worker {
         Self { weight, is_new: false, is_closed: false }
     }
 
-    pub(super) fn capacity(self) -> f64 {
+    pub(in crate::placement) fn capacity(self) -> f64 {
         f64::from(self.weight.max(1))
     }
 }

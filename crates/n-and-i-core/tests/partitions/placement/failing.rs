@@ -1,5 +1,7 @@
 //! Work that keeps failing.
 
+use std::collections::BTreeSet;
+
 use n_and_i_core::partitions::PartitionSet;
 use n_and_i_core::placement::Cause;
 
@@ -9,26 +11,77 @@ fn three(partitions: usize, weight: u32) -> Group {
     Group::new(vec![1.0; partitions]).settle(&[weight; 3], 100.0)
 }
 
+/// Runs until the first worker's number of partitions changes. Returns the seconds that took, and the new number.
+fn next_change(group: &mut Group) -> (u32, u32) {
+    let before = group.counts()[0];
+    let seconds = (1..10_000).find(|_| {
+        group.run(1.0);
+        group.counts()[0] != before
+    });
+    group.run(1.0);
+    (seconds.expect("the number changes") + 1, group.counts()[0])
+}
+
 #[test]
-fn a_broken_worker_is_tried_ever_less_often_and_gets_work_once_it_recovers() {
-    let mut group = three(12, 1);
-    group.workers[0].broken = PartitionSet::all(12);
-    group.run(25.0);
-    assert_eq!(group.counts(), [0, 6, 6]);
+fn a_broken_worker_loses_its_work_in_growing_batches_within_a_minute() {
+    let mut group = three(219, 1);
+    group.workers[0].broken = PartitionSet::all(219);
+    let changes = [(); 3].map(|()| next_change(&mut group));
+    assert_eq!(changes.map(|(_, count)| count), [72, 64, 0]);
+    assert!(changes.iter().map(|(seconds, _)| seconds).sum::<u32>() <= 60, "{changes:?}");
     assert_eq!(group.summary().moves[0].cause, Cause::Failure);
-    for minutes in [4, 8, 16] {
-        let idle = (0..400).take_while(|_| {
-            group.run(5.0);
-            group.counts()[0] == 0
-        });
-        assert_eq!((idle.count() + 5) / 12, minutes);
-        if minutes == 16 {
-            group.workers[0].broken = PartitionSet::new();
-        }
-        group.run(25.0);
+}
+
+#[test]
+fn a_broken_worker_is_probed_ever_less_often_and_gets_work_in_steps_once_it_recovers() {
+    let mut group = three(24, 1);
+    group.workers[0].broken = PartitionSet::all(24);
+    group.run(40.0);
+    assert_eq!(group.counts(), [0, 12, 12]);
+    for minutes in [2, 4, 8, 16, 16] {
+        let (seconds, count) = next_change(&mut group);
+        assert_eq!((seconds / 60, count), (minutes, 1));
+        let (seconds, count) = next_change(&mut group);
+        assert!(seconds <= 8 && count == 0, "{seconds} s, {count} partitions");
     }
-    group.run(300.0);
-    assert_eq!(group.counts(), [4; 3]);
+    group.workers[0].broken = PartitionSet::new();
+    assert_eq!([(); 3].map(|()| next_change(&mut group).1), [1, 5, 8]);
+    assert_eq!(group.counts(), [8; 3]);
+}
+
+#[test]
+fn a_worker_that_is_left_with_a_bad_partition_gets_its_share_back() {
+    let mut group = three(24, 1);
+    let bad = group.workers[0].owned.highest(1);
+    group.workers.iter_mut().for_each(|it| it.broken = bad.clone());
+    group.workers[0].broken = PartitionSet::all(24);
+    group.run(60.0);
+    assert_eq!(group.workers[0].owned, bad);
+    group.workers[0].broken = bad;
+    group.run(400.0);
+    assert_eq!(group.counts(), [8; 3]);
+}
+
+#[test]
+fn one_partition_that_fails_on_one_worker_does_not_close_that_worker_for_good() {
+    let mut group = three(48, 1);
+    group.workers[0].broken = group.workers[0].owned.lowest(1);
+    group.run(900.0);
+    assert_eq!(group.summary().failing, []);
+    group.workers.pop();
+    group.run(60.0);
+    assert!(group.counts()[0] >= 22, "{:?}", group.counts());
+}
+
+#[test]
+fn a_worker_with_a_long_known_bad_partition_is_evacuated_at_once_when_it_breaks() {
+    let mut group = three(24, 1);
+    let bad = group.workers[0].owned.lowest(1);
+    group.workers.iter_mut().for_each(|it| it.broken = bad.clone());
+    group.run(1_800.0);
+    group.workers[0].broken = PartitionSet::all(24);
+    group.run(90.0);
+    assert_eq!(group.workers[0].owned, bad);
 }
 
 #[test]
@@ -58,21 +111,25 @@ fn a_broken_worker_loses_its_work_although_something_fails_on_every_worker() {
     let mut group = three(24, 1);
     group.workers.iter_mut().for_each(|it| it.broken = it.owned.lowest(1));
     group.workers[0].broken = PartitionSet::all(24);
-    group.run(25.0);
+    group.run(60.0);
     assert_eq!(group.counts(), [0, 12, 12]);
 }
 
 #[test]
-fn a_partition_that_fails_everywhere_tries_each_worker_once() {
+fn a_partition_that_fails_everywhere_tries_each_worker_ever_less_often_and_always_returns() {
     for partitions in [1, 12] {
         let mut group = three(partitions, 1);
+        let owned = |group: &Group| group.workers.iter().map(|it| it.owned.clone()).collect();
+        let before: Vec<_> = owned(&group);
         group.workers.iter_mut().for_each(|it| it.broken = PartitionSet::all(1));
-        group.run(200.0);
-        let (moves, summary) = (group.tally.moves, group.summary());
-        assert_eq!(summary.moves.iter().filter(|it| it.cause == Cause::Failure).count(), 2);
-        group.run(3_000.0);
-        assert_eq!(group.tally.moves, moves);
-        group.assert_all_owned();
+        group.run(90.0);
+        let moves = group.summary().moves;
+        let tried = moves.iter().filter(|it| it.cause == Cause::Failure).map(|it| it.to);
+        assert_eq!(tried.collect::<BTreeSet<_>>().len(), 3);
+        group.run(3_510.0);
+        assert_eq!((group.tally.moves, owned(&group)), (10, before.clone()));
+        group.run(3_600.0);
+        assert_eq!((group.tally.moves, owned(&group)), (12, before));
     }
 }
 
@@ -86,7 +143,7 @@ fn a_singleton_needs_no_plan_until_it_fails_and_then_moves_for_good() {
         group.run(seconds);
         assert_eq!((group.tally.moves, group.summary().failing), (1, vec![]));
     }
-    // A quarantined worker is better than none.
+    // A worker on probation is better than none.
     group.workers.retain(|it| !it.broken.is_empty());
     group.run(15.0);
     group.assert_all_owned();

@@ -22,6 +22,9 @@ pub(super) struct Worker {
     pub(super) owned: PartitionSet,
     /// The partitions whose work fails on this worker.
     pub(super) broken: PartitionSet,
+    /// The fraction of its load that the worker gets done, and records.
+    pub(super) speed: f64,
+    pub(super) unit: Unit,
     /// Whether the worker's view requests fail.
     pub(super) is_blind: bool,
     pub(super) view_request: Option<ViewRequest>,
@@ -92,6 +95,8 @@ impl Group {
             placer: Placer::new(id, terms, None, NonZeroU32::new(weight)),
             owned: PartitionSet::new(),
             broken: PartitionSet::new(),
+            speed: 1.0,
+            unit: Unit::Recorded,
             is_blind: false,
             view_request: None,
             request: None,
@@ -220,11 +225,13 @@ impl Worker {
     fn sample(&mut self, now: Instant, loads: &[f64]) {
         if self.placer.wants_sample(now) {
             let time = now.saturating_duration_since(std::mem::replace(&mut self.sampled_at, now));
-            let amounts =
-                self.owned.iter().map(|it| (it, loads[usize::from(it)] * time.as_secs_f64()));
+            let amounts = self
+                .owned
+                .iter()
+                .map(|it| (it, loads[usize::from(it)] * self.speed * time.as_secs_f64()));
             let broken = self.owned.intersection(&self.broken);
             let failures = broken.iter().map(|it| Failing::new(it, 3, "disk: 100%;\nfull & hot"));
-            self.placer.handle_sample(now, Unit::Recorded, amounts, failures);
+            self.placer.handle_sample(now, self.unit, amounts, failures);
         }
     }
 

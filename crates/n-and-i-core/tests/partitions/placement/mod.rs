@@ -4,3 +4,4 @@ mod events;
 mod failing;
 mod faults;
 mod group;
+mod slowdown;

@@ -15,6 +15,7 @@ const HOT_PARTITION: &str = "n_and_i_hot_partition";
 const HOT_LOAD: &str = "n_and_i_hot_partition_load";
 const TOO_HOT: &str = "n_and_i_too_hot_partitions";
 const PLANNED: &str = "n_and_i_following_plan";
+const SLOW: &str = "n_and_i_slow_workers";
 const MOVES: &str = "n_and_i_moves_total";
 
 const RANKS: [&str; 3] = ["1", "2", "3"];
@@ -29,6 +30,7 @@ fn describe() {
     describe_gauge!(HOT_LOAD, "Smoothed load per second of a worker's hottest partitions.");
     describe_gauge!(TOO_HOT, Unit::Count, "Partitions whose load exceeds any worker's fair share.");
     describe_gauge!(PLANNED, Unit::Count, "Workers of this process that follow a plan.");
+    describe_gauge!(SLOW, Unit::Count, "Workers of this process that have slowed down.");
     describe_counter!(MOVES, Unit::Count, "Partitions that a plan moved here, by reason.");
 }
 
@@ -36,6 +38,7 @@ pub(crate) struct PlacementMeter {
     load: Contribution,
     too_hot: Contribution,
     planned: Contribution,
+    slow: Contribution,
     /// The partition and its load, for each rank.
     hottest: [(Gauge, Gauge); RANKS.len()],
     moves: [(Cause, Counter); CAUSES.len()],
@@ -56,6 +59,7 @@ impl PlacementMeter {
             load: summed(LOAD),
             too_hot: summed(TOO_HOT),
             planned: summed(PLANNED),
+            slow: summed(SLOW),
             hottest: RANKS.map(|rank| (ranked(HOT_PARTITION, rank), ranked(HOT_LOAD, rank))),
             moves: CAUSES.map(|cause| (cause, moves(cause.as_str()))),
         };
@@ -67,6 +71,7 @@ impl PlacementMeter {
         self.load.set(placer.load());
         self.too_hot.set(placer.too_hot().len().amount());
         self.planned.set(placer.planned().is_some().into());
+        self.slow.set(placer.is_slow().into());
         let mut hottest: Vec<(u16, f64)> = Vec::new();
         for (partition, load) in placer.loads().filter(|&(_, load)| load > 0.0) {
             hottest.insert(hottest.partition_point(|&(_, other)| other >= load), (partition, load));

@@ -1,0 +1,64 @@
+//! The plan's memory of what the loads used to be, and of the workers whose loads have fallen together.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::fields::{get, list, put, worker};
+use crate::worker_id::WorkerId;
+
+/// Times are in microseconds on the registry's clock.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Baselines {
+    /// Each partition's average load over the last hours, or zero before its first load.
+    pub(super) rates: Vec<f32>,
+    pub(super) started_at: u64,
+    pub(super) updated_at: u64,
+    pub(super) slowdowns: BTreeMap<WorkerId, Slowdown>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Slowdown {
+    pub(super) since: u64,
+    /// The latest time at which the loads were low.
+    pub(super) seen_at: u64,
+    /// Whether the fall has been deep and lasting enough to tell the operator.
+    pub(super) is_reported: bool,
+}
+
+impl Baselines {
+    pub(super) fn is_slow(&self, worker: WorkerId) -> bool {
+        self.slowdowns.get(&worker).is_some_and(|it| it.is_reported)
+    }
+
+    pub(super) fn decode(text: &str) -> Self {
+        let time = |name| get(text, name).and_then(|at| at.parse().ok()).unwrap_or(0);
+        Self {
+            rates: list(text, "baselines", |[bits]| {
+                let rate = u32::from_str_radix(bits, 16).map(f32::from_bits).ok();
+                Some(rate.filter(|it| it.is_normal() && *it > 0.0).unwrap_or(0.0))
+            }),
+            started_at: time("baselines_since"),
+            updated_at: time("baselines_at"),
+            slowdowns: list(text, "slow", |[id, since, seen_at, reported]| {
+                let (since, seen_at) = (since.parse().ok()?, seen_at.parse().ok()?);
+                Some((worker(id)?, Slowdown { since, seen_at, is_reported: reported == "1" }))
+            }),
+        }
+    }
+
+    pub(super) fn encode(&self, text: &mut String) {
+        if self.rates.is_empty() {
+            return;
+        }
+        put(text, "baselines", self.rates.iter().map(|rate| format!("{:x}", rate.to_bits())));
+        put(text, "baselines_since", [self.started_at]);
+        put(text, "baselines_at", [self.updated_at]);
+        let slowdowns = self.slowdowns.iter();
+        let items = slowdowns.map(|(id, it)| {
+            format!("{id}:{}:{}:{}", it.since, it.seen_at, u8::from(it.is_reported))
+        });
+        put(text, "slow", items);
+    }
+}

@@ -1,0 +1,107 @@
+//! Questions about a draft, and moves that are decided before the planner runs.
+
+use alloc::vec;
+use alloc::vec::Vec;
+
+use super::Draft;
+use crate::partitions::PartitionSet;
+use crate::placement::diagnostic::Cause;
+
+impl Draft {
+    pub(crate) fn owner(&self, partition: u16) -> Option<usize> {
+        self.partitions.get(usize::from(partition))?.owner
+    }
+
+    /// Returns the partition's fraction of the group's work.
+    pub(crate) fn cost(&self, partition: u16) -> f64 {
+        self.costs.get(usize::from(partition)).copied().unwrap_or(0.0)
+    }
+
+    pub(crate) fn heaviest_first(&self, partitions: &PartitionSet) -> Vec<u16> {
+        let mut sorted: Vec<_> = partitions.iter().collect();
+        sorted.sort_by(|a, b| self.cost(*b).total_cmp(&self.cost(*a)));
+        sorted
+    }
+
+    pub(crate) fn has_new_worker(&self) -> bool {
+        self.workers.iter().any(|worker| worker.is_new)
+    }
+
+    /// Returns how many partitions each worker has.
+    pub(crate) fn counts(&self) -> Vec<usize> {
+        let mut counts = vec![0; self.workers.len()];
+        self.partitions.iter().filter_map(|it| it.owner).for_each(|owner| counts[owner] += 1);
+        counts
+    }
+
+    /// Returns how many partitions a worker would have by count and weight, rounded up.
+    pub(crate) fn fair_count(&self, worker: usize) -> usize {
+        let weight = |index: usize| u64::from(self.workers[index].weight.max(1));
+        let total = (0..self.workers.len()).map(weight).sum();
+        let count = (self.partitions.len() as u64 * weight(worker)).div_ceil(total);
+        usize::try_from(count).unwrap_or(usize::MAX)
+    }
+
+    /// Returns the fraction of the group's work that a worker should have.
+    pub(crate) fn fair_share(&self, worker: usize) -> f64 {
+        self.workers[worker].capacity() / self.workers.iter().map(|it| it.capacity()).sum::<f64>()
+    }
+
+    /// Returns the fraction of the group's work that a worker lacks for its fair share.
+    pub(crate) fn shortfall(&self, worker: usize) -> f64 {
+        self.fair_share(worker) - self.carried()[worker]
+    }
+
+    /// Puts open workers before closed ones, and then the least busy first.
+    pub(crate) fn sort_by_preference(&self, workers: &mut [usize]) {
+        let carried = self.carried();
+        workers.sort_by_key(|&index| {
+            let worker = self.workers[index];
+            (worker.is_closed, (carried[index] / worker.capacity()).to_bits())
+        });
+    }
+
+    /// Returns a new owner for each partition: the least busy of the `targets`, and an open one if there is any.
+    pub(crate) fn distribute(&self, partitions: &[u16], targets: &[usize]) -> Vec<(u16, usize)> {
+        let mut carried = self.carried();
+        let moves = partitions.iter().filter_map(|&partition| {
+            let cost = self.cost(partition);
+            let target = targets.iter().copied().min_by_key(|&index| {
+                let worker = self.workers[index];
+                (worker.is_closed, ((carried[index] + cost) / worker.capacity()).to_bits())
+            })?;
+            carried[target] += cost;
+            Some((partition, target))
+        });
+        moves.collect()
+    }
+
+    /// Moves a partition, and keeps the planner from moving it again.
+    pub(crate) fn relocate(&mut self, partition: u16, to: usize, cause: Cause) {
+        if let Some(entry) = self.partitions.get_mut(usize::from(partition)) {
+            entry.owner = Some(to);
+            entry.is_pinned = true;
+            self.relocated.insert(partition, cause);
+        }
+    }
+
+    pub(crate) fn pin(&mut self, partition: u16) {
+        if let Some(entry) = self.partitions.get_mut(usize::from(partition)) {
+            entry.is_pinned |= entry.owner.is_some();
+        }
+    }
+
+    /// Leaves the planner only the partitions that have no owner.
+    pub(crate) fn pin_all(&mut self) {
+        self.partitions.iter_mut().for_each(|it| it.is_pinned |= it.owner.is_some());
+    }
+
+    /// Returns each worker's fraction of the group's work.
+    fn carried(&self) -> Vec<f64> {
+        let mut carried = vec![0.0; self.workers.len()];
+        for (partition, cost) in self.partitions.iter().zip(&self.costs) {
+            partition.owner.inspect(|owner| carried[*owner] += cost);
+        }
+        carried
+    }
+}

@@ -1,0 +1,72 @@
+//! What the members' notes say about failing work.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::partitions::PartitionSet;
+use crate::placement::census::Census;
+use crate::placement::next::draft::Draft;
+use crate::placement::report::MAX_FAILING;
+use crate::worker_id::WorkerId;
+
+pub(super) struct Evidence {
+    pub(super) indices: BTreeMap<WorkerId, usize>,
+    pub(super) members: Vec<Health>,
+}
+
+/// The state of the partitions that a member owns and is planned to keep.
+pub(super) struct Health {
+    pub(super) id: WorkerId,
+    /// The partitions whose work fails now. Only these may move.
+    pub(super) failing: PartitionSet,
+    /// The same, and the partitions whose work has restarted but not yet recovered.
+    pub(super) unhealthy: PartitionSet,
+    /// How long the slowest of these failures took to become persistent.
+    pub(super) onset: Duration,
+    /// How many failing partitions the member could report.
+    reportable: usize,
+    is_silent: bool,
+}
+
+impl Health {
+    /// Returns whether work fails now, and the worker is not recovering anyway. Restarts are staggered, so after a
+    /// blip some work waits for its turn while most runs again.
+    pub(super) fn needs_help(&self) -> bool {
+        2 * self.failing.len() > self.unhealthy.len()
+    }
+}
+
+impl Evidence {
+    pub(super) fn new(census: &Census<'_>, draft: &Draft) -> Self {
+        let members = census.members.iter().enumerate().map(|(index, member)| {
+            let failures = || {
+                let whole = member.failing().filter(|it| !it.is_partial);
+                whole.filter(move |it| draft.owner(it.partition) == Some(index))
+            };
+            Health {
+                id: member.view.id,
+                failing: failures().filter(|it| !it.is_running).map(|it| it.partition).collect(),
+                unhealthy: failures().map(|it| it.partition).collect(),
+                onset: failures().map(|it| it.onset).max().unwrap_or_default(),
+                reportable: (member.view.partitions.len() as usize).clamp(1, MAX_FAILING),
+                is_silent: member.view.is_silent,
+            }
+        });
+        let indices = census.members.iter().map(|it| it.view.id).zip(0..).collect();
+        Self { indices, members: members.collect() }
+    }
+
+    /// Returns the members on which less than half as much of the work fails as on `suspect`. In a shared outage
+    /// there are none. A silent member's note may be outdated, so it takes no part.
+    pub(super) fn healthier_than(&self, suspect: usize) -> Vec<usize> {
+        let own = &self.members[suspect];
+        let is_healthier = |index: &usize| {
+            let other = &self.members[*index];
+            let failing = own.failing.len() as usize * other.reportable;
+            let unhealthy = other.unhealthy.len() as usize * own.reportable;
+            2 * unhealthy < failing && !other.is_silent && !own.is_silent
+        };
+        (0..self.members.len()).filter(is_healthier).collect()
+    }
+}

@@ -1,0 +1,154 @@
+//! Keeps a slow worker from looking idle. `docs/internals/placement.md` has the rules.
+//!
+//! Work that records what it has done records less on a slow worker, and balancing would answer with more work. But
+//! demand falls partition by partition, or everywhere. So if nearly all loads of one worker fall together, the worker
+//! gets no more than it would by count.
+
+mod trend;
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::draft::Draft;
+use crate::placement::baselines::{Baselines, Slowdown};
+use crate::placement::census::Census;
+use crate::placement::diagnostic::Cause;
+use crate::placement::load::Load;
+use crate::placement::periods::{Periods, elapsed};
+use crate::placement::report::Unit;
+use crate::worker_id::WorkerId;
+use trend::{Trend, Trends};
+
+/// A slowdown begins below the first of these fractions of the other workers' trend, and ends above the second.
+const BEGINS: f64 = 0.85;
+const ENDS: f64 = 0.95;
+/// A milder slowdown protects the worker, but is not worth an operator's attention.
+const IS_REPORTED: f64 = 0.7;
+/// Workers report at different times, so a fall everywhere looks like a slowdown for a period.
+const CONFIRMING_PERIODS: u32 = 3;
+/// The time constant of the baselines. It is long enough to notice a decline of 1 % a minute.
+const MEMORY: Duration = Duration::from_secs(3 * 3_600);
+
+/// Updates the baselines. Closes the slow members, and gives their partitions their earlier loads.
+pub(super) fn detect(census: &Census<'_>, baselines: &mut Baselines, draft: &mut Draft) {
+    let now = census.view.at.as_micros();
+    if census.unit != Unit::Recorded {
+        *baselines = Baselines::default();
+        return;
+    }
+    if baselines.rates.len() != draft.partitions.len() {
+        let rates = alloc::vec![0.0; draft.partitions.len()];
+        *baselines = Baselines { rates, started_at: now, updated_at: now, slowdowns: [].into() };
+    }
+    let trends = Trends::new(census.members.len(), &draft.partitions, &baselines.rates);
+    baselines.slowdowns = slowdowns(census, baselines, &trends);
+    let earlier = baselines.rates.clone();
+    update(census, baselines, draft, &trends);
+
+    let counts = draft.counts();
+    let is_slow = |member| is_slow(census, &baselines.slowdowns, member);
+    for member in (0..census.members.len()).filter(|it| is_slow(*it)) {
+        // Below its share by count it may still grow, so that a fall in demand that was mistaken is found out.
+        draft.workers[member].is_closed |= counts[member] >= draft.fair_count(member);
+    }
+    for (partition, rate) in draft.partitions.iter_mut().zip(earlier) {
+        let expected = f64::from(rate) * trends.floor;
+        if partition.owner.is_some_and(is_slow) && expected > partition.load.rate() {
+            partition.load = Load::steady(expected);
+        }
+    }
+}
+
+fn slowdowns(
+    census: &Census<'_>,
+    baselines: &Baselines,
+    trends: &Trends,
+) -> BTreeMap<WorkerId, Slowdown> {
+    let now = census.view.at.as_micros();
+    let slow = census.members.iter().zip(&trends.members).filter_map(|(member, trend)| {
+        let Trend { high, is_significant, is_certain, .. } = (*trend)?;
+        let mut slowdown = match baselines.slowdowns.get(&member.view.id).copied() {
+            Some(known) if high < ENDS * trends.floor => Slowdown { seen_at: now, ..known },
+            // The smoothed loads of a worker that has recovered are still rising.
+            Some(known)
+                if is_lasting(census, known)
+                    && elapsed(known.seen_at, now) < confirmation(census) =>
+            {
+                known
+            }
+            None if is_significant && high < BEGINS * trends.floor => {
+                Slowdown { since: now, seen_at: now, is_reported: false }
+            }
+            _ => return None,
+        };
+        slowdown.is_reported |=
+            is_certain && is_lasting(census, slowdown) && high < IS_REPORTED * trends.floor;
+        Some((member.view.id, slowdown))
+    });
+    slow.collect()
+}
+
+fn is_slow(census: &Census<'_>, slowdowns: &BTreeMap<WorkerId, Slowdown>, member: usize) -> bool {
+    census.members.get(member).is_some_and(|it| slowdowns.contains_key(&it.view.id))
+}
+
+fn is_lasting(census: &Census<'_>, slowdown: Slowdown) -> bool {
+    elapsed(slowdown.since, slowdown.seen_at) >= confirmation(census)
+}
+
+fn confirmation(census: &Census<'_>) -> Duration {
+    CONFIRMING_PERIODS * Periods::new(census.view.terms).report
+}
+
+/// Moves each baseline towards its partition's load, about once per period.
+#[expect(clippy::cast_possible_truncation, reason = "a load is an `f32`")]
+fn update(census: &Census<'_>, baselines: &mut Baselines, draft: &Draft, trends: &Trends) {
+    let now = census.view.at.as_micros();
+    let step = elapsed(baselines.updated_at, now);
+    if step < Periods::new(census.view.terms).report {
+        return;
+    }
+    baselines.updated_at = now;
+    let age = elapsed(baselines.started_at, now).min(MEMORY);
+    for (baseline, partition) in baselines.rates.iter_mut().zip(&draft.partitions) {
+        // Loads that rise together show a cold cache, or the time that a slow worker spends. Their return to normal
+        // must not look like a slowdown.
+        let trend = partition.owner.and_then(|owner| *trends.members.get(owner)?);
+        let has_risen = trend.is_some_and(|it| BEGINS * it.low > trends.ceiling);
+        // A young baseline is the mean of all loads so far, except where it is the evidence of a slowdown.
+        let is_slow = partition.owner.is_some_and(|it| is_slow(census, &baselines.slowdowns, it));
+        let gain = step.div_duration_f64(if is_slow { MEMORY } else { age }.max(step));
+        let (before, load) = (f64::from(*baseline), partition.load.rate());
+        if before <= 0.0 {
+            *baseline = load as f32;
+        } else if partition.load.is_known() && !has_risen {
+            *baseline = (before + gain * (load - before)) as f32;
+        }
+    }
+}
+
+/// Moves the partitions that a slow member has beyond its share by count.
+///
+/// The lowest baselines go first: those partitions may never have run at full speed, and the others are the evidence
+/// of the slowdown.
+pub(super) fn shed(census: &Census<'_>, baselines: &Baselines, draft: &mut Draft) {
+    let slowdown = |member: usize| baselines.slowdowns.get(&census.members[member].view.id);
+    let (slow, mut targets): (Vec<_>, Vec<_>) =
+        (0..census.members.len()).partition(|member| slowdown(*member).is_some());
+    targets.retain(|member| !draft.workers[*member].is_closed);
+    for member in slow {
+        if !slowdown(member).is_some_and(|it| is_lasting(census, *it)) {
+            continue;
+        }
+        let excess = draft.counts()[member].saturating_sub(draft.fair_count(member));
+        let entries = (0..=u16::MAX).zip(&draft.partitions);
+        let movable = entries.filter(|(_, it)| it.owner == Some(member) && !it.is_pinned);
+        let mut surplus: Vec<_> = movable.map(|(partition, _)| partition).collect();
+        surplus.sort_by_key(|partition| baselines.rates[usize::from(*partition)].to_bits());
+        surplus.truncate(excess);
+        for (partition, to) in draft.distribute(&surplus, &targets) {
+            draft.relocate(partition, to, Cause::Load);
+        }
+    }
+}

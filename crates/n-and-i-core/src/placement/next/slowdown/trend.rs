@@ -1,0 +1,86 @@
+//! Compares each member's loads with their baselines.
+//!
+//! Only quantiles of the ratios are compared, so the test needs no model of the noise: the more the loads vary, the
+//! deeper a fall must be to stand out.
+
+use alloc::vec;
+use alloc::vec::Vec;
+
+use crate::placement::planner::Partition;
+
+/// The part of a member's ratios at each end that does not count.
+const OUTLIERS: f64 = 0.2;
+/// How many typical partitions it takes to show a trend, and to be sure enough to tell an operator.
+const SIGNIFICANT: f64 = 2.5;
+const CERTAIN: f64 = 3.5;
+/// Lower ratios count as this one, because they only tell how long ago a load has ended.
+const LOWEST_RATIO: f64 = 0.01;
+
+pub(super) struct Trends {
+    /// `None` for a member without any baseline.
+    pub(super) members: Vec<Option<Trend>>,
+    /// The highest `low` of any member, and at most one. Below that, a member has fallen behind the group.
+    pub(super) floor: f64,
+    /// The lowest `high` of any member, and at least one.
+    pub(super) ceiling: f64,
+}
+
+/// The range that holds most of a member's ratios of load to baseline.
+#[derive(Clone, Copy)]
+pub(super) struct Trend {
+    pub(super) low: f64,
+    pub(super) high: f64,
+    pub(super) is_significant: bool,
+    pub(super) is_certain: bool,
+}
+
+#[derive(Clone)]
+struct Sample {
+    ratio: f64,
+    /// At most one, so that neither a hot partition nor many idle ones speak for a member.
+    weight: f64,
+}
+
+impl Trends {
+    pub(super) fn new(members: usize, partitions: &[Partition], baselines: &[f32]) -> Self {
+        let mut busy: Vec<_> = baselines.iter().copied().filter(|rate| *rate > 0.0).collect();
+        busy.sort_unstable_by(f32::total_cmp);
+        let typical = busy.get(busy.len() / 2).copied().unwrap_or(1.0);
+        let mut samples: Vec<Vec<Sample>> = vec![Vec::new(); members];
+        for (partition, &baseline) in partitions.iter().zip(baselines) {
+            let own = partition.owner.and_then(|owner| samples.get_mut(owner));
+            if let Some(own) = own.filter(|_| baseline > 0.0 && partition.load.is_known()) {
+                let ratio = (partition.load.rate() / f64::from(baseline)).max(LOWEST_RATIO);
+                own.push(Sample { ratio, weight: f64::from(baseline / typical).min(1.0) });
+            }
+        }
+        let members: Vec<_> = samples.into_iter().map(Trend::of).collect();
+        let significant = || members.iter().flatten().filter(|it| it.is_significant);
+        let floor = significant().map(|it| it.low).fold(0.0, f64::max).min(1.0);
+        let ceiling = significant().map(|it| it.high).fold(f64::INFINITY, f64::min).max(1.0);
+        Self { members, floor, ceiling }
+    }
+}
+
+impl Trend {
+    fn of(mut samples: Vec<Sample>) -> Option<Self> {
+        samples.sort_unstable_by(|a, b| a.ratio.total_cmp(&b.ratio));
+        let total: f64 = samples.iter().map(|it| it.weight).sum();
+        Some(Self {
+            low: first_beyond(samples.iter(), OUTLIERS * total)?,
+            high: first_beyond(samples.iter().rev(), OUTLIERS * total)?,
+            is_significant: total >= SIGNIFICANT,
+            is_certain: total >= CERTAIN,
+        })
+    }
+}
+
+/// Returns the ratio at which the samples' weights add up to more than `skipped`.
+fn first_beyond<'a>(mut samples: impl Iterator<Item = &'a Sample>, skipped: f64) -> Option<f64> {
+    let mut sum = 0.0;
+    let sample = samples.find(|sample| {
+        sum += sample.weight;
+        sum > skipped
+    });
+    sample.map(|it| it.ratio)
+}

@@ -1,0 +1,119 @@
+//! The consecutive failures of one piece of restarted work.
+
+use core::time::Duration;
+
+use super::report::Failing;
+use crate::time::Instant;
+
+/// A run that lasts longer than this was healthy, however it ends.
+const LONGEST_FAILED_RUN: Duration = Duration::from_secs(360);
+/// How much longer than twice its last failed run a restarted run must last to count as running.
+const MARGIN: Duration = Duration::from_secs(2);
+
+/// Counts the consecutive failures of a partition or task, and decides when the work has recovered.
+///
+/// Work may fail slowly, as with a timeout. So a restarted run is measured against the last failed one.
+///
+/// ```
+/// use core::time::Duration;
+/// use n_and_i_core::Instant;
+/// use n_and_i_core::placement::Streak;
+///
+/// let at = |seconds| Instant::ORIGIN.saturating_add(Duration::from_secs(seconds));
+/// let mut streak = Streak::default();
+/// streak.handle_failure(at(0));
+/// streak.handle_restart(at(1));
+/// assert!(!streak.is_running(at(2)) && streak.is_running(at(4)));
+/// assert_eq!((streak.count(at(4)), streak.count(at(61))), (1, 0));
+/// ```
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Streak {
+    count: u32,
+    began: Instant,
+    onset: Duration,
+    last_run: Duration,
+    restarted_at: Option<Instant>,
+}
+
+impl Streak {
+    /// Work that fails at once has recovered when it runs for this long.
+    pub const RECOVERY: Duration = Duration::from_secs(60);
+
+    /// Counts a failure.
+    pub fn handle_failure(&mut self, now: Instant) {
+        self.count = self.count(now).saturating_add(1);
+        if self.count == 1 {
+            self.began = now;
+        }
+        if self.count <= Failing::PERSISTENT {
+            self.onset = now.saturating_duration_since(self.began);
+        }
+        let run = self.run(now);
+        self.last_run = if run <= LONGEST_FAILED_RUN { run } else { Duration::ZERO };
+        self.restarted_at = None;
+    }
+
+    /// Notes that the work runs again.
+    pub fn handle_restart(&mut self, now: Instant) {
+        self.restarted_at.get_or_insert(now);
+    }
+
+    /// Returns the number of consecutive failures. It is zero once the work has run for a minute plus twice its last
+    /// failed run.
+    pub fn count(&self, now: Instant) -> u32 {
+        if self.run(now) < Self::RECOVERY + 2 * self.last_run { self.count } else { 0 }
+    }
+
+    /// Returns whether an operator should see the failure: for a minute, or while the work keeps failing.
+    pub fn is_notable(&self, now: Instant) -> bool {
+        let least = if self.run(now) < Self::RECOVERY { 1 } else { Failing::PERSISTENT };
+        self.count(now) >= least
+    }
+
+    /// Returns whether the restarted work has outlasted its failed runs, so that a move would only interrupt it.
+    pub fn is_running(&self, now: Instant) -> bool {
+        self.run(now) > 2 * self.last_run + MARGIN
+    }
+
+    /// Returns the time from the first failure to the third.
+    pub const fn onset(&self) -> Duration {
+        self.onset
+    }
+
+    fn run(&self, now: Instant) -> Duration {
+        self.restarted_at.map_or(Duration::ZERO, |start| now.saturating_duration_since(start))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the streak after five runs of this length, and the time of its last restart.
+    fn after_runs_of(seconds: u64) -> (Streak, Instant) {
+        let (mut streak, mut now) = (Streak::default(), Instant::ORIGIN);
+        for _ in 0..5 {
+            now = now.saturating_add(Duration::from_secs(seconds));
+            streak.handle_failure(now);
+            streak.handle_restart(now);
+        }
+        (streak, now)
+    }
+
+    #[test]
+    fn slow_failures_add_up_and_rare_ones_do_not() {
+        for (seconds, count) in [(1, 5), (59, 5), (70, 4), (360, 4), (361, 1), (86_400, 1)] {
+            let (streak, now) = after_runs_of(seconds);
+            assert_eq!(streak.count(now), count, "{seconds}");
+        }
+    }
+
+    #[test]
+    fn recovery_is_measured_against_the_last_failed_run() {
+        let (streak, restart) = after_runs_of(70);
+        let at = |seconds| restart.saturating_add(Duration::from_secs(seconds));
+        assert_eq!(streak.onset(), Duration::from_secs(140));
+        assert!(!streak.is_running(at(142)) && streak.is_running(at(143)));
+        assert!(streak.is_notable(at(199)) && !streak.is_notable(at(200)));
+    }
+}

@@ -1,0 +1,80 @@
+//! Workers whose loads fall.
+
+use n_and_i_core::placement::{Diagnostic, Unit};
+
+use super::group::Group;
+
+fn four() -> Group {
+    Group::new(vec![1.0; 48]).settle(&[1; 4], 600.0)
+}
+
+fn slow(group: &mut Group) -> Vec<bool> {
+    let reported: Vec<_> = group.workers.iter().map(|it| it.placer.is_slow()).collect();
+    let summarized = group.summary().workers.iter().filter(|it| it.is_slow).count();
+    assert_eq!(summarized, reported.iter().filter(|it| **it).count());
+    reported
+}
+
+#[test]
+fn a_slow_worker_is_reported_until_it_recovers_and_nothing_moves() {
+    let mut group = four();
+    group.workers[0].speed = 0.1;
+    group.run(360.0);
+    assert_eq!(slow(&mut group), [true, false, false, false]);
+    group.run(3_600.0);
+    group.workers[0].speed = 1.0;
+    group.run(600.0);
+    assert_eq!(slow(&mut group), [false; 4]);
+    assert_eq!(group.tally.diagnostics, [Diagnostic::SlowedDown, Diagnostic::NoLongerSlow]);
+    assert_eq!(group.tally.moves, 0);
+}
+
+#[test]
+fn a_slow_majority_gets_no_work_of_the_healthy_worker() {
+    let mut group = four();
+    group.workers[1..].iter_mut().for_each(|it| it.speed = 0.0);
+    group.run(900.0);
+    assert_eq!((slow(&mut group), group.tally.moves), (vec![false, true, true, true], 0));
+}
+
+#[test]
+fn a_change_of_all_demand_is_no_slowdown() {
+    let mut group = four();
+    for load in [0.1, 5.0, 0.0, 1.0] {
+        group.loads.fill(load);
+        group.run(1_800.0);
+        assert!(!group.tally.diagnostics.contains(&Diagnostic::SlowedDown), "{load}");
+    }
+}
+
+#[test]
+fn a_worker_whose_demand_has_ended_is_used_again_once_the_busy_workers_need_help() {
+    let mut group = four();
+    for partition in group.workers[0].owned.iter() {
+        group.loads[usize::from(partition)] = 0.0;
+    }
+    group.run(600.0);
+    // Nothing tells this from a hang, until the worker runs other partitions.
+    assert!(slow(&mut group)[0]);
+    group.workers.pop();
+    group.run(1_200.0);
+    assert_eq!(slow(&mut group), [false; 3]);
+    assert!(group.busiest() <= 13.0, "{}", group.busiest());
+}
+
+#[test]
+fn a_worker_that_has_never_recorded_a_load_is_idle_and_takes_a_hot_partition() {
+    let mut group = Group::new(vec![0.0; 48]).settle(&[1; 2], 100.0);
+    group.workers[1].unit = Unit::Tasks;
+    for partition in group.workers[0].owned.lowest(2).iter() {
+        group.loads[usize::from(partition)] = 1.0;
+    }
+    for _ in 0..600 {
+        group.run(1.0);
+        let worker = &mut group.workers[1];
+        if worker.owned.iter().any(|it| group.loads[usize::from(it)] > 0.0) {
+            worker.unit = Unit::Recorded;
+        }
+    }
+    assert!(group.busiest() <= 1.0);
+}

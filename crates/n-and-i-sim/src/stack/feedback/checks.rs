@@ -1,0 +1,136 @@
+//! What balancing must achieve in every case, and the search for a case in which it does not.
+
+use std::fmt::Write as _;
+
+use super::case::{Case, Event, Style};
+use super::generate::generate;
+use super::site::Second;
+use super::{HOUR, MINUTE, Run, simulate};
+use crate::stack::search::variable;
+
+/// By how many percentage points balancing may serve less than sharing by count.
+const TOLERANCE: f64 = 10.0;
+
+pub(super) struct Comparison {
+    pub(super) case: Case,
+    pub(super) by_count: Run,
+    pub(super) by_load: Run,
+}
+
+impl Comparison {
+    pub(super) fn of(case: Case) -> Self {
+        Self { by_count: simulate(&case, false), by_load: simulate(&case, true), case }
+    }
+
+    pub(super) fn check(&self) -> Result<(), String> {
+        self.check_work()?;
+        self.check_moves()?;
+        self.check_failover()
+    }
+
+    /// Compares each hour, so that a long calm does not hide an outage.
+    fn check_work(&self) -> Result<(), String> {
+        for from in (Case::SETTLED..=self.case.length - HOUR).step_by(10 * 60) {
+            let [count, load] =
+                [&self.by_count, &self.by_load].map(|it| it.served(from, from + HOUR));
+            if load < count - TOLERANCE {
+                let minute = from / MINUTE;
+                return Err(format!(
+                    "served {load:.0} %, by count {count:.0} %, from minute {minute}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Trials and probes never stop altogether, and noisy demand is a change of conditions.
+    fn check_moves(&self) -> Result<(), String> {
+        let Case { length, workers, partitions, noise, .. } = self.case;
+        let moves = self.by_load.moves(length - HOUR, length);
+        let for_noise = if noise > 0.0 { u32::from(partitions) / 2 } else { 0 };
+        if moves > 8 + 4 * u32::try_from(workers).unwrap() + for_noise {
+            return Err(format!("{moves} moves in the last hour"));
+        }
+        Ok(())
+    }
+
+    /// If one worker's failure is the only event, its work must leave it, and come back after the repair.
+    fn check_failover(&self) -> Result<(), String> {
+        let Case { ref events, limit, fails_after, interval_millis, style, .. } = self.case;
+        let [(start, Event::Break { lasts, .. })] = events[..] else { return Ok(()) };
+        let deadline = 80 * interval_millis.max(5_000) / 5_000 + 24 * fails_after;
+        if lasts <= deadline || limit < usize::MAX {
+            return Ok(());
+        }
+        // A program's idle partitions fail too, and a lone crash does not tell which partition is at fault.
+        let deadline = if style == Style::Program { deadline + 20 } else { deadline };
+        let fewest =
+            self.by_load.during(start + 2, start + deadline).iter().map(|it| it.on_victims);
+        if let Some(left @ 1..) = fewest.min() {
+            return Err(format!(
+                "the broken worker still has {left} partitions after {deadline} s"
+            ));
+        }
+        let back = start + lasts + 20 * MINUTE + 12 * fails_after;
+        if back < self.case.length && usize::from(self.case.partitions) >= 2 * self.case.workers {
+            let (before, after) = (self.by_load.at(start + 2), self.by_load.at(back));
+            if after.on_victims == 0 || 4 * after.on_victims < before.on_victims {
+                return Err(format!("the repaired worker has {} partitions", after.on_victims));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a table of both runs, with a row for every five minutes, and the latest moves of each plan.
+    pub(super) fn describe(&self) -> String {
+        let mut text = format!(
+            "{:?}\nminute | by count, by load: served, moves, on victims, most\n",
+            self.case
+        );
+        for from in (0..self.case.length).step_by(5 * 60) {
+            write!(text, "{:6}", from / MINUTE).unwrap();
+            for run in [&self.by_count, &self.by_load] {
+                let until = from + 5 * MINUTE;
+                let (served, moves) = (run.served(from, until), run.moves(from, until));
+                let (victims, most) = (run.at(until - 1).on_victims, run.at(until - 1).most_owned);
+                write!(text, " | {served:3.0} % {moves:4} {victims:4} {most:4}").unwrap();
+            }
+            text.push('\n');
+            for (offset, second) in self.by_load.during(from, from + 5 * MINUTE).iter().enumerate()
+            {
+                if !second.planned.is_empty() {
+                    let Second { planned, slow, .. } = second;
+                    writeln!(text, "         +{offset} s, {slow} slow: {}", planned.join(", "))
+                        .unwrap();
+                }
+            }
+        }
+        text
+    }
+}
+
+/// `CASES` sets the length and `FIRST_SEED` the start. `SEED` prints the history of one case instead.
+#[test]
+fn balancing_is_never_much_worse_than_sharing_by_count() {
+    if let Some(seed) = variable("SEED") {
+        let comparison = Comparison::of(generate(seed));
+        println!("{}", comparison.describe());
+        return assert_eq!(comparison.check(), Ok(()), "SEED={seed}");
+    }
+    let first = variable("FIRST_SEED").unwrap_or(1);
+    let seeds = first..first + variable("CASES").unwrap_or(24);
+    let (mut failures, mut gains) = (0, Vec::new());
+    for seed in seeds.clone() {
+        let comparison = Comparison::of(generate(seed));
+        let served = |run: &Run| run.served(Case::SETTLED, comparison.case.length);
+        gains.push(served(&comparison.by_load) - served(&comparison.by_count));
+        if let Err(problem) = comparison.check() {
+            println!("SEED={seed}: {problem}\n  {:?}", comparison.case);
+            failures += 1;
+        }
+    }
+    gains.sort_by(f64::total_cmp);
+    let [worst, median, best] = [0, gains.len() / 2, gains.len() - 1].map(|index| gains[index]);
+    println!("seeds {seeds:?}: points gained from {worst:.1} to {best:.1}, median {median:.1}");
+    assert_eq!(failures, 0, "see the output above");
+}

@@ -1,0 +1,70 @@
+//! Random cases. All their events are over or permanent after two hours, and the last hour is left to settle.
+
+use super::case::{Bottleneck, Case, Demand, Event, LASTING, Style, Unit, Victim};
+use super::{HOUR, MINUTE};
+use crate::random::Random;
+
+pub(super) fn generate(seed: u64) -> Case {
+    let random = &mut Random::new(seed);
+    let workers = random.pick(&[2, 3, 3, 4, 4, 6, 10]);
+    let partitions = random.pick(&[1, 1, 4, 24, 64, 251, 251, 251, 251]);
+    let mut case = Case {
+        seed,
+        interval_millis: random.pick(&[5_000, 5_000, 5_000, 2_000, 15_000]),
+        length: 4 * HOUR,
+        style: random.pick(&[Style::RunEach, Style::RunTasks, Style::Program]),
+        noise: random.pick(&[0.0, 0.0, 0.1, 0.5]),
+        unit: random.pick(&[Unit::Nothing, Unit::ItemsDone, Unit::ItemsDone, Unit::TimeSpent]),
+        has_cold_caches: random.chance(0.2),
+        fails_after: random.pick(&[0, 0, 0, 10, 70]),
+        ..Case::new(workers, partitions)
+    };
+    // With few partitions, luck decides how much of an uneven demand a fault hits.
+    if usize::from(partitions) >= 16 * workers {
+        case.demand = random.pick(&[Demand::Even, Demand::Skewed, Demand::Sparse]);
+    }
+    if usize::from(partitions) >= 4 * workers {
+        if random.chance(0.5) {
+            case.bottleneck = Bottleneck::Capacity(random.pick(&[1.1, 1.5, 3.0]));
+        }
+        if random.chance(0.3) {
+            case.limit = share(&case) * random.pick(&[12, 16]) / 10 + 1;
+        }
+    }
+    for _ in 0..random.pick(&[1, 1, 2, 3]) {
+        let time = Case::SETTLED + random.pick(&[0, 0, 30, 5 * MINUTE, 30 * MINUTE]);
+        match event(&case, random) {
+            Event::Slow { speed, .. } if random.chance(0.2) => case.first_speed = speed,
+            event => case.events.push((time, event)),
+        }
+    }
+    case.events.sort_by_key(|(time, _)| *time);
+    case
+}
+
+fn share(case: &Case) -> usize {
+    usize::from(case.partitions).div_ceil(case.workers)
+}
+
+fn event(case: &Case, random: &mut Random) -> Event {
+    let victim =
+        random.pick(&[Victim::Busiest, Victim::Busiest, Victim::Other(0), Victim::Other(1)]);
+    let lasts = random.pick(&[5, 40, 10 * MINUTE, HOUR, LASTING, LASTING]);
+    let has_crash = case.events.iter().any(|(_, event)| matches!(event, Event::Crash(_)));
+    match random.index(14) {
+        0..=2 => Event::Break { victim, lasts },
+        3 | 4 => {
+            let (speed, ramp) = random.pick(&[(0.0, 0), (0.1, 0), (0.5, 0), (0.3, 70 * MINUTE)]);
+            Event::Slow { victim, speed, ramp, lasts: lasts.max(HOUR) }
+        }
+        5 => Event::Shrink { victim, limit: share(case) * 2 / 3 },
+        6 => Event::Outage { every: random.pick(&[1, 1, 3]), lasts },
+        7 => Event::BadInput(0),
+        8 if case.style == Style::RunTasks => Event::LoaderDown { lasts },
+        9 if case.style == Style::RunTasks => Event::BadRow(0),
+        10 if !has_crash => Event::Crash(victim),
+        11 => Event::Add(random.pick(&[1, 4])),
+        12 => Event::Traffic(random.pick(&[0.2, 2.0])),
+        _ => Event::RollingUpdate { warm_up: random.pick(&[0, 8, 40]) },
+    }
+}
