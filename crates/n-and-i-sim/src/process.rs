@@ -180,6 +180,8 @@ pub(crate) struct Step {
     pub(crate) start: bool,
     /// The process to shut down gracefully.
     pub(crate) stop: Option<Replica>,
+    /// The process to kill. Nothing replaces it.
+    pub(crate) kill: Option<Replica>,
     /// The true time of the next step.
     pub(crate) next: u64,
 }

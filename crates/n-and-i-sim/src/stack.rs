@@ -10,11 +10,13 @@
 //! | an operation | `OPERATIONS` in `release.rs` |
 //! | damage to plans or notes | `ACTS` in `sabotage.rs` |
 //! | a documented limit of the guarantees | `history.rs` |
+//! | a fault or a load that depends on where work runs | `feedback/case.rs` |
 
 mod balancing;
 mod catalog;
 mod consumer;
 mod deployment;
+mod feedback;
 mod history;
 mod ledger;
 mod pod;

@@ -52,9 +52,12 @@ impl Time {
 
     /// Returns the runtime for one of a process's workers. Plans contain worker ids, so these must not be random.
     pub(crate) fn for_worker(&self, process: WorkerId, index: usize) -> Self {
+        Self { id: Some(Self::worker_id(process, index)), ..self.clone() }
+    }
+
+    pub(crate) const fn worker_id(process: WorkerId, index: usize) -> WorkerId {
         // Counting down avoids the ids that the connection substitutes for random ones.
-        let id = WorkerId::from_u128(process.as_u128() | (0xffff - index as u128) << 80);
-        Self { id: Some(id), ..self.clone() }
+        WorkerId::from_u128(process.as_u128() | (0xffff - index as u128) << 80)
     }
 
     /// Reads the member's clock, which may drift. Leases expire by this clock.

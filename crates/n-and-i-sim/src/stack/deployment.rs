@@ -138,7 +138,8 @@ impl Program for Deployment {
         if may_operate && self.random.chance(if is_rolling { 0.02 } else { 0.12 }) {
             self.begin_operation();
         }
-        Some(Step { start, stop, next: self.true_time.get() + self.random.between(1, self.pace) })
+        let next = self.true_time.get() + self.random.between(1, self.pace);
+        Some(Step { start, stop, kill: None, next })
     }
 
     fn is_recovering(&self) -> bool {

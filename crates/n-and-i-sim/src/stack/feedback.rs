@@ -8,6 +8,7 @@ mod consumer;
 mod generate;
 mod known;
 mod operator;
+mod recording;
 mod site;
 
 use std::time::Duration;

@@ -9,7 +9,7 @@ use crate::Fault;
 /// How many failing seeds a search collects before it stops.
 const MAX_FAILURES: usize = 5;
 
-fn variable(name: &str) -> Option<u64> {
+pub(super) fn variable(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name} is {text:?}, must be a whole number")))
 }

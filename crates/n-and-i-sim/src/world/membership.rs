@@ -47,10 +47,7 @@ impl<P: Program> World<P> {
             }
             Planned::Join => self.start(number),
             Planned::Leave => self.leave_for_good(number),
-            Planned::Crash => {
-                self.workers[number].leaving = Some(Leaving::ForGood);
-                self.crash(number);
-            }
+            Planned::Crash => self.crash_for_good(number),
         }
     }
 
@@ -65,11 +62,19 @@ impl<P: Program> World<P> {
         if let Some(who) = step.stop {
             self.leave(who, Leaving::ForGood);
         }
+        if let Some(who) = step.kill {
+            self.crash_for_good(who.worker);
+        }
         self.at(step.next, Event::Operate);
     }
 
     pub(super) fn leave_for_good(&mut self, number: usize) {
         self.leave(self.workers[number].who, Leaving::ForGood);
+    }
+
+    fn crash_for_good(&mut self, number: usize) {
+        self.workers[number].leaving = Some(Leaving::ForGood);
+        self.crash(number);
     }
 
     /// Returns the slot for a new worker.

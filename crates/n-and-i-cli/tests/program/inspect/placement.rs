@@ -1,5 +1,7 @@
 //! Loads, weights and failing work: real programs under `exec`, observed by `inspect`.
 
+mod harm;
+
 use n_and_i_test_support::{RedisServer, eventually};
 use serde_json::Value;
 

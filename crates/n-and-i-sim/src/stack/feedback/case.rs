@@ -1,5 +1,6 @@
 //! A service, and what happens to it. Times are in seconds.
 
+use super::recording::Recording;
 use super::{HOUR, MINUTE};
 
 /// The duration of a fault that never ends.
@@ -14,8 +15,11 @@ pub(super) struct Case {
     pub(super) length: u64,
     pub(super) style: Style,
     pub(super) demand: Demand,
-    /// How much each partition's demand varies from minute to minute, as a fraction.
+    /// How much each partition's demand varies from minute to minute, as a fraction. It is steady for the last 90
+    /// minutes.
     pub(super) noise: f64,
+    /// Replaces the demand: each partition's load in each minute.
+    pub(super) recording: Option<Recording>,
     pub(super) unit: Unit,
     pub(super) bottleneck: Bottleneck,
     /// All work fails on a worker that owns more partitions.
@@ -128,6 +132,7 @@ impl Case {
             style: Style::RunEach,
             demand: Demand::Even,
             noise: 0.0,
+            recording: None,
             unit: Unit::ItemsDone,
             bottleneck: Bottleneck::Latency,
             limit: usize::MAX,

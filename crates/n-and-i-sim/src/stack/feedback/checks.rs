@@ -6,6 +6,7 @@ use super::case::{Case, Event, Style};
 use super::generate::generate;
 use super::site::Second;
 use super::{HOUR, MINUTE, Run, simulate};
+use crate::clock::to_f64;
 use crate::stack::search::variable;
 
 /// By how many percentage points balancing may serve less than sharing by count.
@@ -28,9 +29,14 @@ impl Comparison {
         self.check_failover()
     }
 
+    /// Returns the starts of overlapping hours that cover the run.
+    fn hours(&self) -> impl Iterator<Item = u64> {
+        (Case::SETTLED..=self.case.length - HOUR).step_by(10 * 60)
+    }
+
     /// Compares each hour, so that a long calm does not hide an outage.
     fn check_work(&self) -> Result<(), String> {
-        for from in (Case::SETTLED..=self.case.length - HOUR).step_by(10 * 60) {
+        for from in self.hours() {
             let [count, load] =
                 [&self.by_count, &self.by_load].map(|it| it.served(from, from + HOUR));
             if load < count - TOLERANCE {
@@ -43,12 +49,16 @@ impl Comparison {
         Ok(())
     }
 
-    /// Trials and probes never stop altogether, and noisy demand is a change of conditions.
+    /// The last hour must have few moves, or a quarter of those of the busiest hour, or moves that still get more
+    /// work served. Trials and probes never stop altogether.
     fn check_moves(&self) -> Result<(), String> {
-        let Case { length, workers, partitions, noise, .. } = self.case;
-        let moves = self.by_load.moves(length - HOUR, length);
-        let for_noise = if noise > 0.0 { u32::from(partitions) / 2 } else { 0 };
-        if moves > 8 + 4 * u32::try_from(workers).unwrap() + for_noise {
+        let Case { length, workers, .. } = self.case;
+        let in_hour = |from| self.by_load.moves(from, from + HOUR);
+        let moves = in_hour(length - HOUR);
+        let busiest = self.hours().map(in_hour).max().unwrap_or(0);
+        let served_until = |end| self.by_load.served(end - HOUR, end);
+        let is_improving = served_until(length) > served_until(length - 15 * MINUTE) + 0.5;
+        if moves > (busiest / 4).max(8 + 4 * u32::try_from(workers).unwrap()) && !is_improving {
             return Err(format!("{moves} moves in the last hour"));
         }
         Ok(())
@@ -73,9 +83,9 @@ impl Comparison {
         }
         let back = start + lasts + 20 * MINUTE + 12 * fails_after;
         if back < self.case.length && usize::from(self.case.partitions) >= 2 * self.case.workers {
-            let (before, after) = (self.by_load.at(start + 2), self.by_load.at(back));
-            if after.on_victims == 0 || 4 * after.on_victims < before.on_victims {
-                return Err(format!("the repaired worker has {} partitions", after.on_victims));
+            let share = self.by_load.at(back).victims_share * to_f64(self.case.workers as u64);
+            if share < 0.5 {
+                return Err(format!("the repaired worker has {share:.2} of its share"));
             }
         }
         Ok(())

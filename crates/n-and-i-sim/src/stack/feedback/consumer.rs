@@ -103,6 +103,7 @@ impl Drop for Running<'_> {
 struct Program {
     starts_at: u64,
     backoff: u64,
+    crashes: u32,
     reports: BTreeMap<i32, FailureReport>,
 }
 
@@ -122,11 +123,16 @@ impl Program {
             self.backoff =
                 if now < self.starts_at + 10 { (2 * self.backoff).clamp(1, 30) } else { 1 };
             self.starts_at = now + self.backoff;
-            for &partition in &host.owned {
-                let report = self.reports.entry(partition);
-                let report = report.and_modify(|report| report.failed_again("crashed"));
-                report.or_insert_with(|| handle.record_failure(partition, "crashed"));
-            }
+            self.crashes = if self.backoff > 1 { self.crashes + 1 } else { 1 };
+            self.reports.values().for_each(|report| report.failed_again("crashed"));
+        }
+        // A partition that arrives during a crash loop inherits the count, as it does under `exec`.
+        for &partition in host.owned.iter().filter(|_| host.is_down) {
+            self.reports.entry(partition).or_insert_with(|| {
+                let report = handle.record_failure(partition, "crashed");
+                (1..self.crashes.min(10)).for_each(|_| report.failed_again("crashed"));
+                report
+            });
         }
     }
 }

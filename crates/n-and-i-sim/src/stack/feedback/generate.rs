@@ -16,7 +16,7 @@ pub(super) fn generate(seed: u64) -> Case {
         noise: random.pick(&[0.0, 0.0, 0.1, 0.5]),
         unit: random.pick(&[Unit::Nothing, Unit::ItemsDone, Unit::ItemsDone, Unit::TimeSpent]),
         has_cold_caches: random.chance(0.2),
-        fails_after: random.pick(&[0, 0, 0, 10, 70]),
+        fails_after: random.pick(&[0, 0, 1, 10, 70]),
         ..Case::new(workers, partitions)
     };
     // With few partitions, luck decides how much of an uneven demand a fault hits.

@@ -52,10 +52,12 @@ fn a_broken_worker_does_not_overload_the_others() {
 
 #[test]
 fn a_rolling_update_with_a_slow_start_moves_each_partition_once() {
-    let case = Case::new(10, 251).then(0, Event::RollingUpdate { warm_up: 8 });
-    let run = expect(case, 99.5).by_load;
-    assert_eq!(run.moves(START, START + HOUR), 251);
-    assert_eq!(run.during(START, START + HOUR).iter().map(|it| it.most_owned).max(), Some(26));
+    for fails_after in [0, 1] {
+        let case = Case { fails_after, ..Case::new(10, 251) };
+        let run = expect(case.then(0, Event::RollingUpdate { warm_up: 8 }), 99.5).by_load;
+        assert_eq!(run.moves(START, START + HOUR), 251);
+        assert!(run.during(START, START + HOUR).iter().all(|second| second.most_owned <= 26));
+    }
 }
 
 #[test]

@@ -69,9 +69,13 @@ pub(super) struct Shard {
 pub(super) struct Second {
     pub(super) demand: f64,
     pub(super) served: f64,
+    /// The most that one worker has served.
+    pub(super) busiest: f64,
     pub(super) moves: u32,
     /// How many partitions with demand the victims of events own.
     pub(super) on_victims: usize,
+    /// The fraction of the mean demand that these partitions have.
+    pub(super) victims_share: f64,
     /// The greatest number of partitions on one worker.
     pub(super) most_owned: usize,
     /// What the plans of this second have moved, and why.
@@ -142,14 +146,20 @@ impl Site {
     pub(super) fn advance(&mut self, now: u64) {
         while self.now < now {
             if self.now.is_multiple_of(MINUTE) {
-                for shard in &mut self.partitions {
-                    let factor = 1.0 + self.case.noise * (self.random.exponential(1.0) - 1.0);
-                    shard.demand = shard.mean * factor * self.traffic;
-                }
+                self.draw_demand();
             }
             self.now += 1;
             let demand = self.partitions.iter().map(|shard| shard.demand).sum();
             self.history.push(Second { demand, ..Second::default() });
+        }
+    }
+
+    fn draw_demand(&mut self) {
+        let noise = if self.now + 90 * MINUTE < self.case.length { self.case.noise } else { 0.0 };
+        for (index, shard) in self.partitions.iter_mut().enumerate() {
+            let factor = 1.0 + noise * (self.random.exponential(1.0) - 1.0);
+            let recorded = self.case.recording.as_ref().map(|it| it.load(index, self.now / MINUTE));
+            shard.demand = recorded.unwrap_or(shard.mean * factor * self.traffic);
         }
     }
 
@@ -158,7 +168,11 @@ impl Site {
             self.overlap = Some(key);
         }
         let (alive, failure) = oneshot::channel();
-        self.hosts[host].runs.insert(key, Attempt { began: self.now, alive: Some(alive) });
+        let fails_at_once = self.case.fails_after == 0
+            && self.case.style != Style::Program
+            && self.is_doomed(host, key.0);
+        let alive = Some(alive).filter(|_| !fails_at_once);
+        self.hosts[host].runs.insert(key, Attempt { began: self.now, alive });
         failure
     }
 
@@ -214,7 +228,9 @@ impl Site {
             }
         });
         let loads = loads.collect();
-        self.history.last_mut().unwrap().served += served;
+        let second = self.history.last_mut().unwrap();
+        second.served += served;
+        second.busiest = second.busiest.max(served);
         loads
     }
 
@@ -227,6 +243,7 @@ impl Site {
                 second.moves += 1;
             }
             second.on_victims += usize::from(is_victim && shard.mean > 0.0);
+            second.victims_share += if is_victim { shard.mean } else { 0.0 };
         }
         second.most_owned = second.most_owned.max(owned.len());
         self.hosts[host].owned = owned;
