@@ -19,6 +19,7 @@ mod machine;
 mod messages;
 mod note;
 mod set;
+pub(crate) mod spread;
 mod table;
 mod terms;
 mod version;

@@ -12,7 +12,8 @@ use n_and_i_tokio::{Tokio, discover_on};
 
 fn main() {
     println!("| partitions | a second worker joins | per partition |\n|---|---|---|");
-    let costs = [4_096, 8_192, 16_384, 32_768, 65_536].map(|partitions| {
+    // Up to 4,096 partitions, the workers' sets interleave. The ratio compares groups with contiguous runs.
+    let costs = [4_096, 4_098, 8_192, 16_384, 32_768, 65_536].map(|partitions| {
         let runs = (0..5).map(|_| {
             let mut builder = tokio::runtime::Builder::new_current_thread();
             builder
@@ -27,7 +28,7 @@ fn main() {
         println!("| {partitions} | {best:.0?} | {each:.1?} |");
         each
     });
-    let ratio = costs[4].div_duration_f64(costs[0]);
+    let ratio = costs[5].div_duration_f64(costs[1]);
     println!("With 16 times the partitions, each costs {ratio:.1} times as much.");
     assert!(ratio < 4.0, "the cost is not proportional to the partitions");
 }

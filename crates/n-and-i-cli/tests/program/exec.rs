@@ -104,10 +104,10 @@ fn partitions_that_move_wait_for_the_program_and_not_longer() {
     first.wait_for("started 0,1,2,3");
     let second = start_shell(&server, "2s", &four, script);
     // With the time to finish, it would come twenty seconds later.
-    second.wait_for("started 2,3");
+    second.wait_for("started 0,2");
     assert_eq!(first.stdout()[..2], ["started 0,1,2,3", "ended 0,1,2,3"]);
     eventually("the first one goes on with the others", || {
-        (first.stdout().last()? == "started 0,1").then_some(())
+        (first.stdout().last()? == "started 1,3").then_some(())
     });
 }
 
@@ -120,11 +120,11 @@ fn partitions_that_move_wait_no_longer_than_the_time_to_finish() {
     let mut first = start_shell(&server, "2s", &options, script);
     first.wait_for("started 0,1,2,3 0.100");
     let second = start_shell(&server, "2s", &options, script);
-    second.wait_for("started 2,3 0.100");
+    second.wait_for("started 0,2 0.100");
     first.wait_for("asked");
     first.wait_for_error("did not end within its drain window");
     // If no program ran, there would be no exit code.
-    first.wait_for("started 0,1 0.100");
+    first.wait_for("started 1,3 0.100");
     first.signal(Signal::TERM);
     assert_eq!(first.end().code(), Some(128 + 9), "{:?} {:?}", first.stdout(), first.stderr());
 }

@@ -10,6 +10,8 @@ mod notes;
 mod placement;
 mod planner;
 mod scenarios;
+mod spread;
+mod spread_shapes;
 mod text;
 mod world;
 

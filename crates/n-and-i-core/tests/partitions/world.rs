@@ -190,6 +190,8 @@ pub(crate) struct World<R: Registry = Option<Table>> {
     mixes_terms: bool,
     /// Whether the faults include random plans, drains and resumes.
     pub(crate) steers: bool,
+    /// Whether consumers drain at once. Otherwise they take up to two intervals, and may release the lower half first.
+    pub(crate) drains_at_once: bool,
     /// The terms of every worker that ever started, and those of the latest era.
     terms: BTreeMap<usize, Terms>,
     era_terms: Option<Terms>,
@@ -234,6 +236,7 @@ impl<R: Registry> World<R> {
             partitions,
             mixes_terms: false,
             steers: false,
+            drains_at_once: false,
             terms: BTreeMap::new(),
             era_terms: None,
             registry: R::default(),
@@ -359,7 +362,8 @@ impl<R: Registry> World<R> {
         if process.machine.finish_by().is_none() {
             process.done_at = None;
         } else if process.done_at.is_none() {
-            process.done_at = Some(self.now + self.random.below(LENGTH * 2));
+            let longest = if self.drains_at_once { 0 } else { LENGTH * 2 };
+            process.done_at = Some(self.now + self.random.below(longest));
         }
         let wake = process
             .machine
@@ -438,7 +442,7 @@ impl<R: Registry> World<R> {
                     // The work on each partition may be finished at another time.
                     let giving = process.machine.giving();
                     let first = giving.lowest(giving.len().div_ceil(2));
-                    if process.wakes % 2 == 0 {
+                    if self.drains_at_once || process.wakes % 2 == 0 {
                         process.machine.handle_finished(clock);
                     } else {
                         process.machine.handle_finished_on(clock, &first);
@@ -692,6 +696,12 @@ impl<R: Registry> World<R> {
             lease.map_or(0, |lease| lease.partitions.len())
         };
         self.processes.values().map(owned).collect()
+    }
+
+    /// Returns the partitions of each worker's lease.
+    pub(crate) fn leases(&self) -> Vec<PartitionSet> {
+        let leases = self.processes.values().map(|process| process.machine.lease());
+        leases.map(|lease| lease.map(|lease| lease.partitions).unwrap_or_default()).collect()
     }
 
     fn look(&mut self) {

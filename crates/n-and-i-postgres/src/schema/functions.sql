@@ -46,6 +46,35 @@ BEGIN
 END
 $$;
 
+-- Returns up to `wanted` candidates: evenly spaced ones, so that consecutive ids have different owners. The lowest partition
+-- in `owned` sets a worker's pattern apart from the others'. As in the other stores, very many partitions stay in runs.
+CREATE OR REPLACE FUNCTION n_and_i.pick_1(candidates bit varying, wanted int, owned bit varying)
+RETURNS bit varying LANGUAGE plpgsql AS $$
+DECLARE
+    max_spread_partitions CONSTANT int := 4096;
+    picked bit varying := candidates # candidates;
+    places int[];
+    total int;
+    phase int;
+BEGIN
+    IF wanted <= 0 OR candidates = picked THEN
+        RETURN picked;
+    ELSIF length(candidates) > max_spread_partitions THEN
+        RETURN n_and_i.lowest_1(candidates, wanted);
+    END IF;
+    places := array_positions(string_to_array(candidates::text, NULL), '1');
+    total := cardinality(places);
+    IF wanted >= total THEN
+        RETURN candidates;
+    END IF;
+    phase := greatest(position(B'1' IN owned) - 1, 0) * wanted % total;
+    FOR step IN 0 .. wanted - 1 LOOP
+        picked := set_bit(picked, places[(step * total + phase) / wanted + 1] - 1, 1);
+    END LOOP;
+    RETURN picked;
+END
+$$;
+
 ---- Storage ----
 
 -- Locks and returns the group's row. Creates a missing one, with an empty era.
@@ -337,8 +366,8 @@ BEGIN
         granted := g.free & n_and_i.pad_1(r.planned, g.free);
         can_grant := NOT n_and_i.is_empty_1(granted);
     ELSIF can_grant THEN
-        granted := n_and_i.lowest_1(g.free & n_and_i.pad_1(r.had, g.free), wanted);
-        granted := granted | n_and_i.lowest_1(g.free & ~granted, wanted - n_and_i.count_1(granted));
+        granted := n_and_i.pick_1(g.free & n_and_i.pad_1(r.had, g.free), wanted, w.partitions);
+        granted := granted | n_and_i.pick_1(g.free & ~granted, wanted - n_and_i.count_1(granted), w.partitions);
     END IF;
     IF can_grant THEN
         g.free := g.free & ~granted;
@@ -781,7 +810,7 @@ $$;
 CREATE OR REPLACE FUNCTION n_and_i.lease_1(r n_and_i.request_1) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
     -- The revision of this file. Workers read this line from the catalog, and replace older functions.
-    schema_revision CONSTANT int := 5;
+    schema_revision CONSTANT int := 6;
 BEGIN
     RETURN n_and_i.serve_lease_1(r::text, NULL, false, 0);
 END

@@ -167,7 +167,7 @@ async fn the_drain_window_of_a_partition_ignores_other_partitions() {
         io::Result::Ok(())
     }));
     pass(20.0).await;
-    let (stays, moves) = (windows.try_recv().unwrap(), windows.try_recv().unwrap());
+    let (moves, stays) = (windows.try_recv().unwrap(), windows.try_recv().unwrap());
     let _second = join(server.link(), partitions(2).with_standby(Duration::ZERO));
     assert!(timeout(Duration::from_millis(1_300), moves.closed()).await.is_ok());
     assert!(timeout(Duration::from_secs(100), stays.closed()).await.is_err());

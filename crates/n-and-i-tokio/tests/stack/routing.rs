@@ -28,7 +28,7 @@ impl Viewing {
         gateway
     }
 
-    /// Starts worker `a` with partitions 0 and 1, and worker `b` with 2 and 3.
+    /// Starts worker `a` with partitions 1 and 3, and worker `b` with 0 and 2.
     async fn two_workers(&self) -> (Handle, Handle) {
         let a = run_each(self.join("a"));
         pass(15.0).await;
@@ -82,7 +82,7 @@ async fn only_lookups_read_the_view_and_a_settled_group_sends_nothing() {
         [ViewRequest::Publish { .. }, ViewRequest::Publish { .. }]
     ));
     for _ in 0..100 {
-        assert_eq!(owners(&a).await, "**bb");
+        assert_eq!(owners(&a).await, "b*b*");
         pass(1.0).await;
     }
     assert_eq!(registry.take_sent(), [ViewRequest::Read]);
@@ -98,7 +98,7 @@ async fn keys_map_as_in_the_group_even_if_a_gateway_has_another_count() {
     assert_eq!(gateway.owner_of("key").await.unwrap(), None);
     let (a, _) = registry.two_workers().await;
     for key in (0..20).map(|number| format!("key-{number}")) {
-        let expected = if partitions(4).partition_of(&key) < 2 { "a" } else { "b" };
+        let expected = if partitions(4).partition_of(&key) % 2 == 1 { "a" } else { "b" };
         assert_eq!(gateway.owner_of(&key).await.unwrap().unwrap().address(), Some(expected));
         assert_eq!(
             matches!(a.owner_of(key.as_bytes()).await, Ok(Owner::Local(_))),
@@ -130,7 +130,7 @@ async fn the_cache_survives_an_outage_and_an_empty_restart() {
     let server = Server::new();
     let registry = Viewing::of(&server);
     let (a, b) = registry.two_workers().await;
-    assert_eq!([owners(&a).await, owners(&b).await], ["**bb", "aa**"]);
+    assert_eq!([owners(&a).await, owners(&b).await], ["b*b*", "*a*a"]);
     let gateway = Viewing::of(&server).gateway(4);
     gateway.refresh_owners().await.unwrap();
     for outage in [0.0, 3.0] {
@@ -139,28 +139,28 @@ async fn the_cache_survives_an_outage_and_an_empty_restart() {
             for _ in 0..40 {
                 let _ =
                     tokio::join!(a.refresh_owners(), b.refresh_owners(), gateway.refresh_owners());
-                assert_eq!([owners(&a).await, owners(&b).await], ["**bb", "aa**"]);
-                assert_eq!(gateway.owner_of(&3).await.unwrap().unwrap().address(), Some("b"));
+                assert_eq!([owners(&a).await, owners(&b).await], ["b*b*", "*a*a"]);
+                assert_eq!(gateway.owner_of(&2).await.unwrap().unwrap().address(), Some("b"));
             }
         };
         tokio::join!(registry.link.cut_for(outage), lookups);
     }
-    assert_eq!(registry.gateway(4).owner_of(&3).await.unwrap().unwrap().address(), Some("b"));
+    assert_eq!(registry.gateway(4).owner_of(&2).await.unwrap().unwrap().address(), Some("b"));
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_expired_lease_is_neither_local_nor_remote() {
     let registry = Viewing::of(&Server::new());
     let (a, _) = registry.two_workers().await;
-    let permit = permit(&a, 0).await;
+    let permit = permit(&a, 1).await;
     pass(0.1).await;
     tokio::join!(registry.link.cut_for(11.0), async {
         permit.expired().await;
-        assert_eq!(owners(&a).await, "--bb");
+        assert_eq!(owners(&a).await, "b-b-");
         assert!(matches!(a.refresh_owners().await, Err(LookupError::Unavailable(_))));
     });
     pass(5.0).await;
-    assert_eq!(owners(&a).await, "**bb");
+    assert_eq!(owners(&a).await, "b*b*");
     assert!(!permit.may_finish());
 }
 
@@ -174,39 +174,39 @@ async fn a_hanging_view_delays_no_renewal_and_no_caller_for_long() {
         assert!(began.elapsed() <= Duration::from_secs(1));
         assert!(a.status().since_renewal.unwrap() <= Duration::from_millis(1_250));
     }
-    assert!(a.owner_of(&3).await.is_err());
+    assert!(a.owner_of(&2).await.is_err());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_rebalance_waits_for_a_permit() {
-    for (consume, meanwhile) in [(run_each as fn(_) -> _, "aa*a"), (read_changes, "aaaa")] {
+    for (consume, meanwhile) in [(run_each as fn(_) -> _, "*aaa"), (read_changes, "aaaa")] {
         let registry = Viewing::of(&Server::new());
         let a = consume(registry.join("a"));
         pass(15.0).await;
-        let (held, b) = (permit(&a, 3).await, run_each(registry.join("b")));
+        let (held, b) = (permit(&a, 2).await, run_each(registry.join("b")));
         pass(12.0).await;
         assert_eq!(owners(&b).await, meanwhile);
-        assert!(held.may_finish() && owners(&a).await.ends_with('-'));
+        assert!(held.may_finish() && owners(&a).await.ends_with("-*"));
         let token = held.token();
         drop(held);
         pass(0.4).await;
-        assert!(permit(&b, 3).await.token() > token);
+        assert!(permit(&b, 2).await.token() > token);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_shutdown_waits_for_a_permit_until_the_drain_timeout_and_lookups_outlast_it() {
     let (a, b) = Viewing::of(&Server::new()).two_workers().await;
-    let (held, token) = (permit(&a, 0).await, permit(&b, 3).await.token());
+    let (held, token) = (permit(&a, 1).await, permit(&b, 2).await.token());
     a.stop();
     pass(19.9).await;
     assert!(held.may_finish());
-    assert_eq!((a.status().state, &*owners(&b).await), (WorkerState::Stopping, "a***"));
+    assert_eq!((a.status().state, &*owners(&b).await), (WorkerState::Stopping, "*a**"));
     pass(1.5).await;
     assert!(!held.may_finish());
     a.refresh_owners().await.unwrap();
     assert_eq!((a.status().state, &*owners(&a).await), (WorkerState::Stopped, "bbbb"));
-    assert_eq!(permit(&b, 3).await.token(), token, "that of the task, which has kept running");
+    assert_eq!(permit(&b, 2).await.token(), token, "that of the task, which has kept running");
     pass(30.0).await;
     assert!(matches!(a.owner_of(&0).await, Err(LookupError::Stopped)));
 }

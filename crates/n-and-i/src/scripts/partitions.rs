@@ -22,7 +22,7 @@ pub(super) const LEASE: Script = Script {
         include_str!("partitions/expiry.lua"),
         include_str!("partitions/main.lua")
     ),
-    sha1: "748000fcac6c7cd4d6b75afac5365174b886b4ed",
+    sha1: "127b41f0f94a6460f67fd4021a1341d7af63e57b",
 };
 
 impl Call {

@@ -7,6 +7,8 @@ mod arbitrary;
 mod events;
 #[path = "../../../../crates/n-and-i-core/tests/partitions/scenarios.rs"]
 mod scenarios;
+#[path = "../../../../crates/n-and-i-core/tests/partitions/spread.rs"]
+mod spread;
 #[path = "../../../../crates/n-and-i-core/tests/partitions/stores.rs"]
 mod stores;
 #[path = "../../../../crates/n-and-i-core/tests/partitions/world.rs"]

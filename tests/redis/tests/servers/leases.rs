@@ -7,6 +7,8 @@ mod arbitrary;
 mod events;
 #[path = "../../../../crates/n-and-i-core/tests/partitions/scenarios.rs"]
 mod scenarios;
+#[path = "../../../../crates/n-and-i-core/tests/partitions/spread.rs"]
+mod spread;
 mod staged;
 #[path = "../../../../crates/n-and-i-core/tests/partitions/stores.rs"]
 mod stores;

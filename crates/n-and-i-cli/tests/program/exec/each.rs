@@ -42,21 +42,21 @@ fn only_the_programs_of_partitions_that_move_end_and_each_moves_when_its_own_has
     let server = RedisServer::start();
     let directory = tempfile::tempdir().unwrap();
     let go = directory.path().join("go");
-    // That of the last partition waits.
+    // Partitions 0 and 2 move. The program of 2 waits.
     let wait = format!(
-        "if [ $N_AND_I_PARTITION = 3 ]; then until [ -e {} ]; do sleep 0.01; done; fi",
+        "if [ $N_AND_I_PARTITION = 2 ]; then until [ -e {} ]; do sleep 0.01; done; fi",
         go.display()
     );
     let slow = SAYS.replace("trap '", &format!("trap '{wait}; "));
     let mut first = start_shell(&server, "2s", &FOUR, &slow);
     wait_for_starts(&first, "started", 4);
     let mut second = start_shell(&server, "2s", &FOUR, SAYS);
-    second.wait_for("started 2");
-    assert_eq!(second.stdout(), ["started 2"]);
+    second.wait_for("started 0");
+    assert_eq!(second.stdout(), ["started 0"]);
     fs::write(go, "").unwrap();
-    second.wait_for("started 3");
-    first.wait_for("ended 3");
-    assert_eq!(first.stdout()[4..], ["ended 2", "ended 3"]);
+    second.wait_for("started 2");
+    first.wait_for("ended 2");
+    assert_eq!(first.stdout()[4..], ["ended 0", "ended 2"]);
     // The first worker regains two partitions. Their shells must set their traps before it stops.
     for (worker, starts) in [(&mut second, 2), (&mut first, 6)] {
         wait_for_starts(worker, "started", starts);
@@ -86,7 +86,7 @@ fn one_that_is_late_is_killed_with_all_that_it_started_and_the_others_go_on() {
     let options = [&FOUR[..], &["--time-to-finish=300ms"]].concat();
     let mut first = start_shell(&server, "2s", &options, STUBBORN);
     wait_for_starts(&first, "pids", 4);
-    let [stay, move_on] = [[0, 1], [2, 3]].map(|two| two.map(|it| processes(&first, it)).concat());
+    let [stay, move_on] = [[1, 3], [0, 2]].map(|two| two.map(|it| processes(&first, it)).concat());
     let second = start_shell(&server, "2s", &options, STUBBORN);
     wait_for_starts(&second, "pids", 2);
     wait_until_gone(&move_on);
@@ -186,7 +186,7 @@ fn a_keeper_that_hangs_does_not_keep_its_partition() {
     }
     let second = start_shell(&server, "2s", &options, STUBBORN);
     wait_for_starts(&second, "pids", 2);
-    wait_until_gone(&[processes(&first, 2), processes(&first, 3)].concat());
+    wait_until_gone(&[processes(&first, 0), processes(&first, 2)].concat());
     first.signal(Signal::TERM);
     first.end();
     wait_until_gone(&[all, keepers].concat());

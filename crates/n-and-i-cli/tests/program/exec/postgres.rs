@@ -23,9 +23,9 @@ fn workers_share_the_partitions() {
     first.wait_for("has 0,1,2,3");
     let each = start(&database.url(), &[&["--each"][..], &script].concat());
     eventually("the first one goes on with the others", || {
-        (first.stdout().last()? == "has 0,1").then_some(())
+        (first.stdout().last()? == "has 1,3").then_some(())
     });
-    for partition in ["has 2", "has 3"] {
+    for partition in ["has 0", "has 2"] {
         each.wait_for(partition);
     }
 }

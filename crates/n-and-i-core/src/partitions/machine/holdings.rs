@@ -6,6 +6,7 @@ use core::time::Duration;
 
 use crate::partitions::messages::{Granted, Request, Says};
 use crate::partitions::set::PartitionSet;
+use crate::partitions::spread::{self, MAX_SPREAD_PARTITIONS};
 use crate::time::Instant;
 
 /// The partitions assigned to the worker. Each moves through `unconfirmed`, `active`, `draining` and `released`.
@@ -117,10 +118,16 @@ impl Holdings {
         }
     }
 
-    /// Drains the highest active partitions, so that `total` are draining or released.
-    pub(super) fn revoke(&mut self, now: Instant, total: u32) {
+    /// Drains active partitions, so that `total` are draining or released. Picks evenly spaced ones, or the highest if the
+    /// group has very many partitions.
+    pub(super) fn revoke(&mut self, now: Instant, total: u32, partition_count: u32) {
         let missing = total.saturating_sub(self.draining.len() + self.released.len());
-        self.drain(now, &self.active.highest(missing));
+        let revoked = if partition_count > MAX_SPREAD_PARTITIONS {
+            self.active.highest(missing)
+        } else {
+            spread::pick(&self.active, missing, &self.active)
+        };
+        self.drain(now, &revoked);
     }
 
     /// Drains all active partitions, and releases the unconfirmed ones, which the consumer never saw.

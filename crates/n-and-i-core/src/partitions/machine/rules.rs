@@ -155,7 +155,7 @@ impl Machine {
         self.holdings.confirm(self.exchange.sent_at(), self.durations.confirmation);
         match self.plan.enforced() {
             Some(planned) => self.holdings.revoke_except(now, planned),
-            None => self.holdings.revoke(now, surplus),
+            None => self.holdings.revoke(now, surplus, self.terms.partitions),
         }
     }
 

@@ -4,6 +4,7 @@
 use super::state::{Record, Table, Target};
 use crate::partitions::messages::{Request, Says};
 use crate::partitions::set::PartitionSet;
+use crate::partitions::spread::{self, MAX_SPREAD_PARTITIONS};
 use crate::time::ServerTime;
 
 impl Table {
@@ -55,9 +56,18 @@ impl Table {
             return self.free.intersection(planned);
         }
         let wanted = caller.target.count.saturating_sub(caller.assigned.len());
-        let preferred = self.free.intersection(&request.had).lowest(wanted);
-        let others = self.free.difference(&preferred).lowest(wanted - preferred.len());
+        let preferred = self.pick(&self.free.intersection(&request.had), wanted, caller);
+        let others = self.pick(&self.free.difference(&preferred), wanted - preferred.len(), caller);
         preferred.union(&others)
+    }
+
+    /// Returns up to `wanted` candidates: evenly spaced ones, or the lowest if the group has very many partitions.
+    fn pick(&self, candidates: &PartitionSet, wanted: u32, caller: &Record) -> PartitionSet {
+        if self.terms.partitions > MAX_SPREAD_PARTITIONS {
+            candidates.lowest(wanted)
+        } else {
+            spread::pick(candidates, wanted, &caller.assigned)
+        }
     }
 
     /// Grants the caller free partitions, with a new fencing token.

@@ -1,6 +1,9 @@
 -- Assignment. Every partition is in exactly one set: `free`, `unknown`, or one worker's `assigned`. The table never takes
 -- a partition from a live worker. Its reply revokes the surplus, and the worker releases that after draining it.
 
+-- Groups with more partitions keep contiguous runs, because scattered sets would take too long to parse.
+local MAX_SPREAD_PARTITIONS = 4096
+
 -- Sets how many partitions a member should own in this generation. The targets add up to the partition count. The
 -- remainder goes to members that already own an extra partition, where possible, so that few partitions move.
 local function assign_target(member)
@@ -41,27 +44,39 @@ local function release(caller)
   end
 end
 
--- Returns the free partitions of the caller's plan, or else up to `wanted`, preferring its previous ones. Also returns the
--- partitions that stay free.
-local function pick_free(wanted)
+-- Returns up to `wanted` parsed candidates: evenly spaced ones, so that consecutive ids have different owners, or the
+-- lowest if the group has very many partitions. The caller's lowest partition sets its pattern apart from the others'.
+local function pick(candidates, wanted, caller)
+  if state.partition_count > MAX_SPREAD_PARTITIONS then
+    return lowest(candidates, wanted)
+  end
+  return spread(candidates, wanted, parse(caller.assigned)[1] or 0)
+end
+
+-- Returns the free partitions of the caller's plan, or else enough for its target, preferring its previous ones. Also
+-- returns the partitions that stay free.
+local function pick_free(caller)
+  local wanted = caller.target - count(caller.assigned)
   if request.planned == '' or not request.planned and wanted <= 0 then
     return {}, state.free
   elseif request.planned then
     return split(parse(state.free), parse(lazy_set(request.planned)))
-  elseif request.previous == '' then
+  elseif request.previous == '' and state.partition_count > MAX_SPREAD_PARTITIONS then
     return take_lowest(set_text(state.free), wanted)
+  elseif request.previous == '' then
+    return split(state.free, pick(parse(state.free), wanted, caller))
   end
   local available = split(parse(state.free), parse(lazy_set(request.previous)))
-  local preferred = lowest(available, wanted)
+  local preferred = pick(available, wanted, caller)
   local _, others = split(state.free, preferred)
-  local picked = union(preferred, lowest(others, wanted - count(preferred)))
+  local picked = union(preferred, pick(others, wanted - count(preferred), caller))
   local _, rest = split(state.free, picked)
   return picked, rest
 end
 
 -- Grants the caller free partitions, with a new fencing token.
 local function grant(caller)
-  local granted, rest = pick_free(caller.target - count(caller.assigned))
+  local granted, rest = pick_free(caller)
   if not is_empty(granted) then
     state.free = rest
     caller.assigned, caller.revision = union(caller.assigned, granted), caller.revision + 1

@@ -133,6 +133,29 @@ local function lowest(ranges, wanted)
   return taken
 end
 
+-- Returns up to `wanted` evenly spaced partitions of a parsed set. `offset` rotates the pattern.
+local function spread(ranges, wanted, offset)
+  local total = count(ranges)
+  if wanted >= total then
+    return ranges
+  end
+  -- `passed` counts the partitions before the range that starts at index `at`.
+  local taken, size, at, passed, phase = {}, 0, 1, 0, offset * wanted % total
+  for step = 0, wanted - 1 do
+    local position = floor((step * total + phase) / wanted)
+    while position - passed > ranges[at + 1] - ranges[at] do
+      passed, at = passed + ranges[at + 1] - ranges[at] + 1, at + 2
+    end
+    local partition = ranges[at] + position - passed
+    if partition - 1 == taken[size] then
+      taken[size] = partition
+    else
+      taken[size + 1], taken[size + 2], size = partition, partition, size + 2
+    end
+  end
+  return taken
+end
+
 -- Returns the lowest `wanted` partitions in a set's text, and a lazy set of the rest. Parses only the ranges that it takes.
 local function take_lowest(text, wanted)
   local lists, taken, rest = {}, {}, {}

@@ -49,7 +49,7 @@ fn join_and_leave(store: [&str; 2]) {
         let mut first = start();
         expect([1, 1, 1, 1])?;
         let mut second = start();
-        expect([1, 1, 2, 2])?;
+        expect([2, 1, 2, 1])?;
         stop_first_run(&mut first)?;
         expect([2, 2, 2, 2])?;
         stop_first_run(&mut second)?;
