@@ -4,6 +4,7 @@
 //! 2. A worker outside a tolerance band around its fair share sheds or takes partitions, unless noise explains the
 //!    difference.
 //! 3. If no single move helps such a worker, it exchanges a heavy partition for lighter ones.
+//! 4. Among a worker's equally heavy partitions, evenly spaced ones move.
 //!
 //! Steps 2 and 3 only ever lower the sum of `load² / weight` over the workers, so constant load reaches a fixed
 //! point. Their work per plan is bounded, and the next plan continues where one has stopped.
@@ -12,6 +13,7 @@ mod assignment;
 mod balance;
 mod demand;
 mod problem;
+mod ties;
 mod tolerance;
 mod transfer;
 
@@ -30,6 +32,7 @@ pub fn plan(workers: &[Worker], partitions: &[Partition]) -> Outcome {
     let mut assignment = Assignment::new(workers, partitions, &demand);
     let tolerances = tolerance::of_workers(&assignment, &demand);
     balance::run(&mut assignment, demand.level, &tolerances);
+    ties::spread_moves(&mut assignment);
     let (owners, moves) = assignment.finish();
     Outcome { owners, moves, too_hot: too_hot(workers, partitions) }
 }

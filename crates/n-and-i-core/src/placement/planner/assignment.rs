@@ -14,7 +14,7 @@ pub(super) struct Assignment<'a> {
     pub(super) ranking: Vec<usize>,
     pub(super) owners: Vec<usize>,
     /// Why each partition first moved.
-    reasons: Vec<Option<Reason>>,
+    pub(super) reasons: Vec<Option<Reason>>,
 }
 
 /// What one worker carries.
@@ -97,7 +97,7 @@ impl<'a> Assignment<'a> {
         (self.owners, moves)
     }
 
-    fn current_owner(&self, partition: usize) -> Option<usize> {
+    pub(super) fn current_owner(&self, partition: usize) -> Option<usize> {
         self.partitions[partition].owner.filter(|&owner| owner < self.bins.len())
     }
 

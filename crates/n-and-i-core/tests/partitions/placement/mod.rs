@@ -5,3 +5,4 @@ mod failing;
 mod faults;
 mod group;
 mod slowdown;
+mod spread;

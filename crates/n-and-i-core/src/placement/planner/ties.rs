@@ -1,0 +1,50 @@
+//! Chooses which of a worker's equally heavy partitions move.
+//!
+//! The search takes neighbours among equals. While loads are unknown or zero, a new worker would thus get a contiguous
+//! run, and with it all tasks of a young table.
+
+use alloc::vec::Vec;
+
+use super::assignment::Assignment;
+use crate::partitions::spread::{self, MAX_SPREAD_PARTITIONS};
+
+/// Replaces the partitions that move by evenly spaced ones of the same owner and cost. Every worker's load and the
+/// number of moves stay the same.
+pub(super) fn spread_moves(assignment: &mut Assignment<'_>) {
+    let (partitions, costs) = (assignment.partitions, assignment.costs);
+    if partitions.len() > MAX_SPREAD_PARTITIONS as usize {
+        return;
+    }
+    let movable = assignment.bins.iter().flat_map(|bin| bin.movable.iter().copied());
+    let mut interchangeable: Vec<_> = movable
+        .filter(|&index| partitions[index].avoid.is_empty())
+        .filter_map(|index| Some((assignment.current_owner(index)?, costs[index].to_bits(), index)))
+        .collect();
+    interchangeable.sort_unstable();
+    for equals in interchangeable.chunk_by(|a, b| (a.0, a.1) == (b.0, b.1)) {
+        if let [(owner, ..), _, ..] = equals {
+            spread_among(assignment, *owner, equals.iter().map(|&(.., index)| index).collect());
+        }
+    }
+}
+
+/// Takes back the moves of `equals`, which belong to `owner`, and gives each receiver as many evenly spaced ones.
+fn spread_among(assignment: &mut Assignment<'_>, owner: usize, mut equals: Vec<usize>) {
+    let mut moves = Vec::new();
+    for &index in &equals {
+        if assignment.owners[index] != owner {
+            moves.push((assignment.owners[index], assignment.reasons[index]));
+            assignment.owners[index] = owner;
+        }
+    }
+    moves.sort_by_key(|&(receiver, _)| receiver);
+    for received in moves.chunk_by(|a, b| a.0 == b.0) {
+        // Remove from the back, so that the remaining positions stay valid.
+        let positions = spread::positions(equals.len(), received.len(), equals[0]).rev();
+        for (at, &(receiver, reason)) in positions.zip(received) {
+            let index = equals.remove(at);
+            assignment.owners[index] = receiver;
+            assignment.reasons[index] = reason;
+        }
+    }
+}
