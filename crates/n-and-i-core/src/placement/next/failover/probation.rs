@@ -3,8 +3,8 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::Failover;
 use super::evacuation::MIN_TRIAL;
+use super::{Failover, seconds};
 use crate::partitions::PartitionSet;
 use crate::placement::incidents::Probation;
 
@@ -119,7 +119,8 @@ impl Failover<'_> {
         }
         // Workers that a trial has overloaded recover by themselves once it is undone.
         let since = *self.incidents.harmful_since.get_or_insert(self.now);
-        if self.has_elapsed(since, 3 * MIN_TRIAL) {
+        let longest_trial = self.incidents.suspects.values().map(|it| it.trial_length).max();
+        if self.has_elapsed(since, 2 * MIN_TRIAL + seconds(longest_trial.unwrap_or(0))) {
             self.incidents.harmful_since = None;
             harmful.into_iter().for_each(|member| self.end_probation(member));
         }
