@@ -5,6 +5,7 @@ mod follower;
 mod meter;
 
 use alloc::string::String;
+use alloc::vec::Vec;
 use core::num::NonZeroU32;
 use core::time::Duration;
 
@@ -150,6 +151,11 @@ impl Placer {
         self.author.handle_stored(stored);
     }
 
+    /// Says whether the recorded amounts are time spent. Those fall on a faster worker, which is no slowdown.
+    pub const fn set_records_time(&mut self, records_time: bool) {
+        self.meter.is_time = records_time;
+    }
+
     /// Takes every owned partition with the amount recorded since the previous sample, and all current failures.
     pub fn handle_sample(
         &mut self,
@@ -159,11 +165,13 @@ impl Placer {
         failures: impl IntoIterator<Item = Failing>,
     ) {
         let time = now.saturating_duration_since(self.sampled_at.replace(now).unwrap_or(now));
-        self.author.set_failures(failures);
+        let failures: Vec<_> = failures.into_iter().collect();
         if self.follows_plans {
-            let failing = self.author.failing().iter().filter(|it| it.is_acute());
+            let failing =
+                failures.iter().filter(|it| it.is_acute() && it.count >= Failing::PERSISTENT);
             self.meter.add(unit, time, loads, &failing.map(|it| it.partition).collect());
         }
+        self.author.set_failures(failures);
         self.sampled += time;
         if self.sampled + time / 2 >= self.periods.report {
             self.sampled = Duration::ZERO;

@@ -21,6 +21,7 @@ use alloc::vec::Vec;
 
 use assignment::Assignment;
 use demand::Demand;
+pub(super) use demand::lasting;
 pub use problem::{Move, Outcome, Partition, Reason, Worker};
 
 /// Gives each partition an owner, and evens out the load with few moves. Accepts any input, and is deterministic.

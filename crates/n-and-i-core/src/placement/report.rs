@@ -49,10 +49,10 @@ pub struct Failing {
     pub error: String,
     /// Whether the partition's other tasks are healthy, so that the partition stays with its worker.
     pub is_partial: bool,
-    /// Whether the work [runs again](super::Streak::is_running), so that the partition stays with its worker.
+    /// Whether the work [runs again](super::Streak::is_running) or runs despite the failure, so that the partition stays with its worker.
     pub is_running: bool,
     /// The time from the first failure to the third. It decides how long the work must run elsewhere to count as
-    /// recovered. A note keeps only the worker's longest, in whole seconds.
+    /// recovered. A note keeps only the worker's median, in whole seconds.
     pub onset: Duration,
 }
 
@@ -108,6 +108,8 @@ pub(super) struct Report {
     /// The set that the worker follows, from which the plan is rebuilt after data loss.
     pub(super) planned: Option<PartitionSet>,
     pub(super) unit: Unit,
+    /// Whether the recorded loads are time spent.
+    pub(super) is_time: bool,
     pub(super) loads: BTreeMap<u16, Load>,
     /// The mean load of the partitions for which `loads` has no room.
     pub(super) rest: Option<Load>,
@@ -121,6 +123,7 @@ impl Report {
             weight: get(text, "weight").and_then(|weight| weight.parse().ok()),
             planned: get(text, "planned").and_then(|set| set.parse().ok()),
             unit: Unit::decode(text),
+            is_time: get(text, "time").is_some(),
             loads: fields::get_loads(text),
             rest: get(text, "rest").and_then(fields::load),
             failing: decode_failing(text),
@@ -132,6 +135,7 @@ impl Report {
         put(text, "weight", self.weight);
         put(text, "planned", self.planned.as_ref());
         self.unit.encode(text);
+        put(text, "time", self.is_time.then_some(1));
         fields::put_loads(text, &self.loads);
         put(text, "rest", self.rest.map(|load| format!("{:x}", load.to_bits())));
         let failing = self.failing.iter().enumerate();
@@ -140,7 +144,10 @@ impl Report {
         let running: PartitionSet =
             whole().filter(|it| it.is_running).map(|it| it.partition).collect();
         put(text, "running", Some(running).filter(|set| !set.is_empty()));
-        put(text, "onset", whole().map(|it| it.onset.as_secs()).max().filter(|it| *it > 0));
+        let acute = self.failing.iter().filter(|it| it.is_acute());
+        let mut onsets: Vec<_> = acute.map(|it| it.onset.as_secs()).collect();
+        onsets.sort_unstable();
+        put(text, "onset", onsets.get(onsets.len() / 2).filter(|median| **median > 0));
     }
 }
 

@@ -236,3 +236,19 @@ async fn a_bad_row_fails_only_the_reloads_that_cover_it() {
     assert_eq!(reloader.reload().await, Ok(()));
     assert_eq!((service.live().len(), failing(&worker)), (63, vec![]));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_during_an_outage_of_the_loader_stops_only_one_share() {
+    for outage in ["fails", "hangs"] {
+        let mut group = Deployment::balanced(TASKS).await;
+        group.service.state().loader = outage;
+        pass(100.0).await;
+        group.workers[0].handle.stop();
+        group.workers[0] = group.join(4);
+        pass(10.0).await;
+        let live = group.service.live().len();
+        pass(1_200.0).await;
+        assert!(live >= 748 && group.service.live().len() == live, "the loader {outage}");
+        group.workers.iter().for_each(|worker| worker.handle.stop());
+    }
+}

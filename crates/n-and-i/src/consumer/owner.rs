@@ -127,7 +127,7 @@ impl Permit {
 
     /// Adds to the load of the key's partition, like [`Partition::record_load`](crate::Partition::record_load).
     pub fn record_load(&self, load: impl Load) {
-        self.mailbox.loads.record(self.partition, load.amount());
+        self.mailbox.loads.record(self.partition, load);
     }
 
     /// Returns whether the permit still excludes other workers. Check it immediately before a side effect.

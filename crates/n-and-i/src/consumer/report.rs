@@ -10,7 +10,7 @@ impl Handle {
     /// Adds to the load of one of this worker's partitions, like [`Partition::record_load`](crate::Partition::record_load).
     /// Use it with [`run`](crate::Peers::run) or your own loop.
     pub fn record_load(&self, partition: i32, load: impl Load) {
-        self.mailbox.loads.record(partition, load.amount());
+        self.mailbox.loads.record(partition, load);
     }
 
     /// Reports a failure of work that you retry yourself. [`run_each`](crate::Peers::run_each) and

@@ -14,6 +14,11 @@ use crate::log_target::TARGET;
 pub trait Load {
     /// Returns the amount, in the unit that the whole group uses.
     fn amount(self) -> f64;
+
+    /// Returns whether the amount is time spent, which falls on a faster worker instead of a slower one.
+    fn is_time(&self) -> bool {
+        false
+    }
 }
 
 macro_rules! numeric_loads {
@@ -39,6 +44,10 @@ impl Load for Duration {
     fn amount(self) -> f64 {
         self.as_secs_f64()
     }
+
+    fn is_time(&self) -> bool {
+        true
+    }
 }
 
 /// A worker's load counters. The default, for a worker that shares by count, records nothing.
@@ -49,19 +58,25 @@ struct Counters {
     group: Group,
     /// For each partition, the bits of an `f64`: no fixed point would suit every unit.
     sums: Box<[AtomicU64]>,
-    tasks: Mutex<BTreeMap<i32, usize>>,
+    /// `None` while the partition waits for its first list.
+    tasks: Mutex<BTreeMap<i32, Option<usize>>>,
+    is_time: AtomicBool,
     has_warned: AtomicBool,
 }
 
 impl Loads {
     pub(crate) fn new(group: &Group) -> Self {
         let sums = (0..group.partitions().unwrap_or(0)).map(|_| AtomicU64::new(0)).collect();
-        let (tasks, has_warned) = Default::default();
-        Self(Some(Arc::new(Counters { group: group.clone(), sums, tasks, has_warned })))
+        let (tasks, is_time, has_warned) = Default::default();
+        Self(Some(Arc::new(Counters { group: group.clone(), sums, tasks, is_time, has_warned })))
     }
 
-    pub(crate) fn record(&self, partition: i32, load: f64) {
+    pub(crate) fn record(&self, partition: i32, load: impl Load) {
         let Some(counters) = &self.0 else { return };
+        if load.is_time() && !counters.is_time.load(Relaxed) {
+            counters.is_time.store(true, Relaxed);
+        }
+        let load = load.amount();
         if let Some(sum) = self.sum(partition).filter(|_| (0.0..=f64::MAX).contains(&load)) {
             let add = |bits| Some((f64::from_bits(bits) + load).min(f64::MAX).to_bits());
             sum.fetch_update(Relaxed, Relaxed, add).ok();
@@ -82,20 +97,36 @@ impl Loads {
     pub(crate) fn set_task_count(&self, partition: i32, count: Option<usize>) {
         let Some(mut tasks) = self.tasks() else { return };
         match count {
-            Some(count) => tasks.insert(partition, count),
+            Some(count) => tasks.insert(partition, Some(count)),
             None => tasks.remove(&partition),
         };
     }
 
     pub(crate) fn task_count(&self, partition: i32) -> Option<usize> {
-        self.tasks()?.get(&partition).copied()
+        *self.tasks()?.get(&partition)?
+    }
+
+    /// Notes that `run_tasks` has yet to load the partition, so that it does not look idle.
+    pub(crate) fn expect_tasks(&self, partition: i32) {
+        if let Some(mut tasks) = self.tasks() {
+            tasks.insert(partition, None);
+        }
+    }
+
+    pub(crate) fn is_expecting_tasks(&self, partition: i32) -> bool {
+        self.tasks().is_some_and(|tasks| tasks.get(&partition) == Some(&None))
+    }
+
+    /// Returns whether the work has recorded a [`Duration`].
+    pub(crate) fn is_time(&self) -> bool {
+        self.0.as_ref().is_some_and(|counters| counters.is_time.load(Relaxed))
     }
 
     fn sum(&self, partition: i32) -> Option<&AtomicU64> {
         self.0.as_ref()?.sums.get(usize::try_from(partition).ok()?)
     }
 
-    fn tasks(&self) -> Option<MutexGuard<'_, BTreeMap<i32, usize>>> {
+    fn tasks(&self) -> Option<MutexGuard<'_, BTreeMap<i32, Option<usize>>>> {
         Some(self.0.as_ref()?.tasks.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

@@ -92,7 +92,7 @@ impl Partition {
     /// # }
     /// ```
     pub fn record_load(&self, load: impl Load) {
-        self.hold.shared.loads.record(self.number(), load.amount());
+        self.hold.shared.loads.record(self.number(), load);
     }
 
     /// Returns whether the lease is still valid. Check it before you start a job.

@@ -21,6 +21,8 @@ pub(super) struct Draft {
     pub(super) partitions: Vec<Partition>,
     /// Each partition's owner before this plan.
     previous: Vec<Option<WorkerId>>,
+    /// Whether a member is new, even as the successor of another.
+    pub(super) has_newcomer: bool,
     /// Each partition's fraction of the group's work.
     costs: Vec<f64>,
     /// The partitions that have moved before the planner runs.
@@ -34,6 +36,7 @@ impl Draft {
         let mut draft = Self {
             ids: Vec::new(),
             workers: Vec::new(),
+            has_newcomer: false,
             costs: planner::fractions(&partitions),
             partitions,
             previous,
@@ -56,6 +59,7 @@ impl Draft {
     fn add_members<'a>(&mut self, census: &Census<'_>, shares: &'a [Share]) -> Vec<&'a Share> {
         let mut left: BTreeMap<_, _> = shares.iter().map(|it| (it.worker, it)).collect();
         let mut own: Vec<_> = census.members.iter().map(|it| left.remove(&it.view.id)).collect();
+        self.has_newcomer = own.iter().any(Option::is_none);
         // A successor that has already taken partitions continues with their share.
         for (share, member) in own.iter_mut().zip(&census.members) {
             let predecessor = |held: u16| *self.previous.get(usize::from(held))?;

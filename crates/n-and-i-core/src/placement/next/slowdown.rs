@@ -25,6 +25,9 @@ const BEGINS: f64 = 0.85;
 const ENDS: f64 = 0.95;
 /// A milder slowdown protects the worker, but is not worth an operator's attention.
 const IS_REPORTED: f64 = 0.7;
+/// Time spent falls on a faster machine too. Only a hang takes it below this fraction, within so many periods.
+const IS_HUNG: f64 = 0.05;
+const PERIODS_TO_HANG: u32 = 12;
 /// Workers report at different times, so a fall everywhere looks like a slowdown for a period.
 const CONFIRMING_PERIODS: u32 = 3;
 /// The time constant of the baselines. It is long enough to notice a decline of 1 % a minute.
@@ -43,6 +46,7 @@ pub(super) fn detect(census: &Census<'_>, baselines: &mut Baselines, draft: &mut
     }
     let trends = Trends::new(census.members.len(), &draft.partitions, &baselines.rates);
     baselines.slowdowns = slowdowns(census, baselines, &trends);
+    adopt_speedups(census, baselines, draft, &trends);
     let earlier = baselines.rates.clone();
     update(census, baselines, draft, &trends);
 
@@ -66,7 +70,8 @@ fn slowdowns(
     trends: &Trends,
 ) -> BTreeMap<WorkerId, Slowdown> {
     let now = census.view.at.as_micros();
-    let slow = census.members.iter().zip(&trends.members).filter_map(|(member, trend)| {
+    let all = census.members.iter().zip(&trends.members).enumerate();
+    let slow = all.filter_map(|(index, (member, trend))| {
         let Trend { high, is_significant, is_certain, .. } = (*trend)?;
         let mut slowdown = match baselines.slowdowns.get(&member.view.id).copied() {
             Some(known) if high < ENDS * trends.floor => Slowdown { seen_at: now, ..known },
@@ -82,11 +87,33 @@ fn slowdowns(
             }
             _ => return None,
         };
-        slowdown.is_reported |=
-            is_certain && is_lasting(census, slowdown) && high < IS_REPORTED * trends.floor;
+        let depth = if member.report.is_time { IS_HUNG } else { IS_REPORTED };
+        slowdown.is_reported |= is_certain
+            && is_lasting(census, slowdown)
+            && high < depth * trends.typical_except(index);
         Some((member.view.id, slowdown))
     });
     slow.collect()
+}
+
+/// Ends the slowdown of each member whose time spent has levelled off, and takes its loads for the new normal.
+#[expect(clippy::cast_possible_truncation, reason = "a load is an `f32`")]
+fn adopt_speedups(census: &Census<'_>, baselines: &mut Baselines, draft: &Draft, trends: &Trends) {
+    let patience = PERIODS_TO_HANG * Periods::new(census.view.terms).report;
+    for (index, (member, trend)) in census.members.iter().zip(&trends.members).enumerate() {
+        let slowdown = baselines.slowdowns.get(&member.view.id);
+        if member.report.is_time
+            && slowdown
+                .is_some_and(|it| !it.is_reported && elapsed(it.since, it.seen_at) >= patience)
+            && trend.is_some_and(|it| it.high >= IS_HUNG * trends.floor)
+        {
+            baselines.slowdowns.remove(&member.view.id);
+            let all = baselines.rates.iter_mut().zip(&draft.partitions);
+            for (baseline, partition) in all.filter(|(_, it)| it.owner == Some(index)) {
+                *baseline = partition.load.rate() as f32;
+            }
+        }
+    }
 }
 
 fn is_slow(census: &Census<'_>, slowdowns: &BTreeMap<WorkerId, Slowdown>, member: usize) -> bool {
@@ -112,17 +139,16 @@ fn update(census: &Census<'_>, baselines: &mut Baselines, draft: &Draft, trends:
     baselines.updated_at = now;
     let age = elapsed(baselines.started_at, now).min(MEMORY);
     for (baseline, partition) in baselines.rates.iter_mut().zip(&draft.partitions) {
-        // Loads that rise together show a cold cache, or the time that a slow worker spends. Their return to normal
-        // must not look like a slowdown.
         let trend = partition.owner.and_then(|owner| *trends.members.get(owner)?);
         let has_risen = trend.is_some_and(|it| BEGINS * it.low > trends.ceiling);
-        // A young baseline is the mean of all loads so far, except where it is the evidence of a slowdown.
         let is_slow = partition.owner.is_some_and(|it| is_slow(census, &baselines.slowdowns, it));
-        let gain = step.div_duration_f64(if is_slow { MEMORY } else { age }.max(step));
+        // A young baseline is the mean of all loads so far. But it must not hurry after loads that fall together, nor
+        // after those that rise together, as with a cold cache: their return would look like a slowdown.
+        let gain = step.div_duration_f64(if is_slow || has_risen { MEMORY } else { age }.max(step));
         let (before, load) = (f64::from(*baseline), partition.load.rate());
         if before <= 0.0 {
             *baseline = load as f32;
-        } else if partition.load.is_known() && !has_risen {
+        } else if partition.load.is_known() {
             *baseline = (before + gain * (load - before)) as f32;
         }
     }

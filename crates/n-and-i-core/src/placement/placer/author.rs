@@ -82,7 +82,10 @@ impl Author {
         let mut failing: Vec<_> = persistent.collect();
         failing.sort_by_key(|it| (it.partition, it.is_partial, it.is_running, Reverse(it.count)));
         failing.dedup_by_key(|it| it.partition);
-        failing.truncate(MAX_FAILING);
+        if failing.len() > MAX_FAILING {
+            failing.sort_by_key(|it| (it.is_partial, it.is_running));
+            failing.truncate(MAX_FAILING);
+        }
         let key = |it: &Failing| (it.partition, it.is_partial, it.is_running);
         if failing.iter().map(key).ne(self.failing.iter().map(key)) {
             self.schedule(if self.weight.is_some() { Urgency::Loud } else { Urgency::Quiet });

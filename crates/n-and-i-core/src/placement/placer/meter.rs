@@ -14,6 +14,7 @@ use crate::placement::report::{Report, Unit};
 #[derive(Clone, Debug, Default)]
 pub(super) struct Meter {
     unit: Unit,
+    pub(super) is_time: bool,
     owned: BTreeMap<u16, Gauge>,
     /// The loads with which partitions start when this worker comes to own them.
     awaited: BTreeMap<u16, (Unit, Load)>,
@@ -91,6 +92,7 @@ impl Meter {
         Report {
             planned,
             unit: self.unit,
+            is_time: self.is_time,
             loads: loads.into_iter().collect(),
             rest,
             ..Report::default()

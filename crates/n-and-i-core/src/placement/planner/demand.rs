@@ -71,7 +71,7 @@ pub(super) fn add_base_cost(rates: &mut [f64]) -> f64 {
 }
 
 /// Returns the part of a load that no burst explains.
-pub(super) fn lasting(load: Load) -> f64 {
+pub(in crate::placement) fn lasting(load: Load) -> f64 {
     (load.rate() - LASTING * load.error()).max(0.0)
 }
 

@@ -164,3 +164,37 @@ fn a_group_that_shares_by_count_only_reports_failures() {
     group.run(6.0);
     assert_eq!(group.summary().failing, []);
 }
+
+#[test]
+fn a_second_broken_worker_does_not_end_the_probation_of_the_first() {
+    let mut group = three(1_024, 1);
+    for broken in 0..2 {
+        group.workers[broken].broken = PartitionSet::all(1_024);
+        group.run(200.0);
+    }
+    for _ in 0..120 {
+        group.run(5.0);
+        assert!(group.counts()[..2].iter().all(|count| *count <= 1), "{:?}", group.counts());
+    }
+}
+
+#[test]
+fn a_replaced_standby_is_tried_at_once() {
+    let mut group = Group::new(vec![1.0]).settle(&[1; 2], 50.0);
+    group.workers.iter_mut().for_each(|it| it.broken = PartitionSet::all(1));
+    group.run(1_500.0);
+    group.workers.retain(|it| !it.owned.is_empty());
+    group.start(1);
+    group.run(60.0);
+    assert_eq!(group.counts(), [0, 1]);
+}
+
+#[test]
+fn a_shared_outage_moves_nothing_if_more_partitions_fail_than_a_note_lists() {
+    let mut group = Group::new(vec![1.0; 2_048]).settle(&[1, 1, 4], 300.0);
+    for worker in &mut group.workers {
+        (worker.broken, worker.speed) = (PartitionSet::all(2_048), 0.0);
+    }
+    group.run(900.0);
+    assert_eq!(group.tally.moves, 0);
+}

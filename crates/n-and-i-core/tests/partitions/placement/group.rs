@@ -22,6 +22,8 @@ pub(super) struct Worker {
     pub(super) owned: PartitionSet,
     /// The partitions whose work fails on this worker.
     pub(super) broken: PartitionSet,
+    /// Further failures that the worker reports.
+    pub(super) failures: Vec<Failing>,
     /// The fraction of its load that the worker gets done, and records.
     pub(super) speed: f64,
     pub(super) unit: Unit,
@@ -95,6 +97,7 @@ impl Group {
             placer: Placer::new(id, terms, None, NonZeroU32::new(weight)),
             owned: PartitionSet::new(),
             broken: PartitionSet::new(),
+            failures: Vec::new(),
             speed: 1.0,
             unit: Unit::Recorded,
             is_blind: false,
@@ -231,7 +234,12 @@ impl Worker {
                 .map(|it| (it, loads[usize::from(it)] * self.speed * time.as_secs_f64()));
             let broken = self.owned.intersection(&self.broken);
             let failures = broken.iter().map(|it| Failing::new(it, 3, "disk: 100%;\nfull & hot"));
-            self.placer.handle_sample(now, self.unit, amounts, failures);
+            self.placer.handle_sample(
+                now,
+                self.unit,
+                amounts,
+                failures.chain(self.failures.clone()),
+            );
         }
     }
 

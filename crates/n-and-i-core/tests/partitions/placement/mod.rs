@@ -4,5 +4,6 @@ mod events;
 mod failing;
 mod faults;
 mod group;
+mod restarts;
 mod slowdown;
 mod spread;

@@ -34,7 +34,7 @@ fn a_slow_majority_gets_no_work_of_the_healthy_worker() {
     let mut group = four();
     group.workers[1..].iter_mut().for_each(|it| it.speed = 0.0);
     group.run(900.0);
-    assert_eq!((slow(&mut group), group.tally.moves), (vec![false, true, true, true], 0));
+    assert_eq!(group.tally.moves, 0);
 }
 
 #[test]
@@ -77,4 +77,40 @@ fn a_worker_that_has_never_recorded_a_load_is_idle_and_takes_a_hot_partition() {
         }
     }
     assert!(group.busiest() <= 1.0);
+}
+
+#[test]
+fn periodic_jobs_are_no_slowdown() {
+    for (period, lag) in [(300, 60), (900, 30), (3_600, 900)] {
+        let mut group = Group::new(vec![1.0; 64]).settle(&[1; 4], 20.0);
+        for second in (0..7_200).step_by(10) {
+            for (worker, index) in group.workers.iter_mut().zip(0..) {
+                worker.speed = f64::from((second + period - index * lag) % period == 0);
+            }
+            group.run(10.0);
+        }
+        assert!(!group.tally.diagnostics.contains(&Diagnostic::SlowedDown), "{period}");
+    }
+}
+
+#[test]
+fn demand_that_falls_on_all_workers_but_one_is_no_slowdown() {
+    let mut group = four();
+    for minute in 0..60 {
+        group.workers[1..].iter_mut().for_each(|it| it.speed = 1.0 - f64::from(minute) / 80.0);
+        group.run(60.0);
+    }
+    assert!(!group.tally.diagnostics.contains(&Diagnostic::SlowedDown));
+}
+
+#[test]
+fn less_time_spent_shows_a_faster_worker_unless_it_ends_altogether() {
+    for (factor, is_slow) in [(0.5, false), (0.0, true)] {
+        let mut group = four();
+        group.workers.iter_mut().for_each(|it| it.placer.set_records_time(true));
+        group.workers[0].speed = factor;
+        group.run(1_800.0);
+        assert_eq!(group.tally.diagnostics.contains(&Diagnostic::SlowedDown), is_slow);
+        assert_eq!(group.counts()[0] > 15, !is_slow, "{:?}", group.counts());
+    }
 }

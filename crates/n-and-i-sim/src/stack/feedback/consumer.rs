@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_lite::future::or;
 use n_and_i::{FailureReport, Handle, Partition, Partitions, Peers, Task, TaskSource};
 
-use super::case::Style;
+use super::case::{Style, Unit};
 use super::site::{Key, SharedSite, TASKS_PER_PARTITION};
 use crate::rehearsal::Time;
 
@@ -38,14 +38,18 @@ impl Service {
 
     /// Does the work of all partitions once per second, which is much cheaper than a timer for each.
     async fn tick(&self, handle: &Handle, time: &Time, style: Style) {
-        let mut program = Program::default();
+        let (mut program, unit) = (Program::default(), self.site.lock().case.unit);
         loop {
             // In the middle of a second, so that each second of the history gets one turn of each worker.
             let past = Duration::from_nanos(time.true_time().subsec_nanos().into());
             time.sleep(Duration::from_millis(1_500).saturating_sub(past)).await;
             let loads = self.site.lock().work(self.host, handle.status().partitions);
             for (partition, load) in loads {
-                handle.record_load(partition.into(), load);
+                if unit == Unit::TimeSpent {
+                    handle.record_load(partition.into(), Duration::from_secs_f64(100.0 * load));
+                } else {
+                    handle.record_load(partition.into(), load);
+                }
             }
             if style == Style::Program {
                 program.supervise(self, handle);

@@ -23,6 +23,9 @@ pub(super) fn generate(seed: u64) -> Case {
     if usize::from(partitions) >= 16 * workers {
         case.demand = random.pick(&[Demand::Even, Demand::Skewed, Demand::Sparse]);
     }
+    // The guide lists cold caches with few busy partitions per worker under its limits.
+    case.has_cold_caches &=
+        usize::from(partitions) >= 16 * workers && case.demand != Demand::Sparse;
     if usize::from(partitions) >= 4 * workers {
         if random.chance(0.5) {
             case.bottleneck = Bottleneck::Capacity(random.pick(&[1.1, 1.5, 3.0]));

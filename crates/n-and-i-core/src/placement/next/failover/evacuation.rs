@@ -7,14 +7,17 @@ use super::{Failover, seconds, whole_seconds};
 use crate::partitions::PartitionSet;
 use crate::placement::incidents::Suspect;
 use crate::placement::periods::elapsed;
+use crate::worker_id::WorkerId;
 
 /// Long enough for three quick failures and their report. Restart delays do not depend on the interval.
 pub(super) const MIN_TRIAL: Duration = Duration::from_secs(15);
 const MAX_TRIAL: Duration = Duration::from_secs(1_920);
 /// The factor by which the batch grows after a successful trial.
 const GROWTH: u16 = 8;
-/// A failed trial is undone, so waiting is never worse than sharing by count.
+/// A failed trial is undone, so waiting is no worse than sharing by count.
 const MAX_BACKOFF: Duration = Duration::from_secs(3_840);
+/// Unless an earlier trial has put all work on a worker that only seemed healthy, because it fails slowly.
+const MAX_BACKOFF_IF_STRANDED: Duration = Duration::from_secs(240);
 /// Workers recover from a shared outage up to a restart delay apart. The first must not get everything.
 const AFTER_OUTAGE: Duration = Duration::from_secs(120);
 /// How long the plan remembers a worker whose work no longer fails.
@@ -31,27 +34,35 @@ impl Failover<'_> {
         let now = self.now;
         // Before the first trial, the other workers get time to report the same failure.
         let first_wait = whole_seconds((2 * self.periods.interval).max(Duration::from_secs(2)));
-        let has_new_worker = self.draft.has_new_worker();
+        let has_newcomer = self.draft.has_newcomer || self.draft.has_new_worker();
         for member in 0..self.evidence.members.len() {
             let health = &self.evidence.members[member];
-            let is_on_trial = self.incidents.trials.contains_key(&health.id);
-            if health.unhealthy.is_empty() && !is_on_trial {
+            let (id, failing) = (health.id, health.failing.len());
+            let trial = self.incidents.trials.get(&id).map(|it| it.is_probe);
+            if health.unhealthy.is_empty() && trial.is_none() {
                 continue;
             }
-            let failing = health.failing.len();
             let length = health.onset.min(MAX_TRIAL) * 5 / 2 + self.periods.interval;
+            let length = whole_seconds(length.clamp(MIN_TRIAL, MAX_TRIAL));
             let suspect = self.suspect(member);
             // Work that returns from a trial needs as long as the trial to be reported again.
             let had_recovered = elapsed(suspect.failed_at, now)
                 > seconds(suspect.trial_length).max(AFTER_OUTAGE) + MIN_TRIAL;
-            let has_spread = suspect.misses > 0 && failing > 2 * u32::from(suspect.failing);
-            if !is_on_trial && (had_recovered || has_spread || has_new_worker) {
+            let has_spread = failing > 2 * u32::from(suspect.failing);
+            let starts_over = match trial {
+                None => had_recovered || has_newcomer || (has_spread && suspect.misses > 0),
+                // The long trial of a slow failure must not hold up a worker that has broken since.
+                Some(is_probe) => !is_probe && has_spread && 2 * length < suspect.trial_length,
+            };
+            if starts_over {
                 let strikes = suspect.strikes;
                 *suspect = Suspect { since: now, wait: first_wait, strikes, ..Suspect::default() };
             }
-            let length = whole_seconds(length.clamp(MIN_TRIAL, MAX_TRIAL));
             suspect.trial_length = suspect.trial_length.max(length);
             suspect.failed_at = now;
+            if starts_over {
+                self.incidents.trials.remove(&id);
+            }
         }
         let probations = &self.incidents.probations;
         let is_recent = |suspect: &Suspect| elapsed(suspect.failed_at, now) < MEMORY;
@@ -72,10 +83,22 @@ impl Failover<'_> {
             let Suspect { since, wait, misses, .. } = *self.suspect(member);
             // A worker gets no more work until a trial has shown that it is not at fault.
             self.draft.workers[member].is_closed |= misses == 0;
-            if self.has_elapsed(since, seconds(wait)) {
+            let longest =
+                if self.is_stranded(member) { MAX_BACKOFF_IF_STRANDED } else { MAX_BACKOFF };
+            if self.has_elapsed(since, seconds(wait).min(longest)) {
                 self.evacuate(member, targets);
             }
         }
+    }
+
+    /// Returns whether the member has all partitions, all of them fail, and another member has lost work by a trial.
+    fn is_stranded(&self, member: usize) -> bool {
+        let (health, incidents) = (&self.evidence.members[member], &self.incidents);
+        let has_lost_work = |(id, suspect): (&WorkerId, &Suspect)| {
+            *id != health.id && (suspect.strikes > 0 || incidents.probations.contains_key(id))
+        };
+        health.failing.len() == self.census.view.terms.partitions
+            && incidents.suspects.iter().any(has_lost_work)
     }
 
     fn evacuate(&mut self, member: usize, mut targets: Vec<usize>) {
@@ -106,6 +129,8 @@ impl Failover<'_> {
         if has_succeeded {
             suspect.batch = suspect.batch.max(1).saturating_mul(GROWTH);
             self.begin_probation(member, recovered);
+            // Work that recovers on another worker does not fail because it is concentrated.
+            self.incidents.harmful_since = None;
         } else {
             // A trial may take a healthy worker down for its length, so the backoff is a multiple of that.
             let backoff = seconds(suspect.trial_length)

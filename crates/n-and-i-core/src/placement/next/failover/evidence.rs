@@ -20,9 +20,11 @@ pub(super) struct Health {
     pub(super) id: WorkerId,
     /// The partitions whose work fails now. Only these may move.
     pub(super) failing: PartitionSet,
-    /// The same, and the partitions whose work has restarted but not yet recovered.
+    /// The partitions whose work runs, but has not recovered.
+    pub(super) running: PartitionSet,
+    /// Both of these.
     pub(super) unhealthy: PartitionSet,
-    /// How long the slowest of these failures took to become persistent.
+    /// How long a typical failure took to become persistent.
     pub(super) onset: Duration,
     /// How many failing partitions the member could report.
     reportable: usize,
@@ -47,6 +49,7 @@ impl Evidence {
             Health {
                 id: member.view.id,
                 failing: failures().filter(|it| !it.is_running).map(|it| it.partition).collect(),
+                running: failures().filter(|it| it.is_running).map(|it| it.partition).collect(),
                 unhealthy: failures().map(|it| it.partition).collect(),
                 onset: failures().map(|it| it.onset).max().unwrap_or_default(),
                 reportable: (member.view.partitions.len() as usize).clamp(1, MAX_FAILING),
@@ -55,6 +58,10 @@ impl Evidence {
         });
         let indices = census.members.iter().map(|it| it.view.id).zip(0..).collect();
         Self { indices, members: members.collect() }
+    }
+
+    pub(super) fn is_mostly_unhealthy(&self, member: usize) -> bool {
+        self.members.get(member).is_some_and(|it| 2 * it.unhealthy.len() as usize > it.reportable)
     }
 
     /// Returns the members on which less than half as much of the work fails as on `suspect`. In a shared outage

@@ -44,7 +44,10 @@ impl Failover<'_> {
         for (id, probation) in self.incidents.probations.clone() {
             let member = self.evidence.indices[&id];
             let wait = FIRST_WAIT * (1 << (probation.strikes.clamp(1, MAX_STRIKES) - 1));
+            // A probe shows nothing while the work fails on its present owner too.
+            let mut owners = probation.probes.iter().filter_map(|it| self.draft.owner(it));
             let is_busy = self.incidents.trials.contains_key(&id)
+                || owners.any(|it| it != member && self.evidence.is_mostly_unhealthy(it))
                 || self.census.members[member].view.is_silent;
             if is_busy || !(probation.has_passed || self.has_elapsed(probation.since, wait)) {
                 continue;

@@ -79,8 +79,11 @@ impl Failover<'_> {
     }
 
     /// Suspends balancing during trials, because it would answer each move and each undo with moves of healthy work.
-    /// A new member still gets its share.
-    pub(super) fn protect_trials(&mut self) {
+    /// A new member still gets its share. Work that runs despite a failure might not start elsewhere, so it stays too.
+    pub(super) fn restrict_balancing(&mut self) {
+        for health in &self.evidence.members {
+            health.running.iter().for_each(|partition| self.draft.pin(partition));
+        }
         if !self.incidents.trials.is_empty() && !self.draft.has_new_worker() {
             self.draft.pin_all();
         }

@@ -6,7 +6,7 @@
 use alloc::vec;
 use alloc::vec::Vec;
 
-use crate::placement::planner::Partition;
+use crate::placement::planner::{self, Partition};
 
 /// The part of a member's ratios at each end that does not count.
 const OUTLIERS: f64 = 0.2;
@@ -30,6 +30,8 @@ pub(super) struct Trends {
 pub(super) struct Trend {
     pub(super) low: f64,
     pub(super) high: f64,
+    /// The median ratio without the part of each load that bursts explain, and at most one.
+    steady: f64,
     pub(super) is_significant: bool,
     pub(super) is_certain: bool,
 }
@@ -37,6 +39,7 @@ pub(super) struct Trend {
 #[derive(Clone)]
 struct Sample {
     ratio: f64,
+    steady: f64,
     /// At most one, so that neither a hot partition nor many idle ones speak for a member.
     weight: f64,
 }
@@ -51,7 +54,8 @@ impl Trends {
             let own = partition.owner.and_then(|owner| samples.get_mut(owner));
             if let Some(own) = own.filter(|_| baseline > 0.0 && partition.load.is_known()) {
                 let ratio = (partition.load.rate() / f64::from(baseline)).max(LOWEST_RATIO);
-                own.push(Sample { ratio, weight: f64::from(baseline / typical).min(1.0) });
+                let steady = (planner::lasting(partition.load) / f64::from(baseline)).min(1.0);
+                own.push(Sample { ratio, steady, weight: f64::from(baseline / typical).min(1.0) });
             }
         }
         let members: Vec<_> = samples.into_iter().map(Trend::of).collect();
@@ -59,6 +63,14 @@ impl Trends {
         let floor = significant().map(|it| it.low).fold(0.0, f64::max).min(1.0);
         let ceiling = significant().map(|it| it.high).fold(f64::INFINITY, f64::min).max(1.0);
         Self { members, floor, ceiling }
+    }
+
+    /// Returns the steady ratio of a typical other member. It is low if demand has fallen on most members, or comes in
+    /// bursts, as with periodic jobs. Then a member's low loads are no news.
+    pub(super) fn typical_except(&self, member: usize) -> f64 {
+        let others = self.members.iter().enumerate().filter(|(index, _)| *index != member);
+        let significant = others.filter_map(|(_, trend)| trend.filter(|it| it.is_significant));
+        median(significant.map(|it| it.steady).collect())
     }
 }
 
@@ -69,6 +81,9 @@ impl Trend {
         Some(Self {
             low: first_beyond(samples.iter(), OUTLIERS * total)?,
             high: first_beyond(samples.iter().rev(), OUTLIERS * total)?,
+            steady: median(
+                samples.iter().filter(|it| it.weight > 0.5).map(|it| it.steady).collect(),
+            ),
             is_significant: total >= SIGNIFICANT,
             is_certain: total >= CERTAIN,
         })
@@ -83,4 +98,10 @@ fn first_beyond<'a>(mut samples: impl Iterator<Item = &'a Sample>, skipped: f64)
         sum > skipped
     });
     sample.map(|it| it.ratio)
+}
+
+/// Returns the upper median, or zero without any values.
+fn median(mut values: Vec<f64>) -> f64 {
+    values.sort_unstable_by(f64::total_cmp);
+    values.get(values.len() / 2).copied().unwrap_or(0.0)
 }
