@@ -167,8 +167,7 @@ impl Placer {
         let time = now.saturating_duration_since(self.sampled_at.replace(now).unwrap_or(now));
         let failures: Vec<_> = failures.into_iter().collect();
         if self.follows_plans {
-            let failing =
-                failures.iter().filter(|it| it.is_acute() && it.count >= Failing::PERSISTENT);
+            let failing = failures.iter().filter(|it| !it.is_partial && it.count > 0);
             self.meter.add(unit, time, loads, &failing.map(|it| it.partition).collect());
         }
         self.author.set_failures(failures);

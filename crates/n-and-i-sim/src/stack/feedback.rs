@@ -9,6 +9,7 @@ mod generate;
 mod known;
 mod operator;
 mod recording;
+mod replay;
 mod site;
 
 use std::time::Duration;

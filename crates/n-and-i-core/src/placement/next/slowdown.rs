@@ -30,6 +30,8 @@ const IS_HUNG: f64 = 0.05;
 const PERIODS_TO_HANG: u32 = 12;
 /// Workers report at different times, so a fall everywhere looks like a slowdown for a period.
 const CONFIRMING_PERIODS: u32 = 3;
+/// A partition is hot if it is more than this fraction of a fair share.
+const HOT: f64 = 0.125;
 /// The time constant of the baselines. It is long enough to notice a decline of 1 % a minute.
 const MEMORY: Duration = Duration::from_secs(3 * 3_600);
 
@@ -156,8 +158,8 @@ fn update(census: &Census<'_>, baselines: &mut Baselines, draft: &Draft, trends:
 
 /// Moves the partitions that a slow member has beyond its share by count.
 ///
-/// The lowest baselines go first: those partitions may never have run at full speed, and the others are the evidence
-/// of the slowdown.
+/// Hot partitions go first, and then the lowest baselines: those partitions may never have run at full speed, and the
+/// others are the evidence of the slowdown.
 pub(super) fn shed(census: &Census<'_>, baselines: &Baselines, draft: &mut Draft) {
     let slowdown = |member: usize| baselines.slowdowns.get(&census.members[member].view.id);
     let (slow, mut targets): (Vec<_>, Vec<_>) =
@@ -171,7 +173,10 @@ pub(super) fn shed(census: &Census<'_>, baselines: &Baselines, draft: &mut Draft
         let entries = (0..=u16::MAX).zip(&draft.partitions);
         let movable = entries.filter(|(_, it)| it.owner == Some(member) && !it.is_pinned);
         let mut surplus: Vec<_> = movable.map(|(partition, _)| partition).collect();
-        surplus.sort_by_key(|partition| baselines.rates[usize::from(*partition)].to_bits());
+        surplus.sort_by_key(|partition| {
+            let is_hot = draft.cost(*partition) > HOT * draft.fair_share(member);
+            (!is_hot, baselines.rates[usize::from(*partition)].to_bits())
+        });
         surplus.truncate(excess);
         for (partition, to) in draft.distribute(&surplus, &targets) {
             draft.relocate(partition, to, Cause::Load);

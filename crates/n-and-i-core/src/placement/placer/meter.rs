@@ -26,6 +26,8 @@ struct Gauge {
     /// What was recorded in the current period, and over how long.
     amount: f64,
     time: Duration,
+    /// Whether the partition has had a failure on record in the current period.
+    has_failed: bool,
 }
 
 impl Meter {
@@ -38,8 +40,7 @@ impl Meter {
         self.awaited.retain(|partition, _| part.partitions.contains(*partition));
     }
 
-    /// Adds the amounts that the owned partitions have recorded within `time`. The `failing` partitions keep their
-    /// loads, because work that fails says nothing about demand.
+    /// Adds the amounts that the owned partitions have recorded within `time`.
     pub(super) fn add(
         &mut self,
         unit: Unit,
@@ -53,14 +54,12 @@ impl Meter {
         }
         for (partition, amount) in amounts {
             let gauge = match before.remove(&partition) {
-                Some(it) if failing.contains(partition) => {
-                    Gauge { load: it.load, ..Gauge::default() }
-                }
                 Some(it) => Gauge { amount: it.amount + amount, time: it.time + time, ..it },
                 // The first sample covers an unknown time, and includes the backlog of the move.
                 None => Gauge { load: self.awaited(partition), ..Gauge::default() },
             };
-            self.owned.insert(partition, gauge);
+            let has_failed = gauge.has_failed || failing.contains(partition);
+            self.owned.insert(partition, Gauge { has_failed, ..gauge });
         }
         // After an expired lease, the same partitions come back.
         self.awaited.extend(before.into_iter().map(|(key, gauge)| (key, (unit, gauge.load))));
@@ -74,7 +73,11 @@ impl Meter {
     pub(super) fn end_period(&mut self, period: Duration) {
         for gauge in self.owned.values_mut().filter(|it| it.time >= period / 4) {
             let (amount, time) = (mem::take(&mut gauge.amount), mem::take(&mut gauge.time));
-            gauge.load.observe(amount / time.as_secs_f64(), time.div_duration_f64(period));
+            let rate = amount / time.as_secs_f64();
+            // Work that fails does less, whatever the demand.
+            if !mem::take(&mut gauge.has_failed) || rate > gauge.load.rate() {
+                gauge.load.observe(rate, time.div_duration_f64(period));
+            }
         }
     }
 

@@ -30,7 +30,8 @@ pub(super) fn generate(seed: u64) -> Case {
         if random.chance(0.5) {
             case.bottleneck = Bottleneck::Capacity(random.pick(&[1.1, 1.5, 3.0]));
         }
-        if random.chance(0.3) {
+        // The guide also lists slow failures on workers without room for a further share.
+        if random.chance(0.3) && case.fails_after < MINUTE {
             case.limit = share(&case) * random.pick(&[12, 16]) / 10 + 1;
         }
     }
@@ -61,7 +62,11 @@ fn event(case: &Case, random: &mut Random) -> Event {
             Event::Slow { victim, speed, ramp, lasts: lasts.max(HOUR) }
         }
         5 => Event::Shrink { victim, limit: share(case) * 2 / 3 },
-        6 => Event::Outage { every: random.pick(&[1, 1, 3]), lasts },
+        6 => {
+            // Which programs a third of the partitions happen to spare is luck.
+            let every = if case.style == Style::Program { 1 } else { 3 };
+            Event::Outage { every: random.pick(&[1, 1, every]), lasts }
+        }
         7 => Event::BadInput(0),
         8 if case.style == Style::RunTasks => Event::LoaderDown { lasts },
         9 if case.style == Style::RunTasks => Event::BadRow(0),

@@ -125,7 +125,9 @@ impl Failover<'_> {
         let longest_trial = self.incidents.suspects.values().map(|it| it.trial_length).max();
         if self.has_elapsed(since, 2 * MIN_TRIAL + seconds(longest_trial.unwrap_or(0))) {
             self.incidents.harmful_since = None;
-            harmful.into_iter().for_each(|member| self.end_probation(member));
+            for member in harmful {
+                self.end_probation(member);
+            }
         }
     }
 
