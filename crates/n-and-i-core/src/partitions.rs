@@ -5,7 +5,8 @@
 //! sent. So a worker keeps its partitions through an outage of one and a half intervals. [The
 //! rules](mod@crate::rules::partitions) explain why no partition has two owners.
 //!
-//! The [crate's front page](crate) shows the basic loop. A complete worker, like the `blocking-thread` example, must also:
+//! To embed a worker, use [`Worker`]. It adds holds, load balancing, drains and owner lookups to the `Machine`. A caller
+//! that drives the `Machine` alone must do the following itself:
 //!
 //! - **Read [`Machine::lease`] after every input**, and compare [`Lease::ends`] with the clock before each task.
 //!   A renewal extends the lease without an output.
@@ -24,6 +25,7 @@ mod table;
 mod terms;
 mod version;
 mod view;
+pub mod worker;
 
 pub use advice::{Advice, Command, InvalidProposal, Proposal, Stamped};
 pub use machine::{Diagnostic, Lease, Machine, Output, Reason};
@@ -34,3 +36,4 @@ pub use table::{InvalidTable, Notes, Table};
 pub use terms::{InvalidTerms, Terms};
 pub use version::ViewVersion;
 pub use view::{Phase, View, ViewReply, ViewRequest, WorkerView};
+pub use worker::Worker;

@@ -2,23 +2,19 @@
 
 mod pairs;
 mod partitions;
-mod placement;
-mod side;
-mod steering;
 mod worker;
 
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
-use n_and_i_core::partitions::PartitionSet;
+use n_and_i_core::placement::{ByCount, Diagnostic};
 
-use crate::config::Config;
+use crate::config::{Config, Profile};
 use crate::consumer::Peers;
-use crate::mailbox::{Command, Mailbox};
+use crate::hub::Hub;
 use crate::ownership::Loads;
-use crate::registry::{RegistrationError, Registry};
+use crate::registry::{LookupError, Registry};
 use crate::runtime::{Runtime, Time};
+pub(crate) use partitions::serve_gateway;
 use worker::Worker;
 
 /// Creates a worker. Returns its stream of changes, and the driver future that renews its lease.
@@ -61,40 +57,47 @@ pub fn discover<R: Registry, T: Runtime, S>(
     config: Config<S>,
 ) -> (Peers<S>, impl Future<Output = ()> + Send + 'static) {
     let runtime = Arc::new(runtime);
+    let (time, is_partitioned) = (Time::of(&runtime), config.group.partitions().is_some());
+    let core = (is_partitioned && registry.keeps_leases())
+        .then(|| n_and_i_core::partitions::Worker::unstarted(config.settings(), time.now()));
     let loads = config.profile.balancing.map(|_| Loads::new(&config.group)).unwrap_or_default();
-    let mailbox = Arc::new(Mailbox::new(config.group, Time::of(&runtime), loads));
-    mailbox.set_profile(config.profile);
-    if mailbox.group.partitions().is_some() && !registry.keeps_leases() {
-        mailbox.set_legacy();
+    let hub = Hub::new(config.group, time, loads, core);
+    if is_partitioned && !registry.keeps_leases() {
+        // The legacy protocol records no owners.
+        hub.close_lookups(LookupError::NoView { registry: registry.kind() });
     }
-    let peers = Peers::new(Arc::clone(&mailbox));
-    (peers, drive(registry, runtime, Worker::new(mailbox)))
+    let (peers, lookups) = (Peers::new(&hub), OpenLookups(Arc::clone(&hub)));
+    (peers, drive(Parts { registry, runtime, worker: Worker::new(hub) }, config.profile, lookups))
 }
 
-fn drive<R: Registry, T: Runtime>(
-    registry: R,
-    runtime: Arc<T>,
-    worker: Worker,
-) -> impl Future<Output = ()> + Send + 'static {
-    // Capture one struct: the future would store separate captures twice.
-    let mut parts = Parts { registry, runtime, worker };
-    async move {
-        parts.worker.set_polled(true);
-        parts.worker.start(parts.registry.kind());
-        if parts.worker.mailbox.group.partitions().is_some() && parts.registry.keeps_leases() {
-            // Boxed, so that this large future adds nothing to the size of a pairs worker.
-            Box::pin(partitions::drive(parts)).await;
-        } else if parts.worker.mailbox.group.partitions().is_none()
-            && !parts.registry.serves_pairs()
-        {
-            parts.worker.refuse_pairs(parts.registry.kind());
-        } else {
-            if parts.worker.mailbox.group.partitions().is_some() {
-                parts.worker.refuse_view(parts.registry.kind());
-            }
-            pairs::drive(&mut parts).await;
+async fn drive<R: Registry, T: Runtime>(
+    mut parts: Parts<R, T>,
+    profile: Profile,
+    lookups: OpenLookups,
+) {
+    let (kind, is_partitioned) = (parts.registry.kind(), lookups.0.group.partitions().is_some());
+    parts.worker.set_polled(true);
+    parts.worker.start(kind);
+    if lookups.0.lock().worker.is_some() {
+        // Boxed, so that this large future adds nothing to the size of a pairs worker.
+        Box::pin(partitions::drive(parts, profile, lookups)).await;
+    } else if !is_partitioned && !parts.registry.serves_pairs() {
+        parts.worker.refuse_pairs(kind);
+    } else {
+        if profile.asks_for_balancing() {
+            parts.worker.reporter().placement(&Diagnostic::SharesByCount(ByCount::NoView));
         }
-        // Dropping `Worker` notifies the consumer.
+        pairs::drive(&mut parts).await;
+    }
+    // Dropping `Worker` notifies the consumer.
+}
+
+/// Makes lookups fail once the driver has ended, even if it was cancelled or never polled.
+pub(crate) struct OpenLookups(pub(crate) Arc<Hub>);
+
+impl Drop for OpenLookups {
+    fn drop(&mut self) {
+        self.0.close_lookups(LookupError::Stopped);
     }
 }
 
@@ -103,36 +106,4 @@ struct Parts<R, T> {
     registry: R,
     runtime: Arc<T>,
     worker: Worker,
-}
-
-enum Event<A> {
-    Answer(Result<A, RegistrationError>),
-    Timeout,
-    Command(Command),
-    /// The consumer has drained these revoked partitions.
-    Finished(PartitionSet),
-    /// The plan or the drain command may have changed.
-    Steered,
-}
-
-fn next_event<A, F, S>(
-    cx: &mut Context<'_>,
-    in_flight: Pin<&mut Option<F>>,
-    sleep: Pin<&mut Option<S>>,
-) -> Poll<Event<A>>
-where
-    F: Future<Output = Result<A, RegistrationError>>,
-    S: Future<Output = ()>,
-{
-    if let Some(in_flight) = in_flight.as_pin_mut()
-        && let Poll::Ready(answer) = in_flight.poll(cx)
-    {
-        return Poll::Ready(Event::Answer(answer));
-    }
-    if let Some(sleep) = sleep.as_pin_mut()
-        && sleep.poll(cx).is_ready()
-    {
-        return Poll::Ready(Event::Timeout);
-    }
-    Poll::Pending
 }

@@ -43,6 +43,7 @@
 mod config;
 mod consumer;
 mod driver;
+mod hub;
 mod legacy;
 mod log_target;
 mod lookup;
@@ -62,8 +63,10 @@ pub use consumer::{
 };
 pub use driver::discover;
 pub use legacy::partitions_of;
-pub use lookup::{Gateway, LookupError, Peer, gateway};
+pub use lookup::{Gateway, gateway};
 pub use n_and_i_core::partitions;
+#[doc(inline)]
+pub use n_and_i_core::partitions::worker::Peer;
 pub use n_and_i_core::placement;
 pub use n_and_i_core::{
     HandOff, HandOffReply, Instant, InvalidReply, Left, News, Pair, Place, Reply, ServerTime,
@@ -75,7 +78,7 @@ pub use ownership::{Change, DrainWindow, Failure, Lease, Load, Partition, Reason
 #[doc(hidden)]
 pub use registry::wire;
 pub use registry::{
-    BoxError, LeaseStore, MemoryRegistry, Moved, Refused, Registered, RegistrationError, Registry,
-    Request, Warning,
+    BoxError, LeaseStore, LookupError, MemoryRegistry, Moved, Refused, Registered,
+    RegistrationError, Registry, Request, Warning,
 };
 pub use runtime::{Runtime, boot_time};

@@ -2,6 +2,7 @@
 
 mod error;
 mod lease_store;
+mod lookup_error;
 mod memory;
 mod moved;
 mod pairs;
@@ -19,6 +20,7 @@ use crate::config::Group;
 pub use crate::config::Refused;
 pub use error::{BoxError, RegistrationError};
 pub use lease_store::LeaseStore;
+pub use lookup_error::LookupError;
 pub use memory::MemoryRegistry;
 pub use moved::Moved;
 pub use pairs::{Registered, Request, Warning};

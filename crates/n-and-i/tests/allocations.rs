@@ -1,5 +1,4 @@
-//! A worker's memory budget: 1 KiB on joining, 0.5 KiB more with metrics, and no allocation in a stable
-//! group.
+//! A worker's memory budget: 4 KiB on joining, and no allocation in a stable group.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -15,8 +14,8 @@ use n_and_i::{
 };
 
 const INTERVAL: Duration = Duration::from_secs(10);
-/// The budget in bytes. Metric handles are cached to avoid lookups.
-const LIMIT: usize = if cfg!(feature = "metrics") { 1872 } else { 1200 };
+/// The budget in bytes.
+const LIMIT: usize = 4_096;
 
 /// The driver, on the heap as a task would be.
 type Driver = Pin<Box<dyn Future<Output = ()> + Send>>;

@@ -5,6 +5,7 @@ mod era;
 mod exchange;
 mod expiry;
 mod holdings;
+mod inside;
 mod lease;
 mod outbox;
 mod output;

@@ -3,6 +3,7 @@
 mod author;
 mod follower;
 mod meter;
+mod planning;
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -10,17 +11,18 @@ use core::num::NonZeroU32;
 use core::time::Duration;
 
 use super::diagnostic::Diagnostic;
-use super::header::{Header, Mode};
-use super::next::{Next, next_plan};
+use super::header::Mode;
 use super::note::Note;
 use super::periods::Periods;
 use super::report::{Failing, Unit};
-use crate::partitions::{PartitionSet, Proposal, Renewed, Terms, View, ViewReply, ViewRequest};
+use crate::partitions::{PartitionSet, Renewed, Terms, View, ViewReply, ViewRequest};
 use crate::time::Instant;
 use crate::worker_id::WorkerId;
 use author::{Author, Urgency};
 use follower::Follower;
 use meter::Meter;
+use planning::Outline;
+pub use planning::{Planned, Planning};
 
 /// Publishes a worker's note, follows the group's plan, and computes the next plan when it wins the turn.
 ///
@@ -54,7 +56,7 @@ enum Step {
     ReadPart,
     TakeTurn,
     ReadView,
-    Propose { header: Header, has_part: bool, moves: usize, replaces_damaged: bool },
+    Propose(Outline),
 }
 
 impl Placer {
@@ -198,11 +200,10 @@ impl Placer {
                 return;
             }
             (Step::ReadView, ViewReply::View(view)) => {
-                self.queued = self.propose(*view);
-                return;
+                return self.handle_planned(self.prepare_plan(*view).run());
             }
             (
-                Step::Propose { header, has_part, moves, replaces_damaged },
+                Step::Propose(Outline { header, has_part, moves, replaces_damaged }),
                 ViewReply::Accepted { stamp },
             ) => {
                 self.follower.handle_accepted(now, stamp, header, has_part);
@@ -262,23 +263,28 @@ impl Placer {
         self.author.poll_request(self.id, || self.meter.report(self.follower.followed()))
     }
 
-    fn propose(&mut self, mut view: View) -> Option<(Step, ViewRequest)> {
+    /// Returns whether the request in flight reads a view to plan from.
+    pub(crate) const fn awaits_view(&self) -> bool {
+        matches!(self.in_flight, Some(Step::ReadView))
+    }
+
+    pub(crate) fn prepare_plan(&self, mut view: View) -> Planning {
         // A newcomer plans before it publishes its note, and so may any worker after data loss.
         if let Some(own) = view.workers.iter_mut().find(|it| it.id == self.id && it.note.is_none())
         {
             own.note = self.author.compose(self.meter.report(self.follower.followed()));
         }
-        let Next { header, body, parts, moves, replaces_damaged } = next_plan(&view)?;
-        let own = parts.iter().find(|(worker, _)| *worker == self.id);
-        // Another planner may have written the part since the latest renewal.
-        let stored = view.workers.iter().find(|it| it.id == self.id).map(|it| &it.part.text);
-        let text = own.map(|(_, text)| text).or(stored);
-        if let Some(part) = text.and_then(|text| self.follower.anticipate(text)) {
-            self.meter.inherit(&part);
-        }
-        let has_part = own.is_some();
-        let proposal = Proposal::new(view.plan.stamp, header.encode(), body, parts).ok()?;
-        let step = Step::Propose { header, has_part, moves, replaces_damaged };
-        Some((step, ViewRequest::Propose(proposal)))
+        Planning { view, planner: self.id }
+    }
+
+    /// Ends the request that read the view, and queues the proposal.
+    pub(crate) fn handle_planned(&mut self, Planned(result): Planned) {
+        self.in_flight = None;
+        self.queued = result.map(|it| {
+            if let Some(part) = it.own_part.and_then(|text| self.follower.anticipate(&text)) {
+                self.meter.inherit(&part);
+            }
+            (Step::Propose(it.outline), ViewRequest::Propose(it.proposal))
+        });
     }
 }

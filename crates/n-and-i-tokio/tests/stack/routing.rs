@@ -179,13 +179,13 @@ async fn a_hanging_view_delays_no_renewal_and_no_caller_for_long() {
 
 #[tokio::test(start_paused = true)]
 async fn a_rebalance_waits_for_a_permit() {
-    for (consume, meanwhile) in [(run_each as fn(_) -> _, "*aaa"), (read_changes, "aaaa")] {
+    for consume in [run_each as fn(_) -> _, read_changes] {
         let registry = Viewing::of(&Server::new());
         let a = consume(registry.join("a"));
         pass(15.0).await;
         let (held, b) = (permit(&a, 2).await, run_each(registry.join("b")));
         pass(12.0).await;
-        assert_eq!(owners(&b).await, meanwhile);
+        assert_eq!(owners(&b).await, "*aaa");
         assert!(held.may_finish() && owners(&a).await.ends_with("-*"));
         let token = held.token();
         drop(held);

@@ -3,6 +3,8 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
+use n_and_i_core::partitions::worker::Settings;
+
 use super::{Config, ConfigError, Partitions};
 
 /// What a worker publishes about itself.
@@ -35,7 +37,28 @@ impl Config {
     pub const MAX_WEIGHT: u32 = 1_000;
 }
 
+impl<S> Config<S> {
+    pub(crate) fn settings(&self) -> Settings {
+        let (group, profile) = (&self.group, &self.profile);
+        let mut settings = Settings::new(group.terms().into())
+            .with_standby(group.standby())
+            .with_drain_timeout(group.time_to_finish());
+        if let Some(balancing) = profile.balancing {
+            settings = settings.with_weight(balancing.weight);
+        }
+        // `with_address` has checked the address by the same rule.
+        let addressed = profile.address.as_deref().map(|it| settings.clone().with_address(it));
+        addressed.and_then(Result::ok).unwrap_or(settings)
+    }
+}
+
 impl Config<Partitions> {
+    /// Returns these settings for a sans-IO [`Worker`](crate::partitions::Worker), which you drive yourself. It can
+    /// share a group with workers from [`discover`](crate::discover).
+    pub fn worker_settings(&self) -> Settings {
+        self.settings()
+    }
+
     /// Balances partitions by their [load](crate::Partition::record_load) instead of their number, and moves them
     /// off workers on which their work keeps failing.
     ///

@@ -1,5 +1,7 @@
 //! Takes a running worker out of service, and back in.
 
+use n_and_i_core::partitions::{Worker, worker};
+
 use super::handle::Handle;
 
 impl Handle {
@@ -15,16 +17,7 @@ impl Handle {
     /// crashed still counts as a member.
     #[doc(alias = "cordon")]
     pub fn drain(&self) -> Result<(), DrainError> {
-        self.check_can_drain()?;
-        let vitals = self.mailbox.vitals();
-        if vitals.drain.is_wanted {
-            return Ok(());
-        }
-        if vitals.members == Some(1) && vitals.lease.is_some() {
-            return Err(DrainError::LastWorker);
-        }
-        self.mailbox.request_drain_unless_last();
-        Ok(())
+        self.request_drain(false)
     }
 
     /// Like [`drain`](Handle::drain), but also drains the last worker, which pauses all work of the group.
@@ -32,20 +25,26 @@ impl Handle {
     /// # Errors
     /// If the group has no lease table, or the worker is stopping.
     pub fn force_drain(&self) -> Result<(), DrainError> {
-        self.check_can_drain().map(|()| self.mailbox.request_drain(true))
+        self.request_drain(true)
     }
 
     /// Ends a drain, whether a handle or `n-and-i drain` started it. Does nothing if there is none.
     #[doc(alias = "uncordon")]
     pub fn resume(&self) {
-        self.mailbox.request_drain(false);
+        self.hub.with_worker(Worker::request_resume);
+        self.hub.mailbox.notify_driver();
     }
 
-    fn check_can_drain(&self) -> Result<(), DrainError> {
-        if self.mailbox.is_stopping() {
+    fn request_drain(&self, is_forced: bool) -> Result<(), DrainError> {
+        if self.hub.mailbox.is_stopping() {
             return Err(DrainError::Stopped);
         }
-        self.mailbox.vitals().has_lease_table.then_some(()).ok_or(DrainError::Unsupported)
+        let result = self.hub.with_worker(|worker| worker.request_drain(is_forced));
+        self.hub.mailbox.notify_driver();
+        result.ok_or(DrainError::Unsupported)?.map_err(|error| match error {
+            worker::DrainError::LastWorker => DrainError::LastWorker,
+            _ => DrainError::Stopped,
+        })
     }
 }
 

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use crate::mailbox::{Mailbox, StopReason};
+use crate::hub::User;
+use crate::mailbox::StopReason;
 use crate::registry::RegistrationError;
 
 /// A handle that stops a worker, reads its status or looks up owners, from any thread. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Handle {
-    pub(super) mailbox: Arc<Mailbox>,
+    pub(super) hub: User,
 }
 
 impl Handle {
@@ -18,7 +19,7 @@ impl Handle {
     /// interval to do so. A second call stops the worker immediately.
     #[doc(alias = "shutdown")]
     pub fn stop(&self) {
-        self.mailbox.request_stop(StopReason::Stopped);
+        self.hub.mailbox.request_stop(StopReason::Stopped);
     }
 
     /// Returns the error of the latest request, or `None` if it succeeded or none has completed yet.
@@ -26,6 +27,6 @@ impl Handle {
     /// The worker retries failed requests. The exception is a pairs configuration on a registry that [serves
     /// no pairs](crate::Registry::serves_pairs): the stream ends, and the error stays here.
     pub fn last_error(&self) -> Option<Arc<RegistrationError>> {
-        self.mailbox.error()
+        self.hub.error()
     }
 }

@@ -1,13 +1,18 @@
 //! Tells a request handler whether to serve a key or to forward it.
 
 use std::fmt;
+use std::pin::pin;
 use std::sync::Arc;
+
+use n_and_i_core::Instant;
+use n_and_i_core::partitions::worker::{Hold, Peer};
 
 use super::handle::Handle;
 use crate::config::Key;
-use crate::lookup::{LookupError, Peer};
-use crate::mailbox::{Mailbox, Route};
+use crate::hub::Hub;
 use crate::ownership::Load;
+use crate::registry::LookupError;
+use crate::runtime::first_of;
 
 /// The owner of a key, from [`Handle::owner_of`].
 #[derive(Debug)]
@@ -58,26 +63,20 @@ impl Handle {
         &self,
         key: &(impl Key<Kind> + ?Sized),
     ) -> Result<Owner, LookupError> {
-        let mailbox = &self.mailbox;
-        let partition = key.partition_among(mailbox.group.partitions().ok_or(LookupError::Pairs)?);
+        let hub = &self.hub;
+        let partition = key.partition_among(hub.group.partitions().ok_or(LookupError::Pairs)?);
         let mut may_wait = true;
         loop {
-            let now = mailbox.time.now();
-            let directory = match mailbox.route(now, partition) {
-                Route::Local(slot) => {
-                    return Ok(Owner::Local(Permit {
-                        mailbox: Arc::clone(mailbox),
-                        partition,
-                        slot,
-                    }));
-                }
-                Route::Elsewhere(directory) => directory,
-            };
-            let cached = directory.cached(now, partition, |count| key.partition_among(count));
+            let now = hub.time.now();
+            if let Some((hold, token)) = hub.begin_request(now, partition) {
+                let hub = Arc::clone(hub);
+                return Ok(Owner::Local(Permit { hub, partition, token, hold: Some(hold) }));
+            }
+            let cached = hub.cached_owner(now, partition, |count| key.partition_among(count));
             let Some(ticket) = cached.pending.filter(|_| may_wait) else {
                 return Ok(cached.owner?.map_or(Owner::Unassigned, Owner::Remote));
             };
-            directory.wait_for(ticket).await;
+            hub.wait_for(ticket).await;
             may_wait = false;
         }
     }
@@ -90,24 +89,27 @@ impl Handle {
     /// # Errors
     /// If the registry fails or is too slow. The cache stays usable, so a retry loop can ignore the error.
     pub async fn refresh_owners(&self) -> Result<(), LookupError> {
-        self.mailbox.group.partitions().ok_or(LookupError::Pairs)?;
-        self.mailbox.open_directory().refresh().await
+        self.hub.group.partitions().ok_or(LookupError::Pairs)?;
+        self.hub.refresh_owners().await
     }
 }
 
 /// The right to serve one request for a key. While you hold it, a rebalance or a graceful shutdown waits for you.
 ///
 /// A permit expires when the worker cannot renew its lease, and at the latest one
-/// [drain timeout](crate::Config::with_time_to_finish) after the worker's assignment has changed. The library cannot
+/// [drain timeout](crate::Config::with_time_to_finish) after its partition is revoked. The library cannot
 /// cancel your handler, so check [`may_finish`](Permit::may_finish) or pass the [token](Permit::token) on.
 ///
 /// It excludes other workers, but not other requests or tasks of this worker.
 #[must_use = "the partition may move as soon as the permit is dropped"]
 #[doc(alias = "guard")]
 pub struct Permit {
-    mailbox: Arc<Mailbox>,
+    hub: Arc<Hub>,
     partition: i32,
-    slot: usize,
+    /// The token of the lease under which the permit was issued.
+    token: i64,
+    /// `None` only while the permit is dropped.
+    hold: Option<Hold>,
 }
 
 impl Permit {
@@ -120,30 +122,44 @@ impl Permit {
     /// that a request does not fence off the worker's own task.
     #[doc(alias = "fencing_token")]
     pub fn token(&self) -> i64 {
-        let granted = self.mailbox.lease_of_permit(self.slot).token();
         // Never borrow the greater token of a later grant: another worker may have come in between.
-        self.mailbox.token_of_task(self.partition).map_or(granted, |token| token.min(granted))
+        self.hub.token_of_task(self.partition).map_or(self.token, |token| token.min(self.token))
     }
 
     /// Adds to the load of the key's partition, like [`Partition::record_load`](crate::Partition::record_load).
     pub fn record_load(&self, load: impl Load) {
-        self.mailbox.loads.record(self.partition, load);
+        self.hub.loads.record(self.partition, load);
     }
 
     /// Returns whether the permit still excludes other workers. Check it immediately before a side effect.
     pub fn may_finish(&self) -> bool {
-        self.mailbox.lease_of_permit(self.slot).may_finish()
+        let deadline = self.deadline();
+        self.hub.time.now() < deadline
     }
 
     /// Completes when the permit expires. Put it first in a `biased` `select!` to cancel a slow handler.
     pub async fn expired(&self) {
-        self.mailbox.lease_of_permit(self.slot).drain_window().closed().await;
+        loop {
+            // Listen before reading the deadline, so that no move is missed.
+            let (shortened, deadline) = (self.hub.shortened.listen(), self.deadline());
+            if self.hub.time.now() >= deadline {
+                return;
+            }
+            first_of(pin!(shortened), pin!(self.hub.time.clone().sleep_until(deadline))).await;
+        }
+    }
+
+    fn deadline(&self) -> Instant {
+        let deadline = |hold| self.hub.with_worker(|worker| worker.drain_until(hold));
+        self.hold.as_ref().and_then(deadline).unwrap_or(Instant::ORIGIN)
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.mailbox.return_permit(self.slot);
+        if let Some(hold) = self.hold.take() {
+            self.hub.end_hold(hold);
+        }
     }
 }
 

@@ -10,8 +10,9 @@ use futures_core::stream::FusedStream;
 
 use super::handle::Handle;
 use crate::config::Pairs;
+use crate::hub::{Hub, User};
 use crate::log_target::TARGET;
-use crate::mailbox::{Mailbox, StopReason};
+use crate::mailbox::StopReason;
 use crate::ownership::{Change, Lease};
 
 /// A worker's group membership, as a stream of assignment changes. Let [`run_each`](Peers::run_each) or
@@ -26,15 +27,15 @@ use crate::ownership::{Change, Lease};
 #[must_use = "dropping it ends the worker's membership"]
 #[doc(alias = "membership", alias = "consumer")]
 pub struct Peers<S = Pairs> {
-    pub(crate) mailbox: Arc<Mailbox>,
+    pub(crate) hub: User,
     /// The lease in the latest change that the consumer received.
     pub(crate) delivered: Option<Lease<S>>,
     ended: bool,
 }
 
 impl<S> Peers<S> {
-    pub(crate) fn new(mailbox: Arc<Mailbox>) -> Self {
-        Self { mailbox, delivered: None, ended: false }
+    pub(crate) fn new(hub: &Arc<Hub>) -> Self {
+        Self { hub: User::new(hub), delivered: None, ended: false }
     }
 
     /// Returns the next change, or `None` once the worker has stopped. Cancel safe.
@@ -42,7 +43,7 @@ impl<S> Peers<S> {
     /// Call it only when you have drained the tasks that the previous change revoked. Waiting here releases
     /// them to other workers.
     pub async fn next(&mut self) -> Option<Change<S>> {
-        self.mailbox.set_manual_loop(true);
+        self.hub.set_manual_loop(true);
         poll_fn(|cx| self.poll_change(cx, true)).await
     }
 
@@ -67,17 +68,17 @@ impl<S> Peers<S> {
     /// ```
     #[doc(alias = "ack", alias = "drained")]
     pub fn finished(&self) {
-        self.mailbox.finish_work();
+        self.hub.mailbox.acknowledge();
     }
 
     /// Starts a graceful shutdown, like [`Handle::stop`].
     pub fn stop(&self) {
-        self.mailbox.request_stop(StopReason::Stopped);
+        self.hub.mailbox.request_stop(StopReason::Stopped);
     }
 
     /// Returns a handle with which any task or thread can stop the worker, read its status or look up owners.
     pub fn handle(&self) -> Handle {
-        Handle { mailbox: Arc::clone(&self.mailbox) }
+        Handle { hub: self.hub.clone() }
     }
 
     /// Stops the worker when `signal` completes, even if the consumer is busy.
@@ -94,13 +95,13 @@ impl<S> Peers<S> {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        self.mailbox.add_signal(Box::pin(signal));
+        self.hub.mailbox.add_signal(Box::pin(signal));
         self
     }
 
     /// Returns whether the driver panicked.
     pub(crate) fn has_panicked(&self) -> bool {
-        self.mailbox.has_panicked()
+        self.hub.mailbox.has_panicked()
     }
 
     /// Polls for the next change. `has_drained` acknowledges that no work runs on revoked tasks.
@@ -110,12 +111,12 @@ impl<S> Peers<S> {
         has_drained: bool,
     ) -> Poll<Option<Change<S>>> {
         let polled =
-            self.mailbox.poll_take(cx, has_drained).map(|change| change.map(Change::typed));
+            self.hub.mailbox.poll_take(cx, has_drained).map(|change| change.map(Change::typed));
         match &polled {
             Poll::Ready(Some(change)) => {
                 self.delivered = change.lease();
                 if let Some(lease) = &self.delivered {
-                    let group = self.mailbox.group.name();
+                    let group = self.hub.group.name();
                     tracing::trace!(target: TARGET, group, owned = %lease, "lease handed to the loop");
                 }
             }
@@ -130,7 +131,7 @@ impl<S> Stream for Peers<S> {
     type Item = Change<S>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Change<S>>> {
-        self.mailbox.set_manual_loop(true);
+        self.hub.set_manual_loop(true);
         self.poll_change(cx, true)
     }
 }
@@ -143,6 +144,9 @@ impl<S> FusedStream for Peers<S> {
 
 impl<S> Drop for Peers<S> {
     fn drop(&mut self) {
-        self.mailbox.request_stop(StopReason::Dropped);
+        self.hub.mailbox.request_stop(StopReason::Dropped);
+        // Revoke outside the lock, because it calls wakers.
+        let lease = self.hub.lock().lease.clone();
+        lease.inspect(Lease::revoke);
     }
 }

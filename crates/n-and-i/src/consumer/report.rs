@@ -10,7 +10,7 @@ impl Handle {
     /// Adds to the load of one of this worker's partitions, like [`Partition::record_load`](crate::Partition::record_load).
     /// Use it with [`run`](crate::Peers::run) or your own loop.
     pub fn record_load(&self, partition: i32, load: impl Load) {
-        self.mailbox.loads.record(partition, load);
+        self.hub.loads.record(partition, load);
     }
 
     /// Reports a failure of work that you retry yourself. [`run_each`](crate::Peers::run_each) and
@@ -19,8 +19,8 @@ impl Handle {
     /// Repeated failures show in `n-and-i inspect`. With [load balancing](crate::Config::with_load_balancing), they
     /// move the partition to another worker.
     pub fn record_failure(&self, partition: i32, error: impl Display) -> FailureReport {
-        let streak = self.mailbox.failures().streak(partition, None);
-        let report = FailureReport { streak, time: self.mailbox.time.clone() };
+        let streak = self.hub.failures.streak(partition, None);
+        let report = FailureReport { streak, time: self.hub.time.clone() };
         report.failed_again(error);
         report
     }

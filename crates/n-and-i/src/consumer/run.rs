@@ -68,7 +68,7 @@ impl<S> Peers<S> {
     where
         W: AsyncFnMut(Lease<S>) -> Result<(), E>,
     {
-        self.mailbox.set_manual_loop(false);
+        self.hub.set_manual_loop(false);
         // Start with the lease that the caller may already have read from the stream.
         let mut next = self.delivered.take();
         loop {
@@ -79,14 +79,14 @@ impl<S> Peers<S> {
                 // The work is dropped with this statement, before its tasks are released.
                 let end = self.supervise(&lease, pin!(work(lease.clone())), &mut next).await;
                 if !lease.is_live() {
-                    self.mailbox.finish_work();
+                    self.hub.mailbox.acknowledge();
                 }
                 match end {
                     Some(Err(error)) => return Err(error),
                     Some(Ok(())) if lease.is_live() => return Ok(()),
                     Some(Ok(())) => {}
                     None => {
-                        let group = &self.mailbox.group;
+                        let group = &self.hub.group;
                         metrics::work_dropped(group);
                         let (group, token) = (group.name(), lease.token());
                         tracing::warn!(target: TARGET, group, owned = %lease, token, "work dropped");
@@ -114,7 +114,7 @@ impl<S> Peers<S> {
     ) -> Option<F::Output> {
         let mut drain_by: Option<Instant> = None;
         loop {
-            let time = self.mailbox.time.clone();
+            let time = self.hub.time.clone();
             let closed = pin!(lease.drain_window().closed());
             let late = pin!(async move {
                 match drain_by {
@@ -158,7 +158,7 @@ impl<S> Peers<S> {
             return Poll::Ready(Event::Change(change));
         }
         // Check the clock first: a process that was frozen must not resume work on lost tasks.
-        let is_late = drain_by.is_some_and(|deadline| self.mailbox.time.now() >= deadline);
+        let is_late = drain_by.is_some_and(|deadline| self.hub.time.now() >= deadline);
         if is_late || (!lease.may_finish() && !lease.is_live()) {
             return Poll::Ready(Event::DeadlinePassed);
         }

@@ -18,8 +18,8 @@ use super::budget::Budget;
 use super::outcome::{Outcome, cancel};
 use super::peers::Peers;
 use crate::config::Partitions;
+use crate::hub::Hub;
 use crate::log_target::TARGET;
-use crate::mailbox::Mailbox;
 use crate::ownership::{Partition, SharedLife, Streak};
 use crate::telemetry::metrics;
 
@@ -73,32 +73,32 @@ impl Peers<Partitions> {
         F: Future<Output = Result<(), E>>,
         E: Display,
     {
-        let mailbox = Arc::clone(&self.mailbox);
-        mailbox.set_manual_loop(false);
-        mailbox.enable_partition_tasks();
+        let hub = Arc::clone(&self.hub);
+        hub.set_manual_loop(false);
+        hub.enable_partition_tasks();
         let budget = Budget::default();
         let (mut started, mut tasks) = (BTreeSet::new(), FuturesUnordered::new());
-        let (mut to_start, mut first_error) = (VecDeque::from(mailbox.partitions()), None);
-        let (mailbox, budget) = (&*mailbox, &budget);
+        let (mut to_start, mut first_error) = (VecDeque::from(hub.partitions()), None);
+        let (hub, budget) = (&*hub, &budget);
         poll_fn(move |cx| {
             budget.refill();
             loop {
                 let new = std::iter::from_fn(|| to_start.pop_front())
                     .filter(|&number| started.insert(number));
                 for number in new.take(Budget::POLLS) {
-                    tasks.push(run_budgeted(mailbox, budget, number, work.clone()));
+                    tasks.push(run_budgeted(hub, budget, number, work.clone()));
                 }
                 while let Poll::Ready(Some((number, error))) = tasks.poll_next_unpin(cx) {
                     started.remove(&number);
                     first_error = first_error.take().or(error);
                     // It may have been granted again while its task was ending.
-                    to_start.extend(mailbox.lease_on(number).map(|_| number));
+                    to_start.extend(hub.lease_on(number).map(|_| number));
                 }
                 // After the tasks, because this tells the driver whether they have finished.
-                if self.is_terminated() || self.poll_change(cx, !mailbox.is_busy()).is_pending() {
+                if self.is_terminated() || self.poll_change(cx, !hub.is_busy()).is_pending() {
                     break;
                 }
-                to_start = mailbox.partitions().into();
+                to_start = hub.partitions().into();
             }
             if self.is_terminated() && tasks.is_empty() {
                 assert!(!self.has_panicked(), "the driver of this worker panicked");
@@ -114,18 +114,13 @@ impl Peers<Partitions> {
 }
 
 /// Runs [`restart_while_owned`] within the budget.
-async fn run_budgeted<W, F, E>(
-    mailbox: &Mailbox,
-    budget: &Budget,
-    number: i32,
-    work: W,
-) -> (i32, Option<E>)
+async fn run_budgeted<W, F, E>(hub: &Hub, budget: &Budget, number: i32, work: W) -> (i32, Option<E>)
 where
     W: FnOnce(Partition) -> F + Clone,
     F: Future<Output = Result<(), E>>,
     E: Display,
 {
-    let mut task = pin!(restart_while_owned(mailbox, number, work));
+    let mut task = pin!(restart_while_owned(hub, number, work));
     let error = poll_fn(|cx| {
         ready!(budget.poll_spend(cx, 1));
         task.as_mut().poll(cx)
@@ -134,15 +129,15 @@ where
 }
 
 /// Runs the work on a partition, and restarts it with backoff. Returns the error of work that fails during shutdown.
-async fn restart_while_owned<W, F, E>(mailbox: &Mailbox, number: i32, work: W) -> Option<E>
+async fn restart_while_owned<W, F, E>(hub: &Hub, number: i32, work: W) -> Option<E>
 where
     W: FnOnce(Partition) -> F + Clone,
     F: Future<Output = Result<(), E>>,
     E: Display,
 {
     let (mut backoff, mut streak) = (Backoff::default(), None::<Streak>);
-    while let Some(task) = PartitionTask::begin(mailbox, number, true) {
-        let (began, partition) = (mailbox.time.now(), Partition::new(&task.life));
+    while let Some(task) = PartitionTask::begin(hub, number, true) {
+        let (began, partition) = (hub.time.now(), Partition::new(&task.life));
         if let Some(streak) = &streak {
             streak.restart(began);
         }
@@ -157,28 +152,28 @@ where
         };
         let (was_lost, token) = (!task.life.is_live(), task.life.token());
         drop(task);
-        let (group, now) = (mailbox.group.name(), mailbox.time.now());
+        let (group, now) = (hub.group.name(), hub.time.now());
         backoff.ran_for(now.saturating_duration_since(began));
         let delay = (!was_lost).then(|| backoff.next_delay());
         if matches!(outcome, Outcome::Dropped) {
-            metrics::work_dropped(&mailbox.group);
+            metrics::work_dropped(&hub.group);
             tracing::warn!(target: TARGET, group, owned = %format_args!("partitions {number}"), token, "work dropped");
         }
         if let Some(error) = outcome.failure() {
-            metrics::work_failed(&mailbox.group);
+            metrics::work_failed(&hub.group);
             let delay = delay.map(tracing::field::debug);
             tracing::warn!(target: TARGET, group, partition = number, error, delay, "work failed");
-            streak.get_or_insert_with(|| mailbox.failures().streak(number, None)).fail(now, error);
+            streak.get_or_insert_with(|| hub.failures.streak(number, None)).fail(now, error);
         } else {
             streak = None;
         }
         let Some(delay) = delay else {
             match outcome {
-                Outcome::Returned(Err(error)) if mailbox.is_stopping() => return Some(error),
+                Outcome::Returned(Err(error)) if hub.mailbox.is_stopping() => return Some(error),
                 _ => continue,
             }
         };
-        if let Some(waiting) = PartitionTask::begin(mailbox, number, false) {
+        if let Some(waiting) = PartitionTask::begin(hub, number, false) {
             tracing::debug!(target: TARGET, group, partition = number, ?delay, "work starts again");
             Partition::new(&waiting.life).pause(with_jitter(delay, number.unsigned_abs())).await;
         }
@@ -188,19 +183,19 @@ where
 
 /// Keeps a partition task registered with the driver until it is dropped.
 struct PartitionTask<'a> {
-    mailbox: &'a Mailbox,
+    hub: &'a Hub,
     life: Arc<SharedLife>,
 }
 
 impl<'a> PartitionTask<'a> {
-    fn begin(mailbox: &'a Mailbox, number: i32, is_working: bool) -> Option<Self> {
-        let life = mailbox.begin_task(number, is_working)?;
-        Some(Self { mailbox, life })
+    fn begin(hub: &'a Hub, number: i32, is_working: bool) -> Option<Self> {
+        let life = hub.begin_task(number, is_working)?;
+        Some(Self { hub, life })
     }
 }
 
 impl Drop for PartitionTask<'_> {
     fn drop(&mut self) {
-        self.mailbox.end_task(&self.life);
+        self.hub.end_task(&self.life);
     }
 }

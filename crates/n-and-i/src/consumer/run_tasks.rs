@@ -77,8 +77,8 @@ impl Peers<Partitions> {
         F: Future<Output = Result<(), E>>,
         E: Display,
     {
-        let shared = &Shared::new(Arc::clone(&self.mailbox));
-        let (loader, subscriptions) = Loader::new(source, Arc::clone(&self.mailbox));
+        let shared = &Shared::new(Arc::clone(&self.hub));
+        let (loader, subscriptions) = Loader::new(source, Arc::clone(&self.hub));
         let mut loader = pin!(loader.run());
         let mut runners = pin!(self.run_each(move |partition| async move {
             let subscription = subscriptions.subscribe(partition.number());

@@ -105,23 +105,24 @@ impl Handle {
     /// Returns the worker's health, without a request to the registry.
     #[doc(alias = "health")]
     pub fn status(&self) -> Status {
-        let (vitals, now) = (self.mailbox.vitals(), self.mailbox.time.now());
-        let lease = vitals.lease.filter(Lease::is_live);
-        let since_renewal = vitals.renewed_at.map(|at| now.saturating_duration_since(at));
-        let unless_drained = |state| match (vitals.drain.is_wanted, vitals.drain.is_complete) {
-            (false, _) => state,
-            (true, false) => WorkerState::Draining,
-            (true, true) => WorkerState::Drained,
-        };
+        let (hub, now) = (&self.hub, self.hub.time.now());
+        let (is_stopping, is_stopped) = (hub.mailbox.is_stopping(), hub.mailbox.is_closed());
+        let shared = hub.lock();
+        let (lease, renewal, last_error) =
+            (shared.lease.clone(), shared.renewal, shared.error.clone());
+        let drain = shared.worker.as_ref().filter(|worker| worker.wants_drain());
+        let drain = drain
+            .map(|it| if it.is_drained() { WorkerState::Drained } else { WorkerState::Draining });
+        drop(shared);
+        let lease = lease.filter(Lease::is_live);
+        let since_renewal = renewal.map(|(at, _)| now.saturating_duration_since(at));
         let state = match since_renewal {
-            _ if vitals.is_stopped => WorkerState::Stopped,
-            _ if vitals.is_stopping => WorkerState::Stopping,
-            _ if lease.is_some() => unless_drained(WorkerState::Active),
+            _ if is_stopped => WorkerState::Stopped,
+            _ if is_stopping => WorkerState::Stopping,
+            _ if lease.is_some() => drain.unwrap_or(WorkerState::Active),
             // About as long as a lease would have stayed live.
-            Some(age) if age < self.mailbox.group.interval() * 7 / 4 => {
-                unless_drained(WorkerState::Idle)
-            }
-            None if vitals.error.is_none() => WorkerState::Starting,
+            Some(age) if age < hub.group.interval() * 7 / 4 => drain.unwrap_or(WorkerState::Idle),
+            None if last_error.is_none() => WorkerState::Starting,
             _ => WorkerState::Disconnected,
         };
         Status {
@@ -129,10 +130,10 @@ impl Handle {
             partitions: lease
                 .and_then(|lease| lease.tasks().partitions.clone())
                 .unwrap_or_default(),
-            members: vitals.members,
+            members: renewal.and_then(|(_, members)| members),
             since_renewal,
-            last_error: vitals.error,
-            failing: self.mailbox.failing(),
+            last_error,
+            failing: hub.failures.snapshot(now),
         }
     }
 }

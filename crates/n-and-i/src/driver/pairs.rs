@@ -1,5 +1,6 @@
 //! The driver of the pairs protocol, on which the [legacy protocol](crate::legacy) also runs.
 
+mod event;
 mod exchange;
 
 use std::future::poll_fn;
@@ -13,13 +14,14 @@ use n_and_i_core::{
     WorkerId,
 };
 
+use super::Parts;
 use super::worker::{WaitNotice, Worker};
-use super::{Event, Parts, next_event};
 use crate::mailbox::Command;
 use crate::ownership::{Granted, Lease, Reason, Tasks};
 use crate::registry::{Registered, RegistrationError, Registry, Warning, random};
 use crate::runtime::{Runtime, first_of};
 use crate::telemetry::events::HandOffRole;
+use event::{Event, next_event};
 use exchange::{Answer, PendingRequest, send};
 
 /// Runs the worker until it has stopped.
@@ -28,11 +30,11 @@ pub(super) fn drive<R: Registry, T: Runtime>(
     parts: &mut Parts<R, T>,
 ) -> impl Future<Output = ()> + Send {
     async move {
-        let mailbox = Arc::clone(&parts.worker.mailbox);
+        let hub = Arc::clone(&parts.worker.hub);
         let mut state = DriverState { drain_by: NEVER, ..DriverState::default() };
         let left;
         {
-            let (group, start) = (&mailbox.group, mailbox.time.now());
+            let (group, start) = (&hub.group, hub.time.now());
             let mut machine = Machine::standing_by(group.timing(), start, group.standby());
             let mut in_flight = pin!(None);
             let (mut wake_at, mut sleep) = (Instant::ORIGIN, pin!(None));
@@ -56,7 +58,7 @@ pub(super) fn drive<R: Registry, T: Runtime>(
                 }
                 {
                     let until = state.drain_by.min(wake_at);
-                    let left = until.saturating_duration_since(mailbox.time.now());
+                    let left = until.saturating_duration_since(hub.time.now());
                     // The timer may have stopped during a system suspend.
                     if sleep.is_none() || left.is_zero() {
                         sleep.set(Some(parts.runtime.sleep(left)));
@@ -72,12 +74,7 @@ pub(super) fn drive<R: Registry, T: Runtime>(
                     if let Some(pending) = state.pending.take() {
                         match state.identify(&mut parts.worker, pending) {
                             Ok(id) => {
-                                in_flight.set(Some(send(
-                                    &parts.registry,
-                                    &mailbox.group,
-                                    id,
-                                    pending,
-                                )));
+                                in_flight.set(Some(send(&parts.registry, &hub.group, id, pending)));
                             }
                             Err(error) => return Poll::Ready(Event::Answer(Err(error))),
                         }
@@ -88,7 +85,7 @@ pub(super) fn drive<R: Registry, T: Runtime>(
                 });
                 let event = event.await;
                 // Read the clock after the wait, because the process may have been frozen meanwhile.
-                let now = mailbox.time.now();
+                let now = hub.time.now();
                 match event {
                     Event::Timeout => {
                         sleep.set(None);
@@ -112,7 +109,6 @@ pub(super) fn drive<R: Registry, T: Runtime>(
                         machine.handle_drained(now);
                     }
                     Event::Command(Command::Stop) => machine.handle_stop(now),
-                    Event::Finished(_) | Event::Steered => {}
                 }
             }
             left = machine.left();
@@ -120,8 +116,8 @@ pub(super) fn drive<R: Registry, T: Runtime>(
         if let Some((id, left)) = state.id().zip(left) {
             parts.worker.set_polled(false);
             // Offer the slot to a successor. This is best effort, so a timeout or a forced stop cancels it.
-            let release = pin!(parts.registry.release(&mailbox.group, id, left));
-            let limit = pin!(parts.runtime.sleep(mailbox.group.timing().gap_length()));
+            let release = pin!(parts.registry.release(&hub.group, id, left));
+            let limit = pin!(parts.runtime.sleep(hub.group.timing().gap_length()));
             let forced_stop = pin!(poll_fn(|cx| parts.worker.poll_forced_stop(cx)));
             first_of(release, pin!(first_of(limit, forced_stop))).await;
             parts.worker.hand_off(HandOffRole::HandedOver);
@@ -187,7 +183,7 @@ impl DriverState {
             Diagnostic::ClockStepped { .. } => worker.meter.clock_stepped(),
             Diagnostic::RegistrationCompleted { replicas, .. } => {
                 worker.meter.succeeded(replicas);
-                worker.mailbox.set_renewed(replicas);
+                worker.hub.set_renewed(replicas);
                 worker.update_wait_notice(WaitNotice::Due);
             }
             _ => {}
@@ -203,7 +199,7 @@ impl DriverState {
     ) -> Result<WorkerId, RegistrationError> {
         self.is_hand_off = matches!(pending, PendingRequest::HandOff(_));
         if !self.is_hand_off {
-            worker.meter.sent(&worker.mailbox.time);
+            worker.meter.sent(&worker.hub.time);
         }
         let id = match self.id {
             Some(id) => id,
@@ -272,7 +268,7 @@ impl DriverState {
             Err(error) => error,
         };
         let failure = match error.failure() {
-            Failure::Unknown if worker.mailbox.group.partitions().is_some() => Failure::Repeatable,
+            Failure::Unknown if worker.hub.group.partitions().is_some() => Failure::Repeatable,
             failure => failure,
         };
         if self.is_hand_off && matches!(error, RegistrationError::Configuration(_)) {
@@ -287,7 +283,7 @@ impl DriverState {
 
     /// Publishes a lease from the machine.
     fn own(worker: &mut Worker, lease: &n_and_i_core::Lease) {
-        let group = &worker.mailbox.group;
+        let group = &worker.hub.group;
         match Tasks::from_share(lease.share, group.partitions()) {
             Ok(tasks) => drop(worker.own(Granted::counted(lease, tasks, group.terms()))),
             Err(reason) => drop(worker.own_nothing(reason)),

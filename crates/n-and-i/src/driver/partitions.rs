@@ -1,43 +1,77 @@
-//! The driver of the partitions protocol.
+//! The driver of the partitions protocol. The core's worker decides, and this module does its I/O.
 
-mod state;
+mod io;
+mod leases;
+mod reports;
+mod sampler;
 
 use std::future::poll_fn;
-use std::pin::pin;
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use n_and_i_core::partitions::{self, Answer, Machine, Output};
+use n_and_i_core::partitions::worker::{Diagnostic, Output};
+use n_and_i_core::partitions::{self, Answer};
 use n_and_i_core::{Instant, WorkerId};
 
-use super::side::Side;
-use super::steering::Steering;
 use super::worker::Worker;
-use super::{Event, Parts, next_event};
+use super::{OpenLookups, Parts};
+use crate::config::Profile;
+use crate::hub::Hub;
 use crate::mailbox::Command;
-use crate::registry::{Registry, random};
+use crate::registry::{RegistrationError, Registry, random};
 use crate::runtime::Runtime;
-use state::DriverState;
+use io::{Event, Io};
+use leases::Leases;
+use reports::Reports;
 
-/// More than it takes to plan for a large group.
-const PLANNING_TIME: Duration = Duration::from_millis(50);
+/// How long lookups work after the worker has stopped: the default termination grace period of Kubernetes.
+const LINGER: Duration = Duration::from_secs(30);
 
 /// Runs the worker until it has stopped, and then serves its last lookups.
-pub(super) async fn drive<R: Registry, T: Runtime>(mut parts: Parts<R, T>) {
-    let side = lease_loop(&parts.registry, &parts.runtime, &mut parts.worker).await;
-    if let Some(side) = side {
-        let time = parts.worker.mailbox.time.clone();
-        drop(parts.worker);
-        side.linger(time).await;
+pub(super) async fn drive<R: Registry, T: Runtime>(
+    mut parts: Parts<R, T>,
+    profile: Profile,
+    lookups: OpenLookups,
+) {
+    let hub: &Hub = &lookups.0;
+    let (start, has_address) = (hub.time.now(), profile.address.is_some());
+    let id = new_id(&*parts.runtime, &mut parts.worker).await;
+    let mut driver = Driver {
+        io: Io::new(hub, &parts.registry, &*parts.runtime),
+        publisher: &mut parts.worker,
+        leases: Leases::new(start),
+        reports: Reports::new(hub, profile),
+        id,
+    };
+    driver.step(start, |worker| worker.start(id, start));
+    while !driver.io.state.is_stopped {
+        let event = poll_fn(|cx| driver.poll_event(cx)).await;
+        // Read the clock after the wait, because the process may have been frozen meanwhile.
+        driver.handle(hub.time.now(), event);
     }
+    let Driver { io, reports, .. } = driver;
+    drop(reports);
+    if has_address || hub.with_worker(|worker| worker.directory().is_in_use()) == Some(true) {
+        drop(parts.worker);
+        io.serve_lookups(Some(hub.time.now().saturating_add(LINGER))).await;
+    }
+}
+
+/// Serves the lookups of a gateway until its last clone is dropped.
+pub(crate) async fn serve_gateway(
+    registry: impl Registry,
+    runtime: &impl Runtime,
+    lookups: OpenLookups,
+) {
+    Io::new(&lookups.0, &registry, runtime).serve_lookups(None).await;
 }
 
 async fn new_id(runtime: &impl Runtime, worker: &mut Worker) -> WorkerId {
     if let Some(id) = runtime.simulated_id() {
         return id;
     }
-    let interval = worker.mailbox.group.interval();
+    let interval = worker.hub.group.interval();
     loop {
         match random() {
             Ok(number) => return WorkerId::from_u128(number.max(1)),
@@ -47,112 +81,110 @@ async fn new_id(runtime: &impl Runtime, worker: &mut Worker) -> WorkerId {
     }
 }
 
-/// Runs the machine until it has stopped. Returns the side loop if the worker has needed one.
-async fn lease_loop<'a>(
-    registry: &'a impl Registry,
-    runtime: &impl Runtime,
-    worker: &mut Worker,
-) -> Option<Side<'a>> {
-    let mailbox = Arc::clone(&worker.mailbox);
-    let (group, start) = (&mailbox.group, mailbox.time.now());
-    let id = new_id(runtime, worker).await;
-    let mut side = Side::start(&mailbox, registry, id);
-    let mut steering = Steering::new(&mailbox, registry, id);
-    let (terms, standby) = (group.terms().into(), group.standby());
-    let mut machine = Machine::new(id, terms, start, standby, group.time_to_finish());
-    let mut state = DriverState::new(start);
-    let mut in_flight = pin!(None);
-    let (mut wake_at, mut sleep) = (Instant::ORIGIN, pin!(None));
-    loop {
-        steering.apply(state.now, &mut machine);
-        while let Some(output) = machine.poll_output() {
-            match output {
-                Output::ScheduleAt(time) => {
-                    sleep.set(None);
-                    wake_at = time;
-                }
-                Output::Ask(request) => {
-                    in_flight.set(None);
-                    steering.handle_request(&request);
-                    state.pending = Some(request);
-                }
-                Output::Own(lease) if registry.may_own(id) => state.own(worker, &lease),
-                Output::Own(_) => state.own_nothing(worker, partitions::Reason::Rebalancing),
-                Output::Expire(reason) => state.own_nothing(worker, reason),
-                Output::Report(diagnostic) => state.report(worker, diagnostic),
-                _ => {}
-            }
-        }
-        if machine.is_stopped() {
-            return side;
-        }
-        worker.log_wait_notice();
-        state.renew(worker, &machine, || registry.may_own(id));
-        if machine.finish_by().is_some() && state.draining.is_empty() {
-            // Every drain window has closed, so release the revoked partitions.
-            machine.handle_finished(mailbox.time.now());
-            continue;
-        }
-        let left = wake_at.saturating_duration_since(mailbox.time.now());
-        // The timer may have stopped during a system suspend.
-        if sleep.is_none() || left.is_zero() {
-            sleep.set(Some(runtime.sleep(left)));
-        }
+struct Driver<'a, 'b, R, T> {
+    io: Io<'a, R, T>,
+    publisher: &'b mut Worker,
+    leases: Leases,
+    reports: Reports<'a>,
+    id: WorkerId,
+}
 
-        let event = poll_fn(|cx| {
-            worker.set_polled(true);
-            if let Poll::Ready(command) = worker.poll_command(cx) {
-                return Poll::Ready(Event::Command(command));
+impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
+    fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Event> {
+        self.publisher.set_polled(true);
+        let mut event = self.publisher.poll_command(cx).map(Event::Command);
+        if event.is_pending() {
+            if self.io.send_pending() {
+                self.publisher.meter.sent(&self.io.hub.time);
             }
-            let has_to_finish = !state.draining.is_empty() || machine.finish_by().is_some();
-            if has_to_finish && mailbox.has_finished() {
-                return Poll::Ready(Event::Command(Command::Drained));
-            }
-            let finished = mailbox.take_drained(machine.giving());
-            if !finished.is_empty() {
-                return Poll::Ready(Event::Finished(finished));
-            }
-            if let Some(request) = state.pending.take() {
-                worker.meter.sent(&mailbox.time);
-                in_flight.set(Some(registry.lease(group, request)));
-            }
-            let mut event = next_event(cx, in_flight.as_mut(), sleep.as_mut());
-            side = side.take().or_else(|| Side::start(&mailbox, registry, id));
-            // The lease goes first.
-            if let Some(side) = side.as_mut().filter(|_| event.is_pending()) {
-                side.poll(cx);
-            }
-            if event.is_pending() {
-                let is_idle = in_flight.is_none()
-                    && mailbox.time.now().saturating_add(PLANNING_TIME) < wake_at;
-                event = steering.poll(cx, is_idle).map(|()| Event::Steered);
-            }
-            worker.set_polled(event.is_ready());
-            event
-        });
-        let event = event.await;
-        // Read the clock after the wait, because the process may have been frozen meanwhile.
-        let now = mailbox.time.now();
-        state.now = now;
+            event = self.io.poll_event(cx);
+        }
+        self.publisher.set_polled(event.is_ready());
+        event
+    }
+
+    fn handle(&mut self, now: Instant, event: Event) {
         match event {
-            Event::Timeout => {
-                sleep.set(None);
-                machine.handle_timeout(now);
+            Event::Answer(number, answer) => self.handle_answer(now, number, answer),
+            Event::Command(Command::Leave) => self.step(now, |worker| worker.handle_leave(now)),
+            Event::Command(Command::Stop) => self.step(now, |worker| worker.handle_stop(now)),
+            other => self.step(now, |worker| other.apply(now, worker)),
+        }
+    }
+
+    fn handle_answer(
+        &mut self,
+        now: Instant,
+        number: u64,
+        answer: Result<Answer, RegistrationError>,
+    ) {
+        self.publisher.meter.answered(now);
+        let is_renewal = matches!(answer, Ok(Answer::Renewed(_)));
+        if is_renewal {
+            self.reports.sample(now);
+        }
+        match self.leases.explain(self.publisher, answer) {
+            Ok(answer) => self.step(now, |worker| worker.handle_answer(now, number, answer)),
+            Err(is_persistent) => {
+                self.step(now, |worker| worker.handle_failure(now, number, is_persistent));
             }
-            Event::Answer(answer) => {
-                in_flight.set(None);
-                worker.meter.answered(now);
-                if let Ok(Answer::Renewed(renewed)) = &answer {
-                    let note = side.as_ref().and_then(|side| side.handle_renewal(now, renewed));
-                    steering.handle_renewal(now, renewed, note.as_ref());
+        }
+        if self.io.state.is_stopped {
+            // Everything is released, or the lease was cut short.
+            self.leases.close_windows();
+        } else if is_renewal {
+            self.reports.measure();
+        }
+    }
+
+    /// Feeds an input to the core, and carries out all that follows from it.
+    fn step(&mut self, now: Instant, input: impl FnOnce(&mut partitions::Worker)) {
+        self.leases.now = now;
+        let mut outputs = self.io.feed(input);
+        loop {
+            let mut planning = None;
+            for output in outputs {
+                match output {
+                    Output::Plan(job) => planning = Some(job),
+                    other => self.perform(other),
                 }
-                state.answer(worker, &mut machine, answer);
             }
-            Event::Command(Command::Leave) => machine.handle_leave(now),
-            Event::Command(Command::Drained) => state.finish(&mut machine),
-            Event::Command(Command::Stop) => machine.handle_stop(now),
-            Event::Finished(finished) => machine.handle_finished_on(now, &finished),
-            Event::Steered => {}
+            if self.io.state.is_stopped {
+                return;
+            }
+            self.publisher.log_wait_notice();
+            self.leases.renew(self.publisher, &self.io.state, || self.io.registry.may_own(self.id));
+            let ended = self.leases.take_ended_holds(self.io.hub);
+            if ended.is_empty() && planning.is_none() {
+                return;
+            }
+            let planned = planning.map(|job| job.run());
+            outputs = self.io.feed(|worker| {
+                for hold in ended {
+                    worker.end_hold(now, hold);
+                }
+                if let Some(planned) = planned {
+                    worker.handle_planned(now, planned);
+                }
+            });
+        }
+    }
+
+    fn perform(&mut self, output: Output) {
+        match output {
+            Output::Own(_) => match &self.io.state.lease {
+                Some(lease) if self.io.registry.may_own(self.id) => {
+                    self.leases.own(self.publisher, lease);
+                }
+                _ => self.leases.own_nothing(self.publisher, partitions::Reason::Rebalancing),
+            },
+            Output::Expire(reason) => self.leases.own_nothing(self.publisher, reason),
+            Output::Revoke(holds) => self.leases.revoked.extend(holds),
+            Output::Report(Diagnostic::Lease(diagnostic)) => {
+                self.leases.report(self.publisher, diagnostic);
+            }
+            Output::Report(diagnostic) => self.reports.log(&diagnostic, &mut self.io.view_error),
+            _ => {}
         }
     }
 }

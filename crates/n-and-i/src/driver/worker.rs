@@ -5,11 +5,10 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use n_and_i_core::Instant;
-use n_and_i_core::placement::{ByCount, Diagnostic};
 
 use crate::config::Refused;
-use crate::lookup::LookupError;
-use crate::mailbox::{Command, Mailbox, Signal, StopReason};
+use crate::hub::Hub;
+use crate::mailbox::{Command, Signal, StopReason};
 use crate::ownership::{Change, Ended, Granted, Lease, Reason};
 use crate::registry::RegistrationError;
 use crate::telemetry::events::{HandOffRole, Reporter};
@@ -18,7 +17,7 @@ use crate::telemetry::metrics::Meter;
 /// A worker's current lease and telemetry. Dropping it ends the consumer's stream, even if the driver was
 /// cancelled or never polled.
 pub(super) struct Worker {
-    pub(super) mailbox: Arc<Mailbox>,
+    pub(super) hub: Arc<Hub>,
     signals: Vec<Signal>,
     /// The latest report of rejected workers, to suppress duplicates.
     refused: Option<Refused>,
@@ -45,10 +44,10 @@ pub(super) enum WaitNotice {
 }
 
 impl Worker {
-    pub(super) fn new(mailbox: Arc<Mailbox>) -> Self {
+    pub(super) fn new(hub: Arc<Hub>) -> Self {
         Self {
-            meter: Meter::new(&mailbox.group),
-            mailbox,
+            meter: Meter::new(&hub.group),
+            hub,
             signals: Vec::new(),
             refused: None,
             last_command: None,
@@ -75,15 +74,7 @@ impl Worker {
         let error = RegistrationError::Configuration(text.into());
         self.meter.failed(&error);
         self.reporter().cannot_start(&error);
-        self.mailbox.set_error(Arc::new(error));
-    }
-
-    /// Makes owner lookups and load balancing fail, because the legacy protocol records no owners.
-    pub(super) fn refuse_view(&self, registry: &'static str) {
-        self.mailbox.open_directory().close(LookupError::NoView { registry });
-        if self.mailbox.profile().is_some_and(|profile| profile.asks_for_balancing()) {
-            self.reporter().placement(&Diagnostic::SharesByCount(ByCount::NoView));
-        }
+        self.hub.set_error(Arc::new(error));
     }
 
     /// Advances the notice. Once it is logged, only `AwaitingReply` resets it.
@@ -109,13 +100,18 @@ impl Worker {
     }
 
     pub(super) fn reporter(&self) -> Reporter<'_> {
-        Reporter(&self.mailbox.group)
+        Reporter(&self.hub.group)
     }
 
     /// Polls for a command from the consumer or a shutdown signal. A second signal forces the stop.
     pub(super) fn poll_command(&mut self, cx: &mut Context<'_>) -> Poll<Command> {
         loop {
-            let command = self.mailbox.poll_command(cx, &mut self.signals, self.last_command);
+            let command = self.hub.mailbox.poll_command(
+                cx,
+                &mut self.signals,
+                self.last_command,
+                self.lease.is_none(),
+            );
             if let Poll::Ready(command) = command {
                 self.last_command = Some(command);
                 return Poll::Ready(command);
@@ -125,7 +121,7 @@ impl Worker {
                 return Poll::Pending;
             };
             drop(self.signals.swap_remove(done));
-            self.mailbox.request_stop(StopReason::Stopped);
+            self.hub.mailbox.request_stop(StopReason::Stopped);
         }
     }
 
@@ -154,13 +150,13 @@ impl Worker {
         self.meter.failed(&error);
         // The partitions protocol retries quickly, so log a repeated error only at attempts 1, 2, 4, 8 and so
         // on.
-        let should_report = self.mailbox.group.partitions().is_none()
+        let should_report = self.hub.group.partitions().is_none()
             || attempt.is_power_of_two()
-            || self.mailbox.error().is_none_or(|last| last.to_string() != error.to_string());
+            || self.hub.error().is_none_or(|last| last.to_string() != error.to_string());
         if should_report {
             self.reporter().failed(&error, attempt, delay);
         }
-        self.mailbox.set_error(error);
+        self.hub.set_error(error);
     }
 
     /// Publishes a grant. Returns the previous lease if the grant supersedes it.
@@ -178,7 +174,7 @@ impl Worker {
                 Ended::Lost(lease)
             }
         });
-        let lease = Lease::new(granted, ended.as_ref(), self.mailbox.time.clone());
+        let lease = Lease::new(granted, ended.as_ref(), self.hub.time.clone());
         self.publish_change(Ok(lease.clone()), ended.as_ref());
         self.lease = Some(lease);
         ended
@@ -193,7 +189,7 @@ impl Worker {
             self.idle = Some(reason);
             self.publish_change(Err(reason), before.clone().map(Ended::Lost).as_ref());
         } else {
-            self.mailbox.apply_ownership(Err(reason));
+            self.hub.apply_ownership(Err(reason));
         }
         before
     }
@@ -207,7 +203,7 @@ impl Worker {
             Some(Ended::Lost(lost)) => Some(Box::new(lost.drain_window())),
             _ => None,
         };
-        self.mailbox.apply_ownership(owned.as_ref().map_err(|&reason| reason));
+        self.hub.apply_ownership(owned.as_ref().map_err(|&reason| reason));
         if let Some(over) = before {
             over.revoke();
             self.reporter().released(over);
@@ -215,7 +211,7 @@ impl Worker {
         if let Ok(lease) = &owned {
             self.reporter().granted(lease);
         }
-        self.mailbox.post(Change { owned, drain });
+        self.hub.mailbox.post(Change { owned, drain });
     }
 
     pub(super) fn owns_nothing(&self) -> bool {
@@ -237,7 +233,8 @@ impl Drop for Worker {
             self.own_nothing(Reason::Stopped);
         }
         let panicked = self.is_polled && std::thread::panicking();
-        let end = self.mailbox.finish(panicked);
+        let end = self.hub.mailbox.close(panicked);
+        self.hub.apply_ownership(Err(Reason::Stopped));
         if panicked || self.started {
             self.meter.stopped(end);
             self.reporter().stopped(end);

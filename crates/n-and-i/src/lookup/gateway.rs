@@ -3,13 +3,15 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::directory::{Directory, OpenDirectory};
-use super::error::LookupError;
-use super::owners::Peer;
-use super::side_loop::side_loop;
+use n_and_i_core::partitions::Worker;
+use n_and_i_core::partitions::worker::Peer;
+
 use crate::config::{Config, Key, Partitions};
-use crate::registry::Registry;
-use crate::runtime::{Runtime, Time, WorkerClock};
+use crate::driver::{OpenLookups, serve_gateway};
+use crate::hub::{Hub, User};
+use crate::ownership::Loads;
+use crate::registry::{LookupError, Registry};
+use crate::runtime::{Runtime, Time};
 
 /// Creates a [`Gateway`] to the group of `config`, and the driver future that refreshes its cache.
 ///
@@ -19,13 +21,15 @@ pub fn gateway<R: Registry, T: Runtime>(
     runtime: T,
     config: Config<Partitions>,
 ) -> (Gateway, impl Future<Output = ()> + Send + 'static) {
-    let (mut group, time) = (config.group, Time::of(&Arc::new(runtime)));
-    group.clock = WorkerClock::of(&time);
-    let directory = Directory::new(group, time);
-    directory.handle_first_use();
-    let served = OpenDirectory(Arc::clone(&directory));
-    let gateway = Gateway { directory: Arc::new(OpenDirectory(directory)) };
-    (gateway, async move { side_loop(served, &registry, None).await })
+    let runtime = Arc::new(runtime);
+    let time = Time::of(&runtime);
+    // A gateway is a worker that has stopped before its first request.
+    let mut worker = Worker::unstarted(config.settings(), time.now());
+    worker.handle_stop(time.now());
+    worker.directory().handle_first_use();
+    let hub = Hub::new(config.group, time, Loads::default(), Some(worker));
+    let (gateway, lookups) = (Gateway { hub: User::new(&hub) }, OpenLookups(hub));
+    (gateway, async move { serve_gateway(registry, &*runtime, lookups).await })
 }
 
 /// Looks up owners without joining the group. Cheap to clone, and clones share one cache.
@@ -35,7 +39,7 @@ pub fn gateway<R: Registry, T: Runtime>(
 #[derive(Clone)]
 #[doc(alias = "router", alias = "client")]
 pub struct Gateway {
-    directory: Arc<OpenDirectory>,
+    hub: User,
 }
 
 impl Gateway {
@@ -48,15 +52,13 @@ impl Gateway {
         &self,
         key: &(impl Key<Kind> + ?Sized),
     ) -> Result<Option<Peer>, LookupError> {
-        let directory = &self.directory;
-        let partition =
-            key.partition_among(directory.group.partitions().ok_or(LookupError::Pairs)?);
-        let read = || {
-            directory.cached(directory.time.now(), partition, |count| key.partition_among(count))
-        };
+        let hub = &self.hub;
+        let partition = key.partition_among(hub.group.partitions().ok_or(LookupError::Pairs)?);
+        let read =
+            || hub.cached_owner(hub.time.now(), partition, |count| key.partition_among(count));
         let cached = read();
         let Some(ticket) = cached.pending else { return cached.owner };
-        directory.wait_for(ticket).await;
+        hub.wait_for(ticket).await;
         read().owner
     }
 
@@ -65,12 +67,12 @@ impl Gateway {
     /// # Errors
     /// If the registry fails or is too slow. The cache stays usable.
     pub async fn refresh_owners(&self) -> Result<(), LookupError> {
-        self.directory.refresh().await
+        self.hub.refresh_owners().await
     }
 }
 
 impl fmt::Debug for Gateway {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Gateway").field(&self.directory.group).finish()
+        f.debug_tuple("Gateway").field(&self.hub.group).finish()
     }
 }

@@ -23,10 +23,8 @@ pub fn is_plain_renewal(request: &Request) -> bool {
 }
 
 /// Returns the version in the renewals of a store whose schema predates views, plans and drains.
-///
-/// No view has this version. So a worker that needs one keeps asking, and gets the remedy or notices the upgrade.
 pub fn outdated_schema() -> ViewVersion {
-    ViewVersion::of("outdated schema")
+    ViewVersion::outdated_schema()
 }
 
 /// Parses the reply to a lease request.

@@ -34,7 +34,8 @@ fn a_worker_that_has_slowed_down_is_counted_until_it_recovers() {
     let (numbers, time) = (Numbers::new(), Time::default());
     let clock = time.clone();
     let registry = MemoryRegistry::with_clock(move || clock.server());
-    let config = Config::new("feeds", Duration::from_secs(5)).unwrap().with_partitions(8).unwrap();
+    let config =
+        Config::new("virtual", Duration::from_secs(5)).unwrap().with_partitions(8).unwrap();
     let start = || discover(registry.clone(), time.clone(), config.clone().with_load_balancing());
     let ((first, one), (second, other)) = (start(), start());
     let mut drivers = Driver::of(&time, async {

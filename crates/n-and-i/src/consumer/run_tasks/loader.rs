@@ -19,8 +19,8 @@ use super::schedule::{Batch, Schedule};
 use super::source::TaskSource;
 use super::subscriptions::{Delivery, Subscribers, Subscriptions};
 use crate::consumer::outcome::describe_panic;
+use crate::hub::Hub;
 use crate::log_target::TARGET;
-use crate::mailbox::Mailbox;
 use crate::runtime::yield_now;
 use crate::telemetry::metrics;
 
@@ -31,29 +31,26 @@ type Lists<K, V> = BTreeMap<i32, List<K, V>>;
 
 pub(super) struct Loader<K, V> {
     source: TaskSource<K, V>,
-    mailbox: Arc<Mailbox>,
+    hub: Arc<Hub>,
     subscriptions: Arc<Subscriptions<K, V>>,
     partition_count: i32,
     has_logged_foreign_key: bool,
 }
 
 impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
-    pub(super) fn new(
-        source: TaskSource<K, V>,
-        mailbox: Arc<Mailbox>,
-    ) -> (Self, Arc<Subscriptions<K, V>>) {
-        let count = || mailbox.group.partitions().unwrap_or(1);
+    pub(super) fn new(source: TaskSource<K, V>, hub: Arc<Hub>) -> (Self, Arc<Subscriptions<K, V>>) {
+        let count = || hub.group.partitions().unwrap_or(1);
         let partition_count = *source.reloader.partition_count.get_or_init(count);
         let shared = Subscriptions::new(source.reloader());
         let subscriptions = Arc::clone(&shared);
         (
-            Self { source, mailbox, subscriptions, partition_count, has_logged_foreign_key: false },
+            Self { source, hub, subscriptions, partition_count, has_logged_foreign_key: false },
             shared,
         )
     }
 
     pub(super) async fn run(mut self) -> Infallible {
-        let time = self.mailbox.time.clone();
+        let time = self.hub.time.clone();
         let mut schedule = Schedule::new(time.now(), self.source.period);
         let mut requests = Requests::default();
         loop {
@@ -89,14 +86,14 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
     async fn next_requests(&mut self, due: Instant) -> Vec<Request> {
         yield_now().await;
         let mut first = None;
-        if self.mailbox.time.now() < due {
-            let timer = pin!(self.mailbox.time.clone().sleep_until(due));
+        if self.hub.time.now() < due {
+            let timer = pin!(self.hub.time.clone().sleep_until(due));
             if let Either::Left((request, _)) = select(self.source.requests.next(), timer).await {
                 first = request;
             }
         }
         // `run_each` starts a large grant over several polls. Let it finish, so that one load covers the grant.
-        for partition in self.mailbox.partitions() {
+        for partition in self.hub.partitions() {
             if !self.subscriptions.contains(partition) {
                 yield_now().await;
             }
@@ -110,8 +107,8 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
         let call = self.call_source(partitions.iter().copied().collect());
         let caught = AssertUnwindSafe(call).catch_unwind().await;
         caught.unwrap_or_else(|panic| Err(describe_panic(&*panic))).inspect_err(|error| {
-            metrics::work_failed(&self.mailbox.group);
-            let group = self.mailbox.group.name();
+            metrics::work_failed(&self.hub.group);
+            let group = self.hub.group.name();
             let partition = partitions.first().filter(|_| partitions.len() == 1);
             tracing::warn!(target: TARGET, group, partition, error, "loading tasks failed");
         })
@@ -119,7 +116,7 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
 
     async fn call_source(&mut self, partitions: Vec<i32>) -> Result<Lists<K, V>, String> {
         let lists = partitions.iter().map(|&partition| (partition, List::new())).collect();
-        let (time, timeout) = (&self.mailbox.time, self.source.timeout);
+        let (time, timeout) = (&self.hub.time, self.source.timeout);
         let late = pin!(time.clone().sleep_until(time.now().saturating_add(timeout)));
         let tasks = match select((self.source.load)(partitions), late).await {
             Either::Left((tasks, _)) => tasks?,
@@ -130,7 +127,7 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
 
     /// Adds each task to its partition's list, and logs an example of the tasks that have no list.
     async fn divide(&mut self, tasks: Vec<(K, V)>, mut lists: Lists<K, V>) -> Lists<K, V> {
-        let (group, mut invalid) = (self.mailbox.group.name(), None);
+        let (group, mut invalid) = (self.hub.group.name(), None);
         for (index, (key, value)) in tasks.into_iter().enumerate() {
             let partition = (self.source.reloader.partition_of)(&key, self.partition_count);
             if let Some(list) = lists.get_mut(&partition) {
@@ -151,7 +148,7 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
     }
 
     fn log_duplicates(&self, lists: &Lists<K, V>) {
-        let group = self.mailbox.group.name();
+        let group = self.hub.group.name();
         for (partition, list) in lists {
             if let Some(key) = list.duplicate() {
                 tracing::warn!(target: TARGET, group, partition, ?key, "duplicate task key");

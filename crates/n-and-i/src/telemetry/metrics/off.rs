@@ -45,6 +45,10 @@ impl PlacementMeter {
         Self
     }
 
-    pub(crate) fn update(&mut self, _: &Placer) {}
+    pub(crate) fn read(_: &Placer) -> Self {
+        Self
+    }
+
+    pub(crate) fn update(&mut self, _: &Self) {}
     pub(crate) fn assigned(&self, _: &PartitionSet, _: Cause) {}
 }

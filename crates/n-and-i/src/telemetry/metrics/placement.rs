@@ -8,7 +8,6 @@ use n_and_i_core::placement::{Cause, Placer};
 
 use crate::config::Group;
 use crate::log_target::TARGET;
-use crate::ownership::Load;
 
 const LOAD: &str = "n_and_i_load";
 const HOT_PARTITION: &str = "n_and_i_hot_partition";
@@ -44,6 +43,14 @@ pub(crate) struct PlacementMeter {
     moves: [(Cause, Counter); CAUSES.len()],
 }
 
+pub(crate) struct Readings {
+    load: f64,
+    too_hot: u32,
+    is_planned: bool,
+    is_slow: bool,
+    hottest: Vec<(u16, f64)>,
+}
+
 impl PlacementMeter {
     pub(crate) fn new(group: &Group) -> Self {
         describe();
@@ -67,17 +74,28 @@ impl PlacementMeter {
         meter
     }
 
-    pub(crate) fn update(&mut self, placer: &Placer) {
-        self.load.set(placer.load());
-        self.too_hot.set(placer.too_hot().len().amount());
-        self.planned.set(placer.planned().is_some().into());
-        self.slow.set(placer.is_slow().into());
+    /// Reads the placer, without calling the recorder.
+    pub(crate) fn read(placer: &Placer) -> Readings {
         let mut hottest: Vec<(u16, f64)> = Vec::new();
         for (partition, load) in placer.loads().filter(|&(_, load)| load > 0.0) {
             hottest.insert(hottest.partition_point(|&(_, other)| other >= load), (partition, load));
             hottest.truncate(RANKS.len());
         }
-        self.set_hottest(&hottest);
+        Readings {
+            load: placer.load(),
+            too_hot: placer.too_hot().len(),
+            is_planned: placer.planned().is_some(),
+            is_slow: placer.is_slow(),
+            hottest,
+        }
+    }
+
+    pub(crate) fn update(&mut self, readings: &Readings) {
+        self.load.set(readings.load);
+        self.too_hot.set(readings.too_hot.into());
+        self.planned.set(readings.is_planned.into());
+        self.slow.set(readings.is_slow.into());
+        self.set_hottest(&readings.hottest);
     }
 
     pub(crate) fn assigned(&self, partitions: &PartitionSet, cause: Cause) {

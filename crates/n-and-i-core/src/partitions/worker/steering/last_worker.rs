@@ -1,15 +1,14 @@
 //! Finds out whether a new drain has left the group without a member, as a pure state machine.
 
-use std::time::Duration;
+use core::time::Duration;
 
-use n_and_i_core::Instant;
-use n_and_i_core::partitions::{Renewed, Says};
-
-use crate::registry::wire::outdated_schema;
+use crate::partitions::{Renewed, Says, ViewVersion};
+use crate::time::Instant;
 
 /// Only the first reliable member count matters. Later, the others may stop or be drained by force.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) enum LastWorkerCheck {
+    #[default]
     Idle,
     /// The request in flight does not announce the drain: it is older, or claims partitions after data loss.
     Unannounced,
@@ -40,7 +39,7 @@ impl LastWorkerCheck {
             Self::Idle | Self::Unannounced => return false,
             // A recovering table does not know all members yet.
             _ if renewed.is_filling => return false,
-            Self::Announced if renewed.version == Some(outdated_schema()) => {
+            Self::Announced if renewed.version == Some(ViewVersion::outdated_schema()) => {
                 Self::AwaitsVacancies { until: now.saturating_add(interval) }
             }
             Self::AwaitsVacancies { until } if now < until => *self,

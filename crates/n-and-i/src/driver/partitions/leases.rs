@@ -1,67 +1,52 @@
-//! Translates between the lease machine and the worker: answers, leases, drain windows and diagnostics.
+//! Translates between the core's lease and the consumer's: answers, leases, drain windows and diagnostics.
 
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
 use n_and_i_core::Instant;
-use n_and_i_core::partitions::{self, Answer, Diagnostic, Machine, Request};
+use n_and_i_core::partitions::worker::Hold;
+use n_and_i_core::partitions::{self, Answer, Diagnostic};
 
+use super::io::Snapshot;
 use crate::config::{Group, Refused, Terms};
 use crate::driver::worker::{WaitNotice, Worker};
+use crate::hub::Hub;
 use crate::ownership::{Ended, Granted, Lease, Reason, Tasks};
 use crate::registry::RegistrationError;
 use crate::telemetry::events::HandOffRole;
 
-/// The driver's state outside the machine.
 #[derive(Default)]
-pub(super) struct DriverState {
+pub(super) struct Leases {
     /// The time of the latest event.
     pub(super) now: Instant,
-    pub(super) pending: Option<Request>,
-    /// The error behind the failure that the machine is about to report.
+    /// The error behind the failure that the core is about to report.
     error: Option<RegistrationError>,
     /// Whether the latest reply was `NewEra`. Two in a row count as an error.
     saw_new_era: bool,
     /// Superseded leases that are still draining, each with the time at which its drain timeout expires.
-    pub(super) draining: Vec<(Lease<()>, Instant)>,
+    draining: Vec<(Lease<()>, Instant)>,
+    /// The holds of the changes that the consumer has not acknowledged.
+    pub(super) revoked: Vec<Hold>,
 }
 
-impl DriverState {
+impl Leases {
     pub(super) fn new(now: Instant) -> Self {
         Self { now, ..Self::default() }
     }
 
-    pub(super) fn answer(
+    /// Keeps the error that the core may report as a failure. Returns the answer, or whether the error is persistent.
+    pub(super) fn explain(
         &mut self,
         worker: &mut Worker,
-        machine: &mut Machine,
         answer: Result<Answer, RegistrationError>,
-    ) {
-        let Some(number) = machine.in_flight() else { return };
-        self.pass_on(worker, machine, number, answer);
-        if machine.is_stopped() {
-            // Everything is released, or the lease was cut short.
-            self.set_drain_deadlines(self.now);
-        }
-    }
-
-    fn pass_on(
-        &mut self,
-        worker: &mut Worker,
-        machine: &mut Machine,
-        number: u64,
-        answer: Result<Answer, RegistrationError>,
-    ) {
-        let group = &worker.mailbox.group;
-        let answer = match answer {
-            Ok(answer) => answer,
-            Err(error) => {
-                let is_persistent = matches!(error, RegistrationError::Configuration(_));
-                self.error = Some(error);
-                return machine.handle_failure(self.now, number, is_persistent);
-            }
-        };
-        let is_repeated = std::mem::replace(&mut self.saw_new_era, false);
+    ) -> Result<Answer, bool> {
+        let group = &worker.hub.group;
+        let terms = group.terms().into();
+        let answer = answer.map_err(|error| {
+            matches!(self.error.insert(error), RegistrationError::Configuration(_))
+        })?;
+        let is_repeated = mem::replace(&mut self.saw_new_era, false);
         match &answer {
             Answer::Renewed(renewed) => {
                 let refused = renewed
@@ -83,15 +68,15 @@ impl DriverState {
             }
             _ => {}
         }
-        if let Err(error) = answer.check(machine.terms()) {
+        if let Err(error) = answer.check(terms) {
             self.error = Some(RegistrationError::Unknown(error.into()));
         }
-        machine.handle_answer(self.now, number, answer);
+        Ok(answer)
     }
 
     pub(super) fn own(&mut self, worker: &mut Worker, lease: &partitions::Lease) {
-        let group = &worker.mailbox.group;
-        let by = self.now.saturating_add(worker.mailbox.time_to_finish());
+        let group = &worker.hub.group;
+        let by = self.now.saturating_add(worker.hub.time_to_finish());
         let granted = Granted {
             tasks: Tasks::partitions(&lease.partitions, group.partitions().unwrap_or_default()),
             token: lease.token,
@@ -103,27 +88,27 @@ impl DriverState {
         }
     }
 
-    /// Copies the machine's deadlines to the consumer's leases. Replaces a lease that the consumer has seen
+    /// Copies the core's deadlines to the consumer's leases. Replaces a lease that the consumer has seen
     /// expire.
     pub(super) fn renew(
         &mut self,
         worker: &mut Worker,
-        machine: &Machine,
+        core: &Snapshot,
         may_own: impl Fn() -> bool,
     ) {
-        if let Some(lease) = machine.lease()
+        if let Some(lease) = &core.lease
             && (worker.owns_nothing() || !worker.renew(lease.ends, lease.drain_until))
             && may_own()
         {
-            self.own(worker, &lease);
+            self.own(worker, lease);
         }
-        self.set_drain_deadlines(machine.leased_until());
+        self.set_drain_deadlines(core.leased_until);
     }
 
     pub(super) fn own_nothing(&mut self, worker: &mut Worker, reason: partitions::Reason) {
         let by = self.now.saturating_add(match reason {
-            partitions::Reason::Stopped => worker.mailbox.group.time_to_finish(),
-            _ => worker.mailbox.time_to_finish(),
+            partitions::Reason::Stopped => worker.hub.group.time_to_finish(),
+            _ => worker.hub.time_to_finish(),
         });
         let reason = match reason {
             partitions::Reason::Starting => Reason::Starting,
@@ -135,11 +120,28 @@ impl DriverState {
         self.draining.extend(worker.own_nothing(reason).map(|lease| (lease, by)));
     }
 
-    /// Closes the drain windows, and only then releases the revoked partitions.
-    pub(super) fn finish(&mut self, machine: &mut Machine) {
+    /// Returns the holds of revocations that no longer wait for the consumer.
+    ///
+    /// With partition tasks, each task keeps the hold on its partition. Any other consumer keeps them all, until it
+    /// acknowledges the change or its drain windows close.
+    pub(super) fn take_ended_holds(&mut self, hub: &Hub) -> Vec<Hold> {
+        if self.revoked.is_empty() && self.draining.is_empty() {
+            return Vec::new();
+        }
+        let has_tasks = hub.give_to_tasks(&mut self.revoked);
+        if !has_tasks && hub.mailbox.has_drained() {
+            self.close_windows();
+        }
+        if has_tasks || self.draining.is_empty() {
+            mem::take(&mut self.revoked)
+        } else {
+            Vec::new()
+        }
+    }
+
+    pub(super) fn close_windows(&mut self) {
         self.set_drain_deadlines(self.now);
         self.draining.clear();
-        machine.handle_finished(self.now);
     }
 
     /// Moves every open drain window's deadline to `until`, capped by its drain timeout.
@@ -155,7 +157,7 @@ impl DriverState {
     pub(super) fn report(&mut self, worker: &mut Worker, diagnostic: Diagnostic) {
         match diagnostic {
             Diagnostic::Renewed { members } => {
-                worker.mailbox.set_renewed(Some(members));
+                worker.hub.set_renewed(Some(members));
                 worker.update_wait_notice(WaitNotice::Due);
                 worker.meter.succeeded(Some(members));
                 worker.reporter().renewed(members);

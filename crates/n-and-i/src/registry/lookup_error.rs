@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::registry::RegistrationError;
+use super::error::RegistrationError;
 
 /// A failed owner lookup. It does not affect the worker's lease or its running work.
 #[derive(Clone, Debug, thiserror::Error)]

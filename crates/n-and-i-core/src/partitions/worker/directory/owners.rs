@@ -1,14 +1,19 @@
 //! The cached owner of each partition.
 
-use std::collections::BTreeMap;
-use std::fmt;
-use std::sync::Arc;
+use alloc::borrow::ToOwned;
+use alloc::collections::BTreeMap;
+#[cfg(not(target_has_atomic = "ptr"))]
+use alloc::rc::Rc as Arc;
+use alloc::string::String;
+#[cfg(target_has_atomic = "ptr")]
+use alloc::sync::Arc;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::fmt;
 
-use n_and_i_core::WorkerId;
-use n_and_i_core::partitions::{View, WorkerView};
-use n_and_i_core::placement::Note;
-
-use crate::config::Config;
+use crate::partitions::{View, WorkerView};
+use crate::placement::Note;
+use crate::worker_id::WorkerId;
 
 /// A worker that a lookup has named as an owner. Cheap to clone.
 #[derive(Clone, PartialEq, Eq)]
@@ -20,7 +25,7 @@ impl Peer {
         self.0.0
     }
 
-    /// Returns the worker's [address](Config::with_address). It is `None` if the worker has none, runs an older
+    /// Returns the worker's address. It is `None` if the worker has none, runs an older
     /// version, or has joined a moment ago and not yet published it.
     pub fn address(&self) -> Option<&str> {
         self.0.1.as_deref()
@@ -41,27 +46,26 @@ impl fmt::Debug for Peer {
 }
 
 /// The remote owners, indexed by partition. Empty if the group does not exist.
-#[derive(Default)]
+#[derive(Default, Debug)]
 pub(super) struct Owners(Vec<Option<Peer>>);
 
 impl Owners {
-    /// Returns the partition count of the running group, which may differ from the configured count.
-    pub(super) fn partition_count(&self) -> Option<i32> {
-        i32::try_from(self.0.len()).ok().filter(|&count| count > 0)
+    pub(super) fn partition_count(&self) -> Option<u32> {
+        u32::try_from(self.0.len()).ok().filter(|&count| count > 0)
     }
 
-    pub(super) fn get(&self, partition: i32) -> Option<&Peer> {
-        self.0.get(usize::try_from(partition).ok()?)?.as_ref()
+    pub(super) fn get(&self, partition: u32) -> Option<&Peer> {
+        self.0.get(partition as usize)?.as_ref()
     }
 
     /// Adopts a view. Leaves out the `local` worker, because only its lease tells what it owns. `are_recent` says
     /// whether the cached owners may still hold their leases.
-    pub(super) fn apply(&mut self, view: &View, local: Option<WorkerId>, are_recent: bool) {
+    pub(super) fn apply(&mut self, view: &View, local: WorkerId, are_recent: bool) {
         if view.has_expired() {
             return self.0.clear();
         }
         let known: BTreeMap<_, _> = self.0.iter().flatten().map(|peer| (peer.id(), peer)).collect();
-        let count = view.terms.partitions.min(Config::MAX_PARTITIONS.unsigned_abs()) as usize;
+        let count = view.terms.partitions.min(1 << 16) as usize;
         let mut owners = vec![None; count];
         let mut assign = |partition: u16, owner: Option<&Peer>| {
             if let Some(entry) = owners.get_mut(usize::from(partition)) {
@@ -72,7 +76,7 @@ impl Owners {
             // Leases outlive data loss, so the previous owners are about to claim these partitions.
             view.unknown.iter().for_each(|partition| assign(partition, self.get(partition.into())));
         }
-        for worker in view.workers.iter().filter(|worker| Some(worker.id) != local) {
+        for worker in view.workers.iter().filter(|worker| worker.id != local) {
             let peer = Peer::new(worker, known.get(&worker.id).copied());
             worker.partitions.iter().for_each(|partition| assign(partition, Some(&peer)));
         }

@@ -3,8 +3,7 @@
 use n_and_i_core::Instant;
 use n_and_i_core::placement::{Failing, Placer, Unit};
 
-use crate::mailbox::Mailbox;
-use crate::ownership::{Failure, Load};
+use crate::ownership::{Failure, Failures, Load, Loads};
 
 #[derive(Default)]
 pub(super) struct Sampler {
@@ -13,10 +12,23 @@ pub(super) struct Sampler {
     has_recorded: bool,
 }
 
+/// What has happened on the owned partitions since the previous sample.
+pub(super) struct Sample {
+    unit: Unit,
+    is_time: bool,
+    loads: Vec<(u16, f64)>,
+    failures: Vec<Failing>,
+}
+
 impl Sampler {
-    pub(super) fn sample(&mut self, now: Instant, mailbox: &Mailbox, placer: &mut Placer) {
+    pub(super) fn take(
+        &mut self,
+        now: Instant,
+        owned: &[i32],
+        counters: &Loads,
+        failures: &Failures,
+    ) -> Sample {
         let elapsed = now.saturating_duration_since(self.sampled_at.replace(now).unwrap_or(now));
-        let (owned, counters) = (mailbox.partitions(), &mailbox.loads);
         let recorded = counters.take();
         self.has_recorded |= !recorded.is_empty();
         let measured = owned.iter().filter(|partition| !counters.is_expecting_tasks(**partition));
@@ -28,16 +40,26 @@ impl Sampler {
             };
             Some((u16::try_from(partition).ok()?, amount))
         });
-        let failures = mailbox.failing();
+        let failures = failures.snapshot(now);
         let failures = failures
             .chunk_by(|one, next| one.partition() == next.partition())
             .filter(|failures| owned.binary_search(&failures[0].partition()).is_ok())
             .filter_map(|failures| {
                 summarize(failures, counters.task_count(failures[0].partition()))
             });
-        let unit = if self.has_recorded { Unit::Recorded } else { Unit::Tasks };
-        placer.set_records_time(counters.is_time());
-        placer.handle_sample(now, unit, loads, failures);
+        Sample {
+            unit: if self.has_recorded { Unit::Recorded } else { Unit::Tasks },
+            is_time: counters.is_time(),
+            loads: loads.collect(),
+            failures: failures.collect(),
+        }
+    }
+}
+
+impl Sample {
+    pub(super) fn feed(self, now: Instant, placer: &mut Placer) {
+        placer.set_records_time(self.is_time);
+        placer.handle_sample(now, self.unit, self.loads, self.failures);
     }
 }
 

@@ -9,13 +9,13 @@
 //! | a lookup finds no owner, or nothing has confirmed the cache for half an interval | refresh |
 //! | a caller reports a miss | refresh |
 
-use std::time::Duration;
+use core::time::Duration;
 
-use n_and_i_core::Instant;
-use n_and_i_core::partitions::ViewVersion;
+use crate::partitions::ViewVersion;
+use crate::time::Instant;
 
 /// How long a caller waits for a refresh.
-pub(super) const MAX_WAIT: Duration = Duration::from_secs(1);
+pub const MAX_WAIT: Duration = Duration::from_secs(1);
 /// Caps the pause between two refreshes, so that a caller's turn comes well within [`MAX_WAIT`].
 const MAX_PAUSE: Duration = Duration::from_millis(250);
 /// For how many intervals after a read or a renewal an unchanged version confirms the cache. A silent group takes as
@@ -23,7 +23,7 @@ const MAX_PAUSE: Duration = Duration::from_millis(250);
 const TRUSTED_INTERVALS: u32 = 6;
 
 /// Returns how long a view request may normally take.
-pub(super) fn request_timeout(interval: Duration) -> Duration {
+pub(crate) fn request_timeout(interval: Duration) -> Duration {
     (interval / 2).max(MAX_WAIT)
 }
 
@@ -37,7 +37,7 @@ pub(super) enum Action {
 
 /// The number of a refresh that a caller waits for.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Ticket(u64);
+pub struct Ticket(u64);
 
 #[derive(Default, Debug)]
 pub(super) struct Schedule {
@@ -71,6 +71,14 @@ impl Schedule {
 
     pub(super) fn must_refresh(&self) -> bool {
         self.must_refresh
+    }
+
+    pub(super) fn is_in_use(&self) -> bool {
+        self.must_refresh || self.started > 0
+    }
+
+    pub(super) fn is_refreshing(&self) -> bool {
+        self.started > self.ended
     }
 
     pub(super) fn has_ended(&self, ticket: Ticket) -> bool {
@@ -168,14 +176,18 @@ impl Schedule {
 
     /// Returns what to do next. Report the outcome of a request before you poll again.
     pub(super) fn poll_action(&mut self, now: Instant) -> Action {
-        if self.started > self.ended {
+        if self.is_refreshing() {
             self.start_read(now)
         } else if self.must_refresh && now >= self.next_refresh {
             (self.must_refresh, self.started) = (false, self.started + 1);
             if self.version.is_some() { Action::CheckVersion } else { self.start_read(now) }
         } else {
-            Action::Wait(self.must_refresh.then_some(self.next_refresh))
+            Action::Wait(self.poll_timeout())
         }
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.must_refresh.then_some(self.next_refresh)
     }
 
     fn lease(&self) -> Duration {

@@ -1,0 +1,352 @@
+//! A complete worker as one state machine: its lease, its holds, load balancing, drains and owner lookups.
+//!
+//! Work runs under a [`Hold`]. The worker hands a partition to the next owner only when its last hold has ended, or
+//! its drain deadline has passed.
+//!
+//! ```
+//! use std::time::Duration;
+//! use n_and_i_core::partitions::worker::{Output, Settings};
+//! use n_and_i_core::partitions::{Notes, Table, Terms, Worker};
+//! use n_and_i_core::{Instant, ServerTime, WorkerId};
+//!
+//! let terms = Terms::new(Duration::from_secs(5), 251)?;
+//! let mut now = Instant::ORIGIN; // your monotonic clock
+//! let id = WorkerId::from_u128(0x4b1c); // a random number
+//! let mut worker = Worker::new(id, Settings::new(terms).with_load_balancing(), now);
+//! let (mut table, mut notes) = (None, Notes::default()); // in your store
+//!
+//! let hold = loop {
+//!     while let Some(output) = worker.poll_output() {
+//!         let at = ServerTime::from_micros(1_800_000_000_000_000 + now.as_nanos() / 1_000);
+//!         match output {
+//!             Output::Ask(request) => {
+//!                 let mut answer = Table::answer(&mut table, terms, &request, at, Some(1));
+//!                 notes.annotate(table.as_ref(), id, &mut answer);
+//!                 worker.handle_answer(now, request.number, answer);
+//!             }
+//!             Output::AskView { number, request } => {
+//!                 worker.handle_view_reply(now, number, notes.answer(table.as_ref(), &request, at));
+//!             }
+//!             // Each job has its own hold, so nothing else needs to be stopped.
+//!             Output::Revoke(holds) => holds.into_iter().for_each(|hold| _ = worker.end_hold(now, hold)),
+//!             _ => {}
+//!         }
+//!     }
+//!     if let Some(hold) = worker.begin_hold(now, 7) {
+//!         break hold;
+//!     }
+//!     now = worker.poll_timeout().ok_or("it has stopped")?; // here a real caller sleeps
+//!     worker.handle_timeout(now);
+//! };
+//! assert!(worker.may_finish(now, &hold)); // ask this right before each side effect
+//! worker.end_hold(now, hold);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+
+mod directory;
+mod driver;
+mod holds;
+mod jobs;
+mod output;
+mod reports;
+mod settings;
+mod steering;
+mod views;
+
+use alloc::collections::VecDeque;
+use core::time::Duration;
+
+use super::machine::{self, Machine};
+use super::messages::{Answer, Renewed};
+use super::set::PartitionSet;
+use super::terms::Terms;
+use super::version::ViewVersion;
+use crate::placement::Placer;
+use crate::time::Instant;
+use crate::worker_id::WorkerId;
+use holds::Holds;
+use reports::Reports;
+use steering::Steering;
+use views::Views;
+
+pub use directory::Peer;
+#[doc(hidden)]
+pub use directory::{Directory, MAX_WAIT, Ticket};
+pub use holds::Hold;
+pub use jobs::Owner;
+pub use output::{Diagnostic, Output, Purpose};
+pub use settings::{InvalidAddress, Settings};
+pub use steering::{DrainError, DrainStep};
+
+/// The state machine of a whole worker. The [module](self) has an example.
+///
+/// | kind | methods |
+/// |---|---|
+/// | the registry's replies | [`handle_answer`], [`handle_failure`], [`handle_view_reply`], [`handle_view_failure`] |
+/// | time | [`handle_timeout`], at [`poll_timeout`] at the latest |
+/// | jobs | [`begin_hold`], [`is_live`], [`may_finish`], [`end_hold`], [`owner_of`] |
+/// | reports | [`record_load`], [`record_failure`], [`record_success`] |
+/// | commands | [`handle_drain`], [`handle_resume`], [`handle_leave`], [`handle_stop`] |
+/// | outputs | [`poll_output`], until it returns `None` |
+///
+/// Inputs may come at any time, even before you have polled the outputs of earlier ones. If jobs run on other threads,
+/// put the worker behind one mutex, and never keep that locked during a job or a request.
+///
+/// It is not `Clone`, because a copy would not know of the other copy's holds.
+///
+/// [`handle_answer`]: Self::handle_answer
+/// [`handle_failure`]: Self::handle_failure
+/// [`handle_view_reply`]: Self::handle_view_reply
+/// [`handle_view_failure`]: Self::handle_view_failure
+/// [`handle_timeout`]: Self::handle_timeout
+/// [`poll_timeout`]: Self::poll_timeout
+/// [`begin_hold`]: Self::begin_hold
+/// [`is_live`]: Self::is_live
+/// [`may_finish`]: Self::may_finish
+/// [`end_hold`]: Self::end_hold
+/// [`owner_of`]: Self::owner_of
+/// [`record_load`]: Self::record_load
+/// [`record_failure`]: Self::record_failure
+/// [`record_success`]: Self::record_success
+/// [`handle_drain`]: Self::handle_drain
+/// [`handle_resume`]: Self::handle_resume
+/// [`handle_leave`]: Self::handle_leave
+/// [`handle_stop`]: Self::handle_stop
+/// [`poll_output`]: Self::poll_output
+#[derive(Debug)]
+pub struct Worker {
+    settings: Settings,
+    machine: Machine,
+    holds: Holds,
+    placer: Placer,
+    steering: Steering,
+    directory: Directory,
+    views: Views,
+    /// `None` if the caller takes the samples, and runs the planner, outside its lock.
+    reports: Option<Reports>,
+    /// The plan as the machine knows it.
+    planned: Option<PartitionSet>,
+    /// Whether the store's schema predates plans. It would grant again whatever the worker declines.
+    ignores_plans: bool,
+    /// The time of the latest input.
+    now: Instant,
+    outputs: VecDeque<Output>,
+    /// The deadline that the caller has last polled.
+    scheduled: Option<Instant>,
+}
+
+impl Worker {
+    /// Creates a worker and queues its first request. Choose `id` at random, and never reuse it.
+    pub fn new(id: WorkerId, settings: Settings, now: Instant) -> Self {
+        let Settings { terms, standby, drain_timeout, weight, .. } = settings;
+        let mut worker = Self {
+            machine: Machine::new(id, terms, now, standby, drain_timeout),
+            holds: Holds::new(id, terms.partitions, drain_timeout),
+            placer: Placer::new(id, terms, settings.address.clone(), weight),
+            steering: Steering::default(),
+            directory: Directory::new(id, interval(terms)),
+            views: Views::default(),
+            reports: Some(Reports::default()),
+            planned: None,
+            ignores_plans: false,
+            now,
+            outputs: VecDeque::new(),
+            scheduled: None,
+            settings,
+        };
+        worker.settle();
+        worker
+    }
+
+    // ---- getters ----
+
+    /// Returns the group's parameters.
+    pub const fn terms(&self) -> Terms {
+        self.settings.terms
+    }
+
+    /// Returns whether the worker is drained: it has released all partitions, and takes none until it resumes.
+    pub const fn is_drained(&self) -> bool {
+        self.steering.is_drained()
+    }
+
+    /// Returns whether the worker has stopped, which is final. It still answers [lookups](Self::owner_of).
+    pub fn is_stopped(&self) -> bool {
+        self.machine.is_stopped()
+    }
+
+    // ---- inputs ----
+
+    /// Handles the answer to [`Output::Ask`], or ignores it if that request is no longer in flight.
+    ///
+    /// Diagnostics do not carry the cause of a failure, so log [`Answer::Occupied`] yourself.
+    pub fn handle_answer(&mut self, now: Instant, number: u64, answer: Answer) {
+        self.input(now, |worker, now| {
+            if let Answer::Renewed(renewed) = &answer
+                && worker.machine.in_flight() == Some(number)
+            {
+                worker.spread_renewal(now, renewed);
+            }
+            worker.machine.handle_answer(now, number, answer);
+        });
+    }
+
+    /// Handles the failure of [`Output::Ask`]. A persistent error, such as a wrong password, gets a longer backoff.
+    pub fn handle_failure(&mut self, now: Instant, number: u64, is_persistent: bool) {
+        self.input(now, |worker, now| worker.machine.handle_failure(now, number, is_persistent));
+    }
+
+    /// Handles every deadline that has passed. Calling it early, late or twice does no harm.
+    pub fn handle_timeout(&mut self, now: Instant) {
+        self.input(now, |worker, now| {
+            worker.machine.handle_timeout(now);
+            worker.expire_view_requests(now);
+        });
+    }
+
+    /// Moves all partitions to the other workers, and takes none until [`handle_resume`](Self::handle_resume). The
+    /// worker also obeys `n-and-i drain` and `n-and-i resume`.
+    ///
+    /// Unless `is_forced`, the worker resumes by itself if it turns out that no member is left.
+    ///
+    /// # Errors
+    /// If the worker is stopping, or is the last one and `is_forced` is false.
+    pub fn handle_drain(&mut self, now: Instant, is_forced: bool) -> Result<(), DrainError> {
+        self.input(now, |worker, _| worker.request_drain(is_forced))
+    }
+
+    /// Ends a drain. Does nothing if there is none.
+    pub fn handle_resume(&mut self, now: Instant) {
+        self.input(now, |worker, _| worker.request_resume());
+    }
+
+    /// Starts a graceful shutdown, which revokes every partition. Keep polling until the worker
+    /// [has stopped](Self::is_stopped).
+    #[doc(alias = "shutdown")]
+    pub fn handle_leave(&mut self, now: Instant) {
+        self.input(now, |worker, now| {
+            worker.steering.handle_leave();
+            worker.machine.handle_leave(now);
+        });
+    }
+
+    /// Stops immediately. Running jobs may finish until the lease expires, and only then do others get the partitions.
+    #[doc(alias = "abort")]
+    pub fn handle_stop(&mut self, now: Instant) {
+        self.input(now, |worker, now| worker.machine.handle_stop(now));
+    }
+
+    // ---- outputs ----
+
+    /// Returns the next output. Call this until it returns `None`.
+    #[must_use = "the caller must perform every output"]
+    pub fn poll_output(&mut self) -> Option<Output> {
+        // Holds that end together are released in one step.
+        if let Some(drained) = self.holds.take_drained() {
+            self.input(self.now, |worker, now| worker.machine.handle_finished_on(now, &drained));
+        }
+        self.poll_lease()
+            .or_else(|| self.outputs.pop_front())
+            .or_else(|| {
+                self.placer.poll_diagnostic().map(|it| Output::Report(Diagnostic::Placement(it)))
+            })
+            .or_else(|| self.poll_view_request())
+            .or_else(|| self.poll_schedule())
+    }
+
+    /// Returns the deadline for calling [`handle_timeout`](Self::handle_timeout), or `None` once the worker has stopped
+    /// and has no lookup to serve. It is not in the future if an ended hold or a lookup has caused an output.
+    #[must_use = "the caller must call `handle_timeout` at this time"]
+    pub fn poll_timeout(&self) -> Option<Instant> {
+        let deadlines = [
+            self.machine.poll_timeout(),
+            self.holds.poll_timeout(self.now),
+            self.views.poll_timeout(),
+            self.directory.poll_timeout().filter(|_| !self.views.is_looking_up()),
+        ];
+        deadlines.into_iter().flatten().min().filter(|deadline| *deadline < Instant::MAX)
+    }
+
+    fn poll_lease(&mut self) -> Option<Output> {
+        Some(match self.machine.poll_output()? {
+            machine::Output::Report(diagnostic) => Output::Report(Diagnostic::Lease(diagnostic)),
+            machine::Output::Own(lease) => Output::Own(lease.partitions),
+            machine::Output::Expire(reason) => Output::Expire(reason),
+            machine::Output::Ask(request) => {
+                self.steering.handle_request(request.says);
+                Output::Ask(request)
+            }
+            // The machine's deadline comes last, and is only one of the worker's.
+            machine::Output::ScheduleAt(_) => return None,
+        })
+    }
+
+    fn poll_schedule(&mut self) -> Option<Output> {
+        let deadline = self.poll_timeout();
+        let announced = core::mem::replace(&mut self.scheduled, deadline);
+        deadline.filter(|_| deadline != announced).map(Output::ScheduleAt)
+    }
+
+    // ---- the wiring of the parts ----
+
+    /// Applies the deadlines that have passed, then `input`, and then what follows from it.
+    fn input<T>(&mut self, now: Instant, input: impl FnOnce(&mut Self, Instant) -> T) -> T {
+        self.now = self.now.max(now);
+        // The holds must end with the lease, even if the input brings the same partitions back.
+        self.machine.handle_tick(self.now);
+        if let Some(overdue) = self.holds.overdue(self.now) {
+            self.machine.handle_finished_on(self.now, &overdue);
+        }
+        self.follow_machine();
+        let output = input(self, self.now);
+        self.settle();
+        output
+    }
+
+    /// Passes a renewal on to the parts beside the machine.
+    fn spread_renewal(&mut self, now: Instant, renewed: &Renewed) {
+        if let Some(step) = self.steering.handle_renewal(now, renewed, interval(self.terms())) {
+            self.report(Diagnostic::Drain(step));
+        }
+        self.ignores_plans = renewed.version == Some(ViewVersion::outdated_schema());
+        self.placer.handle_renewal(now, renewed, self.steering.is_leaving());
+        if let Some(note) = self.directory.handle_renewal(now, renewed) {
+            self.placer.handle_stored_note(&note);
+        }
+        if let Some(reports) = self.reports.as_mut().filter(|_| self.placer.wants_sample(now)) {
+            reports.sample(now, self.machine.active(), &mut self.placer);
+        }
+        self.views.handle_renewal();
+    }
+
+    /// Passes the plan and the drain command on to the machine, and the result on to the holds.
+    fn settle(&mut self) {
+        let planned = self.placer.planned().filter(|_| !self.ignores_plans);
+        if planned != self.planned.as_ref() {
+            self.planned = planned.cloned();
+            self.machine.handle_plan(self.now, self.planned.clone());
+        }
+        while let Some(step) = self.steering.apply(self.now, &mut self.machine) {
+            self.report(Diagnostic::Drain(step));
+        }
+        self.follow_machine();
+    }
+
+    fn follow_machine(&mut self) {
+        let revoked = self.holds.follow(self.now, &self.machine);
+        if !revoked.is_empty() {
+            self.outputs.push_back(Output::Revoke(revoked));
+        }
+        if self.machine.is_stopped() {
+            self.views.stop_placement();
+        }
+    }
+
+    fn report(&mut self, diagnostic: Diagnostic) {
+        self.outputs.push_back(Output::Report(diagnostic));
+    }
+}
+
+fn interval(terms: Terms) -> Duration {
+    Duration::from_millis(terms.interval_millis.into())
+}

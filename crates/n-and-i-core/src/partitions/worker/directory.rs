@@ -1,0 +1,139 @@
+//! The cache of the other workers' partitions and addresses. Its answers are hints, never ownership.
+
+mod owners;
+mod schedule;
+
+use core::time::Duration;
+
+use crate::partitions::{Renewed, View, ViewReply, ViewRequest, ViewVersion};
+use crate::placement::Note;
+use crate::time::Instant;
+use crate::worker_id::WorkerId;
+use owners::Owners;
+use schedule::{Action, Schedule};
+
+pub use owners::Peer;
+pub(super) use schedule::request_timeout;
+pub use schedule::{MAX_WAIT, Ticket};
+
+/// The cached owners, and when to refresh them. Not a stable interface.
+#[derive(Debug)]
+pub struct Directory {
+    pub(super) local: WorkerId,
+    schedule: Schedule,
+    owners: Owners,
+    /// The local worker's note in the latest view, until the next renewal.
+    own_note: Option<(ViewVersion, Note)>,
+    /// Whether the request in flight asks only for the version.
+    is_checking: bool,
+}
+
+impl Directory {
+    pub(super) fn new(local: WorkerId, interval: Duration) -> Self {
+        let (schedule, owners) = (Schedule::new(interval), Owners::default());
+        Self { local, schedule, owners, own_note: None, is_checking: false }
+    }
+
+    /// Returns the partition count of the running group, which may differ from the configured count.
+    pub fn partition_count(&self) -> Option<u32> {
+        self.owners.partition_count()
+    }
+
+    /// Returns whether any refresh has succeeded.
+    pub fn has_view(&self) -> bool {
+        self.schedule.has_view()
+    }
+
+    /// Returns whether anybody has looked an owner up.
+    pub fn is_in_use(&self) -> bool {
+        self.schedule.is_in_use()
+    }
+
+    /// Returns whether a refresh waits to be started.
+    pub fn must_refresh(&self) -> bool {
+        self.schedule.must_refresh()
+    }
+
+    /// Returns whether a refresh has succeeded or failed.
+    pub fn has_ended(&self, ticket: Ticket) -> bool {
+        self.schedule.has_ended(ticket)
+    }
+
+    /// Returns the cached owner, and the refresh to wait for if the cache is missing or too old to settle for.
+    pub fn look_up(&mut self, now: Instant, partition: u32) -> (Option<Peer>, Option<Ticket>) {
+        let owner = self.owners.get(partition).cloned();
+        let ticket = self.schedule.handle_lookup(now, owner.is_some());
+        (owner, ticket)
+    }
+
+    /// Starts to keep the cache current. The next key may be remote, and the registry may be unreachable by then.
+    pub fn handle_first_use(&mut self) {
+        self.schedule.handle_first_use();
+    }
+
+    /// Asks for a refresh that starts after this call.
+    pub fn handle_miss(&mut self) -> Ticket {
+        self.schedule.handle_miss()
+    }
+
+    /// Returns the worker's stored note, if a view has shown it since the previous renewal and is still current.
+    pub(super) fn handle_renewal(&mut self, now: Instant, renewed: &Renewed) -> Option<Note> {
+        self.schedule.handle_renewal(now, renewed.version);
+        let (version, note) = self.own_note.take()?;
+        (renewed.version == Some(version) && renewed.note != 0).then_some(note)
+    }
+
+    /// Returns false if the reply does not fit the request.
+    pub(super) fn handle_reply(&mut self, now: Instant, reply: &ViewReply) -> bool {
+        let are_recent = self.schedule.are_owners_recent(now);
+        match reply {
+            ViewReply::Version(version) if self.is_checking => {
+                self.schedule.handle_version(now, *version);
+            }
+            ViewReply::View(view) => {
+                self.schedule.handle_view(now, view.version, view.has_expired());
+                self.owners.apply(view, self.local, are_recent);
+                self.own_note = self.own_note(view).map(|note| (view.version, note));
+            }
+            ViewReply::NoGroup => {
+                self.schedule.handle_no_group(now);
+                if !are_recent {
+                    self.owners = Owners::default();
+                }
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    /// Returns the number of consecutive failures.
+    pub(super) fn handle_failure(&mut self, now: Instant) -> u32 {
+        self.schedule.handle_refresh_failure(now)
+    }
+
+    /// Returns whether a refresh has started and not ended.
+    pub(super) fn is_refreshing(&self) -> bool {
+        self.schedule.is_refreshing()
+    }
+
+    /// Returns the next request and its timeout. Report its outcome before you poll again.
+    pub(super) fn poll_request(&mut self, now: Instant) -> Option<(ViewRequest, Duration)> {
+        let request = match self.schedule.poll_action(now) {
+            Action::CheckVersion => ViewRequest::Version,
+            Action::ReadView => ViewRequest::Read,
+            Action::Wait(_) => return None,
+        };
+        self.is_checking = request == ViewRequest::Version;
+        Some((request, self.schedule.timeout()))
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.schedule.poll_timeout()
+    }
+
+    /// An unreadable note counts as an empty one.
+    fn own_note(&self, view: &View) -> Option<Note> {
+        let own = view.workers.iter().find(|worker| worker.id == self.local)?;
+        Some(own.note.as_ref().map(|note| Note::decode(note.text())).unwrap_or_default())
+    }
+}

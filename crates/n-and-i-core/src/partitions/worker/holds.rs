@@ -1,0 +1,176 @@
+//! The register of holds, which alone decides when a revoked partition is released.
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::mem;
+use core::time::Duration;
+
+use crate::partitions::machine::Machine;
+use crate::partitions::set::PartitionSet;
+use crate::time::Instant;
+use crate::worker_id::WorkerId;
+
+/// Keeps a partition from moving while work runs on it, for at most the drain timeout.
+///
+/// Give it back with [`end_hold`](super::Worker::end_hold). A hold that is only dropped delays the next owner until the
+/// drain deadline. It cannot outlast the lease, so ask [`may_finish`](super::Worker::may_finish) before a side effect.
+/// It excludes other workers, but not other holds of this worker.
+#[derive(PartialEq, Eq, Debug)]
+#[must_use = "give it back with `Worker::end_hold`"]
+pub struct Hold {
+    worker: WorkerId,
+    partition: u16,
+    tenure: u32,
+    token: i64,
+}
+
+impl Hold {
+    /// Returns the partition.
+    pub const fn partition(&self) -> u16 {
+        self.partition
+    }
+
+    /// Returns the fencing token. All holds on a partition have the same one until the worker loses the partition, and
+    /// a later owner has a greater one.
+    #[doc(alias = "fencing_token")]
+    pub const fn token(&self) -> i64 {
+        self.token
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Holds {
+    worker: WorkerId,
+    partition_count: u32,
+    drain_timeout: Duration,
+    /// One per partition from the first hold on, so that later holds do not allocate.
+    slots: Vec<Slot>,
+    /// The machine's state when it was last followed.
+    active: PartitionSet,
+    draining: PartitionSet,
+    leased_until: Instant,
+    /// The draining partitions with their deadlines, earliest first.
+    revocations: VecDeque<(Instant, PartitionSet)>,
+    /// Draining partitions whose last hold has ended.
+    drained: Vec<u16>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Slot {
+    /// Counts how often the worker has lost the partition. Holds of an earlier tenure are void.
+    tenure: u32,
+    holds: u32,
+    /// The token of the tenure's first hold, or zero.
+    token: i64,
+}
+
+impl Holds {
+    pub(super) fn new(worker: WorkerId, partition_count: u32, drain_timeout: Duration) -> Self {
+        Self {
+            worker,
+            partition_count,
+            drain_timeout,
+            slots: Vec::new(),
+            active: PartitionSet::new(),
+            draining: PartitionSet::new(),
+            leased_until: Instant::ORIGIN,
+            revocations: VecDeque::new(),
+            drained: Vec::new(),
+        }
+    }
+
+    /// Registers a hold on a partition that the machine has in use.
+    pub(super) fn begin(&mut self, partition: u16, token: i64) -> Hold {
+        if self.slots.is_empty() {
+            self.slots.resize(self.partition_count as usize, Slot::default());
+        }
+        let slot = &mut self.slots[usize::from(partition)];
+        slot.holds = slot.holds.saturating_add(1);
+        if slot.token == 0 {
+            slot.token = token;
+        }
+        Hold { worker: self.worker, partition, tenure: slot.tenure, token: slot.token }
+    }
+
+    /// Returns whether this was the last hold on a revoked partition.
+    pub(super) fn end(&mut self, hold: &Hold) -> bool {
+        if !self.is_current(hold) {
+            return false;
+        }
+        let slot = &mut self.slots[usize::from(hold.partition)];
+        slot.holds -= 1;
+        let is_drained = slot.holds == 0 && self.draining.contains(hold.partition);
+        self.drained.extend(is_drained.then_some(hold.partition));
+        is_drained
+    }
+
+    pub(super) fn is_current(&self, hold: &Hold) -> bool {
+        let slot = self.slots.get(usize::from(hold.partition));
+        hold.worker == self.worker
+            && slot.is_some_and(|it| it.tenure == hold.tenure && it.holds > 0)
+    }
+
+    /// Returns until when the hold excludes other workers, as things stand. It is in the past for a void hold.
+    pub(super) fn drain_until(&self, hold: &Hold) -> Instant {
+        if !self.is_current(hold) {
+            return Instant::ORIGIN;
+        }
+        let revocation = self.revocations.iter().find(|(_, set)| set.contains(hold.partition));
+        revocation.map_or(self.leased_until, |(deadline, _)| self.leased_until.min(*deadline))
+    }
+
+    /// Adopts the machine's state. Returns a hold on each partition that it has revoked since the previous call.
+    pub(super) fn follow(&mut self, now: Instant, machine: &Machine) -> Vec<Hold> {
+        if machine.is_stopped() {
+            // A stopped worker releases nothing more, so what is left is safe until the lease expires.
+            self.leased_until = self.leased_until.min(now.saturating_add(self.drain_timeout));
+            self.draining = PartitionSet::new();
+            self.drained.clear();
+            return Vec::new();
+        }
+        self.leased_until = machine.leased_until();
+        let (active, draining) = (machine.active(), machine.giving());
+        if (&self.active, &self.draining) == (active, draining) {
+            return Vec::new();
+        }
+        let revoked = draining.difference(&self.draining);
+        let lost = self.active.difference(active).union(&self.draining).difference(draining);
+        self.active.clone_from(active);
+        self.draining.clone_from(draining);
+        self.end_tenures(&lost);
+        if !revoked.is_empty() {
+            self.revocations.push_back((now.saturating_add(self.drain_timeout), revoked.clone()));
+        }
+        revoked.iter().map(|partition| self.begin(partition, machine.token())).collect()
+    }
+
+    fn end_tenures(&mut self, lost: &PartitionSet) {
+        for partition in lost.iter() {
+            if let Some(slot) = self.slots.get_mut(usize::from(partition)) {
+                *slot = Slot { tenure: slot.tenure.wrapping_add(1), ..Slot::default() };
+            }
+        }
+        // These may be granted and revoked again, and then have new holds.
+        self.drained.retain(|partition| !lost.contains(*partition));
+        self.revocations.retain_mut(|(_, set)| {
+            *set = set.difference(lost);
+            !set.is_empty()
+        });
+    }
+
+    /// Returns the partitions to release because their last hold has ended.
+    pub(super) fn take_drained(&mut self) -> Option<PartitionSet> {
+        (!self.drained.is_empty()).then(|| mem::take(&mut self.drained).into_iter().collect())
+    }
+
+    /// Returns the partitions to release because their drain deadline has passed.
+    pub(super) fn overdue(&self, now: Instant) -> Option<PartitionSet> {
+        let due = self.revocations.iter().take_while(|(deadline, _)| now >= *deadline);
+        due.map(|(_, set)| set.clone()).reduce(|all, set| all.union(&set))
+    }
+
+    pub(super) fn poll_timeout(&self, now: Instant) -> Option<Instant> {
+        let deadline = self.revocations.front().filter(|_| !self.draining.is_empty());
+        if self.drained.is_empty() { deadline.map(|(deadline, _)| *deadline) } else { Some(now) }
+    }
+}

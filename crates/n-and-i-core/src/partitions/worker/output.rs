@@ -1,0 +1,78 @@
+//! The values that the worker returns to its caller.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+use super::holds::Hold;
+use super::steering::DrainStep;
+use crate::partitions::{self, PartitionSet, Reason, Request, ViewRequest};
+use crate::placement::{self, Planning};
+use crate::time::Instant;
+
+/// An action for the caller to perform.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Output {
+    /// Send this lease request now, and abandon any earlier one. Report the result with
+    /// [`handle_answer`](super::Worker::handle_answer) or [`handle_failure`](super::Worker::handle_failure).
+    Ask(Request),
+    /// Send this view request now, without delaying lease requests. At most two are in flight. Report the result with
+    /// [`handle_view_reply`](super::Worker::handle_view_reply) or
+    /// [`handle_view_failure`](super::Worker::handle_view_failure).
+    AskView {
+        /// Identifies the request.
+        number: u64,
+        /// The request.
+        request: ViewRequest,
+    },
+    /// From now on, [holds can begin](super::Worker::begin_hold) on exactly these partitions. This is news, not
+    /// permission: the lease can expire before you poll again, and only a hold tells.
+    Own(PartitionSet),
+    /// No hold can begin until the next `Own`.
+    Expire(Reason),
+    /// These partitions go to another worker. Ask their jobs to finish, and [end](super::Worker::end_hold) each of
+    /// these holds once nothing runs on its partition without a hold of its own.
+    Revoke(Vec<Hold>),
+    /// A refresh of the [cached owners](super::Worker::owner_of) has ended. Retry the lookups that found none.
+    OwnersRefreshed,
+    /// A diagnostic to log or ignore.
+    Report(Diagnostic),
+    /// Call `handle_timeout` at this instant. Replaces the previous deadline, and equals `poll_timeout`.
+    ScheduleAt(Instant),
+    /// Only for the driver of `n-and-i`.
+    #[doc(hidden)]
+    Plan(Box<Planning>),
+}
+
+/// An event worth logging.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Diagnostic {
+    /// An event of the lease.
+    Lease(partitions::Diagnostic),
+    /// An event of load balancing.
+    Placement(placement::Diagnostic),
+    /// A step of a drain.
+    Drain(DrainStep),
+    /// A view request has failed or timed out. The worker retries with backoff, and its lease is not affected.
+    ViewFailed {
+        /// The request's number.
+        number: u64,
+        /// What the request was for.
+        purpose: Purpose,
+        /// The number of consecutive failures, including this one.
+        attempt: u32,
+    },
+}
+
+/// What a view request is for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Purpose {
+    /// It publishes the worker's address.
+    Address,
+    /// It reports loads or failures, or reads or writes the plan.
+    Placement,
+    /// It refreshes the cached owners.
+    Lookup,
+}

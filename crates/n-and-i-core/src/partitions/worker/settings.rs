@@ -1,0 +1,88 @@
+//! A worker's settings.
+
+use alloc::string::String;
+use core::fmt;
+use core::num::NonZeroU32;
+use core::time::Duration;
+
+use crate::partitions::terms::Terms;
+use crate::placement::Note;
+
+/// The settings of a [`Worker`](super::Worker). `n_and_i::Config::worker_settings` derives them from a configuration.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Settings {
+    pub(super) terms: Terms,
+    pub(super) standby: Duration,
+    pub(super) drain_timeout: Duration,
+    pub(super) address: Option<String>,
+    pub(super) weight: Option<NonZeroU32>,
+}
+
+impl Settings {
+    /// Returns the settings of a worker that shares by count.
+    pub fn new(terms: Terms) -> Self {
+        Self {
+            terms,
+            standby: 3 * super::interval(terms) / 2,
+            drain_timeout: Duration::from_secs(20),
+            address: None,
+            weight: None,
+        }
+    }
+
+    /// Sets how long the worker waits to replace a leaving member before it joins. The default is 1.5 intervals.
+    #[must_use]
+    pub fn with_standby(self, standby: Duration) -> Self {
+        Self { standby, ..self }
+    }
+
+    /// Sets how long holds may delay the release of a revoked partition. The default is 20 s. Make it longer than your
+    /// longest job.
+    #[must_use]
+    #[doc(alias = "with_time_to_finish")]
+    pub fn with_drain_timeout(self, drain_timeout: Duration) -> Self {
+        Self { drain_timeout, ..self }
+    }
+
+    /// Balances partitions by [load](super::Worker::record_load), once all members do.
+    #[must_use]
+    pub fn with_load_balancing(self) -> Self {
+        Self { weight: self.weight.or(Some(NonZeroU32::MIN)), ..self }
+    }
+
+    /// Sets the worker's relative capacity, and turns load balancing on. The default is 1.
+    #[must_use]
+    pub fn with_weight(self, weight: NonZeroU32) -> Self {
+        Self { weight: Some(weight), ..self }
+    }
+
+    /// Sets the address that [lookups](super::Worker::owner_of) of other workers return for this one.
+    ///
+    /// # Errors
+    /// Unless the address has 1 to 255 bytes and no control characters.
+    pub fn with_address(self, address: impl Into<String>) -> Result<Self, InvalidAddress> {
+        let address = address.into();
+        if Note::is_valid_address(&address) {
+            Ok(Self { address: Some(address), ..self })
+        } else {
+            Err(InvalidAddress { address })
+        }
+    }
+}
+
+/// The argument of [`Settings::with_address`] is invalid.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct InvalidAddress {
+    /// The argument.
+    pub address: String,
+}
+
+impl fmt::Display for InvalidAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (address, limit) = (&self.address, Note::MAX_ADDRESS);
+        write!(f, "address is {address:?}, must have 1 to {limit} bytes and no control characters")
+    }
+}
+
+impl core::error::Error for InvalidAddress {}

@@ -1,0 +1,168 @@
+//! Drain and resume commands, from the worker's own process or from an operator.
+
+mod last_worker;
+
+use core::fmt;
+use core::mem::replace;
+use core::time::Duration;
+
+use crate::partitions::machine::Machine;
+use crate::partitions::messages::{Renewed, Says};
+use crate::time::Instant;
+use last_worker::LastWorkerCheck;
+
+/// A step of a drain.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum DrainStep {
+    /// All partitions are revoked.
+    Started,
+    /// All holds on them have ended.
+    Completed,
+    /// The drain has left the group without a member, so the worker is about to resume.
+    Cancelled,
+    /// The worker takes partitions again.
+    Resumed,
+}
+
+/// Why a worker was not drained. Nothing has changed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum DrainError {
+    /// No other member could take the partitions.
+    LastWorker,
+    /// The worker is stopping or has stopped.
+    Stopped,
+}
+
+impl fmt::Display for DrainError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::LastWorker => {
+                "this is the group's last worker: start another, or force the drain to pause all work"
+            }
+            Self::Stopped => "the worker is stopping or has stopped",
+        })
+    }
+}
+
+impl core::error::Error for DrainError {}
+
+#[derive(Debug, Default)]
+pub(super) struct Steering {
+    /// The latest command.
+    wish: Wish,
+    /// The drain as the machine knows it.
+    progress: Progress,
+    is_stopping: bool,
+    /// The stamp of the latest command from outside. Each is obeyed once, so the process can override it.
+    obeyed: u64,
+    /// The group's size at the latest renewal.
+    members: u32,
+    last_worker: LastWorkerCheck,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Wish {
+    #[default]
+    Serve,
+    DrainUnlessLast,
+    Drain,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Progress {
+    #[default]
+    Serving,
+    Draining,
+    Drained,
+}
+
+impl Steering {
+    pub(super) const fn wants_drain(&self) -> bool {
+        !matches!(self.wish, Wish::Serve)
+    }
+
+    pub(super) const fn is_drained(&self) -> bool {
+        self.wants_drain() && matches!(self.progress, Progress::Drained)
+    }
+
+    /// Returns whether the worker wants no partitions.
+    pub(super) const fn is_leaving(&self) -> bool {
+        self.is_stopping || self.wants_drain()
+    }
+
+    pub(super) fn request_drain(
+        &mut self,
+        is_forced: bool,
+        machine: &Machine,
+    ) -> Result<(), DrainError> {
+        if self.is_stopping || machine.is_stopped() {
+            return Err(DrainError::Stopped);
+        } else if is_forced {
+            self.wish = Wish::Drain;
+        } else if !self.wants_drain() {
+            if self.members == 1 && machine.lease().is_some() {
+                return Err(DrainError::LastWorker);
+            }
+            self.wish = Wish::DrainUnlessLast;
+        }
+        Ok(())
+    }
+
+    pub(super) const fn request_resume(&mut self) {
+        self.wish = Wish::Serve;
+    }
+
+    pub(super) const fn handle_leave(&mut self) {
+        self.is_stopping = true;
+    }
+
+    pub(super) fn handle_request(&mut self, intent: Says) {
+        self.last_worker.handle_request(intent);
+    }
+
+    pub(super) fn handle_renewal(
+        &mut self,
+        now: Instant,
+        renewed: &Renewed,
+        interval: Duration,
+    ) -> Option<DrainStep> {
+        self.members = renewed.members;
+        let was_last = self.last_worker.handle_renewal(now, renewed, interval);
+        let is_cancelled = was_last && self.wish == Wish::DrainUnlessLast;
+        if is_cancelled {
+            self.wish = Wish::Serve;
+        }
+        // A command that the store has lost stays in force.
+        if let Some(command) = &renewed.advice.command
+            && replace(&mut self.obeyed, command.stamp) != command.stamp
+        {
+            self.wish = if command.drain { Wish::Drain } else { Wish::Serve };
+        }
+        is_cancelled.then_some(DrainStep::Cancelled)
+    }
+
+    /// Takes the next step towards the latest command. Call it until it returns `None`.
+    pub(super) fn apply(&mut self, now: Instant, machine: &mut Machine) -> Option<DrainStep> {
+        match (self.wants_drain(), self.progress) {
+            (true, Progress::Serving) => {
+                machine.handle_drain(now);
+                self.last_worker = LastWorkerCheck::Unannounced;
+                self.progress = Progress::Draining;
+                Some(DrainStep::Started)
+            }
+            (true, Progress::Draining) if machine.is_drained() && machine.giving().is_empty() => {
+                self.progress = Progress::Drained;
+                Some(DrainStep::Completed)
+            }
+            (false, Progress::Draining | Progress::Drained) => {
+                machine.handle_resume(now);
+                self.last_worker = LastWorkerCheck::Idle;
+                self.progress = Progress::Serving;
+                Some(DrainStep::Resumed)
+            }
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! The worker's view requests: one for placement and one for lookups may be in flight, each with a timeout.
+
+use alloc::boxed::Box;
+use core::time::Duration;
+
+use super::directory::request_timeout;
+use super::output::{Diagnostic, Output, Purpose};
+use super::{Worker, interval};
+use crate::partitions::view::{View, ViewReply, ViewRequest};
+use crate::time::Instant;
+
+/// More than it takes to plan for a large group.
+const PLANNING_TIME: Duration = Duration::from_millis(50);
+
+#[derive(Debug, Default)]
+pub(super) struct Views {
+    sent: u64,
+    placement: Option<InFlight>,
+    lookup: Option<InFlight>,
+    /// A view to plan from, and whether a renewal has completed since it arrived.
+    unplanned: Option<(Box<View>, bool)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct InFlight {
+    number: u64,
+    purpose: Purpose,
+    deadline: Instant,
+}
+
+impl Views {
+    pub(super) const fn is_looking_up(&self) -> bool {
+        self.lookup.is_some()
+    }
+
+    pub(super) fn handle_renewal(&mut self) {
+        if let Some((_, has_waited)) = &mut self.unplanned {
+            *has_waited = true;
+        }
+    }
+
+    pub(super) fn stop_placement(&mut self) {
+        self.placement = None;
+        self.unplanned = None;
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.in_flight().map(|it| it.deadline).min()
+    }
+
+    fn in_flight(&self) -> impl Iterator<Item = InFlight> + use<> {
+        [self.placement, self.lookup].into_iter().flatten()
+    }
+
+    fn take(&mut self, number: u64) -> Option<InFlight> {
+        let is_it = |it: &mut InFlight| it.number == number;
+        self.placement.take_if(is_it).or_else(|| self.lookup.take_if(is_it))
+    }
+
+    fn send(&mut self, request: ViewRequest, purpose: Purpose, deadline: Instant) -> Output {
+        self.sent += 1;
+        let lane = if purpose == Purpose::Lookup { &mut self.lookup } else { &mut self.placement };
+        *lane = Some(InFlight { number: self.sent, purpose, deadline });
+        Output::AskView { number: self.sent, request }
+    }
+}
+
+impl Worker {
+    /// Returns whether a view request is in flight and has not timed out. You may cancel any other.
+    pub fn awaits_view(&self, number: u64) -> bool {
+        self.views.in_flight().any(|it| it.number == number)
+    }
+
+    /// Handles the reply to [`Output::AskView`], or ignores it if that request is no longer in flight.
+    pub fn handle_view_reply(&mut self, now: Instant, number: u64, reply: ViewReply) {
+        self.input(now, |worker, now| {
+            let Some(request) = worker.views.take(number) else { return };
+            match (request.purpose, reply) {
+                (Purpose::Lookup, reply) if !worker.directory.handle_reply(now, &reply) => {
+                    worker.fail_view_request(now, request);
+                }
+                (Purpose::Lookup, _) if worker.directory.is_refreshing() => {}
+                (Purpose::Lookup, _) => worker.outputs.push_back(Output::OwnersRefreshed),
+                (_, ViewReply::View(view)) if worker.placer.awaits_view() => {
+                    worker.views.unplanned = Some((view, false));
+                }
+                (_, reply) => worker.placer.handle_reply(now, reply),
+            }
+        });
+    }
+
+    /// Handles the failure of [`Output::AskView`]. If your store keeps no view, report each request as failed.
+    pub fn handle_view_failure(&mut self, now: Instant, number: u64) {
+        self.input(now, |worker, now| {
+            if let Some(request) = worker.views.take(number) {
+                worker.fail_view_request(now, request);
+            }
+        });
+    }
+
+    pub(super) fn expire_view_requests(&mut self, now: Instant) {
+        for request in self.views.in_flight().filter(|it| now >= it.deadline) {
+            self.views.take(request.number);
+            self.fail_view_request(now, request);
+        }
+    }
+
+    fn fail_view_request(&mut self, now: Instant, InFlight { number, purpose, .. }: InFlight) {
+        let is_lookup = purpose == Purpose::Lookup;
+        let attempt = if is_lookup {
+            self.directory.handle_failure(now)
+        } else {
+            self.placer.handle_failure(now)
+        };
+        self.report(Diagnostic::ViewFailed { number, purpose, attempt });
+        self.outputs.extend(is_lookup.then_some(Output::OwnersRefreshed));
+    }
+
+    pub(super) fn poll_view_request(&mut self) -> Option<Output> {
+        let now = self.now;
+        if self.views.lookup.is_none()
+            && let Some((request, timeout)) = self.directory.poll_request(now)
+        {
+            return Some(self.views.send(request, Purpose::Lookup, now.saturating_add(timeout)));
+        }
+        if let Some(view) = self.take_unplanned() {
+            let planning = self.placer.prepare_plan(*view);
+            if self.reports.is_none() {
+                return Some(Output::Plan(Box::new(planning)));
+            }
+            self.handle_planned(now, planning.run());
+            return self.poll_output();
+        }
+        if self.is_stopped() {
+            return None;
+        }
+        let request = self.placer.poll_request(now)?;
+        let is_address =
+            matches!(request, ViewRequest::Publish { .. }) && self.settings.address.is_some();
+        let purpose = if is_address { Purpose::Address } else { Purpose::Placement };
+        let deadline = now.saturating_add(request_timeout(interval(self.terms())));
+        Some(self.views.send(request, purpose, deadline))
+    }
+
+    /// Planning for a large group takes milliseconds, so it waits for a renewal that it could delay. In a small group,
+    /// waiting would only prolong hand-offs.
+    fn take_unplanned(&mut self) -> Option<Box<View>> {
+        let done_at = self.now.saturating_add(PLANNING_TIME);
+        let has_slack = self.machine.in_flight().is_none()
+            && self.machine.poll_timeout().is_none_or(|deadline| done_at < deadline);
+        let is_large = |view: &View| view.workers.len() > 64 || view.terms.partitions > 1_024;
+        let due = self
+            .views
+            .unplanned
+            .take_if(|(view, has_waited)| *has_waited || has_slack || !is_large(view));
+        due.map(|(view, _)| view)
+    }
+}

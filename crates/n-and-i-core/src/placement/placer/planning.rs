@@ -1,0 +1,55 @@
+//! The computation of a plan, which borrows nothing, so that it can run outside a lock.
+
+use alloc::string::String;
+
+use crate::partitions::{Proposal, View};
+use crate::placement::header::Header;
+use crate::placement::next::{Next, next_plan};
+use crate::worker_id::WorkerId;
+
+/// A view to plan from. Not a stable interface.
+#[derive(Debug)]
+pub struct Planning {
+    pub(super) view: View,
+    pub(super) planner: WorkerId,
+}
+
+/// The result of [`Planning::run`]. Not a stable interface.
+#[derive(Debug)]
+pub struct Planned(pub(super) Option<Proposed>);
+
+#[derive(Debug)]
+pub(super) struct Proposed {
+    pub(super) proposal: Proposal,
+    pub(super) outline: Outline,
+    /// The planner's part, as it will be stored.
+    pub(super) own_part: Option<String>,
+}
+
+/// What the planner remembers of its proposal.
+#[derive(Clone, Debug)]
+pub(super) struct Outline {
+    pub(super) header: Header,
+    pub(super) has_part: bool,
+    pub(super) moves: usize,
+    pub(super) replaces_damaged: bool,
+}
+
+impl Planning {
+    /// Computes the plan, which takes milliseconds in a large group.
+    pub fn run(self) -> Planned {
+        Planned(self.propose())
+    }
+
+    fn propose(&self) -> Option<Proposed> {
+        let Next { header, body, parts, moves, replaces_damaged } = next_plan(&self.view)?;
+        let own = parts.iter().find(|(worker, _)| *worker == self.planner).map(|(_, text)| text);
+        // Another planner may have written the part since the latest renewal.
+        let stored = self.view.workers.iter().find(|it| it.id == self.planner);
+        let own_part = own.or(stored.map(|it| &it.part.text)).cloned();
+        let has_part = own.is_some();
+        let proposal = Proposal::new(self.view.plan.stamp, header.encode(), body, parts).ok()?;
+        let outline = Outline { header, has_part, moves, replaces_damaged };
+        Some(Proposed { proposal, outline, own_part })
+    }
+}

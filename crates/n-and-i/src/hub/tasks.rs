@@ -1,0 +1,78 @@
+//! The hub's part in `run_each`: the partition tasks, and the holds that wait for them.
+
+use std::sync::Arc;
+
+use n_and_i_core::Instant;
+use n_and_i_core::partitions::worker::Hold;
+
+use super::{Hub, Lease};
+use crate::ownership::{Running, SharedLife};
+
+impl Hub {
+    /// Tracks drains per partition from now on.
+    pub(crate) fn enable_partition_tasks(&self) {
+        self.lock().running.get_or_insert_default();
+        self.mailbox.notify_driver();
+    }
+
+    /// Returns the live lease that covers this partition.
+    pub(crate) fn lease_on(&self, number: i32) -> Option<Lease> {
+        self.live_lease().filter(|lease| lease.tasks().contains_partition(number))
+    }
+
+    /// Registers a partition task, or returns `None` if the partition is not owned. `is_working` is false for
+    /// a task in backoff.
+    pub(crate) fn begin_task(&self, number: i32, is_working: bool) -> Option<Arc<SharedLife>> {
+        loop {
+            let lease = self.lease_on(number)?;
+            if is_working {
+                self.mailbox.retract();
+            }
+            let mut state = self.lock();
+            if state.lease.as_ref().is_some_and(|latest| latest.is(&lease)) {
+                let life = SharedLife::new(number, lease, self.time.clone(), self.loads.clone());
+                state.running.get_or_insert_default().insert(Arc::clone(&life), is_working);
+                return Some(life);
+            }
+        }
+    }
+
+    /// Unregisters a partition task, and ends its hold if the partition is revoked.
+    pub(crate) fn end_task(&self, life: &SharedLife) {
+        life.end();
+        let hold = self.lock().running.as_mut().and_then(|running| running.remove(life.number));
+        if let Some(hold) = hold {
+            self.end_hold(hold);
+        }
+    }
+
+    /// Gives each hold to the task that works on its partition, and leaves the others in `revoked`. Returns false
+    /// unless the consumer has partition tasks.
+    ///
+    /// Call it after [`apply_ownership`](Self::apply_ownership), so that no further task begins on these partitions.
+    pub(crate) fn give_to_tasks(&self, revoked: &mut Vec<Hold>) -> bool {
+        let mut state = self.lock();
+        let Some(running) = &mut state.running else { return false };
+        *revoked = revoked.drain(..).filter_map(|hold| running.keep(hold)).collect();
+        true
+    }
+
+    /// Ends a hold, and wakes the driver if that releases the partition.
+    pub(crate) fn end_hold(&self, hold: Hold) {
+        // The driver reads the clock before it sends the release.
+        if self.with_worker(|worker| worker.end_hold(Instant::ORIGIN, hold)) == Some(true) {
+            self.mailbox.notify_driver();
+        }
+    }
+
+    /// Returns whether any partition task is running.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.lock().running.as_ref().is_some_and(Running::is_working)
+    }
+
+    /// Returns the token of the partition task, if one may be working on this partition.
+    pub(crate) fn token_of_task(&self, partition: i32) -> Option<i64> {
+        let life = self.lock().running.as_ref()?.life(partition)?;
+        life.token_in_use()
+    }
+}
