@@ -3,9 +3,19 @@
 //! An adapter for an async client implements [`Client`]. It calls [`lease`] and [`view()`] for partitions, and [`register`],
 //! [`hand_off`] and [`release`] for pairs. Registering a group that has partitions uses the deprecated legacy protocol.
 //!
-//! Blocking code builds a [`Call`] and runs its script with `EVALSHA`, or with `EVAL` after `NOSCRIPT`. Pass the reply to
-//! [`parse_lease`] or [`parse`], and an error *reply* to [`server_error`]. Any other error after sending is
-//! [`RegistrationError::Unknown`](crate::RegistrationError::Unknown).
+//! Every request can also be built and parsed without async code:
+//!
+//! | request | build it with | parse the reply with |
+//! |---|---|---|
+//! | a lease | [`Call::lease`] | [`parse_lease`] |
+//! | the view, a note, a plan or a command | [`ViewExchange::call`] | [`ViewExchange::handle_reply`] |
+//! | a registration for pairs | [`Call::register`] | [`parse`] |
+//! | a hand-off for pairs | [`Call::hand_off`] | [`parse_hand_off`] |
+//! | the release of an index | [`Call::release`] | nothing: ignore the reply |
+//! | the list of groups | `SCAN` with [`guard_pattern`], on each primary | [`group_names`] |
+//!
+//! Run a [`Call`]'s script with `EVALSHA`, or with `EVAL` after `NOSCRIPT`. Pass an error *reply* to [`server_error`]. Any
+//! other error after sending is [`RegistrationError::Unknown`](crate::RegistrationError::Unknown).
 
 mod call;
 mod error;
@@ -20,7 +30,7 @@ pub use error::{is_of_another_server, server_error};
 pub use listing::{group_names, guard_pattern};
 pub use pairs::{counter_key, hand_off, parse, parse_hand_off, register, release};
 pub use partitions::{lease, parse_lease};
-pub use view::view;
+pub use view::{ViewExchange, view};
 
 #[cfg(test)]
 mod tests {

@@ -26,7 +26,77 @@ pub(super) const VIEW: Script = Script {
     sha1: "3d4e32850f792d33e74c652c774437fb41c9794d",
 };
 
-/// Serves [`Registry::view`](crate::Registry::view). It reads a large view in pages, so that renewals run in between.
+/// One [`ViewRequest`] without I/O. A large view is read in pages, so that renewals run in between.
+///
+/// Send [`call`](Self::call) and pass the reply to [`handle_reply`](Self::handle_reply), until that returns the result.
+/// If a call fails, drop the exchange.
+///
+/// ```
+/// use n_and_i::partitions::{ViewReply, ViewRequest};
+/// use n_and_i::scripts::{Call, ViewExchange};
+/// use n_and_i::{Group, RegistrationError};
+///
+/// # fn eval(call: &Call) -> Result<String, RegistrationError> { Ok(String::new()) }
+/// fn view(group: &Group, request: &ViewRequest) -> Result<ViewReply, RegistrationError> {
+///     let mut exchange = ViewExchange::new(group, request)?;
+///     loop {
+///         let text = eval(exchange.call())?;
+///         if let Some(reply) = exchange.handle_reply(&text)? {
+///             return Ok(reply);
+///         }
+///     }
+/// }
+/// ```
+#[derive(Debug)]
+pub struct ViewExchange {
+    first_call: Call,
+    /// The call for the next page, and the pages so far.
+    reading: Option<(Call, Pages)>,
+}
+
+impl ViewExchange {
+    /// Starts the exchange for `request`.
+    ///
+    /// # Errors
+    /// [`RegistrationError::NoView`] if the script does not know this kind of request.
+    pub fn new(group: &Group, request: &ViewRequest) -> Result<Self, RegistrationError> {
+        let arguments =
+            arguments(request).ok_or(RegistrationError::NoView { registry: "redis" })?;
+        let first_call = Call { script: VIEW, key: guard_key(group), arguments };
+        Ok(Self { first_call, reading: None })
+    }
+
+    /// Returns the call to send next.
+    #[must_use]
+    pub fn call(&self) -> &Call {
+        self.reading.as_ref().map_or(&self.first_call, |(call, _)| call)
+    }
+
+    /// Parses the reply to [`call`](Self::call). Returns the result, or `None` if another call must follow.
+    ///
+    /// After the result or an error, the exchange is back at its first call.
+    ///
+    /// # Errors
+    /// If the reply is malformed, or if the server lost its data between two pages.
+    pub fn handle_reply(&mut self, reply: &str) -> Result<Option<ViewReply>, RegistrationError> {
+        let pages = if let Some((_, pages)) = self.reading.take() {
+            add_page(pages, reply)?
+        } else if let Some(result) = wire::parse_view_reply(reply) {
+            return Ok(Some(result));
+        } else {
+            Pages::start(reply).ok_or_else(|| malformed(reply))?
+        };
+        if pages.remaining() == 0 {
+            return Ok(Some(ViewReply::View(Box::new(pages.finish()))));
+        }
+        let arguments = vec!["read".into(), pages.remaining().to_string()];
+        let call = Call { script: VIEW, key: self.first_call.key.clone(), arguments };
+        self.reading = Some((call, pages));
+        Ok(None)
+    }
+}
+
+/// Serves [`Registry::view`](crate::Registry::view) by running a [`ViewExchange`].
 ///
 /// # Errors
 /// If the script failed, or if the server lost its data between two pages.
@@ -35,11 +105,15 @@ pub async fn view(
     group: &Group,
     request: &ViewRequest,
 ) -> Result<ViewReply, RegistrationError> {
-    let arguments = arguments(request).ok_or(RegistrationError::NoView { registry: "redis" })?;
-    let reply = send(client, group, arguments).await?;
-    match wire::parse_view_reply(&reply) {
-        Some(reply) => Ok(reply),
-        None => read_remaining(client, group, &reply).await,
+    let mut exchange = ViewExchange::new(group, request)?;
+    loop {
+        let text = match run(client, exchange.call()).await? {
+            Answer::Text(text) => text,
+            Answer::Error(line) => return Err(server_error(line)),
+        };
+        if let Some(reply) = exchange.handle_reply(&text)? {
+            return Ok(reply);
+        }
     }
 }
 
@@ -76,32 +150,13 @@ fn arguments(request: &ViewRequest) -> Option<Vec<String>> {
     })
 }
 
-async fn read_remaining(
-    client: &mut impl Client,
-    group: &Group,
-    first_page: &str,
-) -> Result<ViewReply, RegistrationError> {
-    let mut pages = Pages::start(first_page).ok_or_else(|| malformed(first_page))?;
-    while pages.remaining() > 0 {
-        let page = send(client, group, vec!["read".into(), pages.remaining().to_string()]).await?;
-        if !pages.is_of_same_era(&page) {
-            let text = "the group's lease table was replaced while its view was read";
-            return Err(RegistrationError::NotExecuted(text.into()));
-        }
-        pages.add(&page).ok_or_else(|| malformed(&page))?;
+fn add_page(mut pages: Pages, page: &str) -> Result<Pages, RegistrationError> {
+    if !pages.is_of_same_era(page) {
+        let text = "the group's lease table was replaced while its view was read";
+        return Err(RegistrationError::NotExecuted(text.into()));
     }
-    Ok(ViewReply::View(Box::new(pages.finish())))
-}
-
-async fn send(
-    client: &mut impl Client,
-    group: &Group,
-    arguments: Vec<String>,
-) -> Result<String, RegistrationError> {
-    match run(client, &Call { script: VIEW, key: guard_key(group), arguments }).await? {
-        Answer::Text(text) => Ok(text),
-        Answer::Error(line) => Err(server_error(line)),
-    }
+    pages.add(page).ok_or_else(|| malformed(page))?;
+    Ok(pages)
 }
 
 fn malformed(reply: &str) -> RegistrationError {

@@ -1,5 +1,6 @@
 //! Notes, views and the list of groups on a real server.
 
+mod blocking;
 mod damage;
 
 use std::time::Duration;

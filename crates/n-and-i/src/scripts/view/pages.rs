@@ -12,6 +12,7 @@ use n_and_i_core::partitions::{
 use crate::registry::wire::{Receipt, next, parse_stamped, parse_worker};
 
 /// A partly read view. Its parsers return `None` for a malformed page.
+#[derive(Debug)]
 pub(super) struct Pages {
     era: Era,
     remaining: u32,
@@ -22,6 +23,7 @@ pub(super) struct Pages {
     records: Vec<Record>,
 }
 
+#[derive(Debug)]
 struct Record {
     worker: WorkerView,
     /// The number of the latest answer to the worker.
