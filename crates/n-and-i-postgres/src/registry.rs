@@ -147,6 +147,7 @@ impl Registry for PostgresRegistry {
         request: partitions::Request,
     ) -> Result<partitions::Answer, RegistrationError> {
         limits::check(group)?;
+        wire::check_terms(group, &request)?;
         self.shared.view_connections.close_unused();
         let mut answer = request::parse(&self.send(group, &request).await?)?;
         if let partitions::Answer::Renewed(renewed) = &mut answer {

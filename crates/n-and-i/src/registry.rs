@@ -114,7 +114,9 @@ pub trait Registry: Send + Sync + 'static {
     /// the contract.
     ///
     /// # Errors
-    /// The same as [`register`](Registry::register).
+    /// The same as [`register`](Registry::register). [`RegistrationError::Configuration`] if the request carries
+    /// [other terms](partitions::Request::terms) than `group`. An implementation may instead apply it on its own terms,
+    /// as `Table::answer` and `Call::lease` do, but never on the group's.
     fn lease(
         &self,
         _group: &Group,

@@ -58,10 +58,10 @@ impl Store {
         terms: Terms,
         request: &Request,
     ) -> Answer {
-        let own = terms.into();
+        let own = request.terms.unwrap_or_else(|| terms.into());
         // A clock step may have expired the guard. A new era outwaits its leases only if they are no longer than ours.
         let stored = self.counted_terms(ServerTime::default());
-        let longer = stored.filter(|theirs| theirs.interval() > terms.interval());
+        let longer = stored.filter(|theirs| theirs.interval_millis() > own.interval_millis.into());
         if let Some(theirs) = self.counted_terms(at).or(longer) {
             let mut state = DefaultHasher::new();
             // A failover can restore a state that the worker saw earlier.

@@ -101,6 +101,7 @@ impl Phase {
 impl Machine {
     /// Creates a worker and queues its first request. The id `worker` must never be reused.
     ///
+    /// Every request carries `terms`, so a group with other parameters [refuses](Diagnostic::Refused) the worker.
     /// `patience` is the standby timeout: how long the worker waits to replace a leaving member before it joins.
     /// `time_to_finish` is the drain timeout: how long the consumer may keep working on a revoked partition.
     pub fn new(
@@ -185,8 +186,6 @@ impl Machine {
 
     /// Handles the answer to request `number`, or ignores it if that request is no longer in flight. An
     /// [invalid](Answer::check) answer counts as a failure.
-    ///
-    /// Diagnostics do not carry the cause of a failure, so log [`Answer::Occupied`] yourself.
     pub fn handle_answer(&mut self, now: Instant, number: u64, answer: Answer) {
         let now = self.advance(now);
         if self.exchange.awaits(now, number) {

@@ -90,6 +90,9 @@ pub struct Request {
     /// The number of an answer since which every healthy worker has renewed; 0 for none. A standby that asks to
     /// [join](Says::Stays) keeps waiting while a worker has not, because it may soon replace that worker.
     pub overdue: u64,
+    /// The parameters by which the sender times its lease. A registry must apply the request on these terms, or fail it.
+    /// `None` in a hand-made request, which takes those of the group that it is sent for.
+    pub terms: Option<Terms>,
 }
 
 impl Request {
@@ -110,6 +113,7 @@ impl Request {
             planned: None,
             is_drained: false,
             overdue: 0,
+            terms: None,
         }
     }
 }

@@ -24,8 +24,7 @@ impl Table {
     /// Applies a request to the stored table, and returns the answer.
     ///
     /// - `kept` is the stored table: `None` before the first request and after data loss.
-    /// - `terms` are those of the [calling worker](super::Machine::terms), never a setting of the registry. Otherwise
-    ///   workers on different terms share one table, and a partition can have two owners.
+    /// - `terms` apply only to a hand-made request. A machine's request carries [its own](Request::terms).
     /// - `server` must change whenever the registry may have lost writes. Pass `None` if the registry cannot detect that.
     ///   A failover must then take longer than the clock skew between the servers.
     pub fn answer(
@@ -35,6 +34,7 @@ impl Table {
         at: ServerTime,
         server: Option<u128>,
     ) -> Answer {
+        let terms = request.terms.unwrap_or(terms);
         let table = kept.get_or_insert_with(|| Self::start_era(terms, request, at, server, 0));
         if let Some(refusal) = table.open_table(terms, request, at, server) {
             return refusal;

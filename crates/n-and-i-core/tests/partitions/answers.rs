@@ -61,7 +61,8 @@ fn partitions_that_the_group_does_not_have_are_not_owned() {
     let too_many = |request: &Request, at| {
         let mut request = request.clone();
         request.over = u64::from(request.era.is_some());
-        // A registry on other terms.
+        // A registry on other terms, which ignores those of the request.
+        request.terms = None;
         let mut table = None;
         let Answer::NewEra { era, .. } =
             Table::answer(&mut table, terms(61), &request, at, Some(1))

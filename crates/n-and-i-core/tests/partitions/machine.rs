@@ -3,7 +3,7 @@
 use std::iter;
 use std::time::Duration;
 
-use n_and_i_core::partitions::{Machine, Output, Request, Says, Table, Terms};
+use n_and_i_core::partitions::{Diagnostic, Machine, Output, Request, Says, Table, Terms};
 use n_and_i_core::{Instant, ServerTime, WorkerId};
 
 use crate::world::{INTERVAL, terms};
@@ -112,4 +112,21 @@ fn a_claim_that_outlives_its_lease_gets_a_fresh_token() {
     scene.deliver(&mut owner, &claim);
     scene.exchange(&mut owner);
     assert!(owner.lease().unwrap().token > token);
+}
+
+#[test]
+fn a_machine_on_other_terms_than_its_registry_is_refused() {
+    let (mut scene, owner) = Scene::with_owner();
+    let (own, group) = (Terms::new(10 * INTERVAL, 4).unwrap(), owner.terms());
+    let mut stranger = Machine::new(WorkerId::from_u128(2), own, scene.now, INTERVAL, INTERVAL);
+    let request = next_request(&mut stranger).unwrap();
+    let at = ServerTime::from_micros(1_800_000_000_000_000 + scene.now.as_nanos() / 1_000);
+    let answer = Table::answer(&mut scene.table, group, &request, at, Some(1));
+    stranger.handle_answer(scene.now, request.number, answer);
+    assert_eq!(stranger.poll_output(), Some(Output::Report(Diagnostic::Refused { own, group })));
+
+    let mut empty = None;
+    Table::answer(&mut empty, group, &request, at, Some(1));
+    assert_eq!(empty.unwrap().terms(), own);
+    assert_eq!(Table::vacant(group, &request, at, Some(1)).terms(), own);
 }

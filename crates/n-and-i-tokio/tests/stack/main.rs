@@ -16,4 +16,5 @@ mod service;
 mod shapes;
 mod singleton;
 mod tasks;
+mod terms;
 mod world;

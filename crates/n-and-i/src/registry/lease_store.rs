@@ -106,7 +106,8 @@ impl<S: LeaseStore> Registry for S {
         group: &Group,
         request: Request,
     ) -> impl Future<Output = Result<Answer, RegistrationError>> + Send {
-        self.execute(group, request)
+        let execution = wire::check_terms(group, &request).map(|()| self.execute(group, request));
+        async { execution?.await }
     }
 
     fn view(

@@ -119,9 +119,9 @@ impl Registry for MemoryRegistry {
         request: partitions::Request,
     ) -> impl Future<Output = Result<partitions::Answer, RegistrationError>> + Send {
         let server = Some(SERVER_ID.into());
-        ready(Ok(
+        ready(wire::check_terms(group, &request).map(|()| {
             self.with_store(group, |store, at| store.lease(at, server, group.terms(), &request))
-        ))
+        }))
     }
 
     fn view(

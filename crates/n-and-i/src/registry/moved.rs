@@ -13,7 +13,7 @@ use n_and_i_core::{HandOff, HandOffReply, Instant, Left, WorkerId};
 
 use crate::config::{Config, ConfigError, Group};
 use crate::log_target::TARGET;
-use crate::registry::{Registered, RegistrationError, Registry, Request, random};
+use crate::registry::{Registered, RegistrationError, Registry, Request, random, wire};
 use crate::runtime::{WorkerClock, boot_time};
 use guard::{Guard, Verdict};
 
@@ -305,6 +305,8 @@ impl<R: Registry, O: Registry> Registry for Moved<R, O> {
         group: &Group,
         mut request: partitions::Request,
     ) -> Result<Answer, RegistrationError> {
+        // The guard lasts as long as a lease on the group's terms.
+        wire::check_terms(group, &request)?;
         if group.is_scratch() {
             return self.new.lease(group, request).await;
         }

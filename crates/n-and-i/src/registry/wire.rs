@@ -1,6 +1,8 @@
 //! The text format of the partitions protocol's replies, which the Redis script and the PostgreSQL functions share.
 //! Not a stable interface.
 
+use std::time::Duration;
+
 use n_and_i_core::partitions::{
     Answer, Command, Era, Granted, PartitionSet, Phase, Renewed, Request, Says, Seen, Stamped,
     Terms, ViewReply, ViewVersion, WorkerView,
@@ -9,6 +11,24 @@ use n_and_i_core::{ServerTime, WorkerId};
 
 use super::error::RegistrationError;
 use crate::config::Group;
+
+/// Checks that the sender of a request times its lease by the group's terms.
+///
+/// # Errors
+/// [`RegistrationError::Configuration`] if the request carries other terms.
+pub fn check_terms(group: &Group, request: &Request) -> Result<(), RegistrationError> {
+    let Some(terms) = request.terms.filter(|&terms| terms != group.terms().into()) else {
+        return Ok(());
+    };
+    let interval = Duration::from_millis(terms.interval_millis.into());
+    let text = format!(
+        "the request is for {} partitions at an interval of {interval:?}, must be for the group's {}: create the \
+         machine with `group.terms().into()`",
+        terms.partitions,
+        group.terms()
+    );
+    Err(RegistrationError::Configuration(text.into()))
+}
 
 /// Returns whether a request only renews a lease, so that a store may serve it on its fast path.
 pub fn is_plain_renewal(request: &Request) -> bool {

@@ -1,6 +1,6 @@
 //! Requests to the lease table. `partitions/request.lua` reads the arguments that this file writes.
 
-use n_and_i_core::partitions::{Answer, Request, Says, Seen};
+use n_and_i_core::partitions::{Answer, Request, Says, Seen, Terms};
 
 use super::call::{self, Call, Client, Script, guard_key, run};
 use super::error::server_error;
@@ -27,6 +27,9 @@ pub(super) const LEASE: Script = Script {
 
 impl Call {
     /// Builds the call that renews a worker's lease and returns its assignment.
+    ///
+    /// The call has the [request's terms](Request::terms) if they differ from those of `group`. Workers that run on the
+    /// group's terms then refuse the sender.
     pub fn lease(group: &Group, request: &Request) -> Self {
         let is_plain = wire::is_plain_renewal(request) && request.latest == 0;
         let intent = match request.says {
@@ -37,7 +40,7 @@ impl Call {
             Says::Leaves => "leaves",
         };
         let mut arguments = vec![
-            terms(group),
+            encode_terms(request.terms.unwrap_or_else(|| group.terms().into())),
             request.worker.to_string(),
             format!("{:015}", request.number),
             request.era.map_or_else(|| "-".to_owned(), |era| era.to_string()),
@@ -66,20 +69,20 @@ impl Call {
 /// The protocol version in the stored terms. Version 1 is the legacy protocol.
 const VERSION: &str = "2";
 
-fn terms(group: &Group) -> String {
-    let terms = group.terms();
-    format!("{:010} {:05} {VERSION}", terms.interval_millis(), terms.partitions().unwrap_or(0))
+fn encode_terms(terms: Terms) -> String {
+    format!("{:010} {:05} {VERSION}", terms.interval_millis, terms.partitions)
 }
 
 /// Sends a request to the lease table.
 ///
 /// # Errors
-/// If the script failed.
+/// If the script failed, or the request was made for other terms than those of `group`.
 pub async fn lease(
     client: &mut impl Client,
     group: &Group,
     request: &Request,
 ) -> Result<Answer, RegistrationError> {
+    wire::check_terms(group, request)?;
     match run(client, &Call::lease(group, request)).await? {
         call::Answer::Text(text) => parse_lease(&text),
         call::Answer::Error(line) => Err(server_error(line)),

@@ -4,6 +4,7 @@ use core::time::Duration;
 
 use crate::partitions::messages::Request;
 use crate::partitions::set::PartitionSet;
+use crate::partitions::terms::Terms;
 use crate::time::Instant;
 
 /// An action for the caller to perform.
@@ -79,6 +80,13 @@ pub enum Diagnostic {
     LeaseExpired {
         /// The time since the last successful renewal was sent.
         after: Duration,
+    },
+    /// A group with other parameters or another protocol holds the name. The worker owns nothing while that group runs.
+    Refused {
+        /// The parameters that the machine was created with.
+        own: Terms,
+        /// The parameters of the conflicting group.
+        group: Terms,
     },
     /// A request failed, was refused or timed out.
     Failed {

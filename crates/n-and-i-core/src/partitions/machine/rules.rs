@@ -72,6 +72,7 @@ impl Machine {
         };
         let mut request = Request::new(self.worker, intent);
         request.number = self.exchange.number();
+        request.terms = Some(self.terms);
         self.era.write_to(&mut request, self.holdings.token());
         self.expiry.write_to(&mut request, self.exchange.sent_at());
         self.holdings.write_to(&mut request);
@@ -225,6 +226,7 @@ impl Machine {
         // tasks after 1.5 of their intervals.
         let interval = self.durations.interval.min(theirs.interval).max(MIN_DELAY);
         self.lease.truncate(3 * interval / 2);
+        self.outbox.report(Diagnostic::Refused { own: self.terms, group: terms });
         self.fail(now, Failure::Persistent);
         if takeover_at > now {
             self.exchange.expedite(takeover_at);

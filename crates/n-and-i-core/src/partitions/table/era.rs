@@ -17,7 +17,7 @@ impl Table {
     /// Returns an empty table whose partitions are free at once. Use it only if no lease can be live.
     #[doc(alias = "empty")]
     pub fn vacant(terms: Terms, request: &Request, at: ServerTime, server: Option<u128>) -> Self {
-        let mut table = Self::start_era(terms, request, at, server, 0);
+        let mut table = Self::start_era(request.terms.unwrap_or(terms), request, at, server, 0);
         table.free = core::mem::take(&mut table.unknown);
         table
     }

@@ -1,0 +1,62 @@
+//! An embedder whose machine has another interval than the group that it sends its requests for.
+
+use std::time::Duration;
+
+use n_and_i::partitions::{Answer, Machine, Output, Request, Terms};
+use n_and_i::scripts::Call;
+use n_and_i::{Group, Instant, LeaseStore, RegistrationError, Registry, Stamp, WorkerId};
+use n_and_i_tokio::{Config, MemoryRegistry};
+
+use crate::world::{Server, pairs, partitions};
+
+const LONGER: Duration = Duration::from_secs(10);
+
+fn request_on_longer_terms() -> Request {
+    let (id, terms) = (WorkerId::from_u128(1), Terms::new(LONGER, 4).unwrap());
+    match Machine::new(id, terms, Instant::ORIGIN, LONGER, LONGER).poll_output() {
+        Some(Output::Ask(request)) => request,
+        other => panic!("the first output is {other:?}"),
+    }
+}
+
+struct Unreachable;
+
+impl LeaseStore for Unreachable {
+    const KIND: &'static str = "unreachable";
+
+    async fn execute(&self, _: &Group, _: Request) -> Result<Answer, RegistrationError> {
+        Err(RegistrationError::NoAnswer)
+    }
+}
+
+#[tokio::test]
+async fn a_registry_names_both_terms() {
+    let (config, request) = (partitions(4), request_on_longer_terms);
+    let moved = Server::new().link().moved_from(Unreachable);
+    for result in [
+        MemoryRegistry::new().lease(config.group(), request()).await,
+        Unreachable.lease(config.group(), request()).await,
+        moved.lease(config.group(), request()).await,
+    ] {
+        let Err(RegistrationError::Configuration(error)) = result else { panic!("{result:?}") };
+        let expected = "interval of 10s, must be for the group's 4 partitions at an interval of 5s";
+        assert!(error.to_string().contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn a_call_has_the_terms_of_the_machine() {
+    let longer = Config::new("feeds", LONGER).unwrap().with_partitions(4).unwrap();
+    let request = request_on_longer_terms();
+    assert_eq!(Call::lease(partitions(4).group(), &request), Call::lease(longer.group(), &request));
+}
+
+/// A reply names its interval's number, which depends on the interval's length.
+#[tokio::test]
+async fn a_machine_with_pairs_rejects_the_reply() {
+    let config = pairs("feeds");
+    let request = n_and_i::Request::new(config.group(), Stamp::from_u128(1), None);
+    let reply = Server::new().link().register(request).await.unwrap().reply;
+    assert!(reply.check(config.group().timing()).is_ok());
+    assert!(reply.check(Config::new("feeds", LONGER).unwrap().group().timing()).is_err());
+}
