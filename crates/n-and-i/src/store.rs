@@ -76,7 +76,7 @@ impl Store {
         if let Some(theirs) = stored {
             self.counted = Counted::new(theirs);
         }
-        let mut answer = Table::answer(&mut self.table, own, request, at, server);
+        let mut answer = Table::answer_by_server_clock(&mut self.table, own, request, at, server);
         self.notes.annotate(self.table.as_ref(), request.worker, &mut answer);
         answer
     }

@@ -3,6 +3,7 @@
 use core::fmt;
 use core::num::ParseIntError;
 use core::str::FromStr;
+use core::time::Duration;
 
 use super::advice::Advice;
 use super::set::PartitionSet;
@@ -93,6 +94,9 @@ pub struct Request {
     /// The parameters by which the sender times its lease. A registry must apply the request on these terms, or fail it.
     /// `None` in a hand-made request, which takes those of the group that it is sent for.
     pub terms: Option<Terms>,
+    /// The number of the sender's latest successful request, or 0, and the time since its answer by the sender's clock.
+    /// [`Table::answer`](super::Table::answer) keeps time with it. `None` in a hand-made request.
+    pub elapsed: Option<(u64, Duration)>,
 }
 
 impl Request {
@@ -114,6 +118,7 @@ impl Request {
             is_drained: false,
             overdue: 0,
             terms: None,
+            elapsed: None,
         }
     }
 }

@@ -8,6 +8,7 @@ mod membership;
 mod notes;
 mod state;
 mod text;
+mod time;
 
 use super::messages::{Answer, Granted, Renewed, Request};
 use super::terms::Terms;
@@ -15,6 +16,7 @@ use super::view::Phase;
 use crate::time::ServerTime;
 use membership::NOT_QUEUED;
 use state::Record;
+use time::Times;
 
 pub use notes::Notes;
 pub use state::Table;
@@ -25,6 +27,8 @@ impl Table {
     ///
     /// - `kept` is the stored table: `None` before the first request and after data loss.
     /// - `terms` apply only to a hand-made request. A machine's request carries [its own](Request::terms).
+    /// - `at` is the store's clock, or the worker's wall clock if the store has none. The workers' clocks need not agree:
+    ///   the table's time does not go back for a machine's request.
     /// - `server` must change whenever the registry may have lost writes. Pass `None` if the registry cannot detect that.
     ///   A failover must then take longer than the clock skew between the servers.
     pub fn answer(
@@ -34,12 +38,35 @@ impl Table {
         at: ServerTime,
         server: Option<u128>,
     ) -> Answer {
-        let terms = request.terms.unwrap_or(terms);
+        let table = kept.as_ref().map_or(at, |table| table.time_of(request, at));
+        Self::apply(kept, terms, request, Times { clock: at, table }, server)
+    }
+
+    /// Like [`answer`](Self::answer), but follows a clock that steps back, exactly as the Redis script and the PostgreSQL
+    /// functions do. Use it only if one clock times all requests.
+    pub fn answer_by_server_clock(
+        kept: &mut Option<Self>,
+        terms: Terms,
+        request: &Request,
+        at: ServerTime,
+        server: Option<u128>,
+    ) -> Answer {
+        Self::apply(kept, terms, request, Times { clock: at, table: at }, server)
+    }
+
+    fn apply(
+        kept: &mut Option<Self>,
+        terms: Terms,
+        request: &Request,
+        times: Times,
+        server: Option<u128>,
+    ) -> Answer {
+        let (terms, at) = (request.terms.unwrap_or(terms), times.clock);
         let table = kept.get_or_insert_with(|| Self::start_era(terms, request, at, server, 0));
-        if let Some(refusal) = table.open_table(terms, request, at, server) {
+        if let Some(refusal) = table.open_table(terms, request, times, server) {
             return refusal;
         }
-        table.serve(request, at, server).unwrap_or_else(|| {
+        table.serve(request, times, server).unwrap_or_else(|| {
             *table = Self::start_era(terms, request, at, server, table.token);
             table.number_answer(at);
             table.announce_era()
@@ -57,8 +84,9 @@ impl Table {
     }
 
     /// Applies the request and returns the reply. Returns `None` after data loss; `answer` then starts a new era.
-    fn serve(&mut self, request: &Request, at: ServerTime, server: Option<u128>) -> Option<Answer> {
-        self.number_answer(at);
+    fn serve(&mut self, request: &Request, times: Times, server: Option<u128>) -> Option<Answer> {
+        let at = times.table;
+        self.number_answer(times.clock);
         if request.era != Some(self.era) {
             return Some(self.announce_era());
         }
@@ -89,7 +117,7 @@ impl Table {
         }
         if caller.phase == Phase::Member {
             self.assign_target(&mut caller);
-            self.grant(&mut caller, request, at);
+            self.grant(&mut caller, request, times.clock);
         }
         // A lost write may have granted the same partitions to another worker.
         if caller.revision != request.revision && self.may_have_lost_writes(server) {

@@ -4,6 +4,7 @@
 
 mod answers;
 mod broken;
+mod clockless;
 mod events;
 mod machine;
 mod notes;

@@ -48,7 +48,7 @@ impl Registry for Option<Table> {
         at: ServerTime,
         server: Option<u128>,
     ) -> Answer {
-        Table::answer(self, terms, request, at, server)
+        Table::answer_by_server_clock(self, terms, request, at, server)
     }
 
     fn state(&mut self) -> Self {

@@ -11,7 +11,7 @@ use crate::config::Group;
 /// A store that keeps one lease [`Table`](crate::partitions::Table) per group. Implement this to add a backend.
 ///
 /// Every `LeaseStore` is a [`Registry`] for groups that share by [partitions](crate::Partitions). The table makes all
-/// decisions, so the store only needs a clock and an atomic read-modify-write. Test your implementation with the
+/// decisions, so the store only needs an atomic read-modify-write. Test your implementation with the
 /// crate `n-and-i-contract`. The example `file-registry` has a complete one for `SQLite`.
 ///
 /// ```
@@ -46,7 +46,8 @@ pub trait LeaseStore: Send + Sync + 'static {
 
     /// Applies one request to the group's table, in one transaction:
     ///
-    /// 1. Load the table that is stored under [`Group::tag`], if any, and then read the store's clock.
+    /// 1. Load the table that is stored under [`Group::tag`], if any, and then read the store's clock. If the store
+    ///    has none, read the system clock. The workers' clocks need not agree.
     /// 2. Call [`Table::answer`](crate::partitions::Table::answer) with `group.terms().into()`.
     /// 3. Save the table, and commit before you return the answer.
     ///

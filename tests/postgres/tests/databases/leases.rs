@@ -161,7 +161,8 @@ impl<const MIXED: bool> Registry for Both<MIXED> {
         server: Option<u128>,
     ) -> Answer {
         let before = self.table.clone();
-        let mut expected = Table::answer(&mut self.table, terms, request, at, server);
+        let mut expected =
+            Table::answer_by_server_clock(&mut self.table, terms, request, at, server);
         self.notes.annotate(self.table.as_ref(), request.worker, &mut expected);
         let (micros, server) = (at.as_micros(), server.unwrap());
         // Workers share the functions, so each one installs its version when it starts.

@@ -96,7 +96,8 @@ impl<const MIXED: bool> Registry for Both<MIXED> {
         server: Option<u128>,
     ) -> Answer {
         let before = self.table.clone();
-        let mut expected = Table::answer(&mut self.table, terms, request, at, server);
+        let mut expected =
+            Table::answer_by_server_clock(&mut self.table, terms, request, at, server);
         let found = self.run_script(terms, request, at, server);
         let (group, mut redis) =
             (group(terms), Staged { connection: &mut self.connection, at, server });

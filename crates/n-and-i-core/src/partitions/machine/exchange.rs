@@ -17,6 +17,8 @@ pub(super) struct Exchange {
     sent_at: Instant,
     timeout: Duration,
     consecutive_failures: u32,
+    /// The number of the latest request that renewed the lease, or 0, and when its answer arrived.
+    renewed: (u64, Instant),
     /// Whether the worker's intent or plan has changed since it sent the request.
     is_outdated: bool,
     /// The parts of the request that a renewal acknowledges.
@@ -46,6 +48,7 @@ impl Exchange {
             sent_at: now,
             timeout,
             consecutive_failures: 0,
+            renewed: (0, now),
             is_outdated: false,
             sent_intent: Says::Stays,
             sent_revision: 0,
@@ -67,6 +70,12 @@ impl Exchange {
 
     pub(super) const fn sent_revision(&self) -> u64 {
         self.sent_revision
+    }
+
+    /// Returns the value of [`Request::elapsed`].
+    pub(super) fn elapsed(&self) -> (u64, Duration) {
+        let (number, answered_at) = self.renewed;
+        (number, self.sent_at.saturating_duration_since(answered_at))
     }
 
     pub(super) const fn is_outdated(&self) -> bool {
@@ -121,6 +130,11 @@ impl Exchange {
     /// Takes the partitions that the request released, so that each release is acknowledged only once.
     pub(super) fn take_released(&mut self) -> PartitionSet {
         core::mem::take(&mut self.sent_released)
+    }
+
+    pub(super) const fn record_renewal(&mut self, now: Instant) {
+        self.renewed = (self.number, now);
+        self.succeed();
     }
 
     pub(super) const fn succeed(&mut self) {

@@ -73,6 +73,7 @@ impl Machine {
         let mut request = Request::new(self.worker, intent);
         request.number = self.exchange.number();
         request.terms = Some(self.terms);
+        request.elapsed = Some(self.exchange.elapsed());
         self.era.write_to(&mut request, self.holdings.token());
         self.expiry.write_to(&mut request, self.exchange.sent_at());
         self.holdings.write_to(&mut request);
@@ -123,7 +124,7 @@ impl Machine {
 
     fn record_renewal(&mut self, now: Instant, renewed: &Renewed) {
         let renewal = Renewal { sent_at: self.exchange.sent_at(), answered_at: now };
-        self.exchange.succeed();
+        self.exchange.record_renewal(now);
         self.era.record_renewal(renewed, self.exchange.sent_revision());
         self.expiry.record_answer(now, renewed.number);
         self.lease.renew(renewal, self.era.detects_data_loss(), &self.durations);

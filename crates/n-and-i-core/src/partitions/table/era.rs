@@ -5,6 +5,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 use super::state::{Record, Table};
+use super::time::Times;
 use crate::partitions::messages::{Answer, Era, Request, Seen};
 use crate::partitions::set::PartitionSet;
 use crate::partitions::terms::Terms;
@@ -43,13 +44,14 @@ impl Table {
         &mut self,
         terms: Terms,
         request: &Request,
-        at: ServerTime,
+        times: Times,
         server: Option<u128>,
     ) -> Option<Answer> {
+        let at = times.clock;
         self.token = self.token.max(request.token);
-        self.expire_refusals(at);
+        self.expire_refusals(times.table);
         if self.terms != terms {
-            return self.change_terms(terms, request, at, server);
+            return self.change_terms(terms, request, times, server);
         } else if self.has_expired(at) {
             // The clock may have stepped, so leases may still be live. Only a worker on the same terms waits long
             // enough for them in a new era.
@@ -63,11 +65,12 @@ impl Table {
         &mut self,
         terms: Terms,
         request: &Request,
-        at: ServerTime,
+        times: Times,
         server: Option<u128>,
     ) -> Option<Answer> {
+        let at = times.clock;
         if request.silent != Some(self.fingerprint()) && !self.is_vacant() {
-            self.refuse(request.worker, terms, at);
+            self.refuse(request.worker, terms, times.table);
         } else if self.may_have_lost_writes(server) {
             // The lost writes may have granted or renewed leases. Restart the wait in a new era on the old terms.
             *self = Self::start_era(self.terms, request, at, server, self.token);

@@ -13,7 +13,7 @@ use crate::worker_id::WorkerId;
 /// The lease table of one group. A registry stores it, and applies each request to it atomically.
 ///
 /// Ownership never depends on the registry's clock, which only decides who waits for whom. So the clock may step, or
-/// change in a failover.
+/// change in a failover. A store without a clock, such as a compare-and-set store, can use each worker's wall clock.
 ///
 /// # In a database of your own
 ///

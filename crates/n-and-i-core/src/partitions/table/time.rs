@@ -1,0 +1,35 @@
+//! The table's own time, which never goes back although each worker may supply another clock.
+//!
+//! The table takes a jump in time for an outage, and suspends evictions. If requests alternate between two clocks, every
+//! request is a jump. So the table follows the clock that is furthest ahead. Standing still until the other clocks catch
+//! up would prolong vacancies and grace periods, so their workers advance the time by what they have measured.
+
+use super::state::Table;
+use crate::partitions::messages::Request;
+use crate::time::ServerTime;
+
+/// When a request is applied.
+#[derive(Clone, Copy)]
+pub(super) struct Times {
+    /// The caller's reading. Eras, answer numbers and fencing tokens use it, because they must outlast data loss.
+    pub(super) clock: ServerTime,
+    /// The table's time, for all deadlines.
+    pub(super) table: ServerTime,
+}
+
+impl Table {
+    /// Returns the table's time for a request. A hand-made request measures nothing, so its clock is trusted.
+    pub(super) fn time_of(&self, request: &Request, clock: ServerTime) -> ServerTime {
+        let Some((number, elapsed)) = request.elapsed.filter(|_| clock < self.last_request) else {
+            return clock;
+        };
+        let Some(caller) = self.records.get(&request.worker).filter(|it| it.number == number)
+        else {
+            return self.last_request;
+        };
+        // Run slightly slow, so that the clocks catch up after a step back.
+        let micros = u64::try_from(elapsed.as_micros() * 15 / 16).unwrap_or(u64::MAX);
+        let measured = caller.last_request.as_micros().saturating_add(micros);
+        self.last_request.max(ServerTime::from_micros(measured).min(ServerTime::MAX))
+    }
+}

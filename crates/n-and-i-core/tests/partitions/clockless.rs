@@ -1,0 +1,86 @@
+//! A store without a clock, to which each worker supplies its own.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use n_and_i_core::partitions::{Answer, Request, Table, Terms};
+use n_and_i_core::{ServerTime, WorkerId};
+
+use crate::world::{Faults, INTERVAL, Registry, World, seeds};
+
+/// The clock of every second worker is `SECONDS` ahead, starting with the second worker.
+#[derive(Default)]
+struct Clockless<const SECONDS: u64> {
+    table: Option<Table>,
+    leads: BTreeMap<WorkerId, u64>,
+}
+
+impl<const SECONDS: u64> Registry for Clockless<SECONDS> {
+    type State = Option<Table>;
+
+    fn answer(
+        &mut self,
+        terms: Terms,
+        request: &Request,
+        at: ServerTime,
+        server: Option<u128>,
+    ) -> Answer {
+        let next = self.leads.len() as u64 % 2 * SECONDS * 1_000_000;
+        let lead = *self.leads.entry(request.worker).or_insert(next);
+        let at = ServerTime::from_micros(at.as_micros() + lead);
+        Table::answer(&mut self.table, terms, request, at, server)
+    }
+
+    fn state(&mut self) -> Option<Table> {
+        self.table.clone()
+    }
+
+    fn go_back(&mut self, state: &Option<Table>) {
+        self.table.clone_from(state);
+    }
+
+    fn lose_data(&mut self) {
+        self.table = None;
+    }
+}
+
+#[test]
+fn a_group_starts_although_one_clock_is_ahead() {
+    World::<Clockless<3>>::settled(2, 12);
+    World::<Clockless<3_600>>::settled(2, 12);
+}
+
+#[test]
+fn time_goes_on_without_the_worker_whose_clock_is_ahead() {
+    for (end, intervals) in [(World::leave as fn(&mut _, _), 1), (World::crash, 3)] {
+        let mut world = World::<Clockless<3_600>>::settled(3, 12);
+        world.drains_at_once = true;
+        end(&mut world, 2);
+        world.run(INTERVAL * intervals);
+        assert_eq!(world.owned(), [6, 6]);
+    }
+}
+
+#[test]
+fn an_outage_evicts_nobody_while_all_clocks_are_behind_the_table() {
+    let mut world = World::<Clockless<3_600>>::settled(3, 12);
+    world.leave(2);
+    world.run(INTERVAL * 4);
+    let moved = world.moved;
+    world.go_away(Duration::from_secs(20));
+    world.run(INTERVAL * 8);
+    assert_eq!((world.owned(), world.moved), (vec![6, 6], moved));
+}
+
+#[test]
+fn no_partition_has_two_owners() {
+    for seed in seeds(40) {
+        let faults = Faults { messages: 12, every: INTERVAL, is_sure: true };
+        let mut world: World<Clockless<3>> = World::new(seed, 5, faults);
+        (0..2).for_each(|_| world.start());
+        world.run(INTERVAL * 400);
+        world.recover();
+        world.run(INTERVAL * 14);
+        world.is_settled();
+    }
+}
