@@ -2,7 +2,7 @@
 //!
 //! The registry keeps a lease [`Table`] that assigns partitions to workers. Each worker's [`Machine`] sends a
 //! [`Request`] four times per interval, and its lease lasts two intervals from when the last successful request was
-//! sent. So a worker keeps its partitions through an outage of one and a half intervals. [The
+//! sent. So a worker keeps its partitions through an outage of 1.4 intervals. [The
 //! rules](mod@crate::rules::partitions) explain why no partition has two owners.
 //!
 //! To embed a worker, use [`Worker`]. It adds holds, load balancing, drains and owner lookups to the `Machine`. A caller

@@ -8,6 +8,7 @@ mod clockless;
 mod events;
 mod machine;
 mod notes;
+mod outages;
 mod placement;
 mod planner;
 mod scenarios;

@@ -183,7 +183,7 @@ pub(crate) struct World<R: Registry = Option<Table>> {
     random: Random,
     faults: Option<Faults>,
     /// Whether the registry notices when it has lost data.
-    is_sure: bool,
+    pub(crate) is_sure: bool,
     pub(crate) broken: Option<Broken>,
     partitions: u32,
     /// Whether workers start on random terms. The registry then never loses a change of terms, which no rule could survive.
@@ -204,7 +204,8 @@ pub(crate) struct World<R: Registry = Option<Table>> {
     asked: ServerTime,
     snapshots: Vec<(u64, R::State)>,
     away_until: u64,
-    hangs: bool,
+    /// Whether requests vanish while the registry is away, instead of being refused.
+    pub(crate) hangs: bool,
 
     processes: BTreeMap<usize, Process>,
     started: usize,

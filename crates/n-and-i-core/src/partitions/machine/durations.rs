@@ -21,6 +21,8 @@ pub(super) struct Durations {
     pub(super) renewal: Duration,
     /// Long enough to open a connection, and short enough for three attempts within a lease.
     pub(super) request_timeout: Duration,
+    /// How long before the drain window the last retry is sent. After data loss, two round trips must fit.
+    pub(super) last_retry: Duration,
     /// How long after an answer a request must be sent to confirm that the answer was not rolled back.
     pub(super) confirmation: Duration,
 }
@@ -34,6 +36,7 @@ impl Durations {
             drain_window: interval / 4,
             renewal: interval / 4,
             request_timeout: interval / 2,
+            last_retry: interval / 16,
             confirmation: interval / 8,
         }
     }

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use super::durations::{Durations, Failure};
+use super::durations::{Durations, Failure, MIN_DELAY};
 use super::output::Diagnostic;
 use crate::partitions::messages::{Request, Says};
 use crate::partitions::set::PartitionSet;
@@ -15,6 +15,7 @@ pub(super) struct Exchange {
     number: u64,
     /// The time of the input that triggered the request, which is never after the actual send.
     sent_at: Instant,
+    times_out_at: Instant,
     timeout: Duration,
     consecutive_failures: u32,
     /// The number of the latest request that renewed the lease, or 0, and when its answer arrived.
@@ -46,6 +47,7 @@ impl Exchange {
             state: State::Queued,
             number: 1,
             sent_at: now,
+            times_out_at: now.saturating_add(timeout),
             timeout,
             consecutive_failures: 0,
             renewed: (0, now),
@@ -97,7 +99,7 @@ impl Exchange {
     /// Returns when the request in flight times out, or else when the next request is due.
     pub(super) const fn deadline(&self) -> Option<Instant> {
         match self.state {
-            State::Queued | State::Sent => Some(self.sent_at.saturating_add(self.timeout)),
+            State::Queued | State::Sent => Some(self.times_out_at),
             State::Scheduled(at) => Some(at),
             State::Idle => None,
         }
@@ -112,11 +114,14 @@ impl Exchange {
         self.is_in_flight() && number == self.number && !self.is_due(now)
     }
 
-    /// Queues a new request, abandoning the one in flight.
-    pub(super) const fn queue(&mut self, now: Instant) {
+    /// Queues a new request, abandoning the one in flight. A retry times out in time for the `last_retry`.
+    pub(super) fn queue(&mut self, now: Instant, last_retry: Option<Instant>) {
         self.state = State::Queued;
         self.number += 1;
         self.sent_at = now;
+        let timeout = now.saturating_add(self.timeout);
+        let last_retry = last_retry.filter(|&at| self.consecutive_failures > 0 && now < at);
+        self.times_out_at = last_retry.map_or(timeout, |at| at.min(timeout));
     }
 
     pub(super) fn mark_sent(&mut self, request: &Request) {
@@ -142,14 +147,22 @@ impl Exchange {
         self.consecutive_failures = 0;
     }
 
-    /// Schedules a retry with backoff, and returns the diagnostic to report.
+    /// Schedules a retry with backoff, but no later than a `last_retry` that is still to be sent. Returns the diagnostic to report.
     pub(super) fn fail(
         &mut self,
         now: Instant,
         failure: Failure,
+        last_retry: Option<Instant>,
         durations: &Durations,
     ) -> Diagnostic {
-        let delay = durations.backoff(failure, self.consecutive_failures);
+        let mut delay = durations.backoff(failure, self.consecutive_failures);
+        if let Some(at) = last_retry.filter(|&at| self.sent_at < at) {
+            let left = at.saturating_duration_since(now);
+            // A retry just before the last one would have no time for its answer.
+            if left < delay + durations.last_retry / 2 {
+                delay = left.max(MIN_DELAY);
+            }
+        }
         self.consecutive_failures = self.consecutive_failures.saturating_add(1);
         self.schedule(now.saturating_add(delay));
         Diagnostic::Failed { attempt: self.consecutive_failures, delay }

@@ -59,7 +59,13 @@ impl Machine {
             self.phase = Phase::Member;
         }
         self.expiry.advance_watermark(now);
-        self.exchange.queue(now);
+        self.exchange.queue(now, self.last_retry());
+    }
+
+    /// Returns when to send the last request that can keep the work from being interrupted (rule 1).
+    fn last_retry(&self) -> Option<Instant> {
+        let closes_at = self.lease.open_until(&self.durations)?;
+        self.holdings.is_in_use().then(|| closes_at.saturating_sub(self.durations.last_retry))
     }
 
     /// Builds the queued request. Each part of the state fills in its own fields.
@@ -241,7 +247,7 @@ impl Machine {
         {
             return self.stop();
         }
-        let diagnostic = self.exchange.fail(now, failure, &self.durations);
+        let diagnostic = self.exchange.fail(now, failure, self.last_retry(), &self.durations);
         self.outbox.report(diagnostic);
     }
 

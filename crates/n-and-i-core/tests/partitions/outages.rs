@@ -1,0 +1,44 @@
+//! The longest outage that interrupts no work, as `docs/guarantees.md` states it.
+
+use std::time::Duration;
+
+use crate::world::{INTERVAL, World};
+
+const STEP: Duration = Duration::from_millis(10);
+
+/// Starts the outage at every phase of the renewals, with requests that are refused and with requests that vanish.
+fn work_continues(outage: Duration, is_sure: bool, loses_data: bool) {
+    for hangs in [false, true] {
+        for phase in (0..130).map(|step| STEP * step) {
+            let mut world: World = World::calm(1, 12);
+            (world.is_sure, world.hangs) = (is_sure, hangs);
+            (0..3).for_each(|_| world.start());
+            world.run(INTERVAL * 10 + phase);
+            world.go_away(outage);
+            if loses_data {
+                world.lose_data();
+            }
+            for _ in 0..1_200 {
+                world.run(STEP);
+                assert_eq!(world.owned(), [4; 3], "{outage:?} from {phase:?}, hangs: {hangs}");
+            }
+        }
+    }
+}
+
+#[test]
+fn work_continues_through_seven_seconds() {
+    for millis in [6_000, 6_500, 6_900, 7_000] {
+        work_continues(Duration::from_millis(millis), true, false);
+    }
+}
+
+#[test]
+fn even_if_the_server_comes_back_empty() {
+    work_continues(Duration::from_secs(7), true, true);
+}
+
+#[test]
+fn a_server_that_hides_data_loss_has_one_renewal_less() {
+    work_continues(Duration::from_millis(5_750), false, false);
+}
