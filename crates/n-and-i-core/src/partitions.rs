@@ -16,6 +16,7 @@
 
 mod advice;
 mod checksum;
+pub mod guard;
 mod machine;
 mod messages;
 mod note;

@@ -6,6 +6,7 @@ mod answers;
 mod broken;
 mod clockless;
 mod events;
+mod guard;
 mod machine;
 mod notes;
 mod outages;

@@ -3,7 +3,7 @@
 //! The new registry assigns it partitions, but the worker is not told, and stays at revision 0. So its first request
 //! after the wait gets its assignment with a fresh token.
 
-use n_and_i_core::partitions::{Answer, PartitionSet, Request, Says, Terms};
+use crate::partitions::{Answer, PartitionSet, Request, Says, Terms};
 
 /// Releases partitions for the worker, which does not know of them. `is_settled` comes from the previous [`withhold`].
 ///

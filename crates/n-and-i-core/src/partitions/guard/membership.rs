@@ -1,11 +1,11 @@
-//! One worker's membership in the old registry, as a pure state machine.
+//! One worker's membership in the old registry.
 //!
 //! The guards form a group with parameters that no service uses. So the guards and the old workers refuse each other.
 
-use std::time::Duration;
+use core::time::Duration;
 
-use n_and_i_core::partitions::{Answer, Era, Machine, Output, Renewed, Request, Terms};
-use n_and_i_core::{Instant, WorkerId};
+use crate::partitions::{Answer, Era, Machine, Output, Renewed, Request, Terms};
+use crate::{Instant, WorkerId};
 
 /// What the latest reply of the old registry allows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -16,8 +16,8 @@ pub(super) enum Verdict {
     Clear { token: i64 },
 }
 
-#[derive(Debug)]
-pub(super) struct Guard {
+#[derive(Clone, Debug)]
+pub(super) struct Membership {
     machine: Machine,
     sent: Instant,
     /// The longest interval that was seen in the old registry, in milliseconds.
@@ -29,7 +29,7 @@ pub(super) struct Guard {
     token: i64,
 }
 
-impl Guard {
+impl Membership {
     pub(super) fn new(worker: WorkerId, terms: Terms, now: Instant) -> Self {
         Self {
             machine: Machine::new(worker, terms, now, Duration::ZERO, Duration::ZERO),

@@ -1,0 +1,305 @@
+//! The rules of a move to another registry or name, which `Registry::moved_from` follows.
+//!
+//! Each new worker also joins a guard group under the old name, with parameters that no service uses. The old registry
+//! admits either the guards or the old workers, never both. A worker renews its [`Guard`] before each of its own
+//! requests, so the guard outlasts the lease that the request earns.
+//!
+//! Wrap each request of the worker in a [`Check`], and perform [steps](Step) until one ends the check:
+//!
+//! ```
+//! use std::time::Duration;
+//! use n_and_i_core::partitions::guard::{Check, Guard, Step};
+//! use n_and_i_core::partitions::{Machine, Output, Table, Terms};
+//! use n_and_i_core::{Instant, ServerTime, WorkerId};
+//!
+//! let terms = Terms::new(Duration::from_secs(5), 256)?;
+//! let (id, mut now) = (WorkerId::from_u128(0x4b1c), Instant::ORIGIN);
+//! let mut machine = Machine::new(id, terms, now, Duration::ZERO, Duration::ZERO);
+//! let mut guard = Guard::new(id, terms, now);
+//! let (mut old, mut new) = (None, None); // the two registries' tables
+//! while machine.lease().is_none() {
+//!     while let Some(output) = machine.poll_output() {
+//!         let Output::Ask(request) = output else { continue };
+//!         let at = ServerTime::from_micros(1_800_000_000_000_000 + now.as_nanos() / 1_000);
+//!         let number = request.number;
+//!         let mut check = Check::lease(request);
+//!         loop {
+//!             match guard.poll_step(now, &mut check) {
+//!                 Step::Compare => guard.handle_comparison(false),
+//!                 Step::AskOld(request) => {
+//!                     let answer = Table::answer(&mut old, Guard::old_terms(terms), &request, at, Some(1));
+//!                     guard.handle_old_answer(now, &mut check, &answer);
+//!                 }
+//!                 Step::SleepUntil(time) => now = now.max(time),
+//!                 Step::Report(_) => {}
+//!                 Step::AskNew(request) => {
+//!                     let answer = Table::answer(&mut new, terms, &request, at, Some(1));
+//!                     break machine.handle_answer(now, number, guard.handle_new_answer(check, answer));
+//!                 }
+//!                 Step::Register | Step::Fail(_) => break machine.handle_failure(now, number, false),
+//!             }
+//!         }
+//!     }
+//!     now = machine.poll_timeout().ok_or("it has stopped")?;
+//!     machine.handle_timeout(now);
+//! }
+//! assert!(guard.may_own());
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+
+mod membership;
+mod step;
+mod waiting;
+
+use core::mem;
+
+use super::messages::{Answer, Request, Says};
+use super::terms::Terms;
+use crate::time::Instant;
+use crate::worker_id::WorkerId;
+use membership::{Membership, Verdict};
+
+pub use step::{Blocked, Progress, Step};
+
+/// The state machine that keeps one worker from owning anything while the old group can.
+///
+/// It has no timer: the worker's requests drive it. The [module](self) shows the loop.
+#[derive(Clone, Debug)]
+#[doc(alias("migration", "moved_from"))]
+pub struct Guard {
+    terms: Terms,
+    membership: Membership,
+    stage: Stage,
+    /// Whether the new registry has refused the latest request.
+    is_refused: bool,
+    /// Whether the latest answer was withheld, and left the worker with no surplus.
+    is_settled: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Stage {
+    /// The old and the new place are not compared yet.
+    New,
+    /// They are the same. The group needs no guard, and would be blocked by one.
+    SamePlace,
+    /// They differ, and the old registry has not answered the guard yet.
+    Started,
+    Waiting,
+    TakenOver,
+}
+
+/// One request of the worker on its way past the [`Guard`]. Drop the check if one of its steps fails or times out.
+#[derive(Clone, Debug)]
+pub struct Check {
+    /// `None` for a registration of the pairs protocol.
+    request: Option<Request>,
+    state: State,
+    verdict: Verdict,
+    /// The number of the latest request to the old registry.
+    asked: u64,
+    /// Whether the worker was settled when the check began.
+    was_settled: bool,
+    /// Whether the worker must not learn of its assignment.
+    withholds: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum State {
+    New,
+    Comparing,
+    Renewing { may_sleep: bool },
+    Sleeping { until: Instant },
+    Decided,
+}
+
+impl Check {
+    /// Starts the check of a lease request.
+    pub const fn lease(request: Request) -> Self {
+        Self::new(Some(request))
+    }
+
+    /// Starts the check of a registration of the pairs protocol.
+    pub const fn registration() -> Self {
+        Self::new(None)
+    }
+
+    const fn new(request: Option<Request>) -> Self {
+        Self {
+            request,
+            state: State::New,
+            verdict: Verdict::Wait,
+            asked: 0,
+            was_settled: false,
+            withholds: false,
+        }
+    }
+}
+
+impl Guard {
+    /// Creates the guard of a worker whose new group has these `terms`. They must be those of the worker's machine,
+    /// with 0 partitions for pairs. A lease request on other terms [fails](Blocked::OtherTerms).
+    pub fn new(worker: WorkerId, terms: Terms, now: Instant) -> Self {
+        Self {
+            terms,
+            membership: Membership::new(worker, Self::old_terms(terms), now),
+            stage: Stage::New,
+            is_refused: false,
+            is_settled: false,
+        }
+    }
+
+    /// Returns the parameters of the guard group in the old registry, given those of the new group.
+    pub const fn old_terms(terms: Terms) -> Terms {
+        Terms { interval_millis: terms.interval_millis.saturating_add(1), partitions: 1 }
+    }
+
+    /// Returns the parameters of the new group.
+    pub const fn terms(&self) -> Terms {
+        self.terms
+    }
+
+    /// Returns whether the worker has taken over from the old group, or needs no guard.
+    pub const fn may_own(&self) -> bool {
+        matches!(self.stage, Stage::SamePlace | Stage::TakenOver)
+    }
+
+    /// Handles the result of [`Step::Compare`]. In doubt pass `false`: a needless guard blocks the group, but a missing
+    /// one lets a task have two owners.
+    pub const fn handle_comparison(&mut self, is_same_place: bool) {
+        if matches!(self.stage, Stage::New) {
+            self.stage = if is_same_place { Stage::SamePlace } else { Stage::Started };
+        }
+    }
+
+    /// Handles the answer to [`Step::AskOld`].
+    pub fn handle_old_answer(&mut self, now: Instant, check: &mut Check, answer: &Answer) {
+        check.verdict = self.membership.handle_answer(now, check.asked, answer);
+    }
+
+    /// Handles the answer to [`Step::AskNew`], and returns the answer for the worker's machine.
+    #[must_use = "the worker must get this answer, which may withhold its assignment"]
+    #[expect(clippy::needless_pass_by_value, reason = "the answer ends the check")]
+    pub fn handle_new_answer(&mut self, check: Check, mut answer: Answer) -> Answer {
+        self.is_refused = matches!(answer, Answer::Occupied { .. });
+        if check.withholds {
+            self.is_settled = waiting::withhold(&mut answer);
+        }
+        answer
+    }
+
+    /// Returns the next step of a check.
+    #[must_use = "the caller must perform every step"]
+    pub fn poll_step(&mut self, now: Instant, check: &mut Check) -> Step {
+        loop {
+            let step = match check.state {
+                State::New => self.begin(check),
+                State::Comparing => self.compare(now, check),
+                State::Renewing { may_sleep } => self.renew(now, check, may_sleep),
+                State::Sleeping { until } if now >= until => {
+                    self.start_renewal(now, check, false);
+                    None
+                }
+                State::Sleeping { .. } => self.decide(check),
+                State::Decided => Some(self.conclude(check)),
+            };
+            if let Some(step) = step {
+                return step;
+            }
+        }
+    }
+
+    fn begin(&mut self, check: &mut Check) -> Option<Step> {
+        if let Some(request) = &check.request {
+            if request.terms.is_some_and(|terms| terms != self.terms) {
+                return Some(Step::Fail(Blocked::OtherTerms));
+            }
+            let was_settled = mem::take(&mut self.is_settled);
+            // A worker that cannot join the new group must not keep that group's guards out of the old registry.
+            if self.is_refused && holds_nothing(request) {
+                let request = request.clone();
+                return Some(self.ask_for_nothing(check, request));
+            }
+            check.was_settled = was_settled;
+        }
+        check.state = State::Comparing;
+        None
+    }
+
+    fn compare(&mut self, now: Instant, check: &mut Check) -> Option<Step> {
+        match self.stage {
+            Stage::New => return Some(Step::Compare),
+            Stage::SamePlace => {
+                check.verdict = Verdict::Clear { token: 0 };
+                check.state = State::Decided;
+            }
+            // Renew the guard first. The worker's lease is timed from before both requests.
+            _ => self.start_renewal(now, check, true),
+        }
+        None
+    }
+
+    fn start_renewal(&mut self, now: Instant, check: &mut Check, may_sleep: bool) {
+        self.membership.handle_renewal(now);
+        check.verdict = Verdict::Wait;
+        check.state = State::Renewing { may_sleep };
+    }
+
+    fn renew(&mut self, now: Instant, check: &mut Check, may_sleep: bool) -> Option<Step> {
+        if let Some(request) = self.membership.poll_request(now) {
+            check.asked = request.number;
+            return Some(Step::AskOld(request));
+        }
+        if let Some(until) = self.membership.imminent_takeover(now).filter(|_| may_sleep) {
+            check.state = State::Sleeping { until };
+            return Some(Step::SleepUntil(until));
+        }
+        self.decide(check)
+    }
+
+    /// Advances the stage by the old registry's verdict.
+    fn decide(&mut self, check: &mut Check) -> Option<Step> {
+        check.state = State::Decided;
+        match (self.stage, check.verdict) {
+            (Stage::Started, Verdict::Wait) => {
+                self.stage = Stage::Waiting;
+                Some(Step::Report(Progress::Waits))
+            }
+            (Stage::Started | Stage::Waiting, Verdict::Clear { .. }) => {
+                self.stage = Stage::TakenOver;
+                Some(Step::Report(Progress::TookOver))
+            }
+            _ => None,
+        }
+    }
+
+    fn conclude(&self, check: &mut Check) -> Step {
+        match (check.verdict, check.request.clone()) {
+            (Verdict::Clear { .. }, None) => Step::Register,
+            (Verdict::Clear { token }, Some(mut request)) => {
+                if holds_nothing(&request) {
+                    request.token = request.token.max(token);
+                }
+                Step::AskNew(request)
+            }
+            (Verdict::Wait, _) if self.stage == Stage::TakenOver => {
+                Step::Fail(Blocked::OldGroupIsBack)
+            }
+            (Verdict::Wait, None) => Step::Fail(Blocked::OldGroupRuns),
+            (Verdict::Wait, Some(request)) if holds_nothing(&request) => {
+                self.ask_for_nothing(check, request)
+            }
+            (Verdict::Wait, Some(_)) => Step::Fail(Blocked::OldGroupIsBack),
+        }
+    }
+
+    /// Keeps a waiting worker a member of the new group, so that it can start at once, but withholds every grant.
+    fn ask_for_nothing(&self, check: &mut Check, mut request: Request) -> Step {
+        check.withholds = true;
+        waiting::rewrite(&mut request, self.terms, check.was_settled);
+        Step::AskNew(request)
+    }
+}
+
+fn holds_nothing(request: &Request) -> bool {
+    request.revision == 0 && request.says != Says::Claims
+}
