@@ -53,7 +53,7 @@ mod waiting;
 
 use core::mem;
 
-use super::messages::{Answer, Request, Says};
+use super::messages::{Answer, Renewed, Request, Says};
 use super::terms::Terms;
 use crate::time::Instant;
 use crate::worker_id::WorkerId;
@@ -74,6 +74,8 @@ pub struct Guard {
     is_refused: bool,
     /// Whether the latest answer was withheld, and left the worker with no surplus.
     is_settled: bool,
+    /// Whether the new registry's latest assignment was empty.
+    is_unassigned: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -145,6 +147,7 @@ impl Guard {
             stage: Stage::New,
             is_refused: false,
             is_settled: false,
+            is_unassigned: false,
         }
     }
 
@@ -181,6 +184,9 @@ impl Guard {
     #[expect(clippy::needless_pass_by_value, reason = "the answer ends the check")]
     pub fn handle_new_answer(&mut self, check: Check, mut answer: Answer) -> Answer {
         self.is_refused = matches!(answer, Answer::Occupied { .. });
+        if let Answer::Renewed(Renewed { has: Some(granted), .. }) = &answer {
+            self.is_unassigned = granted.partitions.is_empty();
+        }
         if check.withholds {
             self.is_settled = waiting::withhold(&mut answer);
         }
@@ -214,8 +220,7 @@ impl Guard {
                 return Some(Step::Fail(Blocked::OtherTerms));
             }
             let was_settled = mem::take(&mut self.is_settled);
-            // A worker that cannot join the new group must not keep that group's guards out of the old registry.
-            if self.is_refused && holds_nothing(request) {
+            if self.steps_aside(request) {
                 let request = request.clone();
                 return Some(self.ask_for_nothing(check, request));
             }
@@ -223,6 +228,15 @@ impl Guard {
         }
         check.state = State::Comparing;
         None
+    }
+
+    /// Returns whether the worker lets its guard lapse, because it owns nothing and would only keep others out.
+    fn steps_aside(&self, request: &Request) -> bool {
+        // The guards of the group that has refused the worker may have other terms.
+        let is_refused = self.is_refused && holds_nothing(request);
+        // A rollback needs the old name.
+        let is_drained = request.is_drained && request.says == Says::Leaves && self.is_unassigned;
+        is_refused || (is_drained && self.membership.is_contested())
     }
 
     fn compare(&mut self, now: Instant, check: &mut Check) -> Option<Step> {

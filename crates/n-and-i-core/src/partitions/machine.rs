@@ -11,6 +11,7 @@ mod outbox;
 mod output;
 mod plan;
 mod rules;
+mod silence;
 mod steering;
 
 use core::time::Duration;
@@ -28,6 +29,7 @@ use holdings::Holdings;
 use lease::LeaseTimer;
 use outbox::Outbox;
 use plan::Plan;
+use silence::Silence;
 
 pub use output::{Diagnostic, Lease, Output, Reason};
 
@@ -80,6 +82,7 @@ pub struct Machine {
     holdings: Holdings,
     plan: Plan,
     expiry: ExpiryTracker,
+    silence: Silence,
     outbox: Outbox,
 }
 
@@ -127,6 +130,7 @@ impl Machine {
             holdings: Holdings::new(time_to_finish),
             plan: Plan::default(),
             expiry: ExpiryTracker::new(durations.lease),
+            silence: Silence::default(),
             outbox: Outbox::new(),
         }
     }
@@ -223,7 +227,8 @@ impl Machine {
         }
     }
 
-    /// Queues a request immediately, abandoning the one in flight.
+    /// Queues a request immediately, abandoning the one in flight. This also ends a drained worker's
+    /// [silence](Diagnostic::FallsSilent).
     #[doc(alias = "renew_now")]
     pub fn handle_hurry(&mut self, now: Instant) {
         let now = self.advance(now);

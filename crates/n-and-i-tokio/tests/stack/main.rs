@@ -5,6 +5,7 @@ mod draining;
 mod failed_loads;
 mod failures;
 mod fleet;
+mod kept;
 mod loads;
 mod moved;
 mod outages;

@@ -11,7 +11,7 @@ use crate::fleet::{Fleet, read_view};
 use crate::world::{Ledger, Link, Server, Viewing, join, pairs, partitions, pass};
 
 /// Runs jobs on those of twelve tasks that the worker owns.
-fn work<S: Send + 'static>(peers: Peers<S>, worker: u32, ledger: &Ledger) -> Handle {
+pub(crate) fn work<S: Send + 'static>(peers: Peers<S>, worker: u32, ledger: &Ledger) -> Handle {
     let (handle, ledger) = (peers.handle(), ledger.clone());
     tokio::spawn(peers.run(async move |lease: Lease<S>| {
         while lease.is_live() {

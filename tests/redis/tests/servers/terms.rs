@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use n_and_i::Config;
 use n_and_i_redis::RedisRegistry;
-use n_and_i_test_support::{Group, RedisServer, eventually_async};
+use n_and_i_test_support::{Group, Members, RedisServer, eventually_async};
+use n_and_i_tokio::discover;
 
 /// With a gap that leaves a busy machine time.
 fn config(milliseconds: u64) -> Config {
@@ -24,7 +25,7 @@ async fn a_worker_that_was_refused_does_not_take_over_an_emptied_server() {
     }
     group.settled().await;
     let mut intruder = Group::of(&wrong);
-    let peers = n_and_i_tokio::discover(registry.clone(), wrong.clone()).unwrap();
+    let peers = discover(registry.clone(), wrong.clone()).unwrap();
     let handle = peers.handle();
     eventually_async("it is refused", || handle.last_error()).await;
     for _ in 0..8 {
@@ -42,4 +43,19 @@ async fn a_worker_that_was_refused_does_not_take_over_an_emptied_server() {
     }
     intruder.join(registry, &wrong);
     intruder.settled().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drained_worker_does_not_block_a_change_of_parameters() {
+    let server = RedisServer::start();
+    let registry = RedisRegistry::from_client(server.client());
+    let [before, after] = [4, 7].map(|count| config(500).with_partitions(count).unwrap());
+    let (mut old, mut new) = (Members::of(&before), Members::of(&after));
+    let (kept, consumer) = old.join(discover(registry.clone(), before).unwrap());
+    tokio::spawn(consumer);
+    old.settled();
+    old.handle(kept).force_drain().unwrap();
+    old.idle(kept);
+    tokio::spawn(new.join(discover(registry, after).unwrap()).1);
+    new.settled();
 }

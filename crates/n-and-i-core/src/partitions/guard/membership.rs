@@ -27,6 +27,8 @@ pub(super) struct Membership {
     /// Until when the latest `Clear` keeps old workers out.
     clear_until: Instant,
     token: i64,
+    /// Whether the latest answer showed workers on other terms, running or refused.
+    is_contested: bool,
 }
 
 impl Membership {
@@ -38,7 +40,12 @@ impl Membership {
             era: None,
             clear_until: Instant::ORIGIN,
             token: 0,
+            is_contested: false,
         }
+    }
+
+    pub(super) const fn is_contested(&self) -> bool {
+        self.is_contested
     }
 
     /// Starts a renewal, and abandons any earlier one.
@@ -60,6 +67,10 @@ impl Membership {
         self.machine.handle_answer(now, number, answer.clone());
         // Nobody works on the guards' partition.
         self.machine.handle_finished(now);
+        self.is_contested = matches!(
+            answer,
+            Answer::Occupied { .. } | Answer::Renewed(Renewed { refused: Some(_), .. })
+        );
         match answer {
             Answer::Renewed(renewed) => return self.judge(now, renewed),
             Answer::NewEra { era, .. } if self.era.is_none_or(|(known, _)| known != *era) => {

@@ -88,6 +88,14 @@ pub enum Diagnostic {
         /// The parameters of the conflicting group.
         group: Terms,
     },
+    /// The worker is drained, the group has no member, and workers with other parameters are refused. The worker pauses
+    /// its renewals, so that they can take over. Resuming or leaving ends the pause.
+    FallsSilent {
+        /// The parameters of one refused worker.
+        refused: Terms,
+        /// The time until the next request.
+        delay: Duration,
+    },
     /// A request failed, was refused or timed out.
     Failed {
         /// The number of consecutive failures, including this one.

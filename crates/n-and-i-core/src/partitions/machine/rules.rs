@@ -85,6 +85,10 @@ impl Machine {
         self.holdings.write_to(&mut request);
         request.overdue = self.overdue_answer(self.exchange.sent_at()).unwrap_or(0);
         request.is_drained = self.is_drained();
+        if request.is_drained {
+            // A name that a drained worker took over would keep out workers that can own something.
+            request.silent = None;
+        }
         if self.phase.takes_partitions() {
             request.planned = self.plan.wanted().map(|planned| self.holdings.missing(planned));
         }
@@ -124,8 +128,18 @@ impl Machine {
         if self.holdings.has_pending_release() || self.exchange.is_outdated() || must_leave {
             self.queue_request(now);
         } else {
-            self.exchange.schedule(now.saturating_add(self.next_request_delay(now, renewed)));
+            let silence = self.fall_silent(renewed);
+            let delay = silence.unwrap_or_else(|| self.next_request_delay(now, renewed));
+            self.exchange.schedule(now.saturating_add(delay));
         }
+    }
+
+    /// Returns how long a drained worker pauses its renewals for refused workers, if it does (rule 12).
+    fn fall_silent(&mut self, renewed: &Renewed) -> Option<Duration> {
+        let is_idle = self.is_drained() && self.holdings.is_handed_over();
+        let (refused, delay) = self.silence.handle_renewal(renewed, is_idle, &self.durations)?;
+        self.outbox.report(Diagnostic::FallsSilent { refused, delay });
+        Some(delay)
     }
 
     fn record_renewal(&mut self, now: Instant, renewed: &Renewed) {
@@ -235,7 +249,7 @@ impl Machine {
         self.lease.truncate(3 * interval / 2);
         self.outbox.report(Diagnostic::Refused { own: self.terms, group: terms });
         self.fail(now, Failure::Persistent);
-        if takeover_at > now {
+        if takeover_at > now && !self.is_drained() {
             self.exchange.expedite(takeover_at);
         }
     }

@@ -33,7 +33,8 @@ impl Machine {
     }
 
     /// Revokes every partition and gives up the worker's share, until [`Machine::handle_resume`]. The worker keeps
-    /// renewing, so it stays in the group's view. Does nothing if the worker is drained or shuts down.
+    /// renewing, so it stays in the group's view, unless it would [keep other workers out](super::Diagnostic::FallsSilent).
+    /// Does nothing if the worker is drained or shuts down.
     #[doc(alias = "cordon")]
     pub fn handle_drain(&mut self, now: Instant) {
         let now = self.advance(now);

@@ -1,0 +1,96 @@
+//! A worker that was drained and kept for debugging, while its group changes parameters or moves.
+
+use std::time::Duration;
+
+use n_and_i::{Registry, WorkerState};
+use n_and_i_tokio::{Config, Handle, Partitions, Peers};
+
+use crate::moved::work;
+use crate::world::{Ledger, Server, join, pairs, partitions, pass};
+
+fn at_interval(seconds: u64) -> Config<Partitions> {
+    Config::new("feeds", Duration::from_secs(seconds)).unwrap().with_partitions(12).unwrap()
+}
+
+/// Replaces the last working member of a group with two drained workers. Its successor must take over within `seconds`.
+/// Returns the drained workers and the successor.
+async fn replace<S: Send + 'static>(
+    seconds: f64,
+    ledger: &Ledger,
+    old: impl Fn() -> Peers<Partitions>,
+    new: impl Fn() -> Peers<S>,
+) -> ([Handle; 2], Handle) {
+    let member = work(old(), 1, ledger);
+    let kept = [2, 3].map(|worker| work(old(), worker, ledger));
+    pass(40.0).await;
+    for handle in &kept {
+        handle.drain().unwrap();
+        pass(3.3).await;
+    }
+    let successor = work(new(), 4, ledger);
+    assert_eq!(ledger.served_within(40.0).await, (12, vec![1]));
+    member.stop();
+    pass(seconds).await;
+    for _ in 0..100 {
+        assert_eq!(ledger.served_within(1.0).await, (12, vec![4]));
+    }
+    (kept, successor)
+}
+
+#[tokio::test(start_paused = true)]
+async fn does_not_block_a_change_of_parameters() {
+    for (config, seconds) in [(partitions(7), 18.0), (at_interval(1), 14.0), (at_interval(8), 27.0)]
+    {
+        let (server, ledger) = (Server::new(), Ledger::default());
+        let new = || join(server.link(), config.clone());
+        replace(seconds, &ledger, || join(server.link(), partitions(12)), new).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn does_not_block_a_move() {
+    async fn moves<S: Send + 'static>(seconds: f64, config: Config<S>) {
+        let (old, new, ledger) = (Server::new(), Server::new(), Ledger::default());
+        let moved = || join(new.link().moved_from(old.link()), config.clone());
+        replace(seconds, &ledger, || join(old.link(), partitions(12)), moved).await;
+    }
+    moves(14.0, partitions(12)).await;
+    moves(40.0, pairs("feeds")).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn does_not_block_the_rollback_of_a_move() {
+    let (old, new, ledger) = (Server::new(), Server::new(), Ledger::default());
+    let moved = || join(new.link().moved_from(old.link()), partitions(12));
+    let (kept, _) = replace(18.0, &ledger, moved, || join(old.link(), partitions(12))).await;
+    kept[0].resume();
+    assert_eq!(ledger.served_within(60.0).await, (12, vec![4]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn takes_the_name_back_only_when_it_is_resumed() {
+    let (server, ledger) = (Server::new(), Ledger::default());
+    let link = server.link();
+    let new = || join(link.clone(), partitions(7));
+    let (kept, _) = replace(18.0, &ledger, || join(server.link(), partitions(12)), new).await;
+    link.cut_for(20.0).await;
+    pass(2.0).await;
+    assert_eq!(ledger.served_within(1.0).await, (12, vec![4]));
+
+    kept[0].resume();
+    link.cut_for(25.0).await;
+    assert_eq!(ledger.served_within(1.0).await, (12, vec![2]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn stays_in_a_group_that_nobody_else_wants() {
+    let (server, ledger) = (Server::new(), Ledger::default());
+    let kept = work(join(server.link(), partitions(12)), 1, &ledger);
+    pass(20.0).await;
+    kept.force_drain().unwrap();
+    for _ in 0..60 {
+        pass(1.0).await;
+        assert!(kept.status().is_healthy());
+    }
+    assert_eq!(kept.status().state, WorkerState::Drained);
+}
