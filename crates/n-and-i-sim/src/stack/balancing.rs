@@ -9,12 +9,13 @@ use super::task::Worker;
 
 /// Never returns.
 pub(super) async fn report_and_drain(handle: &Handle, worker: &Worker) {
+    let mut was_drained = false;
     loop {
         worker.time.sleep(worker.up_to(2 * worker.release.interval)).await;
         if worker.release.balancing == Balancing::ByLoad {
             report_load(handle, worker);
         }
-        drain_or_resume(handle, worker);
+        drain_or_resume(handle, worker, &mut was_drained);
     }
 }
 
@@ -32,19 +33,36 @@ fn report_load(handle: &Handle, worker: &Worker) {
     }
 }
 
-/// A storm may drain every worker, so all of them resume after it.
-fn drain_or_resume(handle: &Handle, worker: &Worker) {
-    if matches!(handle.status().state, WorkerState::Draining | WorkerState::Drained) {
+/// A storm may drain every worker, so all of them resume after it, except those that the operator keeps.
+fn drain_or_resume(handle: &Handle, worker: &Worker, was_drained: &mut bool) {
+    *was_drained = match handle.status().state {
+        WorkerState::Draining | WorkerState::Drained => true,
+        // These states hide a drain.
+        WorkerState::Starting | WorkerState::Disconnected => *was_drained,
+        _ => false,
+    };
+    if worker.ledger.lock().history.pods[worker.owner.pod].is_kept {
+        if *was_drained {
+            return;
+        }
+        // A command has resumed the worker, so the operator replaces it after all.
+        worker.ledger.lock().history.pods[worker.owner.pod].is_kept = false;
+    }
+    if *was_drained {
         worker.disturb(Duration::ZERO);
         if !worker.chance_in_storm(0.8) {
             worker.note(format_args!("resumes"));
             worker.ledger.lock().count("resumes", 1);
             handle.resume();
+            *was_drained = false;
         }
     } else if worker.chance_in_storm(worker.release.consumer.drains) {
         let is_forced = worker.random().chance(0.3);
         let result = if is_forced { handle.force_drain() } else { handle.drain() };
+        *was_drained = result.is_ok();
         worker.note(format_args!("drains: {result:?}"));
         worker.ledger.lock().count(if result.is_ok() { "drains" } else { "refused drains" }, 1);
     }
+    let is_drained = worker.release.workers == 1 && handle.status().state == WorkerState::Drained;
+    worker.ledger.lock().history.pods[worker.owner.pod].is_drained = is_drained;
 }

@@ -73,8 +73,30 @@ impl Deployment {
         let mut ledger = self.ledger.lock();
         if ledger.history.running().all(|pod| pod.release.shares_a_server_with(&next)) {
             ledger.count(name, 1);
+            for pod in &mut ledger.history.pods {
+                pod.is_kept = false;
+            }
             self.previous = std::mem::replace(&mut self.current, next);
         }
+    }
+
+    /// Keeps outdated processes that are drained, until the next operation. Returns the other replicas.
+    fn keep_drained(&self, replicas: &[Replica]) -> Vec<Replica> {
+        let mut ledger = self.ledger.lock();
+        let mut others = Vec::new();
+        for &who in replicas {
+            let pod = ledger.history.pod(who);
+            let is_outdated = pod.release.version != self.current.version;
+            // A drained worker does not notice refused workers with pairs.
+            let may_keep = is_outdated && self.current.partitions.is_some();
+            if pod.is_drained && may_keep && !pod.is_kept {
+                pod.is_kept = true;
+                ledger.count("kept drained workers", 1);
+            } else if !pod.is_kept {
+                others.push(who);
+            }
+        }
+        others
     }
 
     /// Returns the release for a new process. During a rollout, an old process may come back.
@@ -120,6 +142,7 @@ impl Program for Deployment {
     }
 
     fn operate(&mut self, replicas: &[Replica]) -> Option<Step> {
+        let replicas = self.keep_drained(replicas);
         let mut ledger = self.ledger.lock();
         let outdated = replicas
             .iter()

@@ -31,6 +31,10 @@ pub(super) struct PodRecord {
     pub(super) stalled_until: Duration,
     pub(super) asked_to_stop: Option<Duration>,
     pub(super) exited: Option<Duration>,
+    /// Whether the process has one worker, which has completed a drain.
+    pub(super) is_drained: bool,
+    /// Whether the operator leaves the drained process running, instead of replacing it.
+    pub(super) is_kept: bool,
 }
 
 #[derive(Default)]
@@ -58,6 +62,8 @@ impl History {
             stalled_until: Duration::ZERO,
             asked_to_stop: None,
             exited: None,
+            is_drained: false,
+            is_kept: false,
         });
         self.pods.len() - 1
     }

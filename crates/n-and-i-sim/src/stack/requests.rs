@@ -64,6 +64,10 @@ fn check_hint(answer: &Result<Owner, LookupError>, task: u8, worker: &Worker) {
     if let Ok(Owner::Remote(peer)) = answer {
         worker.check(peer.address() != Some(&address(worker.owner)), "a hint names the caller");
     }
+    // A process that is kept from an earlier release may not belong to the group that runs the task.
+    if worker.ledger.lock().history.pods[worker.owner.pod].is_kept {
+        return;
+    }
     let Some(owner) = worker.ledger.lock().settled_owner(task, worker.release.interval) else {
         return;
     };

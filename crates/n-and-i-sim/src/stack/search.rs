@@ -23,7 +23,7 @@ fn generated_services_keep_the_guarantees() {
         assert_eq!(run.violation, None, "SEED={seed}");
         return;
     }
-    let length = variable("WORKER_INTERVALS").unwrap_or(100_000);
+    let length = variable("WORKER_INTERVALS").unwrap_or(250_000);
     let (mut coverage, mut failures) = (Coverage::new(), Vec::new());
     let first = variable("FIRST_SEED").unwrap_or(1);
     let mut seed = first;
@@ -60,6 +60,7 @@ fn generated_services_keep_the_guarantees() {
         "drains",
         "refused drains",
         "resumes",
+        "kept drained workers",
         "dead planners",
         "plans with weights",
         "plans without loss detection",
