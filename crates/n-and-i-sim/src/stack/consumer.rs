@@ -117,11 +117,13 @@ async fn serve_partition(partition: Partition, worker: Arc<Worker>) -> Outcome {
     let mut children = Vec::new();
     for task in tasks {
         let handle = match fan_out {
-            FanOut::Arc => Arc::clone(&partition),
+            FanOut::Arc | FanOut::MixedArc => Arc::clone(&partition),
             _ => Arc::new(Partition::clone(&partition)),
         };
-        let gate =
-            if fan_out == FanOut::MixedClones { worker.random().pick(Gate::CHOICES) } else { gate };
+        let gate = match fan_out {
+            FanOut::MixedArc | FanOut::MixedClones => worker.random().pick(Gate::CHOICES),
+            _ => gate,
+        };
         let (worker, refused) = (Arc::clone(&worker), Arc::clone(&refused));
         children.push(async move { worker.serve(task, &handle, gate, &refused).await });
     }

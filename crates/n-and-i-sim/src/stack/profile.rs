@@ -44,6 +44,8 @@ pub(super) enum FanOut {
     Reference,
     /// Tasks with separate wakers share an `Arc`.
     Arc,
+    /// Tasks with separate wakers share an `Arc`, and each chooses its own gate. They are never spawned.
+    MixedArc,
     /// Each task has a clone.
     Clones,
     /// Each task has a clone, and chooses its own gate.
@@ -53,7 +55,8 @@ pub(super) enum FanOut {
 impl Consumer {
     /// Whether the work on a partition spawns a Tokio task for each of its tasks.
     pub(super) fn spawns_tasks(&self) -> bool {
-        self.main_loop == Loop::Spawned && self.fan_out != FanOut::Reference
+        self.main_loop == Loop::Spawned
+            && !matches!(self.fan_out, FanOut::Reference | FanOut::MixedArc)
     }
 
     /// Whether tasks skip their gate in storms, and await only `pause`. That is safe only where the library drops them.
@@ -78,6 +81,7 @@ impl Consumer {
             fan_out: random.pick(&[
                 FanOut::Reference,
                 FanOut::Arc,
+                FanOut::MixedArc,
                 FanOut::Clones,
                 FanOut::MixedClones,
             ]),

@@ -1,5 +1,7 @@
 //! Less common shapes of work and of moves.
 
+mod combinators;
+
 use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;

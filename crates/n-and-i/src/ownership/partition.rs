@@ -8,7 +8,6 @@ mod shared;
 mod supervisor;
 
 use std::fmt;
-use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,8 +16,8 @@ use super::drain::DrainWindow;
 use super::load::Load;
 use super::pause::pause;
 use crate::config::partition_of_key;
-use crate::runtime::{Time, poll_while};
-use holders::{Caller, Holder};
+use crate::runtime::Time;
+use holders::Holder;
 use shared::Hold;
 
 pub(crate) use running::Running;
@@ -151,7 +150,10 @@ impl Partition {
     /// Finish your job before you wait. The work outlives its [drain window](Partition::drain_window) only if it does
     /// nothing but wait here: on every clone, and in every branch of a `join!` or `select!`. A parent that only hands out
     /// clones and awaits its tasks need not wait, and must run no job. Otherwise the work is dropped, and restarts when
-    /// the partition is back. The library cannot see a job that you spawn without a clone.
+    /// the partition is back. In a `FuturesUnordered`, a buffered stream or a large `join_all`, a loop counts as waiting
+    /// only if it has its own clone and never calls `is_live`, `remaining` or `ended` on it. The library cannot see a job
+    /// that you spawn or put there without a clone.
+    ///
     /// Work that has outlived the window and then gets `false` has 10 seconds to clean up.
     ///
     /// ```
@@ -167,16 +169,7 @@ impl Partition {
     /// # }
     /// ```
     pub async fn live(&self) -> bool {
-        let caller = probe::caller().await;
-        loop {
-            match self.hold.ask(|life| life.verdict()) {
-                Some(true) => break,
-                Some(false) => return false,
-                None => Waiting::new(&self.hold, caller).verdict().await,
-            }
-        }
-        self.hold.update(|holder| holder.admit(caller));
-        true
+        probe::live(&self.hold).await
     }
 }
 
@@ -196,35 +189,5 @@ impl fmt::Debug for Partition {
 impl Clone for Partition {
     fn clone(&self) -> Self {
         Self { hold: Arc::new(Hold::new(&self.hold.shared, Holder::default())) }
-    }
-}
-
-/// A pending call of [`Partition::live`].
-struct Waiting<'a>(&'a Hold);
-
-impl<'a> Waiting<'a> {
-    fn new(hold: &'a Hold, caller: Caller) -> Self {
-        hold.update(|holder| holder.begin_wait(caller));
-        Self(hold)
-    }
-
-    /// Completes when the partition is back or lost.
-    async fn verdict(self) {
-        let (shared, mut listener) = (&self.0.shared, None);
-        let is_undecided = || shared.update(|life, _| life.verdict().is_none());
-        poll_fn(|cx| {
-            let polled = poll_while(cx, &shared.changed, &mut listener, is_undecided);
-            if polled.is_pending() {
-                probe::record_wait(cx.waker());
-            }
-            polled
-        })
-        .await;
-    }
-}
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.0.update(Holder::end_wait);
     }
 }

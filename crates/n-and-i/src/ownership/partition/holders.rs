@@ -1,11 +1,8 @@
 //! Tracks who could be in the middle of a job on a partition. In doubt, a holder counts as busy.
 
-use std::collections::BTreeSet;
-
 use slab::Slab;
 
-/// Bounds the memory for callers that never come back. Beyond this, a holder counts as busy for good.
-const MAX_CALLERS: usize = 1_024;
+use super::probe::Loops;
 
 /// Every clone of a `Partition`, and every supervisor of its work.
 #[derive(Clone, Default, Debug)]
@@ -30,7 +27,7 @@ impl Holders {
     /// Returns whether the work waits in `live()` and does nothing else.
     pub(super) fn all_wait(&self) -> bool {
         self.0.iter().all(|(_, holder)| holder.is_idle())
-            && self.0.iter().any(|(_, holder)| holder.waits > 0)
+            && self.0.iter().any(|(_, holder)| holder.loops.any_waits())
     }
 
     pub(super) fn any_saw_end(&self) -> bool {
@@ -42,18 +39,16 @@ impl Holders {
 pub(super) struct Holder {
     /// It runs no job, although it does not wait in `live()`.
     is_passive: bool,
-    /// How many calls of `live()` are pending.
-    waits: u32,
     /// It was told that the partition is not live, and has not called `live()` since.
     saw_end: bool,
-    /// The loops to which `live()` said yes last. Several can share one handle.
-    in_job: BTreeSet<Caller>,
+    /// The loops that call `live()` on this handle.
+    pub(super) loops: Loops,
 }
 
 impl Holder {
     /// The handle that the work receives. Until it asks about the lease, it is a parent that only hands out clones.
     pub(super) fn passive() -> Self {
-        Self { is_passive: true, ..Self::default() }
+        Self { is_passive: true, saw_end: false, loops: Loops::shared() }
     }
 
     pub(super) fn set_passive(&mut self, is_passive: bool) {
@@ -63,20 +58,12 @@ impl Holder {
     /// Records an answer of `is_live()` or its like.
     pub(super) fn observe(&mut self, is_live: bool) {
         self.saw_end |= !is_live;
+        self.loops.suspect_sharing();
     }
 
-    /// Records that `live()` said yes to this caller.
-    pub(super) fn admit(&mut self, caller: Caller) {
-        self.in_job.insert(if self.in_job.len() < MAX_CALLERS { caller } else { Caller::OVERFLOW });
-    }
-
-    pub(super) fn begin_wait(&mut self, caller: Caller) {
-        self.in_job.remove(&caller);
-        (self.waits, self.saw_end) = (self.waits + 1, false);
-    }
-
-    pub(super) fn end_wait(&mut self) {
-        self.waits -= 1;
+    /// Records that the holder waits in `live()` after all.
+    pub(super) fn forget_end(&mut self) {
+        self.saw_end = false;
     }
 
     pub(super) fn saw_end(&self) -> bool {
@@ -84,20 +71,6 @@ impl Holder {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        (self.is_passive || self.waits > 0) && self.in_job.is_empty() && !self.saw_end
+        (self.is_passive || self.loops.any_waits()) && !self.loops.may_be_in_job() && !self.saw_end
     }
-}
-
-/// Identifies a loop that calls `live()`, by two addresses.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct Caller {
-    pub(super) task: usize,
-    pub(super) future: usize,
-}
-
-impl Caller {
-    /// Any loop that a supervisor polls directly.
-    pub(super) const SUPERVISED: Self = Self { task: 0, future: 0 };
-    /// Stands for the callers beyond [`MAX_CALLERS`]. It never waits.
-    const OVERFLOW: Self = Self { task: usize::MAX, future: 0 };
 }

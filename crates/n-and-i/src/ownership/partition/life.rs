@@ -185,7 +185,6 @@ impl<G: Grant> Life<G> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::holders::Caller;
     use super::*;
 
     /// Granted in this second. It is live for 8 seconds, and drains for 2 more.
@@ -213,14 +212,14 @@ mod tests {
         life.add_holder(Holder::passive());
         let tasks = [(); 2].map(|()| life.add_holder(Holder::default()));
         life.handle_tick(at(8));
-        life.update_holder(tasks[0], |holder| holder.begin_wait(Caller::SUPERVISED));
+        life.update_holder(tasks[0], Holder::begin_wait);
         assert_eq!(life.state(), State::Lapsed);
         (life, tasks)
     }
 
     fn suspended() -> (Life<u32>, [HolderId; 2]) {
         let (mut life, tasks) = lapsed();
-        life.update_holder(tasks[1], |holder| holder.begin_wait(Caller::SUPERVISED));
+        life.update_holder(tasks[1], Holder::begin_wait);
         life.handle_tick(at(10));
         assert_eq!(life.state(), State::Suspended);
         (life, tasks)
@@ -271,7 +270,7 @@ mod tests {
         let (mut quits, mut hesitates) = (waits.clone(), waits.clone());
         hesitates.handle_grant(9);
         assert_eq!(hesitates.state(), State::Draining);
-        waits.update_holder(tasks[1], |holder| holder.begin_wait(Caller::SUPERVISED));
+        waits.update_holder(tasks[1], Holder::begin_wait);
         waits.handle_grant(9);
         assert_eq!((waits.state(), waits.token(), waits.tenure()), (State::Live, 0, Some(0)));
         quits.remove_holder(at(9), tasks[1]);

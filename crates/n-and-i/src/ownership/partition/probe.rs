@@ -1,8 +1,15 @@
-//! Finds out whether a future waits for anything beside `live()`.
+//! Implements `Partition::live`, and finds out whether the work waits for anything beside it.
 //!
 //! In `join!(a(&partition), b(&partition))`, one branch can wait in `live()` while the other is in a job, and the
 //! handle cannot tell. But whatever is pending must keep a clone of the waker. So the probe polls with its own waker,
 //! and compares the number of its clones with the number of pending `live()` calls.
+//!
+//! A combinator such as `FuturesUnordered` keeps one clone for all its futures, which hides them from that count.
+//! [`Loops`] then counts a shared handle as busy.
+//!
+//! No other module inspects wakers or addresses, and work that never calls `live()` does not depend on this one.
+
+mod loops;
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -11,24 +18,48 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
-use super::holders::Caller;
+use super::holders::Holder;
+use super::shared::Hold;
+use crate::runtime::poll_while;
+use loops::Caller;
+
+pub(super) use loops::Loops;
 
 thread_local! {
-    /// The address of the waker with which a supervisor polls its work, and how many `live()` calls keep that waker.
-    static POLLING: Cell<(usize, usize)> = const { Cell::new((usize::MAX, 0)) };
+    /// The innermost poll of a probe that is in progress on this thread.
+    static POLLING: Cell<Option<Polling>> = const { Cell::new(None) };
 }
 
-/// Probes the work during one lapse.
-#[derive(Default)]
+#[derive(Clone, Copy)]
+struct Polling {
+    /// The address of the life that the work belongs to.
+    life: usize,
+    /// The address of the waker with which the work is polled.
+    waker: usize,
+    /// How many `live()` calls keep that waker.
+    waits: usize,
+}
+
+/// Polls the work of a supervisor. One probe lasts for at most one lapse.
 pub(super) struct Probe {
+    life: usize,
     /// Kept between polls: some reactors wake each waker that they replace, so a new one per poll would spin.
     relay: Option<Arc<Relay>>,
     waits: usize,
 }
 
 impl Probe {
-    /// Polls `work`. Also returns whether it may wait both in `live()` and for something else.
-    pub(super) fn poll<F: Future>(
+    pub(super) fn new(supervisor: &Hold) -> Self {
+        Self { life: life_address(supervisor), relay: None, waits: 0 }
+    }
+
+    /// Polls `work` outside a lapse, which only identifies the callers of `live()`.
+    pub(super) fn poll<F: Future>(&self, work: Pin<&mut F>, cx: &Context<'_>) -> Poll<F::Output> {
+        self.poll_counting(work, cx.waker()).0
+    }
+
+    /// Polls `work` during a lapse. Also returns whether it may wait both in `live()` and for something else.
+    pub(super) fn poll_lapsed<F: Future>(
         &mut self,
         work: Pin<&mut F>,
         cx: &Context<'_>,
@@ -38,7 +69,7 @@ impl Probe {
             Arc::new(Relay { task: cx.waker().clone(), was_woken: false.into() })
         });
         relay.was_woken.store(false, Ordering::SeqCst);
-        let (polled, waits) = poll_counting(work, &Waker::from(Arc::clone(&relay)));
+        let (polled, waits) = self.poll_counting(work, &Waker::from(Arc::clone(&relay)));
         let only_waits =
             Arc::strong_count(&relay) == 1 + waits && !relay.was_woken.load(Ordering::SeqCst);
         if std::mem::replace(&mut self.waits, waits) == waits {
@@ -49,35 +80,92 @@ impl Probe {
         }
         (polled, waits > 0 && !only_waits)
     }
+
+    /// Polls `work`. Also returns how many `live()` calls keep `waker`.
+    fn poll_counting<F: Future>(
+        &self,
+        work: Pin<&mut F>,
+        waker: &Waker,
+    ) -> (Poll<F::Output>, usize) {
+        let polling = Polling { life: self.life, waker: waker.data().addr(), waits: 0 };
+        let _restore = Restore(POLLING.replace(Some(polling)));
+        let polled = work.poll(&mut Context::from_waker(waker));
+        (polled, POLLING.get().map_or(0, |polling| polling.waits))
+    }
 }
 
-/// Polls `work`. Also returns how many `live()` calls keep `waker`.
-pub(super) fn poll_counting<F: Future>(
-    work: Pin<&mut F>,
-    waker: &Waker,
-) -> (Poll<F::Output>, usize) {
-    let _restore = Restore(POLLING.replace((waker.data().addr(), 0)));
-    let polled = work.poll(&mut Context::from_waker(waker));
-    (polled, POLLING.get().1)
+/// Waits until the partition is live or lost, and returns whether it is live.
+pub(super) async fn live(hold: &Hold) -> bool {
+    let caller = identify_caller(hold).await;
+    loop {
+        match hold.ask(|life| life.verdict()) {
+            Some(true) => break,
+            Some(false) => return false,
+            None => Waiting::new(hold, caller).verdict().await,
+        }
+    }
+    hold.update(|holder| holder.loops.admit(caller));
+    true
+}
+
+fn identify_caller(hold: &Hold) -> impl Future<Output = Caller> + use<> {
+    let life = life_address(hold);
+    let marker = 0_u8;
+    poll_fn(move |cx| {
+        let waker = cx.waker().data().addr();
+        let call = (&raw const marker).addr();
+        Poll::Ready(match POLLING.get() {
+            Some(polling) if polling.life == life && polling.waker == waker => Caller::Probed,
+            Some(_) => Caller::Hidden { waker, call },
+            None => Caller::Spawned { waker, call },
+        })
+    })
+}
+
+fn life_address(hold: &Hold) -> usize {
+    Arc::as_ptr(&hold.shared).addr()
+}
+
+/// A pending call of `live()`.
+struct Waiting<'a>(&'a Hold);
+
+impl<'a> Waiting<'a> {
+    fn new(hold: &'a Hold, caller: Caller) -> Self {
+        hold.update(|holder| begin_wait(holder, caller));
+        Self(hold)
+    }
+
+    /// Completes when the partition is back or lost.
+    async fn verdict(self) {
+        let (shared, mut listener) = (&self.0.shared, None);
+        let is_undecided = || shared.update(|life, _| life.verdict().is_none());
+        poll_fn(|cx| {
+            let polled = poll_while(cx, &shared.changed, &mut listener, is_undecided);
+            if polled.is_pending() {
+                count_wait(cx.waker());
+            }
+            polled
+        })
+        .await;
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.update(|holder| holder.loops.end_wait());
+    }
+}
+
+fn begin_wait(holder: &mut Holder, caller: Caller) {
+    holder.loops.begin_wait(caller);
+    holder.forget_end();
 }
 
 /// Records that a `live()` call keeps one clone of this waker.
-pub(super) fn record_wait(waker: &Waker) {
-    let (supervised, waits) = POLLING.get();
-    POLLING.set((supervised, waits + usize::from(supervised == waker.data().addr())));
-}
-
-/// Identifies the loop that calls `live()`.
-///
-/// All loops that the probe can see count as one. Elsewhere, the waker tells async tasks apart, and the address of this
-/// pinned future tells the loops of one task apart. Loops of one task that box each call can get the same address, which
-/// `docs/guarantees.md` lists. A loop that uses several addresses only looks busier than it is.
-pub(super) fn caller() -> impl Future<Output = Caller> {
-    let marker = 0_u8;
-    poll_fn(move |cx| {
-        let caller = Caller { task: cx.waker().data().addr(), future: (&raw const marker).addr() };
-        Poll::Ready(if POLLING.get().0 == caller.task { Caller::SUPERVISED } else { caller })
-    })
+fn count_wait(waker: &Waker) {
+    if let Some(polling) = POLLING.get().filter(|polling| polling.waker == waker.data().addr()) {
+        POLLING.set(Some(Polling { waits: polling.waits + 1, ..polling }));
+    }
 }
 
 struct Relay {
@@ -93,10 +181,22 @@ impl Wake for Relay {
 }
 
 /// Reinstates an enclosing probe, even after a panic.
-struct Restore((usize, usize));
+struct Restore(Option<Polling>);
 
 impl Drop for Restore {
     fn drop(&mut self) {
         POLLING.set(self.0);
+    }
+}
+
+/// What `live()` does to a holder, for the tests of the state machine.
+#[cfg(test)]
+impl Holder {
+    pub(super) fn begin_wait(&mut self) {
+        begin_wait(self, Caller::Probed);
+    }
+
+    pub(super) fn end_wait(&mut self) {
+        self.loops.end_wait();
     }
 }

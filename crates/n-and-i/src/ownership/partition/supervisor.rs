@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 
 use super::holders::Holder;
 use super::life::State;
-use super::probe::{Probe, poll_counting};
+use super::probe::Probe;
 use super::shared::{Hold, SharedLife};
 use crate::runtime::first_of;
 
@@ -23,7 +23,7 @@ impl Supervisor {
     /// Polls `work` until it returns. Returns `None` if the caller must drop it.
     pub async fn run<F: Future>(self, mut work: Pin<&mut F>) -> Option<F::Output> {
         loop {
-            let mut probe = Probe::default();
+            let mut probe = Probe::new(&self.0);
             // Listen before reading the state, so that no change is missed.
             let (changed, timeout) = (pin!(self.0.shared.changed.listen()), pin!(self.timeout()));
             let mut alarm = pin!(first_of(changed, timeout));
@@ -48,10 +48,10 @@ impl Supervisor {
             State::Ended => Poll::Ready(None),
             State::Suspended => Poll::Pending,
             State::Live | State::Draining | State::CleaningUp { .. } => {
-                poll_counting(work, cx.waker()).0.map(Some)
+                probe.poll(work, cx).map(Some)
             }
             State::Lapsed => {
-                let (polled, is_busy) = probe.poll(work, cx);
+                let (polled, is_busy) = probe.poll_lapsed(work, cx);
                 self.0.update(|holder| holder.set_passive(!is_busy));
                 polled.map(Some)
             }

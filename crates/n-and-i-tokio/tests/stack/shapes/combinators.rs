@@ -1,0 +1,104 @@
+//! Loops under a combinator that polls each of them with its own waker.
+
+use futures_util::future::join_all;
+use futures_util::stream::{self, FuturesUnordered};
+use futures_util::{FutureExt, StreamExt};
+use n_and_i_tokio::Partition;
+
+use super::{cut_off, idle, jobs};
+use crate::world::{Ledger, Server, join, partitions, pass};
+
+/// Above 30 futures, `join_all` gives each its own waker.
+const LOOPS: usize = 31;
+
+/// Runs long jobs, and never calls `live()`.
+async fn jobs_while_live(partition: &Partition, ledger: &Ledger) {
+    while partition.is_live() {
+        let _job = ledger.begin(1, 0, partition.token());
+        pass(40.0).await;
+    }
+}
+
+/// Runs a long job without any question about the lease, as a loop does that is still connecting.
+async fn silent_job(ledger: &Ledger) {
+    let _job = ledger.begin(1, 0, 0);
+    pass(60.0).await;
+}
+
+/// Returns `waiters` idle loops on one handle, and a job.
+fn beside<'a>(
+    partition: &'a Partition,
+    waiters: usize,
+    job: impl Future<Output = ()> + Send + 'a,
+) -> Vec<impl Future<Output = ()> + Send + 'a> {
+    let waiters = (0..waiters).map(|_| idle(partition).boxed());
+    waiters.chain([job.boxed()]).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn join_all_of_loops_that_borrow_the_partition() {
+    cut_off(true, |p, ledger| async move {
+        join_all(beside(&p, LOOPS, jobs_while_live(&p, &ledger))).await;
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_job_beside_a_loop_that_borrows_the_partition() {
+    cut_off(true, |p, ledger| async move {
+        FuturesUnordered::from_iter(beside(&p, 1, silent_job(&ledger))).count().await;
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_buffered_stream_whose_loops_share_a_clone() {
+    cut_off(true, |p, ledger| async move {
+        let clone = p.clone();
+        let loops = beside(&clone, 1, jobs_while_live(&clone, &ledger));
+        stream::iter(loops).buffer_unordered(2).count().await;
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_job_beside_loops_that_share_a_clone() {
+    cut_off(true, |p, ledger| async move {
+        let clone = p.clone();
+        join_all(beside(&clone, LOOPS, silent_job(&ledger))).await;
+    })
+    .await;
+}
+
+/// The inner `run_each` is a combinator too, and its probe knows only the inner partition.
+#[tokio::test(start_paused = true)]
+async fn loops_inside_the_work_of_another_group() {
+    cut_off(true, |p, ledger| async move {
+        let (p, ledger) = (&p, &ledger);
+        let inner = join(Server::new().link(), partitions(1)).run_each(move |_| async move {
+            tokio::join!(idle(p), silent_job(ledger));
+            std::io::Result::Ok(())
+        });
+        inner.await.unwrap();
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn loops_with_their_own_clones_survive() {
+    let outcome = cut_off(false, |p, ledger| async move {
+        let waiters =
+            (0..LOOPS).map(|_| p.clone()).map(|own| async move { idle(&own).await }.boxed());
+        let own = p.clone();
+        join_all(waiters.chain([jobs(&own, &ledger, 1, 0.3).boxed()])).await;
+    });
+    assert_eq!(outcome.await, (1, vec![1]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn loops_that_borrow_the_partition_restart() {
+    let outcome = cut_off(false, |p, ledger| async move {
+        join_all(beside(&p, LOOPS, jobs(&p, &ledger, 1, 0.3))).await;
+    });
+    assert_eq!(outcome.await, (2, vec![1]));
+}

@@ -1,0 +1,79 @@
+//! Tracks the loops that call `live()` on one handle.
+
+use std::collections::BTreeSet;
+
+/// Bounds the memory for callers that never come back. Beyond this, a handle counts as busy for good.
+const MAX_CALLERS: usize = 1_024;
+
+#[derive(Clone, Default, Debug)]
+pub(in crate::ownership::partition) struct Loops {
+    /// How many calls of `live()` are pending.
+    waits: u32,
+    /// The loops to which `live()` said yes last.
+    in_job: BTreeSet<Caller>,
+    /// The waker of the first caller behind a combinator.
+    hidden_waker: Option<usize>,
+    /// Whether that caller may not be the handle's only user.
+    may_be_shared: bool,
+}
+
+impl Loops {
+    /// For the handle that the work receives, which any of its loops can borrow.
+    pub(in crate::ownership::partition) fn shared() -> Self {
+        Self { may_be_shared: true, ..Self::default() }
+    }
+
+    /// Records a question such as `is_live()`. It comes without a waker, so it may be from any loop.
+    pub(in crate::ownership::partition) fn suspect_sharing(&mut self) {
+        self.may_be_shared = true;
+    }
+
+    pub(in crate::ownership::partition) fn any_waits(&self) -> bool {
+        self.waits > 0
+    }
+
+    /// Behind a combinator, a loop that does not call `live()` is invisible. So a shared handle is never proven idle.
+    pub(in crate::ownership::partition) fn may_be_in_job(&self) -> bool {
+        !self.in_job.is_empty() || self.hidden_waker.is_some() && self.may_be_shared
+    }
+
+    /// Records that `live()` said yes to this caller.
+    pub(super) fn admit(&mut self, caller: Caller) {
+        self.record(caller);
+        self.in_job.insert(if self.in_job.len() < MAX_CALLERS { caller } else { Caller::Overflow });
+    }
+
+    pub(super) fn begin_wait(&mut self, caller: Caller) {
+        self.record(caller);
+        self.in_job.remove(&caller);
+        self.waits += 1;
+    }
+
+    pub(super) fn end_wait(&mut self) {
+        self.waits -= 1;
+    }
+
+    fn record(&mut self, caller: Caller) {
+        self.may_be_shared |= match caller {
+            Caller::Hidden { waker, .. } => *self.hidden_waker.get_or_insert(waker) != waker,
+            _ => true,
+        };
+    }
+}
+
+/// Identifies a loop that calls `live()`.
+///
+/// Where the probe cannot see, the waker's address tells async tasks apart, and the address of the pinned call tells the
+/// loops of one task apart. Loops of one spawned task that box each call can get the same address, which
+/// `docs/guarantees.md` lists. A loop that uses several addresses only looks busier than it is.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Caller {
+    /// Any loop that the partition's probe polls with its own waker.
+    Probed,
+    /// A loop within a probe's poll, behind a combinator with its own wakers or another partition's probe.
+    Hidden { waker: usize, call: usize },
+    /// A loop in an async task that no probe polls.
+    Spawned { waker: usize, call: usize },
+    /// Stands for the callers beyond [`MAX_CALLERS`]. It never waits.
+    Overflow,
+}
