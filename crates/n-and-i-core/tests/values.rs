@@ -47,6 +47,13 @@ fn a_share_is_one_pair_only_if_both_are_the_same() {
 }
 
 #[test]
+fn a_share_owns_the_tasks_of_both_pairs() {
+    let owned = |share: Share| (0..15).filter(|&task| share.owns(task)).collect::<Vec<_>>();
+    assert_eq!(owned(Share::new(pair(2, 4), pair(2, 4))), [2, 6, 10, 14]);
+    assert_eq!(owned(Share::new(pair(2, 4), pair(2, 3))), [2, 14]);
+}
+
+#[test]
 fn instants_saturate() {
     let (second, year) = (Duration::from_secs(1), Duration::from_secs(365 * 24 * 3_600));
     let end = Instant::from_nanos(u64::MAX);

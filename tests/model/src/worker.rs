@@ -165,6 +165,8 @@ impl Worker {
                     self.outgoing = Some((attempt, Request::HandOff(message)));
                 }
                 Output::Yield(lease) => self.change(setup, now, Some(lease), before, &mut outcome),
+                // A `Yield` follows, and the tasks of its share keep running.
+                Output::Expire(_) if self.machine.lease().is_some() => {}
                 Output::Expire(reason) => {
                     self.change(setup, now, None, before, &mut outcome);
                     if reason == Reason::Stopped && !self.machine.is_stopped() {

@@ -68,7 +68,7 @@ const NEVER: u64 = u64::MAX;
 /// };
 /// let pair = share.pair().ok_or("the group is changing")?;
 /// assert_eq!((pair.i(), pair.n(), registrations), (0, 1, 3));
-/// assert!(pair.owns(42));
+/// assert!(share.owns(42));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///

@@ -30,11 +30,19 @@ const ALL: [Kind; 8] = [
     Kind::Register,
 ];
 
+/// What the caller owns according to the last ownership output.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) enum Yielded {
+    Nothing,
+    Pair,
+    /// A share of two different pairs.
+    Intersection,
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Outbox {
     pending: u16,
-    /// Whether the last ownership output was a `Yield`.
-    pub(crate) yielded: bool,
+    pub(crate) yielded: Yielded,
     pub(crate) reason: Reason,
     pub(crate) previous: Option<Pair>,
     pub(crate) expired_interval: u64,
@@ -49,7 +57,7 @@ impl Outbox {
     pub(crate) const fn new() -> Self {
         Self {
             pending: 0,
-            yielded: false,
+            yielded: Yielded::Nothing,
             reason: Reason::Expired,
             previous: None,
             expired_interval: 0,

@@ -30,7 +30,7 @@ pub struct Lease {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub enum Reason {
-    /// The group's membership is changing: the last two closed intervals do not both give a pair.
+    /// The group's membership is changing: the last two closed intervals do not give the same pair.
     Rebalancing,
     /// The lease expired because a registration failed, hung or was late.
     Expired,
@@ -43,7 +43,7 @@ pub enum Reason {
 /// An action for the caller to perform.
 ///
 /// One input produces at most one of each kind (reports aside), always in this order:
-/// reports, yield or expire, register, schedule at.
+/// reports, expire, yield, register, schedule at.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub enum Output {
@@ -53,10 +53,16 @@ pub enum Output {
     /// [`Machine::lease`](crate::Machine::lease) for the current deadlines.
     ///
     /// Tasks outside the new share are revoked, and must drain by the deadline of the previous lease.
+    ///
+    /// While the group changes, the share has no [pair](Share::pair), and [`Share::owns`] tells its tasks. An
+    /// [`Expire`](Output::Expire) revokes the previous pair first, so a caller that only knows pairs may ignore such a share.
     #[doc(alias = "grant")]
     Yield(Lease),
     /// The worker no longer owns any task. Running tasks may drain until the [`drain_until`](Lease::drain_until) that
     /// `Machine::lease` returned before this input.
+    ///
+    /// If [`Machine::lease`](crate::Machine::lease) still returns a lease, a `Yield` of a share without a pair follows. To
+    /// keep the tasks of that share running, skip this output.
     Expire(Reason),
     /// Send a registration now, and abandon any earlier one.
     Register {

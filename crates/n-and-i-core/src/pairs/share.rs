@@ -67,6 +67,13 @@ impl Share {
         (pair == previous).then_some(pair)
     }
 
+    /// Returns whether the task with this number belongs to both pairs. Unlike [`pair`](Share::pair), this also works
+    /// during a rebalance.
+    pub const fn owns(self, task_id: u64) -> bool {
+        let [pair, previous] = self.pairs;
+        pair.owns(task_id) && previous.owns(task_id)
+    }
+
     /// Both pairs, the newer one first when the lease was granted.
     pub const fn pairs(self) -> [Pair; 2] {
         self.pairs

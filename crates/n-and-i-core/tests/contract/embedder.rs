@@ -149,12 +149,20 @@ impl Embedder {
             drained += 1;
             assert!(drained <= MOST_OUTPUTS, "more outputs than kinds of them");
             let next = rank_of(output);
+            if let Output::Yield(lease) = output {
+                assert!(rank != EXPIRE || lease.share.pair().is_none(), "expired for {lease:?}");
+            }
             assert!(next > rank || next == rank && rank == REPORT, "out of order: {output:?}");
             rank = next;
             match output {
                 Output::Report(Diagnostic::LeaseExpired { .. }) => self.lapses += 1,
                 Output::Yield(lease) => self.changed(Ok(lease)),
-                Output::Expire(reason) => self.changed(Err(reason)),
+                Output::Expire(reason) => {
+                    if let Some(lease) = self.machine.lease() {
+                        assert_eq!((reason, lease.share.pair()), (Reason::Rebalancing, None));
+                    }
+                    self.changed(Err(reason));
+                }
                 Output::Register { attempt, not_after } => {
                     if self.draining == Draining::Always {
                         assert_eq!(self.machine.in_flight(), Some(attempt));
@@ -292,6 +300,10 @@ impl Embedder {
     fn changed(&mut self, change: Result<Lease, Reason>) {
         let last = self.changes.last().copied();
         self.changes.push(change);
+        if let (Some(before), Ok(now)) = (last, change) {
+            let had_pair = before.is_ok_and(|lease| lease.share.pair().is_some());
+            assert!(!had_pair || now.share.pair().is_some(), "{now:?} leaves a stale pair");
+        }
         if self.draining != Draining::Always {
             return;
         }
@@ -335,13 +347,15 @@ impl Embedder {
 const MOST_OUTPUTS: usize = 9;
 
 const REPORT: u8 = 1;
+const EXPIRE: u8 = 2;
 
 fn rank_of(output: Output) -> u8 {
     match output {
         Output::Report(_) => REPORT,
-        Output::Yield(_) | Output::Expire(_) => 2,
-        Output::Register { .. } => 3,
-        Output::ScheduleAt(_) => 4,
+        Output::Expire(_) => EXPIRE,
+        Output::Yield(_) => 3,
+        Output::Register { .. } => 4,
+        Output::ScheduleAt(_) => 5,
         other => panic!("not in the documented order: {other:?}"),
     }
 }

@@ -17,6 +17,7 @@ mod rule_09_clock_step;
 mod rule_10_group_interval;
 
 mod diagnostics;
+mod embedders;
 mod hand_off;
 mod stop;
 mod undrained;

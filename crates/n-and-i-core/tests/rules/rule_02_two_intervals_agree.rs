@@ -14,12 +14,12 @@ fn what_two_intervals_in_a_row_give_is_owned() {
         (
             "another count",
             &[one, three, three, four, four],
-            &["1 of 3 since 102", "1 of 4 and 1 of 3 since 103", "1 of 4 since 104"],
+            &["1 of 3 since 102", "Rebalancing", "1 of 4 and 1 of 3 since 103", "1 of 4 since 104"],
         ),
         (
             "another index",
             &[one, three, three, other, other, other],
-            &["1 of 3 since 102", "0 of 3 and 1 of 3 since 104", "0 of 3 since 105"],
+            &["1 of 3 since 102", "Rebalancing", "0 of 3 and 1 of 3 since 104", "0 of 3 since 105"],
         ),
         (
             "from the first pairs on",
@@ -29,18 +29,19 @@ fn what_two_intervals_in_a_row_give_is_owned() {
         (
             "renewed while two counts alternate: the same two pairs are the same share",
             &[one, three, three, four, three, four, four],
-            &["1 of 3 since 102", "1 of 4 and 1 of 3 since 103", "1 of 4 since 106"],
+            &["1 of 3 since 102", "Rebalancing", "1 of 4 and 1 of 3 since 103", "1 of 4 since 106"],
         ),
         (
             "there and back",
             &[one, three, three, four, three, three],
-            &["1 of 3 since 102", "1 of 4 and 1 of 3 since 103", "1 of 3 since 105"],
+            &["1 of 3 since 102", "Rebalancing", "1 of 4 and 1 of 3 since 103", "1 of 3 since 105"],
         ),
         (
             "two changes in a row",
             &[one, three, three, four, five, five],
             &[
                 "1 of 3 since 102",
+                "Rebalancing",
                 "1 of 4 and 1 of 3 since 103",
                 "1 of 5 and 1 of 4 since 104",
                 "1 of 5 since 105",

@@ -99,6 +99,8 @@ impl Process for Peer {
                     Output::Ask(Request::HandOff { attempt, message })
                 }
                 MachineOutput::Yield(lease) => Output::Own(Grant::Share(lease)),
+                // A `Yield` follows, and the tasks of its share keep running.
+                MachineOutput::Expire(_) if self.machine.lease().is_some() => continue,
                 MachineOutput::Expire(reason) => {
                     if reason == MachineReason::Stopped && !self.machine.is_stopped() {
                         self.drained_at = Some(self.now.saturating_add(self.drain));

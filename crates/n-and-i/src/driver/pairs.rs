@@ -43,6 +43,8 @@ pub(super) fn drive<R: Registry, T: Runtime>(
                     if let Output::ScheduleAt(time) = output {
                         sleep.set(None);
                         wake_at = time;
+                    } else if matches!(output, Output::Expire(_)) && machine.lease().is_some() {
+                        // A `Yield` follows, and the tasks of its share keep running.
                     } else if state.handle_output(&mut parts.worker, output) {
                         in_flight.set(None);
                     }

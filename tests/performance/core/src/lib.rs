@@ -188,8 +188,7 @@ mod tests {
     fn each_cycle_is_what_it_says() {
         let calm = "register schedule completed agreed scheduled schedule";
         let retried = format!("register schedule failed scheduled schedule {calm}");
-        let to_two_pairs =
-            "register schedule completed disagreed scheduled (1 of 4 and 1 of 3) schedule";
+        let to_two_pairs = "register schedule completed disagreed scheduled Rebalancing (1 of 4 and 1 of 3) schedule";
         for (cycle, expected) in [
             (Cycle::registration(), calm),
             (Cycle::pair_changes(), to_two_pairs),

@@ -158,6 +158,9 @@ impl Machine {
 
     /// Records that the consumer of a [leaving](Machine::handle_leave) worker has drained. Once the machine [has
     /// stopped](Machine::is_stopped), [`left`](Machine::left) returns the place.
+    ///
+    /// A worker that is not leaving keeps running, so you may call this after the work of any
+    /// [`Output::Expire`](crate::Output::Expire) has ended.
     pub fn handle_drained(&mut self, now: Instant) {
         self.expire_due(now.as_nanos());
         match self.phase {
@@ -167,7 +170,11 @@ impl Machine {
                 *is_drained = true;
             }
             Phase::Draining { announced, .. } => self.leave(now.as_nanos(), announced),
-            _ => self.handle_stop(now),
+            Phase::Announcing | Phase::Lingering { .. } => self.handle_stop(now),
+            Phase::Member
+            | Phase::StandingBy { .. }
+            | Phase::Refused { .. }
+            | Phase::Left { .. } => {}
         }
     }
 

@@ -5,8 +5,8 @@ use core::time::Duration;
 use super::hand_off::Phase;
 use super::{Machine, NEVER};
 use crate::pairs::hand_off::HandOff;
-use crate::pairs::outbox::Kind;
-use crate::pairs::output::{Diagnostic, Output};
+use crate::pairs::outbox::{Kind, Yielded};
+use crate::pairs::output::{Diagnostic, Output, Reason};
 use crate::pairs::registration::AttemptId;
 
 impl Machine {
@@ -65,11 +65,19 @@ impl Machine {
 
     /// Returns the current ownership, unless the caller already knows that the worker owns nothing.
     fn change(&mut self) -> Option<Output> {
-        let lease = self.lease();
-        let before = core::mem::replace(&mut self.outbox.yielded, lease.is_some());
-        match lease {
-            Some(lease) => Some(Output::Yield(lease)),
-            None => before.then_some(Output::Expire(self.outbox.reason)),
-        }
+        let before = core::mem::replace(&mut self.outbox.yielded, Yielded::Nothing);
+        let Some(lease) = self.lease() else {
+            return (before != Yielded::Nothing).then_some(Output::Expire(self.outbox.reason));
+        };
+        self.outbox.yielded = match (lease.share.pair(), before) {
+            (Some(_), _) => Yielded::Pair,
+            // This share has no pair to replace the caller's with, so revoke that pair first.
+            (None, Yielded::Pair) => {
+                self.outbox.push(Kind::Yield);
+                return Some(Output::Expire(Reason::Rebalancing));
+            }
+            (None, _) => Yielded::Intersection,
+        };
+        Some(Output::Yield(lease))
     }
 }
