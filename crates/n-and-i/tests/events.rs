@@ -48,12 +48,16 @@ fn the_way_to_a_lease_and_to_the_end_is_logged_in_order() {
         "TRACE pair agreed group=virtual i=0 n=1",
         "TRACE next registration scheduled delay=10s expires=Some(11.5s) group=virtual",
         "INFO tasks changed before=nothing group=virtual owned=0 of 1 reason=granted worker=w",
-        "TRACE lease granted group=virtual owned=0 of 1 token=1800000020000",
+        "TRACE lease granted group=virtual i=0 n=1 owned=0 of 1 token=1800000020000",
     ];
     assert_eq!(log.take(), expected);
 
     change(&mut peers);
-    assert_eq!(log.take(), ["TRACE lease handed to the loop group=virtual owned=0 of 1"]);
+    let expected = [
+        "TRACE lease handed to the loop group=virtual owned=0 of 1",
+        "TRACE pair handed to the loop group=virtual i=0 n=1",
+    ];
+    assert_eq!(log.take(), expected);
 
     peers.stop();
     assert!(driver.poll());
@@ -61,8 +65,9 @@ fn the_way_to_a_lease_and_to_the_end_is_logged_in_order() {
     change(&mut peers);
     let expected = [
         "INFO tasks changed before=0 of 1 group=virtual owned=nothing reason=stopped worker=w",
-        "TRACE lease released group=virtual owned=0 of 1 token=1800000020000",
+        "TRACE lease released group=virtual i=0 n=1 owned=0 of 1 token=1800000020000",
         "INFO discover stopped group=virtual reason=stopped",
+        "TRACE pair handed to the loop group=virtual",
     ];
     assert_eq!(log.take(), expected);
 }
@@ -80,7 +85,7 @@ fn a_newcomer_is_seen_as_a_pair_that_disagrees() {
         "DEBUG pair disagreed group=virtual i=0 n=2 pi=0 pn=1",
         "TRACE next registration scheduled delay=8.25s expires=Some(9.75s) group=virtual",
         "INFO tasks changed before=0 of 1 group=virtual owned=nothing reason=rebalancing worker=w",
-        "TRACE lease released group=virtual owned=0 of 1 token=1800000020000",
+        "TRACE lease released group=virtual i=0 n=1 owned=0 of 1 token=1800000020000",
     ];
     assert_eq!(log.take(), expected);
 }
@@ -120,7 +125,10 @@ fn work_that_is_dropped_is_reported() {
     log.take();
     assert_eq!(time.reading(), Instant::from_elapsed(4 * INTERVAL));
     assert!(poll().is_pending());
-    let expected = ["WARN work dropped group=virtual owned=0 of 1 token=1800000020000"];
+    let expected = [
+        "TRACE pair handed to the loop group=virtual",
+        "WARN work dropped group=virtual owned=0 of 1 token=1800000020000",
+    ];
     assert_eq!(log.take(), expected);
 }
 
@@ -135,7 +143,7 @@ fn a_registration_that_hangs_is_reported_and_so_is_the_lease_that_it_costs() {
     let expected = [
         "WARN lease expired after=11.5s group=virtual interval=180000002",
         "INFO tasks changed before=0 of 1 group=virtual owned=nothing reason=expired worker=w",
-        "TRACE lease released group=virtual owned=0 of 1 token=1800000020000",
+        "TRACE lease released group=virtual i=0 n=1 owned=0 of 1 token=1800000020000",
         "ERROR registration failed attempt=1 delay=0ns \
          error=registration was given up: no answer within the interval group=virtual",
     ];
@@ -229,7 +237,7 @@ fn a_clock_that_steps_is_reported_with_the_distance() {
         "TRACE no pair implied group=virtual",
         "TRACE next registration scheduled delay=13s expires=Some(14.5s) group=virtual",
         "INFO tasks changed before=0 of 1 group=virtual owned=nothing reason=clock-stepped worker=w",
-        "TRACE lease released group=virtual owned=0 of 1 token=1800000020000",
+        "TRACE lease released group=virtual i=0 n=1 owned=0 of 1 token=1800000020000",
     ];
     assert_eq!(log.take()[..6], expected);
 }

@@ -11,9 +11,9 @@ use futures_core::stream::FusedStream;
 use super::handle::Handle;
 use crate::config::Pairs;
 use crate::hub::{Hub, User};
-use crate::log_target::TARGET;
 use crate::mailbox::StopReason;
 use crate::ownership::{Change, Lease};
+use crate::telemetry::events::Reporter;
 
 /// A worker's group membership, as a stream of assignment changes. Let [`run_each`](Peers::run_each) or
 /// [`run`](Peers::run) consume it, or read it yourself with [`next`](Peers::next) or as a [`Stream`].
@@ -110,20 +110,16 @@ impl<S> Peers<S> {
         cx: &mut Context<'_>,
         has_drained: bool,
     ) -> Poll<Option<Change<S>>> {
-        let polled =
-            self.hub.mailbox.poll_take(cx, has_drained).map(|change| change.map(Change::typed));
+        let polled = self.hub.mailbox.poll_take(cx, has_drained);
         match &polled {
             Poll::Ready(Some(change)) => {
-                self.delivered = change.lease();
-                if let Some(lease) = &self.delivered {
-                    let group = self.hub.group.name();
-                    tracing::trace!(target: TARGET, group, owned = %lease, "lease handed to the loop");
-                }
+                self.delivered = change.lease().map(Lease::typed);
+                Reporter(&self.hub.group).handed_to_loop(change.owned.as_ref().ok());
             }
             Poll::Ready(None) => self.ended = true,
             Poll::Pending => {}
         }
-        polled
+        polled.map(|change| change.map(Change::typed))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Script invocations, and the client that sends them.
 
 use crate::config::Group;
+use crate::log_target::TARGET;
 use crate::registry::RegistrationError;
 
 /// A Lua script for Redis 6.2 or later.
@@ -23,6 +24,13 @@ pub struct Call {
     pub key: String,
     /// The script's `ARGV`.
     pub arguments: Vec<String>,
+}
+
+impl Call {
+    /// Returns the hash tag of the key. Neither a prefix nor a name contains braces.
+    fn group_name(&self) -> &str {
+        self.key.split(['{', '}']).nth(1).unwrap_or_default()
+    }
 }
 
 /// Returns the one key that every script receives. It holds the group's terms.
@@ -63,7 +71,12 @@ pub(super) async fn run(
 ) -> Result<Answer, RegistrationError> {
     match client.run("EVALSHA", call.script.sha1, call).await? {
         Answer::Error(line) if line.starts_with("NOSCRIPT") => {
-            client.run("EVAL", call.script.text, call).await
+            let answer = client.run("EVAL", call.script.text, call).await?;
+            // After an error, the server may not have cached the script.
+            if matches!(answer, Answer::Text(_)) {
+                tracing::debug!(target: TARGET, group = call.group_name(), sha = call.script.sha1, "script loaded");
+            }
+            Ok(answer)
         }
         answer => Ok(answer),
     }

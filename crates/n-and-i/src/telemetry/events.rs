@@ -169,12 +169,31 @@ impl Reporter<'_> {
 
     pub(crate) fn granted(self, lease: &Lease<()>) {
         let token = lease.token();
-        tracing::trace!(target: TARGET, group = self.0.name(), owned = %lease, token, "lease granted");
+        let (i, n) = numbers(self.pair_of(lease));
+        tracing::trace!(target: TARGET, group = self.0.name(), owned = %lease, token, i, n, "lease granted");
     }
 
     pub(crate) fn released(self, lease: &Lease<()>) {
         let token = lease.token();
-        tracing::trace!(target: TARGET, group = self.0.name(), owned = %lease, token, "lease released");
+        let (i, n) = numbers(self.pair_of(lease));
+        tracing::trace!(target: TARGET, group = self.0.name(), owned = %lease, token, i, n, "lease released");
+    }
+
+    /// Logs that the consumer has taken a change. Without a lease, a worker with pairs has the idle pair.
+    pub(crate) fn handed_to_loop(self, lease: Option<&Lease<()>>) {
+        let group = self.0.name();
+        if let Some(lease) = lease {
+            tracing::trace!(target: TARGET, group, owned = %lease, "lease handed to the loop");
+        }
+        if self.0.partitions().is_none() {
+            let (i, n) = numbers(lease.map(|lease| lease.tasks().pair));
+            tracing::trace!(target: TARGET, group, i, n, "pair handed to the loop");
+        }
+    }
+
+    /// Returns the lease's pair, unless the group has partitions.
+    fn pair_of(self, lease: &Lease<()>) -> Option<Pair> {
+        self.0.partitions().is_none().then(|| lease.tasks().pair)
     }
 
     pub(crate) fn failed(self, error: &RegistrationError, attempt: u32, delay: Duration) {

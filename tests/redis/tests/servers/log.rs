@@ -4,7 +4,8 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
-use n_and_i::Config;
+use n_and_i::scripts::Call;
+use n_and_i::{Config, Registry, Request, Stamp};
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{Group, Log, RedisServer, retry_after_stall_async};
 use tracing::Level;
@@ -36,6 +37,26 @@ async fn logged(interval: Duration) -> Log {
     group.leave(second).await;
     group.settled().await;
     log
+}
+
+#[tokio::test]
+async fn a_script_is_logged_each_time_the_server_lacks_it() {
+    let server = RedisServer::start();
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
+    let registry = RedisRegistry::from_client(server.client());
+    let config = Config::new("feeds", Duration::from_secs(5)).unwrap().with_prefix("p:").unwrap();
+    let request = || Request::new(config.group(), Stamp::from_u128(1), None);
+    for loads in 1..=2 {
+        registry.register(request()).await.unwrap();
+        registry.register(request()).await.unwrap();
+        assert_eq!(log.count("script loaded"), loads);
+        server.command::<()>(&["SCRIPT", "FLUSH"]);
+    }
+    let event = log.find("script loaded").unwrap();
+    assert_eq!(event.level, Level::DEBUG);
+    assert_eq!(event.fields["group"], "feeds");
+    assert_eq!(event.fields["sha"], Call::register(&request()).script.sha1);
 }
 
 #[test]
