@@ -1,6 +1,7 @@
 //! Tests of `inspect`.
 
 mod escaping;
+mod foreign;
 mod group;
 mod leases;
 mod list;

@@ -1,5 +1,6 @@
 //! Reads a snapshot from Redis.
 
+mod foreign;
 mod table;
 
 use std::collections::{BTreeMap, HashMap};
@@ -19,6 +20,9 @@ use crate::inspect::group::State;
 use crate::inspect::legacy::members::members;
 use crate::inspect::pairs::counters::Guard;
 use crate::inspect::report::{Report, Server};
+
+/// How many calls of `SCAN` a search may take that the user has not asked for.
+const BOUNDED_SCAN: usize = 20;
 
 /// A Redis client and its cached connection.
 #[derive(Debug)]
@@ -54,9 +58,8 @@ impl RedisSource {
 
     /// Returns the group tags that a bounded scan finds, or none if the ACL denies `SCAN`.
     pub(super) async fn some_tags(&mut self) -> Vec<String> {
-        const ROUNDS: usize = 20;
         let Some(connection) = &mut self.connection else { return Vec::new() };
-        scan(connection, ROUNDS).await.unwrap_or_default()
+        scan(connection, BOUNDED_SCAN).await.unwrap_or_default()
     }
 
     /// Connects, and returns the tags of all groups on this server.
@@ -105,7 +108,14 @@ impl RedisSource {
             report.server = Some(Server::read(&info));
         }
 
+        let now_millis = raw.as_ref().map_or(0, |(now, ..)| now / 1_000);
         let terms = raw.and_then(|raw| examine(analyzer, report, raw, table));
+        if let Some(terms) = terms.filter(|terms| terms.partitions().is_some())
+            && report.state != Some(State::Absent)
+        {
+            let group = analyzer.config.group();
+            report.findings.extend(foreign::find(&mut connection, group, terms, now_millis).await?);
+        }
         let protocol = match analyzer.partitions.or(terms.and_then(Terms::partitions)) {
             Some(_) => Protocol::Partitions,
             None if terms.is_some() => Protocol::Pairs,
@@ -156,19 +166,28 @@ impl RedisSource {
 
 /// Returns the group tags that at most `rounds` calls of `SCAN` find.
 async fn scan(connection: &mut MultiplexedConnection, rounds: usize) -> RedisResult<Vec<String>> {
-    let tag = |key: Vec<u8>| String::from_utf8(key.strip_suffix(b":guard")?.to_vec()).ok();
-    let (mut tags, mut cursor) = (Vec::new(), "0".to_owned());
+    let keys = scan_keys(connection, "*}:guard", rounds).await?;
+    Ok(keys.iter().filter_map(|key| Some(key.strip_suffix(":guard")?.to_owned())).collect())
+}
+
+/// Returns the matching keys that at most `rounds` calls of `SCAN` find, except those that are not UTF-8.
+async fn scan_keys(
+    connection: &mut MultiplexedConnection,
+    pattern: &str,
+    rounds: usize,
+) -> RedisResult<Vec<String>> {
+    let (mut found, mut cursor) = (Vec::new(), "0".to_owned());
     for _ in 0..rounds {
         let mut scan = cmd("SCAN");
-        scan.arg(&cursor).arg(&["MATCH", "*}:guard", "COUNT", "1000"]);
+        scan.arg(&cursor).arg(&["MATCH", pattern, "COUNT", "1000"]);
         let keys: Vec<Vec<u8>>;
         (cursor, keys) = scan.query_async(connection).await?;
-        tags.extend(keys.into_iter().filter_map(tag));
+        found.extend(keys.into_iter().filter_map(|key| String::from_utf8(key).ok()));
         if cursor == "0" {
             break;
         }
     }
-    Ok(tags)
+    Ok(found)
 }
 
 /// Fills in the report. Returns the group's parameters if the group exists.
