@@ -41,29 +41,22 @@
 //! `n-and-i-contract`), or the whole driver (use the sans-IO crate `n-and-i-core`).
 
 mod config;
-mod consumer;
-mod driver;
-mod hub;
 mod legacy;
 mod log_target;
-mod lookup;
-mod mailbox;
 mod ownership;
 mod registry;
+mod reports;
+mod routing;
+mod run;
 mod runtime;
 pub mod scripts;
 #[doc(hidden)]
 pub mod store;
 mod telemetry;
+mod worker;
 
 pub use config::{Config, ConfigError, Group, Key, Pairs, Partitions, Terms};
-pub use consumer::{
-    DrainError, FailureReport, Handle, Owner, Peers, Permit, ReloadError, Reloader, Status,
-    TaskSource, WorkerState,
-};
-pub use driver::discover;
 pub use legacy::partitions_of;
-pub use lookup::{Gateway, gateway};
 pub use n_and_i_core::partitions;
 #[doc(inline)]
 pub use n_and_i_core::partitions::worker::Peer;
@@ -74,11 +67,15 @@ pub use n_and_i_core::{
 };
 #[doc(hidden)]
 pub use ownership::Supervisor;
-pub use ownership::{Change, DrainWindow, Failure, Lease, Load, Partition, Reason, Task};
+pub use ownership::{Change, DrainWindow, Lease, Partition, Reason, Task};
 #[doc(hidden)]
 pub use registry::wire;
 pub use registry::{
     BoxError, LeaseStore, LookupError, MemoryRegistry, Moved, Refused, Registered,
     RegistrationError, Registry, Request, Warning,
 };
+pub use reports::{Failure, FailureReport, Load};
+pub use routing::{Gateway, Owner, Permit, gateway};
+pub use run::{ReloadError, Reloader, TaskSource};
 pub use runtime::{Runtime, boot_time};
+pub use worker::{DrainError, Handle, Peers, Status, WorkerState, discover};

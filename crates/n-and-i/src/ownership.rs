@@ -2,9 +2,7 @@
 
 mod change;
 mod drain;
-mod failures;
 mod lease;
-mod load;
 mod partition;
 mod pause;
 mod reason;
@@ -13,15 +11,12 @@ mod tasks;
 
 pub use change::Change;
 pub use drain::DrainWindow;
-pub use failures::Failure;
-pub(crate) use failures::{Failures, Streak};
 pub use lease::Lease;
 pub(crate) use lease::{Ended, Granted};
-pub use load::Load;
-pub(crate) use load::Loads;
 pub use partition::{Partition, Supervisor};
 pub(crate) use partition::{Running, SharedLife};
 pub use reason::Reason;
+pub(crate) use reason::StopReason;
 pub use task::Task;
 pub(crate) use task::TaskLease;
 pub(crate) use tasks::Tasks;

@@ -13,9 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::drain::DrainWindow;
-use super::load::Load;
 use super::pause::pause;
 use crate::config::partition_of_key;
+use crate::reports::Load;
 use crate::runtime::Time;
 use holders::Holder;
 use shared::Hold;

@@ -60,3 +60,25 @@ impl fmt::Display for Reason {
         f.write_str(self.as_str())
     }
 }
+
+/// Why the driver ends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum StopReason {
+    /// A shutdown was requested. A worker with a lease emits one last idle change.
+    Stopped,
+    /// The stream was dropped, so no consumer is left.
+    Dropped,
+    /// The registry or the runtime panicked, and the driver with it.
+    Panicked,
+}
+
+impl StopReason {
+    /// The reason in one lower-case word.
+    pub(crate) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Stopped => "stopped",
+            Self::Dropped => "dropped",
+            Self::Panicked => "panicked",
+        }
+    }
+}

@@ -14,9 +14,9 @@ use futures_util::task::AtomicWaker;
 use n_and_i_core::Instant;
 
 use super::drain::{DrainWindow, MovingDeadline};
-use super::load::Load;
 use super::partition::Partition;
 use super::pause::pause;
+use crate::reports::Load;
 use crate::runtime::poll_while;
 
 /// The key, value and lease of one run of a task in [`run_tasks`](crate::Peers::run_tasks). Thread-safe and cheap to

@@ -7,7 +7,7 @@ use n_and_i_core::{Diagnostic, Pair};
 
 use crate::config::{Group, Refused};
 use crate::log_target::TARGET;
-use crate::mailbox::StopReason;
+use crate::ownership::StopReason;
 use crate::ownership::{Lease, Reason};
 use crate::registry::{RegistrationError, Warning};
 

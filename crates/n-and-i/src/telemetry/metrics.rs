@@ -14,7 +14,7 @@ use n_and_i_core::Instant;
 
 use crate::config::{Group, Refused};
 use crate::log_target::TARGET;
-use crate::mailbox::StopReason;
+use crate::ownership::StopReason;
 use crate::ownership::{Lease, Reason};
 use crate::registry::RegistrationError;
 use crate::runtime::Time;

@@ -9,8 +9,8 @@ use n_and_i_core::Instant;
 use super::holders::{Holder, HolderId};
 use super::life::{Grant, Life, State};
 use crate::ownership::drain::{DrainWindow, MovingDeadline};
-use crate::ownership::load::Loads;
 use crate::ownership::reason::Reason;
+use crate::reports::Loads;
 use crate::runtime::{Time, poll_while};
 
 pub(super) type Lease = crate::ownership::lease::Lease<()>;

@@ -1,0 +1,37 @@
+//! Reports of failures, for work that runs outside `run_each` and `run_tasks`.
+
+use std::fmt::{self, Display};
+
+use super::failures::Streak;
+use crate::runtime::Time;
+
+/// The consecutive failures of a partition's work, from [`Handle::record_failure`](crate::Handle::record_failure). Drop it when the work succeeds or
+/// the partition is lost.
+#[must_use = "dropping the report means that the work has recovered"]
+pub struct FailureReport {
+    streak: Streak,
+    time: Time,
+}
+
+impl FailureReport {
+    pub(crate) fn new(streak: Streak, time: Time) -> Self {
+        Self { streak, time }
+    }
+
+    /// Counts another failure.
+    pub fn failed_again(&self, error: impl Display) {
+        self.streak.fail(self.time.now(), error.to_string());
+    }
+
+    /// Reports that the work runs again. It has recovered unless it fails within a minute, plus twice the time that
+    /// its last failed run lasted.
+    pub fn restarted(&self) {
+        self.streak.restart(self.time.now());
+    }
+}
+
+impl fmt::Debug for FailureReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("FailureReport").finish_non_exhaustive()
+    }
+}

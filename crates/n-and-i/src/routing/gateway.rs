@@ -1,0 +1,78 @@
+//! Owner lookups for a process that is not a worker.
+
+use std::fmt;
+use std::sync::Arc;
+
+use n_and_i_core::partitions::Worker;
+use n_and_i_core::partitions::worker::Peer;
+
+use crate::config::{Config, Key, Partitions};
+use crate::registry::{LookupError, Registry};
+use crate::reports::Loads;
+use crate::runtime::{Runtime, Time};
+use crate::worker::{Hub, User};
+use crate::worker::{OpenLookups, serve_gateway};
+
+/// Creates a [`Gateway`] to the group of `config`, and the driver future that refreshes its cache.
+///
+/// Spawn the driver, as the adapter crates' `gateway` do. It ends when the last clone of the gateway is dropped.
+pub fn gateway<R: Registry, T: Runtime>(
+    registry: R,
+    runtime: T,
+    config: Config<Partitions>,
+) -> (Gateway, impl Future<Output = ()> + Send + 'static) {
+    let runtime = Arc::new(runtime);
+    let time = Time::of(&runtime);
+    // A gateway is a worker that has stopped before its first request.
+    let mut worker = Worker::unstarted(config.settings(), time.now());
+    worker.handle_stop(time.now());
+    worker.directory().handle_first_use();
+    let hub = Hub::new(config.group, time, Loads::default(), Some(worker));
+    let (gateway, lookups) = (Gateway { hub: User::new(&hub) }, OpenLookups(hub));
+    (gateway, async move { serve_gateway(registry, &*runtime, lookups).await })
+}
+
+/// Looks up owners without joining the group. Cheap to clone, and clones share one cache.
+///
+/// A gateway only reads from the registry. While it is in use, it checks for changes twice per interval. While
+/// lookups find no owner, it checks as often as [`refresh_owners`](Gateway::refresh_owners) may.
+#[derive(Clone)]
+#[doc(alias = "router", alias = "client")]
+pub struct Gateway {
+    hub: User,
+}
+
+impl Gateway {
+    /// Returns the worker that probably owns the key, or `None` if no worker does. The receiver of your request
+    /// must check with [`Handle::owner_of`](crate::Handle::owner_of), which also describes the cache.
+    ///
+    /// # Errors
+    /// If the view has never been read and cannot be read now, or the key is a negative id.
+    pub async fn owner_of<Kind>(
+        &self,
+        key: &(impl Key<Kind> + ?Sized),
+    ) -> Result<Option<Peer>, LookupError> {
+        let hub = &self.hub;
+        let partition = key.partition_among(hub.group.partitions().ok_or(LookupError::Pairs)?);
+        let read =
+            || hub.cached_owner(hub.time.now(), partition, |count| key.partition_among(count));
+        let cached = read();
+        let Some(ticket) = cached.pending else { return cached.owner };
+        hub.wait_for(ticket).await;
+        read().owner
+    }
+
+    /// Waits for fresher owners after a miss, like [`Handle::refresh_owners`](crate::Handle::refresh_owners).
+    ///
+    /// # Errors
+    /// If the registry fails or is too slow. The cache stays usable.
+    pub async fn refresh_owners(&self) -> Result<(), LookupError> {
+        self.hub.refresh_owners().await
+    }
+}
+
+impl fmt::Debug for Gateway {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Gateway").field(&self.hub.group).finish()
+    }
+}

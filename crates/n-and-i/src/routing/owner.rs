@@ -1,0 +1,170 @@
+//! Tells a request handler whether to serve a key or to forward it.
+
+use std::fmt;
+use std::pin::pin;
+use std::sync::Arc;
+
+use n_and_i_core::Instant;
+use n_and_i_core::partitions::worker::{Hold, Peer};
+
+use crate::config::Key;
+use crate::registry::LookupError;
+use crate::reports::Load;
+use crate::runtime::first_of;
+use crate::worker::Handle;
+use crate::worker::Hub;
+
+/// The owner of a key, from [`Handle::owner_of`].
+#[derive(Debug)]
+pub enum Owner {
+    /// This worker has a live lease on the key. Hold the permit while you serve the request.
+    Local(Permit),
+    /// Another worker owned the key recently. This is a hint, so the receiver must look the key up too.
+    Remote(Peer),
+    /// The key is between two owners. [Refresh](Handle::refresh_owners) and retry.
+    Unassigned,
+}
+
+impl Handle {
+    /// Returns the owner of a key or an integer id. Cancel safe.
+    ///
+    /// It reads the worker's lease and a cache, without a request or an allocation. If the cache is empty or older
+    /// than two intervals, it first waits up to a second for the registry, unless the registry is known to be down.
+    /// Lookups keep working for 30 seconds after the worker has stopped, so that its last requests find the successor.
+    ///
+    /// ```
+    /// use n_and_i::{Handle, LookupError, Owner};
+    ///
+    /// # async fn serve(key: &str, token: i64) -> String { key.into() }
+    /// # async fn forward(address: &str, key: &str) -> Option<String> { None }
+    /// async fn route(handle: &Handle, key: &str) -> Result<Option<String>, LookupError> {
+    ///     for _attempt in 0..20 {
+    ///         match handle.owner_of(key).await? {
+    ///             Owner::Local(permit) => return Ok(Some(serve(key, permit.token()).await)),
+    ///             Owner::Remote(peer) => {
+    ///                 if let Some(address) = peer.address()
+    ///                     && let Some(response) = forward(address, key).await
+    ///                 {
+    ///                     return Ok(Some(response));
+    ///                 }
+    ///             }
+    ///             Owner::Unassigned => {}
+    ///         }
+    ///         handle.refresh_owners().await.ok();
+    ///     }
+    ///     Ok(None)
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    /// See [`LookupError`]. Once the cache is filled, a registry outage causes no error.
+    #[doc(alias = "lookup", alias = "route")]
+    pub async fn owner_of<Kind>(
+        &self,
+        key: &(impl Key<Kind> + ?Sized),
+    ) -> Result<Owner, LookupError> {
+        let hub = &self.hub;
+        let partition = key.partition_among(hub.group.partitions().ok_or(LookupError::Pairs)?);
+        let mut may_wait = true;
+        loop {
+            let now = hub.time.now();
+            if let Some((hold, token)) = hub.begin_request(now, partition) {
+                let hub = Arc::clone(hub);
+                return Ok(Owner::Local(Permit { hub, partition, token, hold: Some(hold) }));
+            }
+            let cached = hub.cached_owner(now, partition, |count| key.partition_among(count));
+            let Some(ticket) = cached.pending.filter(|_| may_wait) else {
+                return Ok(cached.owner?.map_or(Owner::Unassigned, Owner::Remote));
+            };
+            hub.wait_for(ticket).await;
+            may_wait = false;
+        }
+    }
+
+    /// Waits until the cached owners are at least as recent as this call, for at most a second. Call it after a
+    /// miss, or at startup to fill the cache. Cancel safe.
+    ///
+    /// Concurrent calls share one refresh. Refreshes are rate-limited, so a retry loop needs no sleep of its own.
+    ///
+    /// # Errors
+    /// If the registry fails or is too slow. The cache stays usable, so a retry loop can ignore the error.
+    pub async fn refresh_owners(&self) -> Result<(), LookupError> {
+        self.hub.group.partitions().ok_or(LookupError::Pairs)?;
+        self.hub.refresh_owners().await
+    }
+}
+
+/// The right to serve one request for a key. While you hold it, a rebalance or a graceful shutdown waits for you.
+///
+/// A permit expires when the worker cannot renew its lease, and at the latest one
+/// [drain timeout](crate::Config::with_time_to_finish) after its partition is revoked. The library cannot
+/// cancel your handler, so check [`may_finish`](Permit::may_finish) or pass the [token](Permit::token) on.
+///
+/// It excludes other workers, but not other requests or tasks of this worker.
+#[must_use = "the partition may move as soon as the permit is dropped"]
+#[doc(alias = "guard")]
+pub struct Permit {
+    hub: Arc<Hub>,
+    partition: i32,
+    /// The token of the lease under which the permit was issued.
+    token: i64,
+    /// `None` only while the permit is dropped.
+    hold: Option<Hold>,
+}
+
+impl Permit {
+    /// Returns the key's partition.
+    pub fn partition(&self) -> i32 {
+        self.partition
+    }
+
+    /// Returns the fencing token. While a partition task runs, this is [its token](crate::Partition::token), so
+    /// that a request does not fence off the worker's own task.
+    #[doc(alias = "fencing_token")]
+    pub fn token(&self) -> i64 {
+        // Never borrow the greater token of a later grant: another worker may have come in between.
+        self.hub.token_of_task(self.partition).map_or(self.token, |token| token.min(self.token))
+    }
+
+    /// Adds to the load of the key's partition, like [`Partition::record_load`](crate::Partition::record_load).
+    pub fn record_load(&self, load: impl Load) {
+        self.hub.loads.record(self.partition, load);
+    }
+
+    /// Returns whether the permit still excludes other workers. Check it immediately before a side effect.
+    pub fn may_finish(&self) -> bool {
+        let deadline = self.deadline();
+        self.hub.time.now() < deadline
+    }
+
+    /// Completes when the permit expires. Put it first in a `biased` `select!` to cancel a slow handler.
+    pub async fn expired(&self) {
+        loop {
+            // Listen before reading the deadline, so that no move is missed.
+            let (shortened, deadline) = (self.hub.shortened.listen(), self.deadline());
+            if self.hub.time.now() >= deadline {
+                return;
+            }
+            first_of(pin!(shortened), pin!(self.hub.time.clone().sleep_until(deadline))).await;
+        }
+    }
+
+    fn deadline(&self) -> Instant {
+        let deadline = |hold| self.hub.with_worker(|worker| worker.drain_until(hold));
+        self.hold.as_ref().and_then(deadline).unwrap_or(Instant::ORIGIN)
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        if let Some(hold) = self.hold.take() {
+            self.hub.end_hold(hold);
+        }
+    }
+}
+
+impl fmt::Debug for Permit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Permit").field("partition", &self.partition).finish_non_exhaustive()
+    }
+}

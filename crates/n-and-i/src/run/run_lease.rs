@@ -1,0 +1,179 @@
+//! The loop that runs one future per lease.
+
+use std::future::{pending, poll_fn};
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll};
+
+use futures_core::stream::FusedStream;
+use n_and_i_core::Instant;
+
+use crate::log_target::TARGET;
+use crate::ownership::{Change, Lease, Reason};
+use crate::runtime::first_of;
+use crate::telemetry::metrics;
+use crate::worker::Peers;
+
+impl<S> Peers<S> {
+    /// Runs `work` whenever this worker owns something, until it is stopped.
+    ///
+    /// Calls `work` once per lease. When [`Lease::is_live`] or [`Lease::ended`] reports the lease's end,
+    /// `work` must finish its in-flight tasks and return. At the [drain deadline](Lease::drain_window) it is
+    /// dropped, with the event `work dropped`. Calls never overlap.
+    ///
+    /// When there is no task, wait with [`Lease::pause`]. If `work` returns while its lease is live, the
+    /// worker leaves the group.
+    ///
+    /// To stop the worker, use [`with_graceful_shutdown`](Peers::with_graceful_shutdown) or a
+    /// [`Handle`](crate::Handle). Dropping the future of `run` cancels `work` without a drain.
+    ///
+    /// For per-partition state such as a connection, use [`run_each`](Peers::run_each), which stops only the
+    /// work on partitions that move.
+    ///
+    /// Spawn the future directly: `spawn(peers.run(...))`. Inside an `async` block, current compilers reject
+    /// work that holds a reference with "implementation of `Send` is not general enough".
+    ///
+    /// Do not block in `work`: it can be cancelled only at an `.await`. Keep spawned tasks in a `JoinSet`, so
+    /// that they are aborted with it.
+    ///
+    /// ```
+    /// # async fn example(peers: n_and_i::Peers) -> Result<(), std::io::Error> {
+    /// # use std::time::Duration;
+    /// # async fn next_task(lease: &n_and_i::Lease) -> Option<u64> { None }
+    /// # async fn process(task: u64) {}
+    /// peers
+    ///     .run(async move |lease| {
+    ///         while lease.is_live() {
+    ///             match next_task(&lease).await {
+    ///                 Some(task) => process(task).await, // handles its errors
+    ///                 None => lease.pause(Duration::from_secs(1)).await,
+    ///             }
+    ///         }
+    ///         Ok(())
+    ///     })
+    ///     .await
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Returns the first error from `work`, also during a drain. The worker leaves the group immediately, so
+    /// handle transient errors inside `work`.
+    ///
+    /// `E` cannot carry a registry's error. If the registry [serves no pairs](crate::Registry::serves_pairs), a worker with
+    /// pairs logs an error and returns `Ok` without running `work`. [`last_error`](crate::Handle::last_error) has the cause.
+    ///
+    /// # Panics
+    /// If `work` panics, or if the [`Registry`](crate::Registry) or the [`Runtime`](crate::Runtime) panicked
+    /// in the driver.
+    pub async fn run<W, E>(mut self, mut work: W) -> Result<(), E>
+    where
+        W: AsyncFnMut(Lease<S>) -> Result<(), E>,
+    {
+        self.hub.set_manual_loop(false);
+        // Start with the lease that the caller may already have read from the stream.
+        let mut next = self.delivered.take();
+        loop {
+            while let Some(lease) = next.take() {
+                if !lease.is_live() {
+                    continue;
+                }
+                // The work is dropped with this statement, before its tasks are released.
+                let end = self.supervise(&lease, pin!(work(lease.clone())), &mut next).await;
+                if !lease.is_live() {
+                    self.hub.mailbox.acknowledge();
+                }
+                match end {
+                    Some(Err(error)) => return Err(error),
+                    Some(Ok(())) if lease.is_live() => return Ok(()),
+                    Some(Ok(())) => {}
+                    None => {
+                        let group = &self.hub.group;
+                        metrics::work_dropped(group);
+                        let (group, token) = (group.name(), lease.token());
+                        tracing::warn!(target: TARGET, group, owned = %lease, token, "work dropped");
+                    }
+                }
+            }
+            if self.is_terminated() {
+                assert!(!self.has_panicked(), "the driver of this worker panicked");
+                return Ok(());
+            }
+            let change = poll_fn(|cx| self.poll_change(cx, true)).await;
+            next = change.and_then(|change| change.owned.ok());
+            // No work is running, so any revoked tasks are already drained.
+            self.finished();
+        }
+    }
+
+    /// Polls the work until it returns, or returns `None` at the drain deadline. Stores the following lease
+    /// in `next`.
+    async fn supervise<F: Future>(
+        &mut self,
+        lease: &Lease<S>,
+        mut working: Pin<&mut F>,
+        next: &mut Option<Lease<S>>,
+    ) -> Option<F::Output> {
+        let mut drain_by: Option<Instant> = None;
+        loop {
+            let time = self.hub.time.clone();
+            let closed = pin!(lease.drain_window().closed());
+            let late = pin!(async move {
+                match drain_by {
+                    Some(deadline) => time.sleep_until(deadline).await,
+                    None => pending().await,
+                }
+            });
+            let mut alarm = pin!(first_of(closed, late));
+            let event = poll_fn(|cx| {
+                self.poll_event(cx, lease, drain_by, working.as_mut(), alarm.as_mut())
+            });
+            match event.await {
+                Event::Change(change) => {
+                    // Freeze the deadline, unless the driver extends it for a shutdown or a renewable drain.
+                    let stops = change
+                        .as_ref()
+                        .is_none_or(|change| change.reason() == Some(Reason::Stopped));
+                    if !stops && !lease.has_renewable_drain() {
+                        drain_by.get_or_insert_with(|| lease.drain_window().deadline());
+                    }
+                    *next = change.and_then(|change| change.owned.ok());
+                }
+                Event::Returned(output) => return Some(output),
+                Event::DeadlinePassed => return None,
+                Event::Alarm => {}
+            }
+        }
+    }
+
+    fn poll_event<F: Future, A: Future>(
+        &mut self,
+        cx: &mut Context<'_>,
+        lease: &Lease<S>,
+        drain_by: Option<Instant>,
+        working: Pin<&mut F>,
+        alarm: Pin<&mut A>,
+    ) -> Poll<Event<S, F::Output>> {
+        if !self.is_terminated()
+            && let Poll::Ready(change) = self.poll_change(cx, false)
+        {
+            return Poll::Ready(Event::Change(change));
+        }
+        // Check the clock first: a process that was frozen must not resume work on lost tasks.
+        let is_late = drain_by.is_some_and(|deadline| self.hub.time.now() >= deadline);
+        if is_late || (!lease.may_finish() && !lease.is_live()) {
+            return Poll::Ready(Event::DeadlinePassed);
+        }
+        if let Poll::Ready(output) = working.poll(cx) {
+            return Poll::Ready(Event::Returned(output));
+        }
+        alarm.poll(cx).map(|_| Event::Alarm)
+    }
+}
+
+enum Event<S, T> {
+    /// The assignment changed, or the worker has stopped.
+    Change(Option<Change<S>>),
+    Returned(T),
+    DeadlinePassed,
+    /// A timer fired, so the deadline needs another check.
+    Alarm,
+}

@@ -1,0 +1,97 @@
+//! The loop that runs one future per task.
+//!
+//! It is `run_each` with a [`Runner`] as each partition's work, so it drains and releases partitions by the same rules.
+//! One [`Loader`] sends each runner its partition's tasks. Two pure state machines decide: `Schedule` which partitions
+//! to load when, and `Roster` which task to start, stop or cancel.
+
+mod loader;
+mod reloader;
+mod requests;
+mod roster;
+mod run;
+mod runner;
+mod schedule;
+mod source;
+mod subscriptions;
+
+use std::convert::Infallible;
+use std::fmt::{Debug, Display};
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Poll;
+
+use crate::config::Partitions;
+use crate::ownership::Task;
+use crate::worker::Peers;
+use loader::Loader;
+use runner::{Runner, Shared};
+
+pub use reloader::{ReloadError, Reloader};
+pub use source::TaskSource;
+
+impl Peers<Partitions> {
+    /// Runs `work` once for each task in this worker's partitions, until the worker is stopped.
+    ///
+    /// After each load from `source`, new tasks start, removed tasks end, and tasks with a changed value restart. Two
+    /// runs of one key never overlap, on this worker or in the group.
+    ///
+    /// - **A task that is no longer [live](Task::is_live) must return** within the [drain
+    ///   timeout](crate::Config::with_time_to_finish). Otherwise it is cancelled.
+    /// - **A task that returns early, fails or panics restarts alone**, with exponential backoff from a second up to a
+    ///   minute.
+    /// - **If a load fails**, running tasks continue. The worker narrows the failure down to the partitions that cause
+    ///   it, and loads the others without them.
+    /// - **If a registry outage outlasts the lease**, all tasks end. They restart after the outage, from a new load.
+    ///
+    /// Each run gets a clone of `work`. All tasks run inside this future, so they must not block.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # async fn select_monitors(partitions: Vec<i32>) -> std::io::Result<Vec<(i64, String)>> { Ok(vec![]) }
+    /// # async fn check(url: &str) -> std::io::Result<()> { Ok(()) }
+    /// # async fn example(peers: n_and_i::Peers<n_and_i::Partitions>) -> std::io::Result<()> {
+    /// let monitors = n_and_i::TaskSource::new(select_monitors);
+    /// peers
+    ///     .run_tasks(monitors, async move |task| {
+    ///         while task.live().await {
+    ///             check(task.value()).await?;
+    ///             task.pause(Duration::from_secs(2)).await;
+    ///         }
+    ///         Ok(())
+    ///     })
+    ///     .await
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Returns the first error of a task that drains during shutdown. The other tasks drain first.
+    ///
+    /// # Panics
+    /// If the [`Registry`](crate::Registry) or the [`Runtime`](crate::Runtime) panicked in the driver.
+    pub async fn run_tasks<K, V, W, F, E>(self, source: TaskSource<K, V>, work: W) -> Result<(), E>
+    where
+        K: Ord + Clone + Debug,
+        V: PartialEq,
+        W: FnOnce(Task<K, V>) -> F + Clone,
+        F: Future<Output = Result<(), E>>,
+        E: Display,
+    {
+        let shared = &Shared::new(Arc::clone(&self.hub));
+        let (loader, subscriptions) = Loader::new(source, Arc::clone(&self.hub));
+        let mut loader = pin!(loader.run());
+        let mut runners = pin!(self.run_each(move |partition| async move {
+            let subscription = subscriptions.subscribe(partition.number());
+            Runner::new(shared, partition, subscription).run(work).await;
+            Ok::<(), Infallible>(())
+        }));
+        poll_fn(|cx| {
+            shared.budget.refill();
+            if runners.as_mut().poll(cx).is_ready() {
+                return Poll::Ready(shared.take_error().map_or(Ok(()), Err));
+            }
+            loader.as_mut().poll(cx).map(|never| match never {})
+        })
+        .await
+    }
+}

@@ -1,0 +1,172 @@
+//! Calls the user's loader, and divides the result among the partitions.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::fmt::Debug;
+use std::panic::AssertUnwindSafe;
+use std::pin::pin;
+use std::sync::Arc;
+
+use futures_channel::mpsc;
+use futures_util::future::{Either, select};
+use futures_util::{FutureExt, StreamExt};
+use n_and_i_core::Instant;
+
+use super::reloader::Request;
+use super::requests::Requests;
+use super::roster::List;
+use super::schedule::{Batch, Schedule};
+use super::source::TaskSource;
+use super::subscriptions::{Delivery, Subscribers, Subscriptions};
+use crate::log_target::TARGET;
+use crate::run::outcome::describe_panic;
+use crate::runtime::yield_now;
+use crate::telemetry::metrics;
+use crate::worker::Hub;
+
+/// How many keys are hashed between two yields.
+const KEYS_PER_POLL: usize = 1_024;
+
+type Lists<K, V> = BTreeMap<i32, List<K, V>>;
+
+pub(super) struct Loader<K, V> {
+    source: TaskSource<K, V>,
+    hub: Arc<Hub>,
+    subscriptions: Arc<Subscriptions<K, V>>,
+    partition_count: i32,
+    has_logged_foreign_key: bool,
+}
+
+impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
+    pub(super) fn new(source: TaskSource<K, V>, hub: Arc<Hub>) -> (Self, Arc<Subscriptions<K, V>>) {
+        let count = || hub.group.partitions().unwrap_or(1);
+        let partition_count = *source.reloader.partition_count.get_or_init(count);
+        let shared = Subscriptions::new(source.reloader());
+        let subscriptions = Arc::clone(&shared);
+        (
+            Self { source, hub, subscriptions, partition_count, has_logged_foreign_key: false },
+            shared,
+        )
+    }
+
+    pub(super) async fn run(mut self) -> Infallible {
+        let time = self.hub.time.clone();
+        let mut schedule = Schedule::new(time.now(), self.source.period);
+        let mut requests = Requests::default();
+        loop {
+            let due = if requests.is_empty() { schedule.due() } else { Instant::ORIGIN };
+            let new = self.next_requests(due).await;
+            let subscribers = self.subscriptions.current();
+            let owned = subscribers.keys().copied().collect();
+            requests.update(new, &owned);
+            let Some(call) = schedule.poll_call(time.now(), &owned, &requests.wanted()) else {
+                continue;
+            };
+            match self.load(&call.partitions).await {
+                Ok(lists) => {
+                    schedule.handle_success(time.now(), &call, &owned);
+                    self.log_duplicates(&lists);
+                    let results = lists.into_iter().map(|(partition, list)| (partition, Ok(list)));
+                    let accepted = deliver(&subscribers, results).collect().await;
+                    requests.handle_applied(&accepted);
+                    requests.handle_lost(|partition| call.partitions.contains(partition));
+                }
+                Err(error) => {
+                    let failing = schedule.handle_failure(time.now(), &call);
+                    let results = failing.iter().map(|&partition| (partition, Err(error.clone())));
+                    deliver(&subscribers, results).count().await;
+                    requests.handle_lost(|partition| !self.subscriptions.contains(*partition));
+                    requests.handle_failure(&(&failing | &call.partitions), &error);
+                }
+            }
+        }
+    }
+
+    /// Waits for requests, but no longer than until `due`.
+    async fn next_requests(&mut self, due: Instant) -> Vec<Request> {
+        yield_now().await;
+        let mut first = None;
+        if self.hub.time.now() < due {
+            let timer = pin!(self.hub.time.clone().sleep_until(due));
+            if let Either::Left((request, _)) = select(self.source.requests.next(), timer).await {
+                first = request;
+            }
+        }
+        // `run_each` starts a large grant over several polls. Let it finish, so that one load covers the grant.
+        for partition in self.hub.partitions() {
+            if !self.subscriptions.contains(partition) {
+                yield_now().await;
+            }
+        }
+        let others = std::iter::from_fn(|| self.source.requests.try_recv().ok());
+        first.into_iter().chain(others).collect()
+    }
+
+    /// Loads the partitions, and logs a failure or a panic.
+    async fn load(&mut self, partitions: &Batch) -> Result<Lists<K, V>, String> {
+        let call = self.call_source(partitions.iter().copied().collect());
+        let caught = AssertUnwindSafe(call).catch_unwind().await;
+        caught.unwrap_or_else(|panic| Err(describe_panic(&*panic))).inspect_err(|error| {
+            metrics::work_failed(&self.hub.group);
+            let group = self.hub.group.name();
+            let partition = partitions.first().filter(|_| partitions.len() == 1);
+            tracing::warn!(target: TARGET, group, partition, error, "loading tasks failed");
+        })
+    }
+
+    async fn call_source(&mut self, partitions: Vec<i32>) -> Result<Lists<K, V>, String> {
+        let lists = partitions.iter().map(|&partition| (partition, List::new())).collect();
+        let (time, timeout) = (&self.hub.time, self.source.timeout);
+        let late = pin!(time.clone().sleep_until(time.now().saturating_add(timeout)));
+        let tasks = match select((self.source.load)(partitions), late).await {
+            Either::Left((tasks, _)) => tasks?,
+            Either::Right(_) => return Err(format!("timed out after {timeout:?}")),
+        };
+        Ok(self.divide(tasks, lists).await)
+    }
+
+    /// Adds each task to its partition's list, and logs an example of the tasks that have no list.
+    async fn divide(&mut self, tasks: Vec<(K, V)>, mut lists: Lists<K, V>) -> Lists<K, V> {
+        let (group, mut invalid) = (self.hub.group.name(), None);
+        for (index, (key, value)) in tasks.into_iter().enumerate() {
+            let partition = (self.source.reloader.partition_of)(&key, self.partition_count);
+            if let Some(list) = lists.get_mut(&partition) {
+                list.insert(key, value);
+            } else if !(0..self.partition_count).contains(&partition) {
+                invalid.get_or_insert((key, partition));
+            } else if !std::mem::replace(&mut self.has_logged_foreign_key, true) {
+                tracing::info!(target: TARGET, group, partition, ?key, "tasks of other partitions are ignored");
+            }
+            if (index + 1) % KEYS_PER_POLL == 0 {
+                yield_now().await;
+            }
+        }
+        if let Some((key, partition)) = invalid {
+            tracing::warn!(target: TARGET, group, partition, ?key, "task key has no partition");
+        }
+        lists
+    }
+
+    fn log_duplicates(&self, lists: &Lists<K, V>) {
+        let group = self.hub.group.name();
+        for (partition, list) in lists {
+            if let Some(key) = list.duplicate() {
+                tracing::warn!(target: TARGET, group, partition, ?key, "duplicate task key");
+            }
+        }
+    }
+}
+
+/// Sends each runner its result. Returns the partitions that accept it, as a stream that ends once it is applied.
+fn deliver<K, V>(
+    subscribers: &Subscribers<K, V>,
+    results: impl Iterator<Item = (i32, Result<List<K, V>, String>)>,
+) -> mpsc::UnboundedReceiver<i32> {
+    let (receipt, accepted) = mpsc::unbounded();
+    for (partition, result) in results {
+        if let Some(subscriber) = subscribers.get(&partition) {
+            subscriber.unbounded_send(Delivery { result, receipt: receipt.clone() }).ok();
+        }
+    }
+    accepted
+}

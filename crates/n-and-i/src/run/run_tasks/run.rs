@@ -1,0 +1,73 @@
+//! The future of one run of a task.
+
+use std::fmt::Display;
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use n_and_i_core::Instant;
+
+use super::subscriptions::Receipt;
+use crate::ownership::Task;
+use crate::run::budget::Budget;
+use crate::run::outcome::{Outcome, cancel};
+
+/// Runs `work` within the budget and the task's lease. Holds `receipt` until it has polled the work once.
+///
+/// The work is dropped before the future completes. An `async fn` would store each argument twice, for every task.
+pub(super) fn run<K, V, W, F, E>(
+    task: Task<K, V>,
+    work: W,
+    budget: &Budget,
+    mut receipt: Option<Receipt>,
+) -> impl Future<Output = (Arc<(K, V)>, Outcome<E>)>
+where
+    W: FnOnce(Task<K, V>) -> F,
+    F: Future<Output = Result<(), E>>,
+    E: Display,
+{
+    let mut run = Run { task, work: Some(work), future: None };
+    poll_fn(move |cx| {
+        ready!(budget.poll_spend(cx, 1));
+        let _receipt = receipt.take();
+        let caught = match catch_unwind(AssertUnwindSafe(|| run.poll(cx))) {
+            Ok(polled) => ready!(polled).map(Ok),
+            Err(panic) => Some(Err(panic)),
+        };
+        Poll::Ready((Arc::clone(&run.task.definition), Outcome::new(caught)))
+    })
+}
+
+struct Run<K, V, W, F> {
+    task: Task<K, V>,
+    work: Option<W>,
+    future: Option<Pin<Box<F>>>,
+}
+
+impl<K, V, W, F, E> Run<K, V, W, F>
+where
+    W: FnOnce(Task<K, V>) -> F,
+    F: Future<Output = Result<(), E>>,
+{
+    /// Returns `None` if the work missed its drain deadline.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<(), E>>> {
+        if let Some(work) = self.work.take().filter(|_| self.task.is_live()) {
+            self.future = Some(Box::pin(work(self.task.clone())));
+        }
+        // Taken out, so that the caller also catches a panic in its destructor.
+        let Some(mut future) = self.future.take() else { return Poll::Ready(Some(Ok(()))) };
+        let polled = self.task.lease.poll_work(cx, future.as_mut());
+        self.future = polled.is_pending().then_some(future);
+        polled
+    }
+}
+
+/// Ends the lease for clones of the task that outlive the run.
+impl<K, V, W, F> Drop for Run<K, V, W, F> {
+    fn drop(&mut self) {
+        self.task.lease.stop(Instant::ORIGIN);
+        cancel(|| self.future = None);
+    }
+}

@@ -1,0 +1,261 @@
+//! Runs the tasks of one partition, as its [`Roster`] decides.
+
+use std::collections::BTreeMap;
+use std::fmt::{Debug, Display};
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, ready};
+
+use futures_core::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use n_and_i_core::Instant;
+
+use super::roster::{Output, Roster};
+use super::run::run;
+use super::subscriptions::{Delivery, Receipt, Subscription};
+use crate::log_target::TARGET;
+use crate::ownership::{Partition, Task, TaskLease};
+use crate::reports::Streak;
+use crate::run::budget::Budget;
+use crate::run::outcome::Outcome;
+use crate::telemetry::metrics;
+use crate::worker::Hub;
+
+/// What all runners of a worker share.
+pub(super) struct Shared<E> {
+    hub: Arc<Hub>,
+    /// Runners charge it after their turn, so that a busy partition cannot starve another.
+    pub(super) budget: Budget,
+    shutdown_error: Mutex<Option<E>>,
+}
+
+impl<E> Shared<E> {
+    pub(super) fn new(hub: Arc<Hub>) -> Self {
+        Self { hub, budget: Budget::default(), shutdown_error: Mutex::new(None) }
+    }
+
+    pub(super) fn take_error(&self) -> Option<E> {
+        self.error().take()
+    }
+
+    fn error(&self) -> MutexGuard<'_, Option<E>> {
+        self.shutdown_error.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(super) struct Runner<'a, K, V, E> {
+    shared: &'a Shared<E>,
+    partition: Arc<Partition>,
+    /// `None` once the partition's lease has ended.
+    subscription: Option<Subscription<K, V>>,
+    /// Held until the roster's outputs for the latest list are carried out.
+    receipt: Option<Receipt>,
+    roster: Roster<K, V>,
+    timer: Option<(Instant, BoxFuture<'static, ()>)>,
+    leases: BTreeMap<K, Arc<TaskLease>>,
+    failing_tasks: BTreeMap<K, Streak>,
+    /// A list has arrived since the worker gained the partition.
+    has_loaded: bool,
+    failing_load: Option<Streak>,
+    duplicate_key: Option<Streak>,
+}
+
+impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
+    pub(super) fn new(
+        shared: &'a Shared<E>,
+        partition: Partition,
+        subscription: Subscription<K, V>,
+    ) -> Self {
+        shared.hub.loads.expect_tasks(partition.number());
+        Self {
+            shared,
+            roster: Roster::new(shared.hub.time_to_finish(), partition.number().unsigned_abs()),
+            partition: Arc::new(partition),
+            subscription: Some(subscription),
+            receipt: None,
+            timer: None,
+            leases: BTreeMap::new(),
+            failing_tasks: BTreeMap::new(),
+            has_loaded: false,
+            failing_load: None,
+            duplicate_key: None,
+        }
+    }
+
+    /// Completes when the partition's lease and all runs have ended. Dropping it drops all runs.
+    pub(super) async fn run<W, F>(mut self, work: W)
+    where
+        W: FnOnce(Task<K, V>) -> F + Clone,
+        F: Future<Output = Result<(), E>>,
+    {
+        let budget = &Budget::default();
+        let mut runs = FuturesUnordered::new();
+        let mut ended = pin!(self.partition.ended().fuse());
+        poll_fn(move |cx| {
+            if ended.as_mut().poll(cx).is_ready() {
+                self.close();
+            }
+            while let Poll::Ready(Some((task, outcome))) = runs.poll_next_unpin(cx) {
+                self.handle_end(Arc::as_ref(&task), outcome);
+            }
+            let spent = budget.refill() + self.poll_deliveries(cx);
+            self.poll_timer(cx);
+            self.poll_outputs(cx, |task, receipt| {
+                runs.push(run(task, work.clone(), budget, receipt));
+            });
+            if spent > 0 {
+                ready!(self.shared.budget.poll_spend(cx, spent));
+            }
+            let is_drained = self.subscription.is_none() && runs.is_empty();
+            if is_drained { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+    }
+
+    fn close(&mut self) {
+        self.subscription = None;
+        self.set_task_count(None);
+        self.roster.handle_close();
+        self.leases.values().for_each(|lease| lease.wake());
+    }
+
+    /// Applies the results of loads, and returns an estimate of the effort in polls.
+    fn poll_deliveries(&mut self, cx: &mut Context<'_>) -> usize {
+        let mut effort = 0;
+        while let Some(subscription) = &mut self.subscription
+            && let Poll::Ready(Some(Delivery { result, receipt })) =
+                subscription.poll_next_unpin(cx)
+        {
+            match result {
+                Ok(list) => {
+                    self.has_loaded = true;
+                    self.failing_load = None;
+                    self.record_duplicate(list.duplicate());
+                    self.set_task_count(Some(list.task_count()));
+                    self.roster.handle_list(self.now(), list);
+                    effort += self.leases.len();
+                }
+                Err(error) => self.record_failed_load(&error),
+            }
+            receipt.unbounded_send(self.partition.number()).ok();
+            self.receipt = Some(receipt);
+        }
+        effort
+    }
+
+    fn poll_timer(&mut self, cx: &mut Context<'_>) {
+        while let Some(due) = self.roster.poll_timeout() {
+            self.timer.take_if(|(time, _)| *time != due);
+            let sleep = || (due, self.partition.time().clone().sleep_until(due).boxed());
+            if self.timer.get_or_insert_with(sleep).1.poll_unpin(cx).is_pending() {
+                return;
+            }
+            self.roster.handle_timeout(self.now());
+        }
+        self.timer = None;
+    }
+
+    /// Carries out a limited number of outputs, and asks for another poll if there were any.
+    fn poll_outputs(
+        &mut self,
+        cx: &Context<'_>,
+        mut start: impl FnMut(Task<K, V>, Option<Receipt>),
+    ) {
+        for _ in 0..Budget::POLLS {
+            match self.roster.poll_output() {
+                Some(Output::Start(definition)) => {
+                    start(self.begin(definition), self.receipt.clone());
+                }
+                Some(Output::Stop(key, deadline)) => {
+                    self.failing_tasks.remove(&key);
+                    self.stop(&key, deadline);
+                }
+                Some(Output::Cancel(key)) => self.stop(&key, self.now()),
+                None => return self.receipt = None,
+            }
+            cx.waker().wake_by_ref();
+        }
+    }
+
+    fn begin(&mut self, definition: Arc<(K, V)>) -> Task<K, V> {
+        if let Some(streak) = self.failing_tasks.get(&definition.0) {
+            streak.restart(self.now());
+        }
+        let lease = Arc::new(TaskLease::new(Arc::clone(&self.partition)));
+        self.leases.insert(definition.0.clone(), Arc::clone(&lease));
+        Task { definition, lease }
+    }
+
+    fn stop(&self, key: &K, deadline: Instant) {
+        if let Some(lease) = self.leases.get(key) {
+            lease.stop(deadline);
+        }
+    }
+
+    fn handle_end(&mut self, (key, _): &(K, V), outcome: Outcome<E>) {
+        let hub = &self.shared.hub;
+        let (group, partition) = (hub.group.name(), self.partition.number());
+        self.leases.remove(key);
+        let streak = self.failing_tasks.remove(key);
+        let delay = self.roster.handle_end(self.now(), key).map(tracing::field::debug);
+        if let Some(error) = outcome.failure() {
+            metrics::work_failed(&hub.group);
+            tracing::warn!(target: TARGET, group, partition, ?key, error, delay, "task failed");
+            if delay.is_some() {
+                self.failing_tasks
+                    .insert(key.clone(), self.record_failure(streak, Some(key), error));
+            }
+        }
+        match outcome {
+            Outcome::Dropped => {
+                metrics::work_dropped(&hub.group);
+                tracing::warn!(target: TARGET, group, partition, ?key, "task dropped");
+            }
+            Outcome::Returned(Err(error))
+                if hub.mailbox.is_stopping() && !self.partition.is_live() =>
+            {
+                self.shared.error().get_or_insert(error);
+            }
+            _ => {}
+        }
+    }
+
+    fn record_failure(&self, streak: Option<Streak>, key: Option<&K>, error: String) -> Streak {
+        let streak = streak.unwrap_or_else(|| {
+            let task = key.map(|key| format!("{key:?}"));
+            self.shared.hub.failures.streak(self.partition.number(), task)
+        });
+        streak.fail(self.now(), error);
+        streak
+    }
+
+    /// Reports a failed load. It is no reason to move a partition that has a list, because the next owner would need a
+    /// load to start the tasks. An empty list counts too: its failures would make the whole worker look broken.
+    fn record_failed_load(&mut self, error: &str) {
+        let streak = self.failing_load.take();
+        let streak = self.record_failure(streak, None, format!("loading tasks failed: {error}"));
+        self.failing_load = Some(match (self.has_loaded, self.leases.is_empty()) {
+            (false, _) => streak,
+            (true, false) => streak.beside_running_work(),
+            (true, true) => streak.for_bad_input(),
+        });
+    }
+
+    fn record_duplicate(&mut self, key: Option<&K>) {
+        let streak = self.duplicate_key.take();
+        self.duplicate_key = key.map(|key| {
+            let error = format!("duplicate task key {key:?}, each key must be loaded once");
+            self.record_failure(streak, None, error).for_bad_input()
+        });
+    }
+
+    fn set_task_count(&self, count: Option<usize>) {
+        self.shared.hub.loads.set_task_count(self.partition.number(), count);
+    }
+
+    fn now(&self) -> Instant {
+        self.partition.time().now()
+    }
+}

@@ -1,0 +1,260 @@
+//! Decides which partitions are loaded when, as a pure state machine.
+//!
+//! A *round* loads every owned partition, normally in one call. An error does not say whether one bad row caused it or
+//! the database is down, so a round bisects a failed call only after another call has succeeded:
+//!
+//! | a call fails | next |
+//! |---|---|
+//! | as the first of its round | a *probe*: one partition, another in each round |
+//! | as the probe | the round ends, and is retried with backoff |
+//! | after a success | its halves become *suspects*, which are loaded separately until they succeed |
+//!
+//! Requested loads run between the calls of a round.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use n_and_i_core::Instant;
+
+use crate::run::backoff::Backoff;
+
+/// A round ends after this many failed calls. That is enough to find one bad partition among 16,384.
+const MAX_FAILURES: u32 = 16;
+/// A round also ends once its failed calls have taken this long, so that timeouts do not add up.
+const MAX_FAILING_TIME: Duration = Duration::from_secs(5);
+/// A prime, so that the probes visit every partition. A large one, because bad partitions may be neighbours.
+const PROBE_STRIDE: usize = 2_654_435_761;
+const NEVER: Instant = Instant::from_nanos(u64::MAX);
+
+pub(super) type Batch = BTreeSet<i32>;
+
+pub(super) struct Schedule {
+    period: Duration,
+    /// When the next round starts.
+    due: Instant,
+    round: Option<Round>,
+    /// Disjoint batches that are kept apart from the healthy partitions, the least recently tried first.
+    suspects: Vec<Batch>,
+    /// Delays the next round while no call succeeds.
+    outage_backoff: Backoff,
+    /// Delays the next round while only suspects fail.
+    suspect_backoff: Backoff,
+    probe_index: usize,
+    last_call_succeeded: bool,
+    last_call_was_requested: bool,
+}
+
+/// One call of the user's loader.
+pub(super) struct Call {
+    /// Never empty.
+    pub(super) partitions: Batch,
+    began: Instant,
+    is_requested: bool,
+}
+
+#[derive(Default)]
+struct Round {
+    /// The partitions that have neither loaded nor failed as a single suspect.
+    pending: Batch,
+    /// The partitions whose failure is reported already.
+    reported: Batch,
+    has_succeeded: bool,
+    failures: u32,
+    failing_time: Duration,
+}
+
+impl Schedule {
+    pub(super) fn new(now: Instant, period: Duration) -> Self {
+        Self {
+            period,
+            due: now.saturating_add(period),
+            round: None,
+            suspects: Vec::new(),
+            outage_backoff: Backoff::default(),
+            suspect_backoff: Backoff::default(),
+            probe_index: 0,
+            last_call_succeeded: false,
+            last_call_was_requested: false,
+        }
+    }
+
+    /// Returns when the next call is due, unless one is requested earlier.
+    pub(super) fn due(&self) -> Instant {
+        if self.round.is_some() { Instant::ORIGIN } else { self.due }
+    }
+
+    /// Returns the call to make now, if any. Report its result before you poll again.
+    ///
+    /// `requests` holds the owned partitions that each request waits for, the oldest request first.
+    pub(super) fn poll_call(
+        &mut self,
+        now: Instant,
+        owned: &Batch,
+        requests: &[&Batch],
+    ) -> Option<Call> {
+        self.retain(|partition| owned.contains(partition));
+        // Requests and the round take turns, so that neither starves the other.
+        let is_requests_turn = self.round.is_some() && !self.last_call_was_requested;
+        if self.round.is_none() && now >= self.due {
+            self.round = Some(Round { pending: owned.clone(), ..Round::default() });
+            self.due = NEVER;
+        }
+        let scheduled =
+            if is_requests_turn && !requests.is_empty() { None } else { self.next_in_round(now) };
+        let is_requested = scheduled.is_none();
+        let partitions = scheduled.or_else(|| self.next_requested(requests))?;
+        self.last_call_was_requested = is_requested;
+        Some(Call { partitions, began: now, is_requested })
+    }
+
+    /// Records a successful call. A requested call postpones the next round only if it covered all `owned` partitions.
+    pub(super) fn handle_success(&mut self, now: Instant, call: &Call, owned: &Batch) {
+        if call.partitions == *owned {
+            *self = Self::new(now, self.period);
+        }
+        self.last_call_succeeded = true;
+        self.retain(|partition| !call.partitions.contains(partition));
+        if let Some(round) = &mut self.round {
+            round.has_succeeded = true;
+            if round.pending.is_empty() {
+                self.end_round(now);
+            }
+        }
+    }
+
+    /// Records a failed call, and returns the partitions to report the failure for.
+    ///
+    /// A round reports each partition at most once. Otherwise the neighbours of a bad partition would seem to keep
+    /// failing while it is narrowed down.
+    pub(super) fn handle_failure(&mut self, now: Instant, call: &Call) -> Batch {
+        let follows_success = std::mem::take(&mut self.last_call_succeeded);
+        let Some(round) = self.round.as_mut().filter(|_| !call.is_requested) else {
+            self.retry_requested(now, &call.partitions, follows_success);
+            return call.partitions.clone();
+        };
+        round.failures += 1;
+        round.failing_time += now.saturating_duration_since(call.began);
+        let is_outage = !round.has_succeeded && (round.failures > 1 || round.pending.len() == 1);
+        let failed = if is_outage { &round.pending } else { &call.partitions };
+        let unreported = failed - &round.reported;
+        round.reported.extend(&unreported);
+        if is_outage {
+            self.end_round(now);
+        } else if round.has_succeeded {
+            if call.partitions.len() == 1 {
+                round.pending.retain(|partition| !call.partitions.contains(partition));
+            }
+            let is_over = round.pending.is_empty()
+                || round.failures >= MAX_FAILURES
+                || round.failing_time >= MAX_FAILING_TIME;
+            self.bisect(&call.partitions);
+            if is_over {
+                self.end_round(now);
+            }
+        }
+        unreported
+    }
+
+    /// Returns the round's next batch. Ends the round if it has none.
+    fn next_in_round(&mut self, now: Instant) -> Option<Batch> {
+        let round = self.round.as_ref()?;
+        let batch = if round.failures > 0 && !round.has_succeeded {
+            self.next_probe()
+        } else {
+            // The largest suspect holds up the most tasks. `max_by_key` returns the last of equals.
+            let suspects = self.suspects.iter().rev().map(|suspect| suspect & &round.pending);
+            let largest = || suspects.filter(|batch| !batch.is_empty()).max_by_key(Batch::len);
+            self.healthy_among(&round.pending).or_else(largest)
+        };
+        if batch.is_none() {
+            self.end_round(now);
+        }
+        batch
+    }
+
+    /// Picks one partition. Suspects take part, because they may be the only ones that load by now.
+    fn next_probe(&mut self) -> Option<Batch> {
+        let round = self.round.as_ref()?;
+        let has_failed_alone = round.reported.len() == 1;
+        let candidates =
+            if has_failed_alone { &(&round.pending - &round.reported) } else { &round.pending };
+        self.probe_index = (self.probe_index + PROBE_STRIDE).checked_rem(candidates.len())?;
+        candidates.iter().nth(self.probe_index).map(|&partition| Batch::from([partition]))
+    }
+
+    /// Returns a batch for the oldest request. Other requests share it, unless that would mix suspects with others.
+    fn next_requested(&self, requests: &[&Batch]) -> Option<Batch> {
+        let oldest = requests.first()?;
+        let wanted: Batch = requests.iter().copied().flatten().copied().collect();
+        if self.healthy_among(oldest).is_some() {
+            return self.healthy_among(&wanted);
+        }
+        let suspect = self.suspects.iter().find(|suspect| !suspect.is_disjoint(oldest))?;
+        Some(suspect & &wanted)
+    }
+
+    fn retry_requested(&mut self, now: Instant, partitions: &Batch, follows_success: bool) {
+        // The retry of a suspect is scheduled already.
+        let Some(partitions) = self.healthy_among(partitions) else { return };
+        // A bad partition that was just gained must not fail the next load of the others.
+        if follows_success {
+            self.suspects.push(partitions);
+        }
+        // A round that fell due during this call waits for the backoff too. Only after the first failure, or a stream
+        // of failing requests would prevent all rounds.
+        if follows_success && self.due <= now {
+            self.due = NEVER;
+        }
+        let delay = self.outage_backoff.next_delay();
+        self.start_round_within(now, delay);
+    }
+
+    /// Makes each half of a failed batch a suspect.
+    fn bisect(&mut self, failed: &Batch) {
+        self.suspects.iter_mut().for_each(|suspect| suspect.retain(|it| !failed.contains(it)));
+        let lower: Batch = failed.iter().copied().take(failed.len() / 2).collect();
+        let upper = failed - &lower;
+        self.suspects.extend([lower, upper]);
+        self.suspects.retain(|suspect| !suspect.is_empty());
+    }
+
+    fn end_round(&mut self, now: Instant) {
+        let Some(round) = self.round.take() else { return };
+        let delay = if round.failures > 0 && !round.has_succeeded {
+            self.outage_backoff.next_delay()
+        } else if self.suspects.is_empty() {
+            self.outage_backoff = Backoff::default();
+            self.suspect_backoff = Backoff::default();
+            self.period
+        } else {
+            self.outage_backoff = Backoff::default();
+            self.suspect_backoff.next_delay()
+        };
+        self.start_round_within(now, delay);
+    }
+
+    fn start_round_within(&mut self, now: Instant, delay: Duration) {
+        self.due = self.due.min(now.saturating_add(delay.min(self.period)));
+    }
+
+    /// Returns those of the partitions that are no suspects, if there are any.
+    fn healthy_among(&self, partitions: &Batch) -> Option<Batch> {
+        let mut healthy = partitions.clone();
+        for suspect in self.suspects.iter().flatten() {
+            healthy.remove(suspect);
+        }
+        (!healthy.is_empty()).then_some(healthy)
+    }
+
+    /// Removes all other partitions from the suspects and from the round.
+    fn retain(&mut self, keeps: impl Fn(&i32) -> bool) {
+        self.suspects.iter_mut().for_each(|suspect| suspect.retain(&keeps));
+        self.suspects.retain(|suspect| !suspect.is_empty());
+        if let Some(round) = &mut self.round {
+            round.pending.retain(&keeps);
+        }
+    }
+}

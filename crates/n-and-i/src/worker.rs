@@ -1,0 +1,15 @@
+//! A running worker: its driver, the user's `Peers` and `Handle`, and what they share.
+
+mod driver;
+mod handle;
+mod hub;
+mod mailbox;
+mod peers;
+mod status;
+
+pub use driver::discover;
+pub(crate) use driver::{OpenLookups, serve_gateway};
+pub use handle::{DrainError, Handle};
+pub(crate) use hub::{Hub, User};
+pub use peers::Peers;
+pub use status::{Status, WorkerState};

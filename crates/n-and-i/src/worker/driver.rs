@@ -1,0 +1,112 @@
+//! The driver connects a sans-IO state machine to the registry, the timer and the consumer.
+
+mod pairs;
+mod partitions;
+mod publisher;
+
+use std::sync::Arc;
+
+use n_and_i_core::placement::{ByCount, Diagnostic};
+
+use crate::config::{Config, Profile};
+use crate::registry::{LookupError, Registry};
+use crate::reports::Loads;
+use crate::runtime::{Runtime, Time};
+use crate::worker::hub::Hub;
+use crate::worker::peers::Peers;
+pub(crate) use partitions::serve_gateway;
+use publisher::Publisher;
+
+/// Creates a worker. Returns its stream of changes, and the driver future that renews its lease.
+///
+/// Spawn the driver, as the adapter crates' `discover` do. The worker is a member of its group as long as
+/// the driver runs. If you drop the driver, the worker stops.
+///
+/// If the worker has an [address](Config::with_address) or has [looked up an owner](crate::Handle::owner_of), the
+/// driver serves lookups for 30 seconds after the worker has stopped. It ends earlier once the `Peers` and all
+/// handles are dropped.
+///
+/// ```
+/// use std::time::Duration;
+/// use n_and_i::{Config, MemoryRegistry, Reason};
+///
+/// # struct Never;
+/// # impl n_and_i::Runtime for Never {
+/// #     fn sleep(&self, _: Duration) -> impl Future<Output = ()> + Send { std::future::pending() }
+/// # }
+/// # fn main() -> Result<(), n_and_i::ConfigError> {
+/// # let runtime = Never;
+/// # futures_lite::future::block_on(async {
+/// let config = Config::new("feed-reader", Duration::from_secs(30))?;
+/// let (mut peers, driver) = n_and_i::discover(MemoryRegistry::new(), runtime, config);
+/// # let driver = std::pin::pin!(driver);
+/// # let first = futures_lite::future::or(async { peers.next().await }, async { driver.await; None }).await;
+/// # /*
+/// spawn(driver);
+/// let first = peers.next().await;
+/// # */
+/// assert_eq!(first.and_then(|change| change.reason()), Some(Reason::Starting));
+/// # Ok(())
+/// # })
+/// # }
+/// ```
+#[doc(alias = "join")]
+pub fn discover<R: Registry, T: Runtime, S>(
+    registry: R,
+    runtime: T,
+    config: Config<S>,
+) -> (Peers<S>, impl Future<Output = ()> + Send + 'static) {
+    let runtime = Arc::new(runtime);
+    let (time, is_partitioned) = (Time::of(&runtime), config.group.partitions().is_some());
+    let core = (is_partitioned && registry.keeps_leases())
+        .then(|| n_and_i_core::partitions::Worker::unstarted(config.settings(), time.now()));
+    let loads = config.profile.balancing.map(|_| Loads::new(&config.group)).unwrap_or_default();
+    let hub = Hub::new(config.group, time, loads, core);
+    if is_partitioned && !registry.keeps_leases() {
+        // The legacy protocol records no owners.
+        hub.close_lookups(LookupError::NoView { registry: registry.kind() });
+    }
+    let (peers, lookups) = (Peers::new(&hub), OpenLookups(Arc::clone(&hub)));
+    (
+        peers,
+        drive(Parts { registry, runtime, publisher: Publisher::new(hub) }, config.profile, lookups),
+    )
+}
+
+async fn drive<R: Registry, T: Runtime>(
+    mut parts: Parts<R, T>,
+    profile: Profile,
+    lookups: OpenLookups,
+) {
+    let (kind, is_partitioned) = (parts.registry.kind(), lookups.0.group.partitions().is_some());
+    parts.publisher.set_polled(true);
+    parts.publisher.start(kind);
+    if lookups.0.lock().worker.is_some() {
+        // Boxed, so that this large future adds nothing to the size of a pairs worker.
+        Box::pin(partitions::drive(parts, profile, lookups)).await;
+    } else if !is_partitioned && !parts.registry.serves_pairs() {
+        parts.publisher.refuse_pairs(kind);
+    } else {
+        if profile.asks_for_balancing() {
+            parts.publisher.reporter().placement(&Diagnostic::SharesByCount(ByCount::NoView));
+        }
+        pairs::drive(&mut parts).await;
+    }
+    // Dropping `Publisher` notifies the consumer.
+}
+
+/// Makes lookups fail once the driver has ended, even if it was cancelled or never polled.
+pub(crate) struct OpenLookups(pub(crate) Arc<Hub>);
+
+impl Drop for OpenLookups {
+    fn drop(&mut self) {
+        self.0.close_lookups(LookupError::Stopped);
+    }
+}
+
+/// The resources that both protocols' drivers use.
+struct Parts<R, T> {
+    registry: R,
+    runtime: Arc<T>,
+    publisher: Publisher,
+}

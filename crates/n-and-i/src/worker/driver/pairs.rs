@@ -1,0 +1,324 @@
+//! The driver of the pairs protocol, on which the [legacy protocol](crate::legacy) also runs.
+
+mod event;
+mod exchange;
+
+use std::future::poll_fn;
+use std::num::NonZeroU128;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Poll;
+
+use n_and_i_core::{
+    AttemptId, Diagnostic, Failure, HandOffReply, Instant, Machine, News, Output, Rejected,
+    WorkerId,
+};
+
+use super::Parts;
+use super::publisher::{Publisher, WaitNotice};
+use crate::ownership::{Granted, Lease, Reason, Tasks};
+use crate::registry::{Registered, RegistrationError, Registry, Warning, random};
+use crate::runtime::{Runtime, first_of};
+use crate::telemetry::events::HandOffRole;
+use crate::worker::mailbox::Command;
+use event::{Event, next_event};
+use exchange::{Answer, PendingRequest, send};
+
+/// Runs the worker until it has stopped.
+#[expect(clippy::manual_async_fn, reason = "an `async fn` would keep its arguments twice")]
+pub(super) fn drive<R: Registry, T: Runtime>(
+    parts: &mut Parts<R, T>,
+) -> impl Future<Output = ()> + Send {
+    async move {
+        let hub = Arc::clone(&parts.publisher.hub);
+        let mut state = DriverState { drain_by: NEVER, ..DriverState::default() };
+        let left;
+        {
+            let (group, start) = (&hub.group, hub.time.now());
+            let mut machine = Machine::standing_by(group.timing(), start, group.standby());
+            let mut in_flight = pin!(None);
+            let (mut wake_at, mut sleep) = (Instant::ORIGIN, pin!(None));
+            loop {
+                while let Some(output) = machine.poll_output() {
+                    if let Output::ScheduleAt(time) = output {
+                        sleep.set(None);
+                        wake_at = time;
+                    } else if matches!(output, Output::Expire(_)) && machine.lease().is_some() {
+                        // A `Yield` follows, and the tasks of its share keep running.
+                    } else if state.handle_output(&mut parts.publisher, output) {
+                        in_flight.set(None);
+                    }
+                }
+                if machine.is_stopped() {
+                    break;
+                }
+                parts.publisher.log_wait_notice();
+                if let Some(lease) = machine.lease() {
+                    DriverState::renew(&mut parts.publisher, &lease);
+                } else if let Some(until) = machine.drain_until() {
+                    state.extend_drain(until);
+                }
+                {
+                    let until = state.drain_by.min(wake_at);
+                    let left = until.saturating_duration_since(hub.time.now());
+                    // The timer may have stopped during a system suspend.
+                    if sleep.is_none() || left.is_zero() {
+                        sleep.set(Some(parts.runtime.sleep(left)));
+                    }
+                }
+
+                let event = poll_fn(|cx| {
+                    parts.publisher.set_polled(true);
+                    if let Poll::Ready(command) = parts.publisher.poll_command(cx) {
+                        return Poll::Ready(Event::Command(command));
+                    }
+                    // Send only after checking for commands: a worker that is stopping must not register.
+                    if let Some(pending) = state.pending.take() {
+                        match state.identify(&mut parts.publisher, pending) {
+                            Ok(id) => {
+                                in_flight.set(Some(send(&parts.registry, &hub.group, id, pending)));
+                            }
+                            Err(error) => return Poll::Ready(Event::Answer(Err(error))),
+                        }
+                    }
+                    let event = next_event(cx, in_flight.as_mut(), sleep.as_mut());
+                    parts.publisher.set_polled(event.is_ready());
+                    event
+                });
+                let event = event.await;
+                // Read the clock after the wait, because the process may have been frozen meanwhile.
+                let now = hub.time.now();
+                match event {
+                    Event::Timeout => {
+                        sleep.set(None);
+                        machine.handle_timeout(now);
+                        if state.drain_by <= now {
+                            (state.draining, state.drain_by) = (None, NEVER);
+                            machine.handle_drained(now);
+                        }
+                    }
+                    Event::Answer(answer) => {
+                        in_flight.set(None);
+                        parts.publisher.meter.answered(now);
+                        if let Some(attempt) = machine.in_flight() {
+                            state.answer(&mut parts.publisher, &mut machine, now, attempt, answer);
+                            machine.handle_timeout(now);
+                        }
+                    }
+                    Event::Command(Command::Leave) => machine.handle_leave(now),
+                    Event::Command(Command::Drained) => {
+                        state.end_drain(now);
+                        machine.handle_drained(now);
+                    }
+                    Event::Command(Command::Stop) => machine.handle_stop(now),
+                }
+            }
+            left = machine.left();
+        }
+        if let Some((id, left)) = state.id().zip(left) {
+            parts.publisher.set_polled(false);
+            // Offer the slot to a successor. This is best effort, so a timeout or a forced stop cancels it.
+            let release = pin!(parts.registry.release(&hub.group, id, left));
+            let limit = pin!(parts.runtime.sleep(hub.group.timing().gap_length()));
+            let forced_stop = pin!(poll_fn(|cx| parts.publisher.poll_forced_stop(cx)));
+            first_of(release, pin!(first_of(limit, forced_stop))).await;
+            parts.publisher.hand_off(HandOffRole::HandedOver);
+        }
+    }
+}
+
+/// A deadline that never passes.
+const NEVER: Instant = Instant::from_nanos(u64::MAX);
+
+/// The driver's state outside the machine.
+#[derive(Default)]
+struct DriverState {
+    /// Assigned with the first request. Non-zero, so that the `Option` takes no extra space.
+    id: Option<NonZeroU128>,
+    pending: Option<PendingRequest>,
+    /// Whether the request in flight is a hand-off message.
+    is_hand_off: bool,
+    /// Whether the standby event was emitted.
+    stands_by: bool,
+    /// A bit for each kind of registry warning that was logged.
+    warned: u8,
+    /// The drain deadline during a graceful shutdown.
+    drain_by: Instant,
+    /// The lease that is draining.
+    draining: Option<Lease<()>>,
+    /// The error behind the failure that the machine is about to report.
+    error: Option<Arc<RegistrationError>>,
+}
+
+impl DriverState {
+    /// Applies one output of the machine. Returns `true` for a new request, which cancels the one in flight.
+    fn handle_output(&mut self, publisher: &mut Publisher, output: Output) -> bool {
+        let pending = match output {
+            Output::Register { not_after, .. } => PendingRequest::Register { not_after },
+            Output::HandOff { message, .. } => PendingRequest::HandOff(message),
+            Output::Yield(lease) => {
+                Self::own(publisher, &lease);
+                return false;
+            }
+            Output::Expire(reason) => {
+                self.own_nothing(publisher, reason.into());
+                return false;
+            }
+            Output::Report(diagnostic) => {
+                self.report(publisher, diagnostic);
+                return false;
+            }
+            _ => return false,
+        };
+        self.pending = Some(pending);
+        true
+    }
+
+    fn report(&mut self, publisher: &mut Publisher, diagnostic: Diagnostic) {
+        match diagnostic {
+            Diagnostic::RegistrationFailed { attempt, delay, .. } => {
+                let error = self.error.take();
+                let error = error.unwrap_or_else(|| Arc::new(RegistrationError::NoAnswer));
+                publisher.fail(error, attempt, delay);
+            }
+            Diagnostic::LeaseExpired { .. } => publisher.meter.lease_expired(),
+            Diagnostic::ClockStepped { .. } => publisher.meter.clock_stepped(),
+            Diagnostic::RegistrationCompleted { replicas, .. } => {
+                publisher.meter.succeeded(replicas);
+                publisher.hub.set_renewed(replicas);
+                publisher.update_wait_notice(WaitNotice::Due);
+            }
+            _ => {}
+        }
+        publisher.reporter().report(diagnostic);
+    }
+
+    /// Records that a request starts, and returns the worker's id, which is generated on first use.
+    fn identify(
+        &mut self,
+        publisher: &mut Publisher,
+        pending: PendingRequest,
+    ) -> Result<WorkerId, RegistrationError> {
+        self.is_hand_off = matches!(pending, PendingRequest::HandOff(_));
+        if !self.is_hand_off {
+            publisher.meter.sent(&publisher.hub.time);
+        }
+        let id = match self.id {
+            Some(id) => id,
+            None => *self.id.insert(NonZeroU128::MIN.saturating_add(random()?)),
+        };
+        Ok(WorkerId::from_u128(id.get()))
+    }
+
+    /// Returns the worker's id, or `None` before the first request.
+    fn id(&self) -> Option<WorkerId> {
+        self.id.map(|id| WorkerId::from_u128(id.get()))
+    }
+
+    /// Applies the reply to a hand-off message.
+    fn handle_hand_off(
+        &mut self,
+        publisher: &mut Publisher,
+        machine: &mut Machine,
+        now: Instant,
+        attempt: AttemptId,
+        reply: HandOffReply,
+    ) {
+        let Ok(place_of) = machine.handle_hand_off(now, attempt, reply) else { return };
+        if let Some(place_of) = place_of {
+            self.id = NonZeroU128::new(place_of.as_u128());
+            publisher.hand_off(HandOffRole::TookOver);
+        } else if matches!(reply.news, News::NoPlace { .. })
+            && machine.in_flight().is_none()
+            && !std::mem::replace(&mut self.stands_by, true)
+        {
+            publisher.hand_off(HandOffRole::StandingBy);
+        }
+    }
+
+    fn answer(
+        &mut self,
+        publisher: &mut Publisher,
+        machine: &mut Machine,
+        now: Instant,
+        attempt: AttemptId,
+        answer: Result<Answer, RegistrationError>,
+    ) {
+        let error = match answer {
+            Ok(Answer::HandOff(reply)) => {
+                return self.handle_hand_off(publisher, machine, now, attempt, reply);
+            }
+            Ok(Answer::Counted(Registered { reply, refused, warning })) => {
+                if let Some(warning) = warning {
+                    // Log each kind once.
+                    let kind = match warning {
+                        Warning::ClockSetBack { .. } => 1,
+                        Warning::TwoPrimaries => 2,
+                    };
+                    if self.warned & kind == 0 {
+                        self.warned |= kind;
+                        publisher.reporter().warn(warning);
+                    }
+                }
+                publisher.refuses(refused);
+                match machine.handle_reply(now, attempt, reply) {
+                    Err(Rejected::InvalidReply(invalid)) => invalid.into(),
+                    // The reply was accepted, or arrived after its timeout.
+                    _ => return,
+                }
+            }
+            Err(error) => error,
+        };
+        let failure = match error.failure() {
+            Failure::Unknown if publisher.hub.group.partitions().is_some() => Failure::Repeatable,
+            failure => failure,
+        };
+        if self.is_hand_off && matches!(error, RegistrationError::Configuration(_)) {
+            publisher.reporter().hand_off_failed(&error);
+        }
+        // The machine rejects the failure only after a timeout, which it reports itself.
+        let should_report = !self.is_hand_off || matches!(failure, Failure::Mismatch { .. });
+        if machine.handle_failure(now, attempt, failure).is_ok() && should_report {
+            self.error = Some(Arc::new(error));
+        }
+    }
+
+    /// Publishes a lease from the machine.
+    fn own(publisher: &mut Publisher, lease: &n_and_i_core::Lease) {
+        let group = &publisher.hub.group;
+        match Tasks::from_share(lease.share, group.partitions()) {
+            Ok(tasks) => drop(publisher.own(Granted::counted(lease, tasks, group.terms()))),
+            Err(reason) => drop(publisher.own_nothing(reason)),
+        }
+    }
+
+    fn own_nothing(&mut self, publisher: &mut Publisher, reason: Reason) {
+        let before = publisher.own_nothing(reason);
+        if reason == Reason::Stopped {
+            let drain_by = before.as_ref().map(|lease| lease.drain_window().deadline());
+            self.drain_by = drain_by.unwrap_or(Instant::ORIGIN);
+            self.draining = before;
+        }
+    }
+
+    /// Moves the drain deadline of a graceful shutdown.
+    fn extend_drain(&mut self, until: Instant) {
+        if let Some(lease) = &self.draining {
+            self.drain_by = until;
+            lease.drain_deadline().set(until);
+        }
+    }
+
+    /// Closes the drain window, because another worker may take the tasks from now on.
+    fn end_drain(&mut self, now: Instant) {
+        self.extend_drain(now);
+        (self.draining, self.drain_by) = (None, NEVER);
+    }
+
+    /// Extends the consumer's lease, or replaces it if the consumer has already seen it expire.
+    fn renew(publisher: &mut Publisher, renewed: &n_and_i_core::Lease) {
+        if !publisher.renew(renewed.ends, renewed.drain_until) {
+            Self::own(publisher, renewed);
+        }
+    }
+}

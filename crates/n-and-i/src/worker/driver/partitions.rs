@@ -1,0 +1,189 @@
+//! The driver of the partitions protocol. The core's worker decides, and this module does its I/O.
+
+mod io;
+mod leases;
+mod reports;
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use n_and_i_core::partitions::worker::{Diagnostic, Output};
+use n_and_i_core::partitions::{self, Answer};
+use n_and_i_core::{Instant, WorkerId};
+
+use super::publisher::Publisher;
+use super::{OpenLookups, Parts};
+use crate::config::Profile;
+use crate::registry::{RegistrationError, Registry, random};
+use crate::runtime::Runtime;
+use crate::worker::hub::Hub;
+use crate::worker::mailbox::Command;
+use io::{Event, Io};
+use leases::Leases;
+use reports::Reports;
+
+/// How long lookups work after the worker has stopped: the default termination grace period of Kubernetes.
+const LINGER: Duration = Duration::from_secs(30);
+
+/// Runs the worker until it has stopped, and then serves its last lookups.
+pub(super) async fn drive<R: Registry, T: Runtime>(
+    mut parts: Parts<R, T>,
+    profile: Profile,
+    lookups: OpenLookups,
+) {
+    let hub: &Hub = &lookups.0;
+    let (start, has_address) = (hub.time.now(), profile.address.is_some());
+    let id = new_id(&*parts.runtime, &mut parts.publisher).await;
+    let mut driver = Driver {
+        io: Io::new(hub, &parts.registry, &*parts.runtime),
+        publisher: &mut parts.publisher,
+        leases: Leases::new(start),
+        reports: Reports::new(hub, profile),
+        id,
+    };
+    driver.step(start, |worker| worker.start(id, start));
+    while !driver.io.state.is_stopped {
+        let event = poll_fn(|cx| driver.poll_event(cx)).await;
+        // Read the clock after the wait, because the process may have been frozen meanwhile.
+        driver.handle(hub.time.now(), event);
+    }
+    let Driver { io, reports, .. } = driver;
+    drop(reports);
+    if has_address || hub.with_worker(|worker| worker.directory().is_in_use()) == Some(true) {
+        drop(parts.publisher);
+        io.serve_lookups(Some(hub.time.now().saturating_add(LINGER))).await;
+    }
+}
+
+/// Serves the lookups of a gateway until its last clone is dropped.
+pub(crate) async fn serve_gateway(
+    registry: impl Registry,
+    runtime: &impl Runtime,
+    lookups: OpenLookups,
+) {
+    Io::new(&lookups.0, &registry, runtime).serve_lookups(None).await;
+}
+
+async fn new_id(runtime: &impl Runtime, publisher: &mut Publisher) -> WorkerId {
+    if let Some(id) = runtime.simulated_id() {
+        return id;
+    }
+    let interval = publisher.hub.group.interval();
+    loop {
+        match random() {
+            Ok(number) => return WorkerId::from_u128(number.max(1)),
+            Err(error) => publisher.fail(Arc::new(error), 1, interval),
+        }
+        runtime.sleep(interval).await;
+    }
+}
+
+struct Driver<'a, 'b, R, T> {
+    io: Io<'a, R, T>,
+    publisher: &'b mut Publisher,
+    leases: Leases,
+    reports: Reports<'a>,
+    id: WorkerId,
+}
+
+impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
+    fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Event> {
+        self.publisher.set_polled(true);
+        let mut event = self.publisher.poll_command(cx).map(Event::Command);
+        if event.is_pending() {
+            if self.io.send_pending() {
+                self.publisher.meter.sent(&self.io.hub.time);
+            }
+            event = self.io.poll_event(cx);
+        }
+        self.publisher.set_polled(event.is_ready());
+        event
+    }
+
+    fn handle(&mut self, now: Instant, event: Event) {
+        match event {
+            Event::Answer(number, answer) => self.handle_answer(now, number, answer),
+            Event::Command(Command::Leave) => self.step(now, |worker| worker.handle_leave(now)),
+            Event::Command(Command::Stop) => self.step(now, |worker| worker.handle_stop(now)),
+            other => self.step(now, |worker| other.apply(now, worker)),
+        }
+    }
+
+    fn handle_answer(
+        &mut self,
+        now: Instant,
+        number: u64,
+        answer: Result<Answer, RegistrationError>,
+    ) {
+        self.publisher.meter.answered(now);
+        let is_renewal = matches!(answer, Ok(Answer::Renewed(_)));
+        if is_renewal {
+            self.reports.sample(now);
+        }
+        match self.leases.explain(self.publisher, answer) {
+            Ok(answer) => self.step(now, |worker| worker.handle_answer(now, number, answer)),
+            Err(is_persistent) => {
+                self.step(now, |worker| worker.handle_failure(now, number, is_persistent));
+            }
+        }
+        if self.io.state.is_stopped {
+            // Everything is released, or the lease was cut short.
+            self.leases.close_windows();
+        } else if is_renewal {
+            self.reports.measure();
+        }
+    }
+
+    /// Feeds an input to the core, and carries out all that follows from it.
+    fn step(&mut self, now: Instant, input: impl FnOnce(&mut partitions::Worker)) {
+        self.leases.now = now;
+        let mut outputs = self.io.feed(input);
+        loop {
+            let mut planning = None;
+            for output in outputs {
+                match output {
+                    Output::Plan(job) => planning = Some(job),
+                    other => self.perform(other),
+                }
+            }
+            if self.io.state.is_stopped {
+                return;
+            }
+            self.publisher.log_wait_notice();
+            self.leases.renew(self.publisher, &self.io.state, || self.io.registry.may_own(self.id));
+            let ended = self.leases.take_ended_holds(self.io.hub);
+            if ended.is_empty() && planning.is_none() {
+                return;
+            }
+            let planned = planning.map(|job| job.run());
+            outputs = self.io.feed(|worker| {
+                for hold in ended {
+                    worker.end_hold(now, hold);
+                }
+                if let Some(planned) = planned {
+                    worker.handle_planned(now, planned);
+                }
+            });
+        }
+    }
+
+    fn perform(&mut self, output: Output) {
+        match output {
+            Output::Own(_) => match &self.io.state.lease {
+                Some(lease) if self.io.registry.may_own(self.id) => {
+                    self.leases.own(self.publisher, lease);
+                }
+                _ => self.leases.own_nothing(self.publisher, partitions::Reason::Rebalancing),
+            },
+            Output::Expire(reason) => self.leases.own_nothing(self.publisher, reason),
+            Output::Revoke(holds) => self.leases.revoked.extend(holds),
+            Output::Report(Diagnostic::Lease(diagnostic)) => {
+                self.leases.report(self.publisher, diagnostic);
+            }
+            Output::Report(diagnostic) => self.reports.log(&diagnostic, &mut self.io.view_error),
+            _ => {}
+        }
+    }
+}

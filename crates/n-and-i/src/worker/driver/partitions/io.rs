@@ -1,0 +1,226 @@
+//! The requests in flight and the timer of the core's worker.
+
+use std::future::poll_fn;
+use std::task::{Context, Poll};
+
+use futures_core::future::BoxFuture;
+use futures_util::FutureExt;
+use n_and_i_core::Instant;
+use n_and_i_core::partitions::worker::{Diagnostic, Output, Purpose};
+use n_and_i_core::partitions::{Answer, Lease, Request, ViewReply, Worker};
+
+use crate::registry::{LookupError, RegistrationError, Registry};
+use crate::runtime::Runtime;
+use crate::telemetry::events::Reporter;
+use crate::worker::hub::Hub;
+use crate::worker::mailbox::Command;
+
+/// A request's number, and its reply.
+type InFlight<'a, T> = (u64, BoxFuture<'a, Result<T, RegistrationError>>);
+
+pub(super) enum Event {
+    Command(Command),
+    Answer(u64, Result<Answer, RegistrationError>),
+    /// The reply to a view request, or `None` if it has failed.
+    View(u64, Option<ViewReply>),
+    /// The timer has fired, or the user's code has changed something.
+    Wake,
+}
+
+impl Event {
+    /// Feeds an event that needs no help of the driver.
+    pub(super) fn apply(self, now: Instant, worker: &mut Worker) {
+        match self {
+            Self::View(number, Some(reply)) => worker.handle_view_reply(now, number, reply),
+            Self::View(number, None) => worker.handle_view_failure(now, number),
+            Self::Wake | Self::Command(_) | Self::Answer(..) => worker.handle_timeout(now),
+        }
+    }
+}
+
+/// The core's state after its latest outputs.
+#[derive(Default)]
+pub(super) struct Snapshot {
+    pub(super) lease: Option<Lease>,
+    pub(super) leased_until: Instant,
+    pub(super) is_stopped: bool,
+}
+
+/// The cause of the failure of the view request that has ended last.
+#[derive(Default)]
+pub(super) struct ViewError(Option<(u64, Option<RegistrationError>)>);
+
+impl ViewError {
+    /// Returns why the core has reported this request as failed.
+    pub(super) fn take(&mut self, number: u64) -> RegistrationError {
+        match self.0.take_if(|(ended, _)| *ended == number) {
+            Some((_, Some(error))) => error,
+            Some((_, None)) => {
+                RegistrationError::Unknown("the reply does not fit the view request".into())
+            }
+            None => RegistrationError::NoAnswer,
+        }
+    }
+}
+
+pub(super) struct Io<'a, R, T> {
+    pub(super) hub: &'a Hub,
+    pub(super) registry: &'a R,
+    runtime: &'a T,
+    pub(super) state: Snapshot,
+    pub(super) view_error: ViewError,
+    /// A lease request waits until the commands are checked, so that a worker that is stopped at once sends nothing.
+    pending: Option<Request>,
+    lease: Option<InFlight<'a, Answer>>,
+    views: Vec<InFlight<'a, ViewReply>>,
+    wake_at: Option<Instant>,
+    timer: Option<BoxFuture<'a, ()>>,
+}
+
+impl<'a, R: Registry, T: Runtime> Io<'a, R, T> {
+    pub(super) fn new(hub: &'a Hub, registry: &'a R, runtime: &'a T) -> Self {
+        Self {
+            hub,
+            registry,
+            runtime,
+            state: Snapshot::default(),
+            view_error: ViewError::default(),
+            pending: None,
+            lease: None,
+            views: Vec::new(),
+            wake_at: None,
+            timer: None,
+        }
+    }
+
+    /// Runs `input` on the core, and starts the I/O that it asks for. Returns its other outputs.
+    pub(super) fn feed(&mut self, input: impl FnOnce(&mut Worker)) -> Vec<Output> {
+        let leased_until = self.state.leased_until;
+        let (mut outputs, wake_at, lookup_error) = self.run_locked(input);
+        if let Some((error, attempt)) =
+            lookup_error.filter(|(_, attempt)| attempt.is_power_of_two())
+        {
+            Reporter(&self.hub.group).owners_not_refreshed(&error, attempt);
+        }
+        let is_revoked = outputs.iter().any(|output| matches!(output, Output::Revoke(_)));
+        if is_revoked || self.state.leased_until < leased_until {
+            self.hub.shortened.notify(usize::MAX);
+        }
+        outputs = outputs.into_iter().filter_map(|output| self.perform(output)).collect();
+        self.schedule(wake_at);
+        outputs
+    }
+
+    /// Also returns the next deadline, and the error of a refresh that has failed.
+    fn run_locked(
+        &mut self,
+        input: impl FnOnce(&mut Worker),
+    ) -> (Vec<Output>, Option<Instant>, Option<(LookupError, u32)>) {
+        let mut state = self.hub.lock();
+        let worker = state.worker.as_deref_mut().expect("the group has a lease table");
+        input(worker);
+        let outputs: Vec<_> = std::iter::from_fn(|| worker.poll_output()).collect();
+        let (machine, wake_at) = (worker.machine(), worker.poll_timeout());
+        self.state = Snapshot {
+            lease: machine.lease(),
+            leased_until: machine.leased_until(),
+            is_stopped: machine.is_stopped(),
+        };
+        let abandoned: Vec<_> =
+            self.views.extract_if(.., |(number, _)| !worker.awaits_view(*number)).collect();
+        let failure = outputs.iter().find_map(|output| match *output {
+            Output::Report(Diagnostic::ViewFailed {
+                number,
+                purpose: Purpose::Lookup,
+                attempt,
+            }) => Some((LookupError::from(self.view_error.take(number)), attempt)),
+            _ => None,
+        });
+        // A caller that sees the refresh end must see its result.
+        let has_ended = outputs.iter().any(|output| matches!(output, Output::OwnersRefreshed));
+        let error = failure.as_ref().map(|(error, _)| error.clone());
+        let replaced = has_ended.then(|| std::mem::replace(&mut state.lookups.error, error));
+        drop(state);
+        // These destructors are foreign code.
+        drop((abandoned, replaced));
+        (outputs, wake_at, failure)
+    }
+
+    fn perform(&mut self, output: Output) -> Option<Output> {
+        match output {
+            Output::Ask(request) => (self.lease, self.pending) = (None, Some(request)),
+            Output::AskView { number, request } => {
+                let (registry, group) = (self.registry, &self.hub.group);
+                // The lease goes first, so the call waits for the first poll.
+                self.views
+                    .push((number, async move { registry.view(group, request).await }.boxed()));
+            }
+            Output::OwnersRefreshed => _ = self.hub.refreshed.notify(usize::MAX),
+            Output::ScheduleAt(_) => {}
+            other => return Some(other),
+        }
+        None
+    }
+
+    fn schedule(&mut self, wake_at: Option<Instant>) {
+        // The timer may have stopped during a system suspend.
+        let is_overdue = wake_at.is_some_and(|time| time <= self.hub.time.now());
+        if std::mem::replace(&mut self.wake_at, wake_at) != wake_at || is_overdue {
+            self.timer = None;
+        }
+    }
+
+    /// Sends the lease request that the core has asked for. Returns whether there was one.
+    pub(super) fn send_pending(&mut self) -> bool {
+        let Some(request) = self.pending.take() else { return false };
+        self.lease = Some((request.number, self.registry.lease(&self.hub.group, request).boxed()));
+        true
+    }
+
+    pub(super) fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Event> {
+        if let Some((number, request)) = &mut self.lease
+            && let Poll::Ready(answer) = request.poll_unpin(cx)
+        {
+            let event = Event::Answer(*number, answer);
+            self.lease = None;
+            return Poll::Ready(event);
+        }
+        if let Some(event) = self.poll_views(cx) {
+            return Poll::Ready(event);
+        }
+        if self.hub.mailbox.poll_news(cx).is_ready() {
+            return Poll::Ready(Event::Wake);
+        }
+        let Some(wake_at) = self.wake_at else { return Poll::Pending };
+        let sleep =
+            || self.runtime.sleep(wake_at.saturating_duration_since(self.hub.time.now())).boxed();
+        let polled = self.timer.get_or_insert_with(sleep).poll_unpin(cx);
+        self.timer.take_if(|_| polled.is_ready());
+        polled.map(|()| Event::Wake)
+    }
+
+    fn poll_views(&mut self, cx: &mut Context<'_>) -> Option<Event> {
+        let (index, result) =
+            self.views.iter_mut().enumerate().find_map(|(index, (_, request))| {
+                let Poll::Ready(result) = request.poll_unpin(cx) else { return None };
+                Some((index, result))
+            })?;
+        let (number, _) = self.views.remove(index);
+        let (reply, error) =
+            result.map_or_else(|error| (None, Some(error)), |reply| (Some(reply), None));
+        self.view_error = ViewError(Some((number, error)));
+        Some(Event::View(number, reply))
+    }
+
+    /// Serves the lookups of a stopped worker or a gateway, until the deadline or until nobody is left to ask.
+    pub(super) async fn serve_lookups(mut self, deadline: Option<Instant>) {
+        (self.pending, self.lease) = (None, None);
+        let mut event = Event::Wake;
+        while self.hub.has_users() && deadline.is_none_or(|it| self.hub.time.now() < it) {
+            let now = self.hub.time.now();
+            self.feed(|worker| event.apply(now, worker));
+            self.schedule(self.wake_at.into_iter().chain(deadline).min());
+            event = poll_fn(|cx| self.poll_event(cx)).await;
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! Translates between the core's lease and the consumer's: answers, leases, drain windows and diagnostics.
+
+use std::mem;
+use std::sync::Arc;
+use std::time::Duration;
+
+use n_and_i_core::Instant;
+use n_and_i_core::partitions::worker::Hold;
+use n_and_i_core::partitions::{self, Answer, Diagnostic};
+
+use super::io::Snapshot;
+use crate::config::{Group, Refused, Terms};
+use crate::ownership::{Ended, Granted, Lease, Reason, Tasks};
+use crate::registry::RegistrationError;
+use crate::telemetry::events::HandOffRole;
+use crate::worker::driver::publisher::{Publisher, WaitNotice};
+use crate::worker::hub::Hub;
+
+#[derive(Default)]
+pub(super) struct Leases {
+    /// The time of the latest event.
+    pub(super) now: Instant,
+    /// The error behind the failure that the core is about to report.
+    error: Option<RegistrationError>,
+    /// Whether the latest reply was `NewEra`. Two in a row count as an error.
+    saw_new_era: bool,
+    /// Superseded leases that are still draining, each with the time at which its drain timeout expires.
+    draining: Vec<(Lease<()>, Instant)>,
+    /// The holds of the changes that the consumer has not acknowledged.
+    pub(super) revoked: Vec<Hold>,
+}
+
+impl Leases {
+    pub(super) fn new(now: Instant) -> Self {
+        Self { now, ..Self::default() }
+    }
+
+    /// Keeps the error that the core may report as a failure. Returns the answer, or whether the error is persistent.
+    pub(super) fn explain(
+        &mut self,
+        publisher: &mut Publisher,
+        answer: Result<Answer, RegistrationError>,
+    ) -> Result<Answer, bool> {
+        let group = &publisher.hub.group;
+        let terms = group.terms().into();
+        let answer = answer.map_err(|error| {
+            matches!(self.error.insert(error), RegistrationError::Configuration(_))
+        })?;
+        let is_repeated = mem::replace(&mut self.saw_new_era, false);
+        match &answer {
+            Answer::Renewed(renewed) => {
+                let refused = renewed
+                    .refused
+                    .map(|(workers, terms)| Refused { workers, terms: public_terms(terms) });
+                publisher.refuses(refused);
+            }
+            Answer::Occupied { is_older: true, .. } => self.error = Some(RegistrationError::Older),
+            Answer::Occupied { terms, .. } => self.error = Some(mismatch(group, *terms)),
+            Answer::Stale => {
+                let reason = "a newer request of this worker was answered before";
+                self.error = Some(RegistrationError::NotExecuted(reason.into()));
+            }
+            Answer::NewEra { .. } => {
+                self.saw_new_era = true;
+                let reason = "the registry has lost its data again before it answered; see that it keeps them, and that all \
+                              requests reach the same one";
+                self.error = is_repeated.then(|| RegistrationError::NotExecuted(reason.into()));
+            }
+            _ => {}
+        }
+        if let Err(error) = answer.check(terms) {
+            self.error = Some(RegistrationError::Unknown(error.into()));
+        }
+        Ok(answer)
+    }
+
+    pub(super) fn own(&mut self, publisher: &mut Publisher, lease: &partitions::Lease) {
+        let group = &publisher.hub.group;
+        let by = self.now.saturating_add(publisher.hub.time_to_finish());
+        let granted = Granted {
+            tasks: Tasks::partitions(&lease.partitions, group.partitions().unwrap_or_default()),
+            token: lease.token,
+            ends: lease.ends,
+            drain_until: lease.drain_until,
+        };
+        if let Some(Ended::Extended(lease) | Ended::Lost(lease)) = publisher.own(granted) {
+            self.draining.push((lease, by));
+        }
+    }
+
+    /// Copies the core's deadlines to the consumer's leases. Replaces a lease that the consumer has seen
+    /// expire.
+    pub(super) fn renew(
+        &mut self,
+        publisher: &mut Publisher,
+        core: &Snapshot,
+        may_own: impl Fn() -> bool,
+    ) {
+        if let Some(lease) = &core.lease
+            && (publisher.owns_nothing() || !publisher.renew(lease.ends, lease.drain_until))
+            && may_own()
+        {
+            self.own(publisher, lease);
+        }
+        self.set_drain_deadlines(core.leased_until);
+    }
+
+    pub(super) fn own_nothing(&mut self, publisher: &mut Publisher, reason: partitions::Reason) {
+        let by = self.now.saturating_add(match reason {
+            partitions::Reason::Stopped => publisher.hub.group.time_to_finish(),
+            _ => publisher.hub.time_to_finish(),
+        });
+        let reason = match reason {
+            partitions::Reason::Starting => Reason::Starting,
+            partitions::Reason::NoPartition => Reason::NoPartition,
+            partitions::Reason::Expired => Reason::Expired,
+            partitions::Reason::Stopped => Reason::Stopped,
+            _ => Reason::Rebalancing,
+        };
+        self.draining.extend(publisher.own_nothing(reason).map(|lease| (lease, by)));
+    }
+
+    /// Returns the holds of revocations that no longer wait for the consumer.
+    ///
+    /// With partition tasks, each task keeps the hold on its partition. Any other consumer keeps them all, until it
+    /// acknowledges the change or its drain windows close.
+    pub(super) fn take_ended_holds(&mut self, hub: &Hub) -> Vec<Hold> {
+        if self.revoked.is_empty() && self.draining.is_empty() {
+            return Vec::new();
+        }
+        let has_tasks = hub.give_to_tasks(&mut self.revoked);
+        if !has_tasks && hub.mailbox.has_drained() {
+            self.close_windows();
+        }
+        if has_tasks || self.draining.is_empty() {
+            mem::take(&mut self.revoked)
+        } else {
+            Vec::new()
+        }
+    }
+
+    pub(super) fn close_windows(&mut self) {
+        self.set_drain_deadlines(self.now);
+        self.draining.clear();
+    }
+
+    /// Moves every open drain window's deadline to `until`, capped by its drain timeout.
+    fn set_drain_deadlines(&mut self, until: Instant) {
+        let now = self.now;
+        // Never reopen a closed window: another worker may have owned the tasks meanwhile.
+        self.draining.retain(|(lease, _)| now < lease.drain_window().deadline());
+        for (lease, by) in &self.draining {
+            lease.drain_deadline().set(until.max(now).min(*by));
+        }
+    }
+
+    pub(super) fn report(&mut self, publisher: &mut Publisher, diagnostic: Diagnostic) {
+        match diagnostic {
+            Diagnostic::Renewed { members } => {
+                publisher.hub.set_renewed(Some(members));
+                publisher.update_wait_notice(WaitNotice::Due);
+                publisher.meter.succeeded(Some(members));
+                publisher.reporter().renewed(members);
+            }
+            Diagnostic::StandsBy => {
+                publisher.update_wait_notice(WaitNotice::Logged);
+                publisher.hand_off(HandOffRole::StandingBy);
+            }
+            Diagnostic::TookOver => publisher.hand_off(HandOffRole::TookOver),
+            Diagnostic::HandedOver => publisher.hand_off(HandOffRole::HandedOver),
+            Diagnostic::NewEra => {
+                publisher.update_wait_notice(WaitNotice::AwaitingReply);
+                publisher.reporter().data_lost();
+            }
+            Diagnostic::LeaseExpired { after } => {
+                publisher.meter.lease_expired();
+                publisher.reporter().lease_expired(after);
+                // The same input may bring a new lease on the same partitions. It must not revive this one.
+                self.own_nothing(publisher, partitions::Reason::Expired);
+            }
+            Diagnostic::Failed { attempt, delay } => {
+                let error = self.error.take().unwrap_or(RegistrationError::NoAnswer);
+                publisher.fail(Arc::new(error), attempt, delay);
+            }
+            _ => {}
+        }
+    }
+}
+
+fn public_terms(terms: partitions::Terms) -> Terms {
+    let interval = Duration::from_millis(terms.interval_millis.into());
+    Terms::new(interval, i32::try_from(terms.partitions).ok().filter(|&count| count > 0))
+}
+
+fn mismatch(group: &Group, theirs: partitions::Terms) -> RegistrationError {
+    RegistrationError::Mismatch { own: group.terms(), group: public_terms(theirs) }
+}

@@ -1,0 +1,79 @@
+//! Takes the samples for placement, and logs and measures what the core reports beside its lease.
+
+use n_and_i_core::Instant;
+use n_and_i_core::partitions::worker::{Diagnostic, DrainStep, Purpose};
+use n_and_i_core::placement;
+
+use super::io::ViewError;
+use crate::config::Profile;
+use crate::reports::Sampler;
+use crate::telemetry::events::Reporter;
+use crate::telemetry::metrics::PlacementMeter;
+use crate::worker::hub::Hub;
+
+pub(super) struct Reports<'a> {
+    hub: &'a Hub,
+    profile: Profile,
+    sampler: Sampler,
+    meter: Option<PlacementMeter>,
+}
+
+impl<'a> Reports<'a> {
+    pub(super) fn new(hub: &'a Hub, profile: Profile) -> Self {
+        let meter = profile.balancing.map(|_| PlacementMeter::new(&hub.group));
+        Self { hub, profile, sampler: Sampler::default(), meter }
+    }
+
+    /// Passes the recorded loads and failures to the core, if a sample is due.
+    pub(super) fn sample(&mut self, now: Instant) {
+        let hub = self.hub;
+        let has_content = self.profile.balancing.is_some() || hub.failures.were_recorded();
+        if has_content && hub.with_worker(|worker| worker.placer().wants_sample(now)) == Some(true)
+        {
+            let sample = self.sampler.take(now, &hub.partitions(), &hub.loads, &hub.failures);
+            hub.with_worker(|worker| sample.feed(now, worker.placer()));
+        }
+    }
+
+    pub(super) fn measure(&mut self) {
+        if let Some(meter) = &mut self.meter
+            && let Some(readings) =
+                self.hub.with_worker(|worker| PlacementMeter::read(worker.placer()))
+        {
+            meter.update(&readings);
+        }
+    }
+
+    pub(super) fn log(&self, diagnostic: &Diagnostic, error: &mut ViewError) {
+        let reporter = Reporter(&self.hub.group);
+        match *diagnostic {
+            Diagnostic::Placement(ref diagnostic) => self.log_placement(diagnostic),
+            Diagnostic::Drain(DrainStep::Started) => reporter.drain("started"),
+            Diagnostic::Drain(DrainStep::Completed) => reporter.drain("completed"),
+            Diagnostic::Drain(DrainStep::Resumed) => reporter.drain("resumed"),
+            Diagnostic::Drain(DrainStep::Cancelled) => reporter.drain_cancelled(),
+            Diagnostic::ViewFailed { number, purpose, attempt } if attempt.is_power_of_two() => {
+                if purpose == Purpose::Address {
+                    reporter.address_not_published(&error.take(number), attempt);
+                } else if purpose == Purpose::Placement && self.profile.asks_for_balancing() {
+                    reporter.placement_failed(&error.take(number), attempt);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn log_placement(&self, diagnostic: &placement::Diagnostic) {
+        if let (placement::Diagnostic::Assigned { partitions, cause }, Some(meter)) =
+            (diagnostic, &self.meter)
+        {
+            meter.assigned(partitions, *cause);
+        }
+        // A singleton balances without being asked to, so it does not complain if it cannot.
+        if self.profile.asks_for_balancing()
+            || !matches!(diagnostic, placement::Diagnostic::SharesByCount(_))
+        {
+            Reporter(&self.hub.group).placement(diagnostic);
+        }
+    }
+}

@@ -1,0 +1,244 @@
+//! The protocol-independent half of the driver, which publishes leases, events and metrics.
+
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use n_and_i_core::Instant;
+
+use crate::config::Refused;
+use crate::ownership::StopReason;
+use crate::ownership::{Change, Ended, Granted, Lease, Reason};
+use crate::registry::RegistrationError;
+use crate::telemetry::events::{HandOffRole, Reporter};
+use crate::telemetry::metrics::Meter;
+use crate::worker::hub::Hub;
+use crate::worker::mailbox::{Command, Signal};
+
+/// A worker's current lease and telemetry. Dropping it ends the consumer's stream, even if the driver was
+/// cancelled or never polled.
+pub(super) struct Publisher {
+    pub(super) hub: Arc<Hub>,
+    signals: Vec<Signal>,
+    /// The latest report of rejected workers, to suppress duplicates.
+    refused: Option<Refused>,
+    /// The latest command that the driver has handled.
+    last_command: Option<Command>,
+    lease: Option<Lease<()>>,
+    /// The idle reason that was published last.
+    idle: Option<Reason>,
+    started: bool,
+    wait_notice: WaitNotice,
+    /// Whether the driver is being polled, in which case a panic comes from the driver.
+    is_polled: bool,
+    pub(super) meter: Meter,
+}
+
+/// The state of the event `waits for tasks`, which is logged once at startup and once after each data loss.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum WaitNotice {
+    /// The registry has not replied yet.
+    AwaitingReply,
+    /// Log the event unless the latest reply grants a lease.
+    Due,
+    Logged,
+}
+
+impl Publisher {
+    pub(super) fn new(hub: Arc<Hub>) -> Self {
+        Self {
+            meter: Meter::new(&hub.group),
+            hub,
+            signals: Vec::new(),
+            refused: None,
+            last_command: None,
+            lease: None,
+            idle: None,
+            started: false,
+            wait_notice: WaitNotice::AwaitingReply,
+            is_polled: false,
+        }
+    }
+
+    pub(super) fn start(&mut self, kind: &str) {
+        self.started = true;
+        self.meter.started();
+        self.reporter().started(kind);
+        self.own_nothing(Reason::Starting);
+    }
+
+    /// Records why the worker ends at once: a registry of this kind serves no pairs, so no retry could succeed.
+    pub(super) fn refuse_pairs(&mut self, kind: &str) {
+        let text = format!(
+            "the registry {kind:?} does not serve pairs: write Config::new(name, interval)?.with_partitions(251)?"
+        );
+        let error = RegistrationError::Configuration(text.into());
+        self.meter.failed(&error);
+        self.reporter().cannot_start(&error);
+        self.hub.set_error(Arc::new(error));
+    }
+
+    /// Advances the notice. Once it is logged, only `AwaitingReply` resets it.
+    pub(super) fn update_wait_notice(&mut self, wait_notice: WaitNotice) {
+        if self.wait_notice != WaitNotice::Logged || wait_notice == WaitNotice::AwaitingReply {
+            self.wait_notice = wait_notice;
+        }
+    }
+
+    /// Logs the notice if it is due. Call this after handling all outputs of the machine.
+    pub(super) fn log_wait_notice(&mut self) {
+        if self.wait_notice == WaitNotice::Due {
+            self.wait_notice = WaitNotice::Logged;
+            if self.owns_nothing() {
+                self.reporter().waits();
+            }
+        }
+    }
+
+    /// Distinguishes a panic in the driver from a panic elsewhere that drops the driver while unwinding.
+    pub(super) fn set_polled(&mut self, is_polled: bool) {
+        self.is_polled = is_polled;
+    }
+
+    pub(super) fn reporter(&self) -> Reporter<'_> {
+        Reporter(&self.hub.group)
+    }
+
+    /// Polls for a command from the consumer or a shutdown signal. A second signal forces the stop.
+    pub(super) fn poll_command(&mut self, cx: &mut Context<'_>) -> Poll<Command> {
+        loop {
+            let command = self.hub.mailbox.poll_command(
+                cx,
+                &mut self.signals,
+                self.last_command,
+                self.lease.is_none(),
+            );
+            if let Poll::Ready(command) = command {
+                self.last_command = Some(command);
+                return Poll::Ready(command);
+            }
+            let mut signals = self.signals.iter_mut();
+            let Some(done) = signals.position(|signal| signal.as_mut().poll(cx).is_ready()) else {
+                return Poll::Pending;
+            };
+            drop(self.signals.swap_remove(done));
+            self.hub.mailbox.request_stop(StopReason::Stopped);
+        }
+    }
+
+    /// Polls for [`Command::Stop`], and discards other commands.
+    pub(super) fn poll_forced_stop(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        while ready!(self.poll_command(cx)) != Command::Stop {}
+        Poll::Ready(())
+    }
+
+    pub(super) fn hand_off(&mut self, role: HandOffRole) {
+        self.meter.handed_off(role);
+        self.reporter().handed_off(role);
+    }
+
+    /// Reports workers that the registry rejects, unless the report is a duplicate.
+    pub(super) fn refuses(&mut self, refused: Option<Refused>) {
+        if let Some(latest) = refused.filter(|_| refused != self.refused) {
+            self.refused = refused;
+            self.meter.refuses(&latest);
+            self.reporter().refuses(&latest);
+        }
+    }
+
+    /// Records a failed request that will be retried after `delay`.
+    pub(super) fn fail(&mut self, error: Arc<RegistrationError>, attempt: u32, delay: Duration) {
+        self.meter.failed(&error);
+        // The partitions protocol retries quickly, so log a repeated error only at attempts 1, 2, 4, 8 and so
+        // on.
+        let should_report = self.hub.group.partitions().is_none()
+            || attempt.is_power_of_two()
+            || self.hub.error().is_none_or(|last| last.to_string() != error.to_string());
+        if should_report {
+            self.reporter().failed(&error, attempt, delay);
+        }
+        self.hub.set_error(error);
+    }
+
+    /// Publishes a grant. Returns the previous lease if the grant supersedes it.
+    pub(super) fn own(&mut self, granted: Granted) -> Option<Ended> {
+        let tasks = &granted.tasks;
+        let before = self.lease.take_if(|lease| !lease.tasks().is_same(tasks) || !lease.is_live());
+        if self.lease.is_some() {
+            return None; // The current lease continues.
+        }
+        // A lease that was observed as expired is replaced even if the tasks are the same.
+        let ended = before.map(|lease| {
+            if lease.tasks().is_subset_of(tasks) {
+                Ended::Extended(lease)
+            } else {
+                Ended::Lost(lease)
+            }
+        });
+        let lease = Lease::new(granted, ended.as_ref(), self.hub.time.clone());
+        self.publish_change(Ok(lease.clone()), ended.as_ref());
+        self.lease = Some(lease);
+        ended
+    }
+
+    /// Makes the worker idle. Returns the previous lease, if any.
+    pub(super) fn own_nothing(&mut self, reason: Reason) -> Option<Lease<()>> {
+        let before = self.lease.take();
+        // Notify an idle consumer again only of a new, persistent reason.
+        let is_persistent = matches!(reason, Reason::Starting | Reason::NoPartition);
+        if before.is_some() || (is_persistent && self.idle != Some(reason)) {
+            self.idle = Some(reason);
+            self.publish_change(Err(reason), before.clone().map(Ended::Lost).as_ref());
+        } else {
+            self.hub.apply_ownership(Err(reason));
+        }
+        before
+    }
+
+    /// Revokes the `ended` lease, and sends the new assignment to the consumer.
+    fn publish_change(&mut self, owned: Result<Lease<()>, Reason>, ended: Option<&Ended>) {
+        self.meter.changed(owned.as_ref().map_err(|&reason| reason));
+        let before = ended.map(Ended::lease);
+        self.reporter().changed(before, owned.as_ref().map_err(|&reason| reason));
+        let drain = match ended {
+            Some(Ended::Lost(lost)) => Some(Box::new(lost.drain_window())),
+            _ => None,
+        };
+        self.hub.apply_ownership(owned.as_ref().map_err(|&reason| reason));
+        if let Some(over) = before {
+            over.revoke();
+            self.reporter().released(over);
+        }
+        if let Ok(lease) = &owned {
+            self.reporter().granted(lease);
+        }
+        self.hub.mailbox.post(Change { owned, drain });
+    }
+
+    pub(super) fn owns_nothing(&self) -> bool {
+        self.lease.is_none()
+    }
+
+    /// Extends the current lease. Returns `false` if the consumer has already seen it expire.
+    pub(super) fn renew(&mut self, ends: Instant, drain_until: Instant) -> bool {
+        let Some(lease) = &self.lease else { return true };
+        self.meter.renewed(ends);
+        lease.renew(ends, drain_until)
+    }
+}
+
+impl Drop for Publisher {
+    fn drop(&mut self) {
+        if self.lease.is_some() {
+            // The driver was cancelled while it held a lease.
+            self.own_nothing(Reason::Stopped);
+        }
+        let panicked = self.is_polled && std::thread::panicking();
+        let end = self.hub.mailbox.close(panicked);
+        self.hub.apply_ownership(Err(Reason::Stopped));
+        if panicked || self.started {
+            self.meter.stopped(end);
+            self.reporter().stopped(end);
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! Controls a worker from outside its consumer loop.
+
+use std::fmt::Display;
+use std::sync::Arc;
+
+use n_and_i_core::partitions::{Worker, worker};
+
+use super::status::Status;
+use crate::ownership::StopReason;
+use crate::registry::RegistrationError;
+use crate::reports::{FailureReport, Load};
+use crate::worker::hub::User;
+
+/// A handle that stops a worker, reads its status or looks up owners, from any thread. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Handle {
+    pub(crate) hub: User,
+}
+
+impl Handle {
+    /// Starts a graceful shutdown and returns at once. The stream ends when the worker has stopped.
+    ///
+    /// The worker hands its tasks over to a standby, if there is one, and may keep them for up to half an
+    /// interval to do so. A second call stops the worker immediately.
+    #[doc(alias = "shutdown")]
+    pub fn stop(&self) {
+        self.hub.mailbox.request_stop(StopReason::Stopped);
+    }
+
+    /// Returns the error of the latest request, or `None` if it succeeded or none has completed yet.
+    ///
+    /// The worker retries failed requests. The exception is a pairs configuration on a registry that [serves
+    /// no pairs](crate::Registry::serves_pairs): the stream ends, and the error stays here.
+    pub fn last_error(&self) -> Option<Arc<RegistrationError>> {
+        self.hub.error()
+    }
+
+    /// Returns the worker's health, without a request to the registry.
+    #[doc(alias = "health")]
+    pub fn status(&self) -> Status {
+        Status::of(&self.hub)
+    }
+
+    /// Adds to the load of one of this worker's partitions, like [`Partition::record_load`](crate::Partition::record_load).
+    /// Use it with [`run`](crate::Peers::run) or your own loop.
+    pub fn record_load(&self, partition: i32, load: impl Load) {
+        self.hub.loads.record(partition, load);
+    }
+
+    /// Reports a failure of work that you retry yourself. [`run_each`](crate::Peers::run_each) and
+    /// [`run_tasks`](crate::Peers::run_tasks) report the errors that their work returns.
+    ///
+    /// Repeated failures show in `n-and-i inspect`. With [load balancing](crate::Config::with_load_balancing), they
+    /// move the partition to another worker.
+    pub fn record_failure(&self, partition: i32, error: impl Display) -> FailureReport {
+        let streak = self.hub.failures.streak(partition, None);
+        let report = FailureReport::new(streak, self.hub.time.clone());
+        report.failed_again(error);
+        report
+    }
+
+    /// Moves all partitions of this worker to the others, and takes no more until [`resume`](Handle::resume). Work
+    /// drains as in a rebalance, and the worker keeps running.
+    ///
+    /// Returns at once. The [status](Handle::status) becomes [`Drained`](crate::WorkerState::Drained) when all work
+    /// has ended.
+    ///
+    /// # Errors
+    /// See [`DrainError`]. The check for the last worker uses the latest renewal. If the drain shows that no
+    /// member is left, as when all drain at once, the worker resumes and logs a warning. A worker that has just
+    /// crashed still counts as a member.
+    #[doc(alias = "cordon")]
+    pub fn drain(&self) -> Result<(), DrainError> {
+        self.request_drain(false)
+    }
+
+    /// Like [`drain`](Handle::drain), but also drains the last worker, which pauses all work of the group.
+    ///
+    /// # Errors
+    /// If the group has no lease table, or the worker is stopping.
+    pub fn force_drain(&self) -> Result<(), DrainError> {
+        self.request_drain(true)
+    }
+
+    /// Ends a drain, whether a handle or `n-and-i drain` started it. Does nothing if there is none.
+    #[doc(alias = "uncordon")]
+    pub fn resume(&self) {
+        self.hub.with_worker(Worker::request_resume);
+        self.hub.mailbox.notify_driver();
+    }
+
+    fn request_drain(&self, is_forced: bool) -> Result<(), DrainError> {
+        if self.hub.mailbox.is_stopping() {
+            return Err(DrainError::Stopped);
+        }
+        let result = self.hub.with_worker(|worker| worker.request_drain(is_forced));
+        self.hub.mailbox.notify_driver();
+        result.ok_or(DrainError::Unsupported)?.map_err(|error| match error {
+            worker::DrainError::LastWorker => DrainError::LastWorker,
+            _ => DrainError::Stopped,
+        })
+    }
+}
+
+/// Why a worker was not drained. Nothing has changed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum DrainError {
+    /// No other member could take the partitions.
+    #[error(
+        "this is the group's last worker: start another, or use `force_drain` to pause all work"
+    )]
+    LastWorker,
+    /// The group shares by pairs, or its registry keeps no leases.
+    #[error(
+        "the group has no lease table, must share by partitions on a registry that keeps leases"
+    )]
+    Unsupported,
+    /// The worker is stopping or has stopped.
+    #[error("the worker is stopping or has stopped")]
+    Stopped,
+}

@@ -1,0 +1,197 @@
+//! What a worker's driver shares with the user's code.
+
+mod lookups;
+mod tasks;
+
+use std::fmt;
+use std::ops::Deref;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use event_listener::Event;
+use n_and_i_core::Instant;
+use n_and_i_core::partitions::Worker;
+
+use crate::config::Group;
+use crate::ownership::{Reason, Running};
+use crate::registry::RegistrationError;
+use crate::reports::{Failures, Loads};
+use crate::runtime::{Time, WorkerClock};
+use crate::worker::mailbox::Mailbox;
+use lookups::Lookups;
+
+type Lease = crate::ownership::Lease<()>;
+
+/// The core's [`Worker`] behind a lock, with the clock and the wake-ups. It decides nothing.
+pub(crate) struct Hub {
+    pub(crate) group: Group,
+    pub(crate) time: Time,
+    pub(crate) loads: Loads,
+    pub(crate) failures: Failures,
+    pub(crate) mailbox: Mailbox,
+    /// Notified when a refresh of the cached owners has ended.
+    pub(crate) refreshed: Event,
+    /// Notified when the deadline of a hold may have moved earlier.
+    pub(crate) shortened: Event,
+    /// Whether user code reads the stream directly, and so might never acknowledge a drain.
+    is_manual_loop: AtomicBool,
+    users: AtomicUsize,
+    state: Mutex<State>,
+}
+
+/// One lock covers the lease and its holds, so that no work starts after a revocation. Wakers, logging and planning run
+/// outside it.
+#[derive(Default)]
+pub(crate) struct State {
+    /// `None` unless the group has a lease table.
+    pub(crate) worker: Option<Box<Worker>>,
+    /// The current lease, even if the consumer has not read it yet.
+    pub(crate) lease: Option<Lease>,
+    /// Set if the consumer is `run_each`.
+    running: Option<Running>,
+    pub(crate) lookups: Lookups,
+    /// The time of the latest renewal, and the group's size then.
+    pub(crate) renewal: Option<(Instant, Option<u32>)>,
+    /// The error of the latest request, if it failed.
+    pub(crate) error: Option<Arc<RegistrationError>>,
+}
+
+impl Hub {
+    pub(crate) fn new(
+        mut group: Group,
+        time: Time,
+        loads: Loads,
+        worker: Option<Worker>,
+    ) -> Arc<Self> {
+        group.clock = WorkerClock::of(&time);
+        Arc::new(Self {
+            group,
+            time,
+            loads,
+            failures: Failures::default(),
+            mailbox: Mailbox::default(),
+            refreshed: Event::new(),
+            shortened: Event::new(),
+            is_manual_loop: AtomicBool::new(false),
+            users: AtomicUsize::new(0),
+            state: Mutex::new(State { worker: worker.map(Box::new), ..State::default() }),
+        })
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
+        // Only a bug can poison it, and the worker's lease then expires by itself.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Runs `access` on the core's worker, if the group has a lease table.
+    pub(crate) fn with_worker<T>(&self, access: impl FnOnce(&mut Worker) -> T) -> Option<T> {
+        self.lock().worker.as_deref_mut().map(access)
+    }
+
+    /// Applies the new assignment to permits and partition tasks. Call this before revoking the previous lease, so
+    /// that retained partitions see no interruption.
+    pub(crate) fn apply_ownership(&self, owned: Result<&Lease, Reason>) {
+        let mut state = self.lock();
+        state.lease = owned.ok().cloned();
+        let lives = state.running.as_ref().map(Running::lives);
+        drop(state);
+        for life in lives.unwrap_or_default() {
+            life.apply(owned);
+        }
+    }
+
+    /// Returns the current lease if it is live.
+    pub(crate) fn live_lease(&self) -> Option<Lease> {
+        let lease = self.lock().lease.clone();
+        // Checked without the lock, because `is_live` may wake a task.
+        lease.filter(Lease::is_live)
+    }
+
+    /// Returns the partitions of the current lease if it is live.
+    pub(crate) fn partitions(&self) -> Vec<i32> {
+        self.live_lease().and_then(|lease| lease.tasks().partitions.clone()).unwrap_or_default()
+    }
+
+    /// Records whether user code reads the stream directly instead of through `run` or `run_each`.
+    pub(crate) fn set_manual_loop(&self, is_manual_loop: bool) {
+        self.is_manual_loop.store(is_manual_loop, Ordering::SeqCst);
+    }
+
+    /// Returns the drain timeout for a rebalance.
+    pub(crate) fn time_to_finish(&self) -> Duration {
+        let limit = self.group.time_to_finish();
+        let is_short =
+            self.is_manual_loop.load(Ordering::SeqCst) && !self.group.has_time_to_finish();
+        if is_short { limit.min(self.group.interval()) } else { limit }
+    }
+
+    /// Records a successful renewal, and clears the error.
+    pub(crate) fn set_renewed(&self, members: Option<u32>) {
+        let (now, mut state) = (self.time.now(), self.lock());
+        state.renewal = Some((now, members.filter(|members| *members > 0)));
+        // The error's destructor is foreign code.
+        let replaced = state.error.take();
+        drop(state);
+        drop(replaced);
+    }
+
+    /// Records a failed request.
+    pub(crate) fn set_error(&self, error: Arc<RegistrationError>) {
+        let replaced = self.lock().error.replace(error);
+        drop(replaced);
+    }
+
+    /// The error of the latest request, if it failed.
+    pub(crate) fn error(&self) -> Option<Arc<RegistrationError>> {
+        self.lock().error.clone()
+    }
+
+    /// Returns whether anybody is left who could look an owner up.
+    pub(crate) fn has_users(&self) -> bool {
+        self.users.load(Ordering::SeqCst) > 0
+    }
+}
+
+impl fmt::Debug for Hub {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Hub")
+            .field("group", &self.group)
+            .field("time", &self.time)
+            .field("mailbox", &self.mailbox)
+            .finish_non_exhaustive()
+    }
+}
+
+/// The reference of a `Peers`, a `Handle` or a `Gateway`. The driver serves lookups only while one is left.
+#[derive(Debug)]
+pub(crate) struct User(Arc<Hub>);
+
+impl User {
+    pub(crate) fn new(hub: &Arc<Hub>) -> Self {
+        hub.users.fetch_add(1, Ordering::SeqCst);
+        Self(Arc::clone(hub))
+    }
+}
+
+impl Clone for User {
+    fn clone(&self) -> Self {
+        Self::new(&self.0)
+    }
+}
+
+impl Deref for User {
+    type Target = Arc<Hub>;
+
+    fn deref(&self) -> &Arc<Hub> {
+        &self.0
+    }
+}
+
+impl Drop for User {
+    fn drop(&mut self) {
+        if self.users.fetch_sub(1, Ordering::SeqCst) == 1 {
+            self.mailbox.notify_driver();
+        }
+    }
+}

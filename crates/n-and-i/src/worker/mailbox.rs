@@ -1,0 +1,247 @@
+//! The channel between the driver and the consumer.
+
+use std::fmt;
+use std::mem;
+use std::pin::Pin;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+
+use crate::ownership::{Reason, StopReason};
+
+type Change = crate::ownership::Change<()>;
+pub(crate) type Signal = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+/// Carries changes to the consumer, and commands and acknowledgements to the driver. A new change replaces an unread
+/// one, so a slow consumer never delays the driver.
+#[derive(Default)]
+pub(crate) struct Mailbox(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    unread: Option<Change>,
+    /// The latest change that the consumer read: `Ok` for a lease, or the idle reason.
+    delivered: Option<Result<(), Reason>>,
+    /// Whether the consumer has drained the tasks that this change revoked.
+    is_acknowledged: bool,
+    is_closed: bool,
+    end: Option<StopReason>,
+    command: Option<Command>,
+    signals: Vec<Signal>,
+    /// Whether anything that the driver waits for may have changed.
+    has_news: bool,
+    consumer: Option<Waker>,
+    driver: Option<Waker>,
+}
+
+/// A command to the driver, in ascending order of priority.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Command {
+    /// Start a graceful shutdown.
+    Leave,
+    /// The consumer has drained its revoked tasks. This completes a graceful shutdown.
+    Drained,
+    /// Stop at once.
+    Stop,
+}
+
+impl Mailbox {
+    // ---- the driver's side ----
+
+    /// Sends a change to the consumer, replacing any unread change.
+    pub(crate) fn post(&self, mut change: Change) {
+        let mut state = self.lock();
+        let replaced = state.unread.take();
+        if state.delivered == Some(Ok(())) {
+            // Keep the earliest unread drain window, which covers the lease that the consumer is working on.
+            change.drain = replaced.and_then(|replaced| replaced.drain).or(change.drain);
+        } else {
+            change.drain = None;
+        }
+        // Notify an idle consumer again only of a lease or of a new, persistent reason.
+        let reason = change.reason();
+        let should_notify = match state.delivered {
+            Some(Err(previous)) => {
+                reason.is_none_or(|new| new == Reason::NoPartition && new != previous)
+            }
+            _ => true,
+        };
+        if should_notify {
+            state.unread = Some(change);
+        }
+        wake(state.consumer.take(), state);
+    }
+
+    /// Ends the stream, and returns why the driver stopped.
+    pub(crate) fn close(&self, panicked: bool) -> StopReason {
+        let mut state = self.lock();
+        state.is_closed = true;
+        if panicked {
+            state.end = Some(StopReason::Panicked);
+        }
+        let end = *state.end.get_or_insert(StopReason::Stopped);
+        let (signals, driver) = (mem::take(&mut state.signals), state.driver.take());
+        wake(state.consumer.take(), state);
+        // Drop these outside the lock: their destructors are user code, which may call `stop`.
+        drop((signals, driver));
+        end
+    }
+
+    /// Polls for a command with a higher priority than `last_command`. Moves new shutdown signals to `signals`.
+    pub(crate) fn poll_command(
+        &self,
+        cx: &Context<'_>,
+        signals: &mut Vec<Signal>,
+        last_command: Option<Command>,
+        owns_nothing: bool,
+    ) -> Poll<Command> {
+        let mut state = self.lock();
+        signals.append(&mut state.signals);
+        let has_drained = owns_nothing && state.has_drained();
+        let command = match state.command {
+            Some(Command::Leave) if has_drained && last_command == Some(Command::Leave) => {
+                Some(Command::Drained)
+            }
+            command => command,
+        };
+        command
+            .filter(|&command| Some(command) > last_command)
+            .map_or_else(|| park(state, cx), Poll::Ready)
+    }
+
+    /// Is ready once after any number of calls to [`notify_driver`](Self::notify_driver).
+    pub(crate) fn poll_news(&self, cx: &Context<'_>) -> Poll<()> {
+        let mut state = self.lock();
+        if mem::take(&mut state.has_news) { Poll::Ready(()) } else { park(state, cx) }
+    }
+
+    /// Returns whether the consumer has read every change and drained its revoked tasks.
+    pub(crate) fn has_drained(&self) -> bool {
+        self.lock().has_drained()
+    }
+
+    // ---- the consumer's side ----
+
+    /// Polls for the unread change, or `None` at the end of the stream. `has_drained` acknowledges that no
+    /// work runs on revoked tasks.
+    pub(crate) fn poll_take(&self, cx: &Context<'_>, has_drained: bool) -> Poll<Option<Change>> {
+        let mut state = self.lock();
+        if let Some(change) = state.unread.take() {
+            state.is_acknowledged = false;
+            state.delivered = Some(change.reason().map_or(Ok(()), Err));
+            return Poll::Ready(Some(change));
+        }
+        if state.is_closed {
+            return Poll::Ready(None);
+        }
+        let replaced = register_waker(&mut state.consumer, cx);
+        if has_drained && !mem::replace(&mut state.is_acknowledged, true) {
+            notify(state);
+        } else {
+            drop(state);
+        }
+        drop(replaced);
+        Poll::Pending
+    }
+
+    /// Acknowledges that the tasks revoked by the consumer's latest change are drained.
+    pub(crate) fn acknowledge(&self) {
+        let mut state = self.lock();
+        state.is_acknowledged = true;
+        notify(state);
+    }
+
+    /// Takes an acknowledgement back, because work is about to start.
+    pub(crate) fn retract(&self) {
+        self.lock().is_acknowledged = false;
+    }
+
+    pub(crate) fn notify_driver(&self) {
+        notify(self.lock());
+    }
+
+    /// Requests a graceful shutdown. A repeated request or a dropped stream forces the stop. Keeps the first
+    /// reason.
+    pub(crate) fn request_stop(&self, end: StopReason) {
+        let mut state = self.lock();
+        let is_first = state.command.is_none() && end == StopReason::Stopped;
+        state.command = Some(if is_first { Command::Leave } else { Command::Stop });
+        state.end.get_or_insert(end);
+        wake(state.driver.take(), state);
+    }
+
+    /// Adds a shutdown signal for the driver to poll.
+    pub(crate) fn add_signal(&self, signal: Signal) {
+        let mut state = self.lock();
+        if !state.is_closed {
+            state.signals.push(signal);
+            wake(state.driver.take(), state);
+        }
+    }
+
+    /// Whether the worker was asked to stop, or has stopped.
+    pub(crate) fn is_stopping(&self) -> bool {
+        let state = self.lock();
+        state.is_closed || state.command.is_some()
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.lock().is_closed
+    }
+
+    /// Whether the driver panicked.
+    pub(crate) fn has_panicked(&self) -> bool {
+        self.lock().end == Some(StopReason::Panicked)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        // Poisoning is harmless: no critical section can leave the state inconsistent.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for Mailbox {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let state = self.lock();
+        f.debug_struct("Mailbox")
+            .field("unread", &state.unread)
+            .field("is_closed", &state.is_closed)
+            .field("end", &state.end)
+            .finish_non_exhaustive()
+    }
+}
+
+impl State {
+    fn has_drained(&self) -> bool {
+        self.is_acknowledged && self.unread.is_none()
+    }
+}
+
+fn notify(mut state: MutexGuard<'_, State>) {
+    state.has_news = true;
+    wake(state.driver.take(), state);
+}
+
+/// Makes the driver wait.
+fn park<T>(mut state: MutexGuard<'_, State>, cx: &Context<'_>) -> Poll<T> {
+    let replaced = register_waker(&mut state.driver, cx);
+    drop(state);
+    drop(replaced);
+    Poll::Pending
+}
+
+/// Stores the task's waker if it has changed. Returns the previous waker, which the caller must drop outside
+/// the lock.
+fn register_waker(waker: &mut Option<Waker>, cx: &Context<'_>) -> Option<Waker> {
+    if waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
+        return None;
+    }
+    waker.replace(cx.waker().clone())
+}
+
+/// Unlocks before waking, because a waker runs arbitrary code that may need the lock.
+fn wake(waker: Option<Waker>, state: MutexGuard<'_, State>) {
+    drop(state);
+    if let Some(waker) = waker {
+        waker.wake();
+    }
+}

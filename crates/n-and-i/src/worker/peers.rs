@@ -1,0 +1,148 @@
+//! The stream of assignment changes.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures_core::Stream;
+use futures_core::stream::FusedStream;
+
+use super::handle::Handle;
+use crate::config::Pairs;
+use crate::ownership::StopReason;
+use crate::ownership::{Change, Lease};
+use crate::telemetry::events::Reporter;
+use crate::worker::hub::{Hub, User};
+
+/// A worker's group membership, as a stream of assignment changes. Let [`run_each`](Peers::run_each) or
+/// [`run`](Peers::run) consume it, or read it yourself with [`next`](Peers::next) or as a [`Stream`].
+///
+/// The first change usually reports that the worker is [starting](crate::Reason::Starting). A stable group
+/// produces no changes. A slow consumer receives only the latest change, and never delays a renewal.
+///
+/// For a graceful shutdown, use [`Peers::with_graceful_shutdown`] or a [`Handle`]. A worker with a lease
+/// emits one last change before the stream ends. Dropping the stream stops the worker immediately.
+#[derive(Debug)]
+#[must_use = "dropping it ends the worker's membership"]
+#[doc(alias = "membership", alias = "consumer")]
+pub struct Peers<S = Pairs> {
+    pub(crate) hub: User,
+    /// The lease in the latest change that the consumer received.
+    pub(crate) delivered: Option<Lease<S>>,
+    ended: bool,
+}
+
+impl<S> Peers<S> {
+    pub(crate) fn new(hub: &Arc<Hub>) -> Self {
+        Self { hub: User::new(hub), delivered: None, ended: false }
+    }
+
+    /// Returns the next change, or `None` once the worker has stopped. Cancel safe.
+    ///
+    /// Call it only when you have drained the tasks that the previous change revoked. Waiting here releases
+    /// them to other workers.
+    pub async fn next(&mut self) -> Option<Change<S>> {
+        self.hub.set_manual_loop(true);
+        poll_fn(|cx| self.poll_change(cx, true)).await
+    }
+
+    /// Acknowledges that the tasks revoked by the latest change are drained, which releases them to other
+    /// workers.
+    ///
+    /// [`run`](Peers::run) and [`run_each`](Peers::run_each) do this for you. In your own loop over
+    /// [partitions](crate::Partitions), call it as early as possible. Otherwise the next owner waits for an
+    /// interval, or for the [drain timeout](crate::Config::with_time_to_finish) if you set one. A loop that
+    /// awaits its work before it reads the next change can acknowledge at once:
+    ///
+    /// ```
+    /// # async fn work(lease: n_and_i::Lease<n_and_i::Partitions>) {}
+    /// # async fn example(mut peers: n_and_i::Peers<n_and_i::Partitions>) {
+    /// while let Some(change) = peers.next().await {
+    ///     peers.finished(); // no work runs here
+    ///     if let Some(lease) = change.lease() {
+    ///         work(lease).await; // until the lease is over
+    ///     }
+    /// }
+    /// # }
+    /// ```
+    #[doc(alias = "ack", alias = "drained")]
+    pub fn finished(&self) {
+        self.hub.mailbox.acknowledge();
+    }
+
+    /// Starts a graceful shutdown, like [`Handle::stop`].
+    pub fn stop(&self) {
+        self.hub.mailbox.request_stop(StopReason::Stopped);
+    }
+
+    /// Returns a handle with which any task or thread can stop the worker, read its status or look up owners.
+    pub fn handle(&self) -> Handle {
+        Handle { hub: self.hub.clone() }
+    }
+
+    /// Stops the worker when `signal` completes, even if the consumer is busy.
+    ///
+    /// ```
+    /// # async fn example(mut peers: n_and_i::Peers, signal: impl Future<Output = ()> + Send + 'static) {
+    /// let mut peers = peers.with_graceful_shutdown(signal);
+    /// while let Some(change) = peers.next().await {
+    ///     // drain, then work on what is owned now
+    /// }
+    /// # }
+    /// ```
+    pub fn with_graceful_shutdown<F>(self, signal: F) -> Self
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.hub.mailbox.add_signal(Box::pin(signal));
+        self
+    }
+
+    /// Returns whether the driver panicked.
+    pub(crate) fn has_panicked(&self) -> bool {
+        self.hub.mailbox.has_panicked()
+    }
+
+    /// Polls for the next change. `has_drained` acknowledges that no work runs on revoked tasks.
+    pub(crate) fn poll_change(
+        &mut self,
+        cx: &mut Context<'_>,
+        has_drained: bool,
+    ) -> Poll<Option<Change<S>>> {
+        let polled = self.hub.mailbox.poll_take(cx, has_drained);
+        match &polled {
+            Poll::Ready(Some(change)) => {
+                self.delivered = change.lease().map(Lease::typed);
+                Reporter(&self.hub.group).handed_to_loop(change.owned.as_ref().ok());
+            }
+            Poll::Ready(None) => self.ended = true,
+            Poll::Pending => {}
+        }
+        polled.map(|change| change.map(Change::typed))
+    }
+}
+
+impl<S> Stream for Peers<S> {
+    type Item = Change<S>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Change<S>>> {
+        self.hub.set_manual_loop(true);
+        self.poll_change(cx, true)
+    }
+}
+
+impl<S> FusedStream for Peers<S> {
+    fn is_terminated(&self) -> bool {
+        self.ended
+    }
+}
+
+impl<S> Drop for Peers<S> {
+    fn drop(&mut self) {
+        self.hub.mailbox.request_stop(StopReason::Dropped);
+        // Revoke outside the lock, because it calls wakers.
+        let lease = self.hub.lock().lease.clone();
+        lease.inspect(Lease::revoke);
+    }
+}

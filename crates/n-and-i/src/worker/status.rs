@@ -1,0 +1,136 @@
+//! A snapshot of a worker's health.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::hub::Hub;
+use crate::ownership::Lease;
+use crate::registry::RegistrationError;
+use crate::reports::Failure;
+use crate::telemetry::events::printable;
+
+/// A worker's health, from [`Handle::status`](crate::Handle::status). `Display` prints a one-line summary.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Status {
+    /// The worker's current state.
+    pub state: WorkerState,
+    /// The partitions of its live lease, in ascending order. Empty with pairs.
+    pub partitions: Vec<i32>,
+    /// The group's size at the latest renewal, if known.
+    pub members: Option<u32>,
+    /// The time since the latest successful renewal, or `None` before the first.
+    pub since_renewal: Option<Duration>,
+    /// The error of the latest renewal, if it failed.
+    pub last_error: Option<Arc<RegistrationError>>,
+    /// The tasks and partitions whose work has failed and not yet recovered.
+    pub failing: Vec<Failure>,
+}
+
+impl Status {
+    pub(super) fn of(hub: &Hub) -> Self {
+        let now = hub.time.now();
+        let (is_stopping, is_stopped) = (hub.mailbox.is_stopping(), hub.mailbox.is_closed());
+        let shared = hub.lock();
+        let (lease, renewal, last_error) =
+            (shared.lease.clone(), shared.renewal, shared.error.clone());
+        let drain = shared.worker.as_ref().filter(|worker| worker.wants_drain());
+        let drain = drain
+            .map(|it| if it.is_drained() { WorkerState::Drained } else { WorkerState::Draining });
+        drop(shared);
+        let lease = lease.filter(Lease::is_live);
+        let since_renewal = renewal.map(|(at, _)| now.saturating_duration_since(at));
+        let state = match since_renewal {
+            _ if is_stopped => WorkerState::Stopped,
+            _ if is_stopping => WorkerState::Stopping,
+            _ if lease.is_some() => drain.unwrap_or(WorkerState::Active),
+            // About as long as a lease would have stayed live.
+            Some(age) if age < hub.group.interval() * 7 / 4 => drain.unwrap_or(WorkerState::Idle),
+            None if last_error.is_none() => WorkerState::Starting,
+            _ => WorkerState::Disconnected,
+        };
+        Self {
+            state,
+            partitions: lease
+                .and_then(|lease| lease.tasks().partitions.clone())
+                .unwrap_or_default(),
+            members: renewal.and_then(|(_, members)| members),
+            since_renewal,
+            last_error,
+            failing: hub.failures.snapshot(now),
+        }
+    }
+
+    /// Returns whether the worker is active, idle, draining or drained. Failing tasks and
+    /// an outage that the lease outlasts do not count.
+    pub fn is_healthy(&self) -> bool {
+        matches!(
+            self.state,
+            WorkerState::Active | WorkerState::Idle | WorkerState::Draining | WorkerState::Drained
+        )
+    }
+}
+
+impl fmt::Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}, partitions: {}", self.state, self.partitions.len())?;
+        if let Some(members) = self.members {
+            write!(f, ", members: {members}")?;
+        }
+        if let Some(age) = self.since_renewal {
+            write!(f, ", renewed: {:.1} s ago", age.as_secs_f64())?;
+        }
+        if let Some(first) = self.failing.first() {
+            write!(f, ", failing: {} ({})", self.failing.len(), printable(first))?;
+        }
+        if let Some(error) = &self.last_error {
+            write!(f, ", last error: {}", printable(error))?;
+        }
+        Ok(())
+    }
+}
+
+/// The state of a worker.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[non_exhaustive]
+pub enum WorkerState {
+    /// It has not registered yet. With pairs, that includes the standby period.
+    Starting,
+    /// It has a live lease.
+    Active,
+    /// It renews, but owns nothing: it is a standby, waits for a grant, or is not needed.
+    Idle,
+    /// It was asked to [drain](crate::Handle::drain), and its work has not ended yet.
+    Draining,
+    /// It renews, but takes no partitions until it [resumes](crate::Handle::resume).
+    Drained,
+    /// It has no lease, because it cannot reach the registry or is refused.
+    Disconnected,
+    /// It was asked to stop, and is draining.
+    Stopping,
+    /// It has stopped.
+    Stopped,
+}
+
+impl WorkerState {
+    /// Returns the state in lower case, for machine-readable output.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Starting => "starting",
+            Self::Active => "active",
+            Self::Idle => "idle",
+            Self::Draining => "draining",
+            Self::Drained => "drained",
+            Self::Disconnected => "disconnected",
+            Self::Stopping => "stopping",
+            Self::Stopped => "stopped",
+        }
+    }
+}
+
+impl fmt::Display for WorkerState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
