@@ -178,8 +178,6 @@ impl Worker {
     // ---- inputs ----
 
     /// Handles the answer to [`Output::Ask`], or ignores it if that request is no longer in flight.
-    ///
-    /// Diagnostics do not carry the cause of a failure, so log [`Answer::Occupied`] yourself.
     pub fn handle_answer(&mut self, now: Instant, number: u64, answer: Answer) {
         self.input(now, |worker, now| {
             if let Answer::Renewed(renewed) = &answer

@@ -111,6 +111,10 @@ impl Reporter<'_> {
         tracing::info!(target: TARGET, group = self.0.name(), worker = self.0.worker_name(), step, "worker drain");
     }
 
+    pub(crate) fn falls_silent(self, delay: Duration) {
+        tracing::info!(target: TARGET, group = self.0.name(), worker = self.0.worker_name(), ?delay, "drained worker steps aside");
+    }
+
     pub(crate) fn drain_cancelled(self) {
         tracing::warn!(target: TARGET, group = self.0.name(), "drain of the last worker cancelled");
     }

@@ -47,6 +47,10 @@ impl Status {
             _ if lease.is_some() => drain.unwrap_or(WorkerState::Active),
             // About as long as a lease would have stayed live.
             Some(age) if age < hub.group.interval() * 7 / 4 => drain.unwrap_or(WorkerState::Idle),
+            // It pauses its renewals to let refused workers in.
+            Some(_) if drain == Some(WorkerState::Drained) && last_error.is_none() => {
+                WorkerState::Drained
+            }
             None if last_error.is_none() => WorkerState::Starting,
             _ => WorkerState::Disconnected,
         };

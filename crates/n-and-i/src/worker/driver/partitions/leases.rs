@@ -178,6 +178,7 @@ impl Leases {
                 // The same input may bring a new lease on the same partitions. It must not revive this one.
                 self.own_nothing(publisher, partitions::Reason::Expired);
             }
+            Diagnostic::FallsSilent { delay, .. } => publisher.reporter().falls_silent(delay),
             Diagnostic::Failed { attempt, delay } => {
                 let error = self.error.take().unwrap_or(RegistrationError::NoAnswer);
                 publisher.fail(Arc::new(error), attempt, delay);
