@@ -62,6 +62,11 @@ impl Worker {
         self.steering.wants_drain()
     }
 
+    /// Returns a number that changes whenever [`drain_until`](Self::drain_until) of a hold may have moved earlier.
+    pub const fn shortenings(&self) -> u64 {
+        self.holds.shortenings
+    }
+
     /// Returns the time from which `may_finish` is false, unless a further input moves it either way.
     pub fn drain_until(&self, hold: &Hold) -> Instant {
         self.holds.drain_until(hold)

@@ -53,6 +53,8 @@ pub(super) struct Holds {
     revocations: VecDeque<(Instant, PartitionSet)>,
     /// Draining partitions whose last hold has ended.
     drained: Vec<u16>,
+    /// How often the deadline of a hold may have moved earlier.
+    pub(super) shortenings: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -76,6 +78,7 @@ impl Holds {
             leased_until: Instant::ORIGIN,
             revocations: VecDeque::new(),
             drained: Vec::new(),
+            shortenings: 0,
         }
     }
 
@@ -123,12 +126,12 @@ impl Holds {
     pub(super) fn follow(&mut self, now: Instant, machine: &Machine) -> Vec<Hold> {
         if machine.is_stopped() {
             // A stopped worker releases nothing more, so what is left is safe until the lease expires.
-            self.leased_until = self.leased_until.min(now.saturating_add(self.drain_timeout));
+            self.set_leased_until(self.leased_until.min(now.saturating_add(self.drain_timeout)));
             self.draining = PartitionSet::new();
             self.drained.clear();
             return Vec::new();
         }
-        self.leased_until = machine.leased_until();
+        self.set_leased_until(machine.leased_until());
         let (active, draining) = (machine.active(), machine.giving());
         if (&self.active, &self.draining) == (active, draining) {
             return Vec::new();
@@ -138,10 +141,15 @@ impl Holds {
         self.active.clone_from(active);
         self.draining.clone_from(draining);
         self.end_tenures(&lost);
+        self.shortenings += u64::from(!revoked.is_empty() || !lost.is_empty());
         if !revoked.is_empty() {
             self.revocations.push_back((now.saturating_add(self.drain_timeout), revoked.clone()));
         }
         revoked.iter().map(|partition| self.begin(partition, machine.token())).collect()
+    }
+
+    fn set_leased_until(&mut self, time: Instant) {
+        self.shortenings += u64::from(time < mem::replace(&mut self.leased_until, time));
     }
 
     fn end_tenures(&mut self, lost: &PartitionSet) {

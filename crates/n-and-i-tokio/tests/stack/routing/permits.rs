@@ -56,3 +56,17 @@ async fn a_partition_moves_only_after_its_permit_has_expired() {
         hold_through(consume, |a, _| (0..2).for_each(|_| a.stop()), 4).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn without_time_to_finish_a_permit_learns_of_its_expiry_at_once() {
+    let config = partitions(4).with_time_to_finish(std::time::Duration::ZERO);
+    let a = run_each(join(Viewing::of(&Server::new()), config));
+    pass(15.0).await;
+    let held = permit(&a, 0).await;
+    let expired = tokio::spawn(async move { held.expired().await });
+    pass(0.1).await;
+    assert!(!expired.is_finished());
+    a.force_drain().unwrap();
+    pass(0.01).await;
+    assert!(expired.is_finished());
+}

@@ -2,7 +2,7 @@
 
 use slab::Slab;
 
-use super::probe::Loops;
+use super::probe::loops::Loops;
 
 /// Every clone of a `Partition`, and every supervisor of its work.
 #[derive(Clone, Default, Debug)]

@@ -9,7 +9,7 @@
 //!
 //! No other module inspects wakers or addresses, and work that never calls `live()` does not depend on this one.
 
-mod loops;
+pub(super) mod loops;
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -22,8 +22,6 @@ use super::holders::Holder;
 use super::shared::Hold;
 use crate::runtime::poll_while;
 use loops::Caller;
-
-pub(super) use loops::Loops;
 
 thread_local! {
     /// The innermost poll of a probe that is in progress on this thread.

@@ -44,6 +44,7 @@ pub(super) struct Snapshot {
     pub(super) lease: Option<Lease>,
     pub(super) leased_until: Instant,
     pub(super) is_stopped: bool,
+    shortenings: u64,
 }
 
 /// The cause of the failure of the view request that has ended last.
@@ -95,15 +96,14 @@ impl<'a, R: Registry, T: Runtime> Io<'a, R, T> {
 
     /// Runs `input` on the core, and starts the I/O that it asks for. Returns its other outputs.
     pub(super) fn feed(&mut self, input: impl FnOnce(&mut Worker)) -> Vec<Output> {
-        let leased_until = self.state.leased_until;
+        let shortenings = self.state.shortenings;
         let (mut outputs, wake_at, lookup_error) = self.run_locked(input);
         if let Some((error, attempt)) =
             lookup_error.filter(|(_, attempt)| attempt.is_power_of_two())
         {
             Reporter(&self.hub.group).owners_not_refreshed(&error, attempt);
         }
-        let is_revoked = outputs.iter().any(|output| matches!(output, Output::Revoke(_)));
-        if is_revoked || self.state.leased_until < leased_until {
+        if self.state.shortenings != shortenings {
             self.hub.shortened.notify(usize::MAX);
         }
         outputs = outputs.into_iter().filter_map(|output| self.perform(output)).collect();
@@ -125,6 +125,7 @@ impl<'a, R: Registry, T: Runtime> Io<'a, R, T> {
             lease: machine.lease(),
             leased_until: machine.leased_until(),
             is_stopped: machine.is_stopped(),
+            shortenings: worker.shortenings(),
         };
         let abandoned: Vec<_> =
             self.views.extract_if(.., |(number, _)| !worker.awaits_view(*number)).collect();
