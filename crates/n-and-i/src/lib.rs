@@ -71,7 +71,7 @@ pub use ownership::{Change, DrainWindow, Lease, Partition, Reason, Task};
 #[doc(hidden)]
 pub use registry::wire;
 pub use registry::{
-    BoxError, LeaseStore, LookupError, MemoryRegistry, Moved, Refused, Registered,
+    BoxError, LeaseStore, LookupError, MemoryCounters, MemoryRegistry, Moved, Refused, Registered,
     RegistrationError, Registry, Request, Warning,
 };
 pub use reports::{Failure, FailureReport, Load};

@@ -1,0 +1,55 @@
+//! An in-memory store for pairs, without async code or a clock.
+
+use n_and_i_core::{Failure, Reply, ServerTime, Stamp, Timing, WorkerId};
+
+use crate::config::Terms;
+use crate::store::Store;
+
+/// The counters of one group that shares by pairs, for testing your own driver of [`n_and_i_core::Machine`].
+///
+/// It answers registrations as Redis does, at the time that you pass in. Replace it with a new one to simulate data
+/// loss. It does not answer hand-off requests.
+///
+/// ```
+/// use std::time::Duration;
+/// use n_and_i::{MemoryCounters, ServerTime, Stamp, Timing};
+/// use n_and_i_core::Failure;
+///
+/// let mut counters = MemoryCounters::new(Timing::new(Duration::from_secs(5), Timing::DEFAULT_GAP)?);
+/// let [early, at] = [1_000_000_000, 1_001_000_000].map(ServerTime::from_micros);
+/// let mut index = |stamp, not_after| counters.register(at, Stamp::from_u128(stamp), not_after).map(|it| it.index);
+/// assert_eq!(index(1, None), Ok(0));
+/// assert_eq!(index(2, Some(early)), Err(Failure::TooLate { at }));
+/// assert_eq!(index(3, Some(at)), Ok(1));
+/// # Ok::<(), n_and_i::TimingError>(())
+/// ```
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct MemoryCounters {
+    terms: Terms,
+    store: Store,
+}
+
+impl MemoryCounters {
+    /// Creates an empty store for workers with this timing.
+    pub fn new(timing: Timing) -> Self {
+        let terms = Terms::new(timing.interval(), None);
+        Self { terms, store: Store::new(terms) }
+    }
+
+    /// Answers an [`Output::Register`](n_and_i_core::Output::Register) that arrives at `at` on the store's clock. Use a
+    /// different `stamp` for each registration, also after data loss.
+    ///
+    /// # Errors
+    /// [`Failure::TooLate`] if `at` is after `not_after`. The registration is not counted.
+    pub fn register(
+        &mut self,
+        at: ServerTime,
+        stamp: Stamp,
+        not_after: Option<ServerTime>,
+    ) -> Result<Reply, Failure> {
+        // There is no failover, and counters do not tell workers apart.
+        let (server, worker) = (0, WorkerId::from_u128(0));
+        let reply = self.store.register(at, server, self.terms, worker, stamp, not_after);
+        reply.map_err(|refusal| refusal.failure(at))
+    }
+}
