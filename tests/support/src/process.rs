@@ -18,9 +18,14 @@ pub struct Process {
 impl Process {
     /// Starts it.
     pub fn start(command: &mut Command) -> Self {
+        Self::start_with_input(command, Stdio::null())
+    }
+
+    /// Starts it with this standard input.
+    pub fn start_with_input(command: &mut Command, input: impl Into<Stdio>) -> Self {
         let output = NamedTempFile::new().expect("a file for the output");
         let [out, err] = [(); 2].map(|()| output.as_file().try_clone().expect("another handle"));
-        let child = command.stdin(Stdio::null()).stdout(out).stderr(err).spawn();
+        let child = command.stdin(input).stdout(out).stderr(err).spawn();
         Self { child: child.expect("the program starts"), output }
     }
 

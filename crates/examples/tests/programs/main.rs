@@ -1,6 +1,7 @@
 //! The examples as a user runs them: several processes, of which some are killed, stopped or suspended.
 #![cfg(unix)]
 
+mod blocking_thread;
 mod connections;
 mod postgres;
 mod tutorial;
@@ -117,45 +118,6 @@ fn a_service_that_cannot_register_ends_and_says_why() {
         assert_eq!(service.end().code(), Some(1));
         let lines = service.lines().join("\n");
         assert!(lines.contains(reason) && !lines.contains("secret"), "{lines}");
-    }
-}
-
-#[test]
-fn on_a_blocking_thread_no_partition_is_worked_on_twice_at_once() {
-    let (mut server, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());
-    let url = server.url();
-    let start = || start("blocking-thread", directory.path(), &url, &[]);
-    let (mut killed, suspended, other) = (start(), start(), start());
-    share(&[&killed, &suspended, &other]);
-    killed.signal(Signal::KILL);
-    killed.end();
-    share(&[&suspended, &other]);
-    suspended.signal(Signal::STOP);
-    share(&[&other]);
-    suspended.signal(Signal::CONT);
-    share(&[&suspended, &other]);
-    server.kill();
-    eventually("they notice", || other.lines().last()?.contains("NotExecuted").then_some(()));
-    let newcomer = start();
-    server.restart();
-    share(&[&suspended, &other, &newcomer]);
-
-    let work = |process| -> Vec<[u64; 3]> {
-        let lines = said(process, "worked on").into_iter();
-        let words = |line: String| line.split(' ').filter_map(|it| it.parse().ok()).collect();
-        lines.map(|line| Vec::try_into(words(line)).expect("three numbers")).collect()
-    };
-    let mut all: Vec<_> = eventually("much is worked on", || {
-        let all: Vec<_> =
-            [&killed, &suspended, &other, &newcomer].into_iter().flat_map(work).collect();
-        (all.len() > 500).then_some(all)
-    });
-    // Nothing can stop a process that is suspended in the middle of its work.
-    all.retain(|[_, begin, end]| end - begin < 1_000_000);
-    all.sort_unstable();
-    for pair in all.windows(2) {
-        let [[partition, _, end], [other, begin, _]] = [pair[0], pair[1]];
-        assert!(partition != other || end <= begin, "{pair:?}");
     }
 }
 

@@ -1,0 +1,254 @@
+//! The worker without async code, alone and in one group with Tokio workers.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::io::{self, PipeWriter, Write};
+use std::process::Command;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use n_and_i::partitions::{Note, Phase, View, ViewReply, ViewRequest, WorkerView};
+use n_and_i::placement::Summary;
+use n_and_i::{Config, Handle, Owner, Partition, Partitions, Registry, WorkerId, boot_time};
+use n_and_i_redis::RedisRegistry;
+use n_and_i_test_support::{Process, RedisServer, eventually, example, retry_after_stall};
+use rustix::process::Signal;
+use tokio::runtime::Runtime;
+
+use super::{said, share};
+
+/// The example's interval is fixed, so a retry does not lengthen it.
+const INTERVAL: Duration = Duration::from_secs(1);
+const ADDRESS: &str = "127.0.0.1:8007";
+
+/// A partition, and the microseconds at which a job on it began and ended.
+type Job = [u64; 3];
+
+fn command(redis: &str, job_millis: u32) -> Command {
+    let mut command = Command::new(example("blocking-thread"));
+    command.env("REDIS_URL", redis).env("ADDRESS", ADDRESS);
+    command.env("JOB_MILLIS", job_millis.to_string());
+    command
+}
+
+/// Starts the example. A line in the returned pipe makes it leave.
+fn start(redis: &str, job_millis: u32) -> (Process, PipeWriter) {
+    let (input, keyboard) = io::pipe().unwrap();
+    (Process::start_with_input(&mut command(redis, job_millis), input), keyboard)
+}
+
+fn leave((process, keyboard): &mut (Process, PipeWriter)) {
+    writeln!(keyboard).unwrap();
+    assert!(process.end().success(), "it leaves in order");
+}
+
+fn jobs(process: &Process) -> Vec<Job> {
+    let lines = said(process, "worked on").into_iter();
+    let words = |line: String| line.split(' ').filter_map(|it| it.parse().ok()).collect();
+    lines.map(|line| Vec::try_into(words(line)).expect("three numbers")).collect()
+}
+
+fn assert_exclusive(mut jobs: Vec<Job>) {
+    jobs.sort_unstable();
+    for pair in jobs.windows(2) {
+        let [[partition, _, end], [other, begin, _]] = [pair[0], pair[1]];
+        assert!(partition != other || end <= begin, "{pair:?}");
+    }
+}
+
+#[test]
+fn no_partition_is_worked_on_twice_at_once() {
+    let mut server = RedisServer::start();
+    let url = server.url();
+    // `share` expects equal counts, which load balancing does not promise.
+    let start = || Process::start(command(&url, 200).env("BY_COUNT", "1"));
+    let (mut killed, suspended, other) = (start(), start(), start());
+    share(&[&killed, &suspended, &other]);
+    killed.signal(Signal::KILL);
+    killed.end();
+    share(&[&suspended, &other]);
+    suspended.signal(Signal::STOP);
+    share(&[&other]);
+    suspended.signal(Signal::CONT);
+    share(&[&suspended, &other]);
+    server.kill();
+    eventually("they notice", || other.lines().last()?.contains("NotExecuted").then_some(()));
+    let newcomer = start();
+    server.restart();
+    share(&[&suspended, &other, &newcomer]);
+
+    let mut all: Vec<_> = eventually("much is worked on", || {
+        let all: Vec<_> =
+            [&killed, &suspended, &other, &newcomer].into_iter().flat_map(jobs).collect();
+        (all.len() > 500).then_some(all)
+    });
+    // Nothing can stop a process that is suspended in the middle of its work.
+    all.retain(|[_, begin, end]| end - begin < 1_000_000);
+    assert_exclusive(all);
+}
+
+#[test]
+fn jobs_of_three_intervals_complete_while_workers_join_and_leave() {
+    retry_after_stall("long jobs complete", INTERVAL, |_| {
+        let server = RedisServer::start();
+        let mut workers = Vec::new();
+        for _ in 0..3 {
+            workers.push(start(&server.url(), 3_000));
+            let newcomer = &workers[workers.len() - 1].0;
+            eventually("the newcomer has run a job", || jobs(newcomer).pop());
+        }
+        leave(&mut workers[0]);
+        leave(&mut workers[1]);
+        share(&[&workers[2].0]);
+        eventually("the last worker has run a job on every partition", || {
+            let partitions = jobs(&workers[2].0).into_iter().map(|[partition, ..]| partition);
+            (partitions.collect::<BTreeSet<_>>().len() == 251).then_some(())
+        });
+        leave(&mut workers[2]);
+
+        let all: Vec<_> = workers.iter().flat_map(|(process, _)| jobs(process)).collect();
+        assert_exclusive(all.clone());
+        let mut lines = workers.iter().flat_map(|(process, _)| process.lines());
+        if let Some(line) = lines.find(|it| it.contains("abandoned") || it.contains("Expired")) {
+            return Err(line);
+        }
+        assert!(all.iter().all(|[_, begin, end]| end - begin >= 3_000_000));
+        Ok(())
+    });
+}
+
+#[test]
+fn long_jobs_are_abandoned_in_an_outage() {
+    let mut server = RedisServer::start();
+    let (process, _) = start(&server.url(), 600_000);
+    share(&[&process]);
+    // Only a running job records load.
+    let group = MixedGroup::new(&server);
+    eventually("jobs run", || {
+        (Summary::of(&group.view()?).workers.first()?.load > 0.0).then_some(())
+    });
+    server.kill();
+    eventually("all jobs are abandoned", || (jobs(&process).len() >= 251).then_some(()));
+    assert!(!process.says("complete"));
+}
+
+#[test]
+fn it_balances_routes_and_drains_beside_tokio_workers() {
+    retry_after_stall("a mixed group stays planned", INTERVAL, |_| {
+        let server = RedisServer::start();
+        let group = MixedGroup::new(&server);
+        let handles = [group.join(), group.join()];
+        let mut blocking = start(&server.url(), 3_000);
+        let result = balance_route_and_drain(&group, &handles[0], &blocking.0);
+        leave(&mut blocking);
+        assert_exclusive([jobs(&blocking.0), group.jobs.lock().unwrap().clone()].concat());
+        result
+    });
+}
+
+fn balance_route_and_drain(
+    group: &MixedGroup,
+    tokio_worker: &Handle,
+    blocking: &Process,
+) -> Result<(), String> {
+    let id = eventually("all three follow a plan", || {
+        let view = group.view()?;
+        let summary = Summary::of(&view);
+        let follows = |worker: &WorkerView| {
+            let planned = summary.workers.iter().find(|it| it.id == worker.id);
+            !worker.partitions.is_empty()
+                && planned.is_some_and(|it| it.planned.as_ref() == Some(&worker.partitions))
+        };
+        let is_settled =
+            summary.is_planned && view.workers.iter().filter(|it| follows(it)).count() == 3;
+        let has_address = |note: &Note| note.text().contains(ADDRESS);
+        let worker = view.workers.iter().find(|it| it.note.as_ref().is_some_and(has_address))?;
+        is_settled.then_some(worker.id)
+    });
+    eventually("all three have reported their loads", || {
+        let summary = Summary::of(&group.view()?);
+        if !summary.is_planned {
+            return Some(Err(format!("the group shares by count: {:?}", summary.by_count)));
+        }
+        (summary.workers.iter().filter(|it| it.load > 0.0).count() == 3).then_some(Ok(()))
+    })?;
+
+    eventually("a Tokio worker finds its address", || {
+        let view = group.view()?;
+        let partition = i32::from(view.workers.iter().find(|it| it.id == id)?.partitions.last()?);
+        let owner = group.runtime.block_on(tokio_worker.owner_of(&partition));
+        matches!(owner, Ok(Owner::Remote(peer)) if peer.address() == Some(ADDRESS)).then_some(())
+    });
+
+    group.command(id, true);
+    eventually("the Tokio workers own everything", || {
+        let others = group.view()?.workers.into_iter().filter(|it| it.id != id);
+        let owned: u32 = others.map(|it| it.partitions.len()).sum();
+        (owned == 251 && blocking.says("drain: Completed")).then_some(())
+    });
+    group.command(id, false);
+    eventually("it has resumed", || {
+        let worker = group.view()?.workers.into_iter().find(|it| it.id == id)?;
+        (worker.phase == Phase::Member && !worker.partitions.is_empty()).then_some(())
+    });
+    Ok(())
+}
+
+/// The example's group, as Tokio workers and an operator see it.
+struct MixedGroup {
+    runtime: Runtime,
+    url: String,
+    operator: RedisRegistry,
+    config: Config<Partitions>,
+    /// The jobs of the Tokio workers.
+    jobs: Arc<Mutex<Vec<Job>>>,
+}
+
+impl MixedGroup {
+    fn new(server: &RedisServer) -> Self {
+        let runtime = Runtime::new().unwrap();
+        let operator = runtime.block_on(RedisRegistry::connect(server.url())).unwrap();
+        let config = Config::new("blocking-thread", INTERVAL).unwrap();
+        let config = config.with_partitions(251).unwrap().with_load_balancing();
+        Self { runtime, url: server.url(), operator, config, jobs: Arc::default() }
+    }
+
+    /// Starts a Tokio worker that records about as much load per partition as the example.
+    fn join(&self) -> Handle {
+        let registry = self.runtime.block_on(RedisRegistry::connect(&self.url)).unwrap();
+        let _context = self.runtime.enter();
+        let peers = n_and_i_tokio::discover(registry, self.config.clone()).unwrap();
+        let (handle, jobs) = (peers.handle(), Arc::clone(&self.jobs));
+        self.runtime.spawn(peers.run_each(move |partition| work(partition, Arc::clone(&jobs))));
+        handle
+    }
+
+    fn send(&self, request: ViewRequest) -> Option<ViewReply> {
+        self.runtime.block_on(self.operator.view(self.config.group(), request)).ok()
+    }
+
+    fn view(&self) -> Option<View> {
+        let ViewReply::View(view) = self.send(ViewRequest::Read)? else { return None };
+        Some(*view)
+    }
+
+    /// Stores the command of `n-and-i drain`, or of `n-and-i resume`.
+    fn command(&self, worker: WorkerId, drain: bool) {
+        eventually("the command is stored", || {
+            let View { era, command_stamp: expected, .. } = self.view()?;
+            let reply = self.send(ViewRequest::Command { era, expected, worker, drain })?;
+            matches!(reply, ViewReply::Accepted { .. }).then_some(())
+        });
+    }
+}
+
+async fn work(partition: Partition, jobs: Arc<Mutex<Vec<Job>>>) -> Result<(), Infallible> {
+    let micros = || boot_time().as_nanos() / 1_000;
+    while partition.live().await {
+        let begin = micros();
+        tokio::time::sleep(INTERVAL / 4).await;
+        partition.record_load(0.25);
+        jobs.lock().unwrap().push([partition.number().try_into().unwrap(), begin, micros()]);
+    }
+    Ok(())
+}
