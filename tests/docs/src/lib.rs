@@ -17,6 +17,7 @@ mod snippets {
         Pairs: "docs/pairs.md",
         Routing: "docs/routing.md",
         Testing: "docs/testing.md",
+        Embedding: "docs/embedding.md",
         Upgrading: "docs/upgrading.md",
         Deploying: "docs/deploying.md",
         Guarantees: "docs/guarantees.md",
