@@ -1,53 +1,59 @@
 //! The lease protocols of n-and-i as sans-IO state machines: `no_std`, with no clock and no random numbers.
 //!
 //! Use this crate to run workers in your own event loop or simulator. Most services use the `n-and-i` crate instead.
-//! Start with the `partitions` module, behind the feature of the same name. The [`Machine`] at the crate root runs
-//! the pairs protocol, which needs no allocator. [`rules`] explains both.
+//! Start with `partitions::Worker`, behind the feature `partitions`. It is a complete worker, with load balancing,
+//! drains and owner lookups. The [`Machine`] at the crate root runs the pairs protocol, which needs no allocator.
+//! [`rules`] explains both protocols.
 //!
 //! Call a `handle_*` method for each input, then `poll_output` until it returns `None`. Then sleep until
-//! `poll_timeout` or the next input:
+//! `poll_timeout` or the next input. Run each job under a hold, which keeps its partition from moving:
 //!
 //! ```
 //! # #[cfg(feature = "partitions")] {
 //! use std::time::Duration;
-//! use n_and_i_core::partitions::{Machine, Output, Table, Terms};
+//! use n_and_i_core::partitions::worker::{Output, Settings};
+//! use n_and_i_core::partitions::{Table, Terms, Worker};
 //! use n_and_i_core::{Instant, ServerTime, WorkerId};
 //!
-//! let terms = Terms::new(Duration::from_secs(5), 256)?;
+//! let terms = Terms::new(Duration::from_secs(5), 251)?;
 //! let mut now = Instant::ORIGIN; // your monotonic clock
 //! let id = WorkerId::from_u128(0x4b1c); // a random number
-//! let drain_timeout = Duration::from_secs(20);
-//! let mut machine = Machine::new(id, terms, now, Duration::ZERO, drain_timeout);
-//! let mut table: Option<Table> = None; // in your registry
-//! let lease = 'owned: loop {
-//!     while let Some(output) = machine.poll_output() {
+//! let mut worker = Worker::new(id, Settings::new(terms), now);
+//! let mut table: Option<Table> = None; // in your store
+//! let hold = loop {
+//!     while let Some(output) = worker.poll_output() {
 //!         match output {
-//!             Output::Own(lease) => break 'owned lease,
 //!             Output::Ask(request) => {
-//!                 // A registry with this worker alone in it. Here a real caller sends the request and waits.
+//!                 // A store with this worker alone in it. Here a real caller sends the request.
 //!                 let at = ServerTime::from_micros(1_800_000_000_000_000 + now.as_nanos() / 1_000);
-//!                 let answer = Table::answer(&mut table, terms, &request, at, Some(1));
-//!                 machine.handle_answer(now, request.number, answer);
+//!                 let answer = Table::answer(&mut table, worker.terms(), &request, at, Some(1));
+//!                 worker.handle_answer(now, request.number, answer);
 //!             }
-//!             _ => {} // diagnostics, and the deadline read below
+//!             // Each job has its own hold, so nothing else needs to be stopped.
+//!             Output::Revoke(holds) => holds.into_iter().for_each(|hold| _ = worker.end_hold(now, hold)),
+//!             _ => {} // diagnostics, and view requests for load balancing and lookups
 //!         }
 //!     }
-//!     now = machine.poll_timeout().ok_or("it has stopped")?; // here a real caller sleeps
-//!     machine.handle_timeout(now);
+//!     if let Some(hold) = worker.begin_hold(now, 7) {
+//!         break hold;
+//!     }
+//!     now = worker.poll_timeout().ok_or("it has stopped")?; // here a real caller sleeps
+//!     worker.handle_timeout(now);
 //! };
-//! assert_eq!(lease.partitions.to_string(), "0-255");
+//! assert!(worker.may_finish(now, &hold)); // ask this right before each side effect
+//! worker.end_hold(now, hold);
 //! # }
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! The `partitions` module lists what a complete worker adds to this loop.
+//! `docs/embedding.md` in the repository explains a whole program on Redis, and how to test your own loop.
 //!
 //! # Time and failures
 //!
 //! Every input takes the current time as an [`Instant`], counted from an origin of your choice. Read the clock
 //! *after* waiting, and use a clock that counts during system suspend, such as `n_and_i::boot_time`.
 //!
-//! Report a failed request with `handle_failure`. The machine retries with backoff, and expires the lease if no
+//! Report a failed request with `handle_failure`. The worker retries with backoff, and expires the lease if no
 //! renewal succeeds in time. Close a connection that timed out, or you will mistake its late reply for the next one.
 
 #![no_std]

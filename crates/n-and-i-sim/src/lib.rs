@@ -19,8 +19,10 @@
 //! work twice. The code must use the simulated clock and no other source of randomness. A failed run comes with a
 //! trace. The `proptest` feature adds strategies that shrink a failure to a few faults.
 //!
-//! Rehearsals use the driver of `n-and-i`. To test your own driver for `n-and-i-core`, answer its requests with a
-//! [`Table`](n_and_i::partitions::Table) and a fake clock.
+//! Rehearsals use the driver of `n-and-i`. To test your own loop around a
+//! [`Worker`](n_and_i::partitions::Worker), answer its requests with a [`Table`](n_and_i::partitions::Table) and
+//! [`Notes`](n_and_i::partitions::Notes) on a fake clock, as `docs/embedding.md` shows. For pairs, use
+//! [`MemoryCounters`](n_and_i::MemoryCounters).
 //!
 //! For a test without faults, let several workers share a `MemoryRegistry`. With a 100 ms interval, the test takes
 //! a second. With a paused runtime and `Tokio::with_tokio_clock`, it finishes immediately.
