@@ -26,7 +26,7 @@ fn first_violation(world: &mut World, time: Duration) -> Option<Violation> {
 
 /// Returns whether leaving this rule out causes the expected violation in some random group.
 fn causes(broken: Broken, expected: Violation, is_sure: bool) -> bool {
-    (1..=4_000).any(|seed| {
+    let caught_at = (1..=4_000).find(|&seed| {
         let messages = if seed % 2 == 0 { 4 } else { 60 };
         // A failover loses few writes, so this needs frequent faults. Other broken rules show best with rare faults.
         let every =
@@ -36,7 +36,9 @@ fn causes(broken: Broken, expected: Violation, is_sure: bool) -> bool {
         world.broken = Some(broken);
         (0..2).for_each(|_| world.start());
         first_violation(&mut world, INTERVAL * 400) == Some(expected)
-    })
+    });
+    println!("{broken:?} is caught at seed {caught_at:?}");
+    caught_at.is_some()
 }
 
 #[test]
@@ -45,6 +47,7 @@ fn rules_that_keep_others_away() {
         Broken::LeaseStart,
         Broken::LatestRequest,
         Broken::Finished,
+        Broken::Hold,
         Broken::Over,
         Broken::Unclaimed,
         Broken::Failover,

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use n_and_i_core::partitions::Machine;
-
 use super::world::{INTERVAL, World};
 use super::{PHASES, Subject};
 
@@ -12,9 +10,16 @@ const STEP: Duration = Duration::from_millis(50);
 
 /// Returns settled groups with 24 partitions, at different phases of their renewals and sweeps.
 fn groups(workers: usize) -> impl Iterator<Item = World<Subject>> {
+    groups_with(workers, 0)
+}
+
+/// Like `groups`, with this percentage of bare machines.
+fn groups_with(workers: usize, bare_percent: u64) -> impl Iterator<Item = World<Subject>> {
     (0..PHASES).map(move |phase| {
         println!("phase {phase}");
-        let mut world = World::settled(workers, 24);
+        let mut world = World::calm(1, 24);
+        world.bare_percent = bare_percent;
+        let mut world = world.settle(workers);
         world.run(INTERVAL * 2 * phase / PHASES);
         world
     })
@@ -31,7 +36,7 @@ fn watch(world: &mut World<Subject>, time: Duration, accepts: impl Fn(&[u32]) ->
 
 fn stop(world: &mut World<Subject>, worker: usize) {
     world.leave(worker);
-    world.input(worker, Machine::handle_finished);
+    world.finish(worker);
 }
 
 /// Starts six workers within two seconds. None may exceed twice its share.
@@ -103,10 +108,10 @@ fn a_lone_worker_soon_owns_everything_after_a_cold_start() {
 
 #[test]
 fn a_group_follows_a_plan_through_data_loss_and_returns_to_counts() {
-    for mut world in groups(3) {
+    for mut world in groups_with(3, 100) {
         for (worker, planned) in [(1, "0-19"), (2, "20-99"), (3, "")] {
             world.plan(worker, Some(planned.parse().unwrap()));
-            world.input(worker, Machine::handle_finished);
+            world.finish(worker);
         }
         world.run(INTERVAL / 8);
         world.requests = 0;
@@ -123,20 +128,20 @@ fn a_group_follows_a_plan_through_data_loss_and_returns_to_counts() {
 #[test]
 fn a_drained_worker_owns_nothing_until_it_resumes() {
     for mut world in groups(3) {
-        world.input(1, Machine::handle_drain);
-        world.input(1, Machine::handle_finished);
+        world.drain(1);
+        world.finish(1);
         world.run(INTERVAL / 4);
         watch(&mut world, INTERVAL, |owned| owned == [0, 12, 12]);
         world.lose_data();
         watch(&mut world, INTERVAL * 3, |owned| owned == [0, 12, 12]);
-        world.input(1, Machine::handle_resume);
+        world.resume(1);
         world.run(INTERVAL * 4);
         world.is_settled();
 
         world.start();
         world.run(SECOND);
-        world.input(2, Machine::handle_drain);
-        world.input(2, Machine::handle_finished);
+        world.drain(2);
+        world.finish(2);
         world.run(INTERVAL / 8);
         assert_eq!(world.owned(), [8, 0, 8, 8]);
         world.leave(2);

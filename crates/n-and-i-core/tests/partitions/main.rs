@@ -3,6 +3,7 @@
 //! a quarter.
 
 mod answers;
+mod balancing;
 mod broken;
 mod clockless;
 mod events;
@@ -38,6 +39,7 @@ fn survives(is_sure: bool) {
         };
         let mut world: World = World::new(seed, 5, faults);
         world.steers = seed % 5 < 2;
+        world.bare_percent = [100, 50, 0, 0, 0][usize::try_from(seed % 5).unwrap()];
         (0..2).for_each(|_| world.start());
         world.run(INTERVAL * 400);
         world.recover();

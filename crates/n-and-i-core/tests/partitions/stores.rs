@@ -1,6 +1,6 @@
 //! Shared tests that compare a store with the reference table.
 
-use n_and_i_core::partitions::{Answer, Era, Machine, PartitionSet, Request, Says, Table};
+use n_and_i_core::partitions::{Answer, Era, PartitionSet, Request, Says, Table};
 use n_and_i_core::{ServerTime, WorkerId};
 
 use super::world::{Faults, INTERVAL, Registry, World, seeds, terms};
@@ -18,6 +18,7 @@ pub(crate) fn misbehave<R: Registry + Default>(
         let faults = Faults { messages, every: INTERVAL, is_sure: is_sure(seed) };
         let mut world: World<R> = World::new(seed, partitions, faults);
         world.steers = matches!(seed % 4, 0 | 3);
+        world.bare_percent = if world.steers { 70 } else { 0 };
         (0..2).for_each(|_| world.start());
         world.run(INTERVAL * intervals);
         world.recover();
@@ -219,13 +220,13 @@ pub(crate) fn drain_during_a_rollout<R: Registry>() {
         world.run(INTERVAL * 5);
         assert_eq!(world.owned(), owned);
     };
-    step(|world| world.input(4, Machine::handle_drain), &[12, 12, 12, 0, 12, 12]);
+    step(|world| world.drain(4), &[12, 12, 12, 0, 12, 12]);
     step(|world| world.crash(1), &[15, 15, 0, 15, 15]);
     // On PostgreSQL, this worker brings the released functions back.
     step(World::start, &[12, 12, 0, 12, 12, 12]);
-    step(|world| world.input(4, Machine::handle_resume), &[10; 6]);
+    step(|world| world.resume(4), &[10; 6]);
     step(
-        |world| (4..=6).for_each(|it| world.input(it, Machine::handle_drain)),
+        |world| (4..=6).for_each(|it| world.drain(it)),
         &[20, 20, 0, 0, 0, 20],
     );
     step(|world| world.leave(4), &[20, 20, 0, 0, 20]);

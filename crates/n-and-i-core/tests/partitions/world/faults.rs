@@ -1,0 +1,118 @@
+//! Random faults of workers and of the server, and random commands.
+
+use std::time::Duration;
+
+use n_and_i_core::partitions::PartitionSet;
+
+use super::program::Program;
+use super::{Event, LENGTH, MICRO, Registry, World};
+
+/// Fault rates.
+#[derive(Clone, Copy)]
+pub(crate) struct Faults {
+    /// One in this many messages is lost, delayed or duplicated.
+    pub(crate) messages: u64,
+    /// The time between other faults.
+    pub(crate) every: Duration,
+    /// Whether the registry notices when it has lost data. If not, it loses a tenth of an interval at most.
+    pub(crate) is_sure: bool,
+}
+
+impl<R: Registry> World<R> {
+    pub(super) fn misbehave(&mut self) {
+        let Some(Faults { every, is_sure, .. }) = self.faults else { return };
+        let next = self.now + self.random.below(2 * u64::try_from(every.as_nanos()).unwrap());
+        let present = self.workers();
+        let any = if present.is_empty() { 0 } else { present[self.random.index(present.len())] };
+        if self.steers {
+            for &worker in &present {
+                self.steer(worker);
+            }
+        }
+        match self.random.below(12) {
+            0..3 if present.len() < 5 => self.start(),
+            3 if self.random.one_in(2) => self.crash(any),
+            3 => self.input(any, Program::stop),
+            4 | 5 => self.leave(any),
+            6 => {
+                let until = self.now + self.random.below(6 * LENGTH);
+                if let Some(process) = self.processes.get_mut(&any) {
+                    process.is_frozen = true;
+                    self.at(until, Event::Resume(any));
+                }
+            }
+            7 if !self.mixes_terms => self.lose_data(),
+            8 | 9 if !self.snapshots.is_empty() => {
+                // A failover, or a restart from the disk: the latest writes are lost.
+                let at = self.random.index(self.snapshots.len());
+                let (since, state) = self.snapshots[at].clone();
+                if is_sure || self.now - since < LENGTH / 10 {
+                    self.registry.go_back(&state);
+                    self.server += 1;
+                    self.snapshots.clear();
+                    if !is_sure {
+                        // The failover takes longer than the skew between the servers' clocks.
+                        (self.away_until, self.hangs) = (self.now + LENGTH / 20, false);
+                    }
+                }
+            }
+            10 => {
+                self.away_until = self.now + self.random.below(3 * LENGTH);
+                self.hangs = self.random.one_in(2);
+            }
+            11 if is_sure => self.clock += self.random.below(8 * LENGTH / MICRO),
+            11 => self.clock = 1_800_000_000_000_000 + self.random.below(LENGTH / MICRO / 25),
+            _ => {}
+        }
+        self.at(next, Event::Fault);
+    }
+
+    /// May drain or resume the worker. A bare machine may get a plan that ignores the others and the partition count.
+    fn steer(&mut self, worker: usize) {
+        let Some(process) = self.processes.get(&worker) else { return };
+        if !self.registry.can_steer(process.id) {
+            return;
+        }
+        let is_bare = process.embedder().is_none();
+        let beyond = PartitionSet::all(self.partitions + 2);
+        match self.random.below(12) {
+            0 => {
+                let is_forced = self.random.one_in(2);
+                self.input(worker, |program, now| program.drain(now, is_forced));
+            }
+            1..4 => self.resume(worker),
+            4 if is_bare => self.plan(worker, None),
+            5 | 6 if is_bare => {
+                let planned = beyond.iter().filter(|_| self.random.one_in(2)).collect();
+                self.plan(worker, Some(planned));
+            }
+            4 if self.random.one_in(2) => self.command(worker, true),
+            5 => self.command(worker, false),
+            _ => {}
+        }
+    }
+
+    pub(crate) fn go_away(&mut self, time: Duration) {
+        self.away_until = self.now + u64::try_from(time.as_nanos()).unwrap();
+    }
+
+    pub(crate) fn lose_data(&mut self) {
+        self.registry.lose_data();
+    }
+
+    /// No faults from now on.
+    pub(crate) fn recover(&mut self) {
+        (self.faults, self.away_until) = (None, 0);
+        let workers: Vec<_> = self.processes.keys().copied().collect();
+        for worker in workers {
+            self.handle(Event::Resume(worker));
+            if self.steers {
+                if self.processes.get(&worker).is_some_and(|it| it.embedder().is_none()) {
+                    self.plan(worker, None);
+                }
+                self.resume(worker);
+            }
+        }
+        self.start();
+    }
+}

@@ -1,0 +1,116 @@
+//! Carries lease requests and view requests to the registry and back, under the same faults.
+
+use n_and_i_core::ServerTime;
+use n_and_i_core::partitions::{Advice, Answer, Request, ViewReply, ViewRequest};
+
+use super::{Broken, Event, Faults, LENGTH, MICRO, Registry, World};
+
+#[derive(Clone)]
+pub(super) enum Message {
+    Lease(Request),
+    View(u64, ViewRequest),
+}
+
+/// A request's number with its result, or with `None` if it has failed.
+pub(super) enum Reply {
+    Lease(u64, Option<Answer>),
+    View(u64, Option<ViewReply>),
+}
+
+impl Message {
+    fn failure(&self) -> Reply {
+        match self {
+            Self::Lease(request) => Reply::Lease(request.number, None),
+            Self::View(number, _) => Reply::View(*number, None),
+        }
+    }
+}
+
+impl<R: Registry> World<R> {
+    pub(super) fn send(&mut self, worker: usize, mut message: Message) {
+        if let Message::Lease(request) = &mut message {
+            self.requests += 1;
+            self.bend_request(worker, request);
+        }
+        let Some(Faults { messages, .. }) = self.faults else {
+            return self.at(self.now + 300 * MICRO, Event::Arrive(worker, message, true));
+        };
+        let mut delay = self.random.below(20_000 * MICRO);
+        if self.random.one_in(messages) {
+            delay = self.random.below(6 * LENGTH);
+        }
+        if self.random.one_in(messages) {
+            // A duplicate that arrives much later. Its answer is dropped.
+            let late = self.now + self.random.below(8 * LENGTH);
+            self.at(late, Event::Arrive(worker, message.clone(), false));
+        }
+        if !self.random.one_in(messages) {
+            self.at(self.now + delay, Event::Arrive(worker, message, true));
+        }
+    }
+
+    pub(super) fn arrive(&mut self, worker: usize, message: &Message, answers: bool) {
+        if self.now < self.away_until {
+            if !self.hangs && answers {
+                self.at(self.now + 300 * MICRO, Event::Reply(worker, message.failure()));
+            }
+            return;
+        }
+        let mut delay = 300 * MICRO;
+        if let Some(Faults { messages, .. }) = self.faults {
+            if R::HAS_VIEW || matches!(message, Message::Lease(_)) {
+                let state = self.registry.state();
+                self.snapshots.push((self.now, state));
+            }
+            if self.snapshots.len() > 40 {
+                self.snapshots.remove(0);
+            }
+            delay = if self.random.one_in(messages) {
+                self.random.below(6 * LENGTH)
+            } else if self.broken == Some(Broken::LeaseStart) {
+                // That rule matters only for answers that are slow, and yet arrive before the request's timeout.
+                self.random.below(LENGTH / 2)
+            } else {
+                self.random.below(20_000 * MICRO)
+            };
+        }
+        let reply = match message {
+            Message::Lease(request) => {
+                Reply::Lease(request.number, Some(self.serve(worker, request)))
+            }
+            Message::View(number, request) => Reply::View(*number, self.ask_view(request)),
+        };
+        if answers && !(self.faults.is_some_and(|faults| self.random.one_in(faults.messages))) {
+            self.at(self.now + delay, Event::Reply(worker, reply));
+        }
+    }
+
+    fn serve(&mut self, worker: usize, request: &Request) -> Answer {
+        let at = self.server_time();
+        let terms = self.terms[&worker];
+        let mut answer = self.answer(terms, request, at, self.is_sure.then_some(self.server));
+        if matches!(answer, Answer::NewEra { .. })
+            && self.era_terms.replace(terms) != Some(terms)
+            && self.mixes_terms
+        {
+            self.snapshots.clear();
+        }
+        if let Answer::Renewed(renewed) = &mut answer
+            && !R::HAS_VIEW
+        {
+            // Such a store may hold random commands for its own comparisons, which the world could not take back.
+            renewed.advice = Advice::default();
+        }
+        answer
+    }
+
+    /// Returns the registry's reply, without a network in between.
+    pub(super) fn ask_view(&mut self, request: &ViewRequest) -> Option<ViewReply> {
+        let at = self.server_time();
+        self.registry.view(request, at)
+    }
+
+    fn server_time(&self) -> ServerTime {
+        ServerTime::from_micros(self.clock + self.now / MICRO)
+    }
+}
