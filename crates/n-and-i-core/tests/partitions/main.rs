@@ -17,6 +17,7 @@ mod scenarios;
 mod spread;
 mod spread_shapes;
 mod text;
+mod worker;
 mod world;
 
 use std::time::Duration;
