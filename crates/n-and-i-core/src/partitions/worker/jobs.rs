@@ -51,14 +51,16 @@ impl Worker {
     }
 
     /// Returns whether the hold still excludes other workers. Ask immediately before each side effect, with a fresh
-    /// reading of the clock, and abandon the job if the answer is no.
+    /// reading of the clock, and abandon the job if the answer is no. If the side effect takes time, use
+    /// [`deadline`](Self::deadline) instead.
     #[must_use]
     pub fn may_finish(&self, now: Instant, hold: &Hold) -> bool {
         now.max(self.now) < self.holds.drain_until(hold)
     }
 
     /// Returns until when the hold excludes other workers, even if the partition is revoked now and no renewal
-    /// succeeds. Use it as the timeout of a side effect. A later call may return a later time.
+    /// succeeds. Use it as the timeout of a side effect. A later call may return a later time. It returns an earlier
+    /// one only if the store has lost its data and a group with other parameters has taken the name.
     #[must_use]
     pub fn deadline(&self, now: Instant, hold: &Hold) -> Instant {
         self.holds.drain_until(hold).min(now.saturating_add(self.settings.drain_timeout))
