@@ -173,9 +173,11 @@ pub(super) fn shed(census: &Census<'_>, baselines: &Baselines, draft: &mut Draft
         let entries = (0..=u16::MAX).zip(&draft.partitions);
         let movable = entries.filter(|(_, it)| it.owner == Some(member) && !it.is_pinned);
         let mut surplus: Vec<_> = movable.map(|(partition, _)| partition).collect();
+        let total: f64 = baselines.rates.iter().copied().map(f64::from).sum();
+        let hot = HOT * draft.fair_share(member) * total;
         surplus.sort_by_key(|partition| {
-            let is_hot = draft.cost(*partition) > HOT * draft.fair_share(member);
-            (!is_hot, baselines.rates[usize::from(*partition)].to_bits())
+            let baseline = baselines.rates[usize::from(*partition)];
+            (f64::from(baseline) <= hot, baseline.to_bits())
         });
         surplus.truncate(excess);
         for (partition, to) in draft.distribute(&surplus, &targets) {
