@@ -75,6 +75,8 @@ pub struct Machine {
     must_claim: bool,
     /// The reason to report while the worker owns nothing.
     idle_reason: Reason,
+    /// When the lease would have expired, once the machine has stopped.
+    final_expiry: Instant,
 
     exchange: Exchange,
     era: KnownEra,
@@ -124,6 +126,7 @@ impl Machine {
             was_standby: false,
             must_claim: false,
             idle_reason: Reason::Starting,
+            final_expiry: Instant::ORIGIN,
             exchange: Exchange::new(start, durations.request_timeout),
             era: KnownEra::new(),
             lease: LeaseTimer::default(),
@@ -190,6 +193,8 @@ impl Machine {
 
     /// Handles the answer to request `number`, or ignores it if that request is no longer in flight. An
     /// [invalid](Answer::check) answer counts as a failure.
+    ///
+    /// Read `now` after the answer has arrived. An earlier time makes other workers' leases seem to expire too soon.
     pub fn handle_answer(&mut self, now: Instant, number: u64, answer: Answer) {
         let now = self.advance(now);
         if self.exchange.awaits(now, number) {

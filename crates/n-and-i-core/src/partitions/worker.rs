@@ -10,38 +10,51 @@
 //! use n_and_i_core::{Instant, ServerTime, WorkerId};
 //!
 //! let terms = Terms::new(Duration::from_secs(5), 251)?;
-//! let mut now = Instant::ORIGIN; // your monotonic clock
-//! let id = WorkerId::from_u128(0x4b1c); // a random number
-//! let mut worker = Worker::new(id, Settings::new(terms).with_load_balancing(), now);
+//! # let time = std::cell::Cell::new(Instant::ORIGIN);
+//! # let clock = || time.replace(time.get().saturating_add(Duration::from_micros(1)));
+//! # let sleep_until = |deadline: Instant| time.set(deadline.max(time.get()));
+//! # let server_time = || ServerTime::from_micros(1_800_000_000_000_000 + clock().as_nanos() / 1_000);
+//! # let random = || 1 << 100;
+//! let id = WorkerId::from_u128(random());
+//! let mut worker = Worker::new(id, Settings::new(terms).with_load_balancing(), clock());
 //! let (mut table, mut notes) = (None, Notes::default()); // in your store
 //!
 //! let hold = loop {
 //!     while let Some(output) = worker.poll_output() {
-//!         let at = ServerTime::from_micros(1_800_000_000_000_000 + now.as_nanos() / 1_000);
 //!         match output {
 //!             Output::Ask(request) => {
-//!                 let mut answer = Table::answer(&mut table, terms, &request, at, Some(1));
+//!                 let mut answer = Table::answer(&mut table, terms, &request, server_time(), Some(1));
 //!                 notes.annotate(table.as_ref(), id, &mut answer);
-//!                 worker.handle_answer(now, request.number, answer);
+//!                 worker.handle_answer(clock(), request.number, answer);
 //!             }
 //!             Output::AskView { number, request } => {
-//!                 worker.handle_view_reply(now, number, notes.answer(table.as_ref(), &request, at));
+//!                 let reply = notes.answer(table.as_ref(), &request, server_time());
+//!                 worker.handle_view_reply(clock(), number, reply);
 //!             }
 //!             // Each job has its own hold, so nothing else needs to be stopped.
-//!             Output::Revoke(holds) => holds.into_iter().for_each(|hold| _ = worker.end_hold(now, hold)),
+//!             Output::Revoke(holds) => holds.into_iter().for_each(|hold| _ = worker.end_hold(clock(), hold)),
 //!             _ => {}
 //!         }
 //!     }
-//!     if let Some(hold) = worker.begin_hold(now, 7) {
+//!     if let Some(hold) = worker.begin_hold(clock(), 7) {
 //!         break hold;
 //!     }
-//!     now = worker.poll_timeout().ok_or("it has stopped")?; // here a real caller sleeps
-//!     worker.handle_timeout(now);
+//!     sleep_until(worker.poll_timeout().ok_or("it has stopped")?);
+//!     worker.handle_timeout(clock());
 //! };
-//! assert!(worker.may_finish(now, &hold)); // ask this right before each side effect
-//! worker.end_hold(now, hold);
+//! assert!(worker.may_finish(clock(), &hold)); // ask this right before each side effect
+//! worker.end_hold(clock(), hold);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
+//!
+//! Exclusivity rests on three things that the worker cannot check:
+//!
+//! - **One monotonic clock.** Every `now` comes from the same clock and origin, read right before the call. The clock
+//!   must count during a system suspend, like `n_and_i::boot_time`. Never use the wall clock.
+//! - **A new random id for each `Worker`.** Two workers with one id own the same partitions, so never derive it from a
+//!   host name or a setting.
+//! - **Each answer belongs to its request.** Close a connection that has timed out, or its late reply passes for the next
+//!   one. Pass no reply of an earlier `Worker` to a new one.
 
 mod directory;
 mod driver;
@@ -130,6 +143,10 @@ pub struct Worker {
     ignores_plans: bool,
     /// The time of the latest input.
     now: Instant,
+    /// The time of the latest input before the latest lease request was polled.
+    asked_at: Instant,
+    /// An answer that came with that same time.
+    undated: Option<(u64, Answer)>,
     outputs: VecDeque<Output>,
     /// The deadline that the caller has last polled.
     scheduled: Option<Instant>,
@@ -150,6 +167,8 @@ impl Worker {
             planned: None,
             ignores_plans: false,
             now,
+            asked_at: now,
+            undated: None,
             outputs: VecDeque::new(),
             scheduled: None,
             settings,
@@ -178,15 +197,16 @@ impl Worker {
     // ---- inputs ----
 
     /// Handles the answer to [`Output::Ask`], or ignores it if that request is no longer in flight.
+    ///
+    /// Read `now` after the answer has arrived, because other workers' leases are timed from it. If the clock has not
+    /// advanced since the request, the answer waits for the next input with a later time.
     pub fn handle_answer(&mut self, now: Instant, number: u64, answer: Answer) {
-        self.input(now, |worker, now| {
-            if let Answer::Renewed(renewed) = &answer
-                && worker.machine.in_flight() == Some(number)
-            {
-                worker.spread_renewal(now, renewed);
-            }
-            worker.machine.handle_answer(now, number, answer);
-        });
+        let is_embedded = self.reports.is_some();
+        if is_embedded && now <= self.asked_at && self.machine.in_flight() == Some(number) {
+            self.undated.get_or_insert((number, answer));
+        } else {
+            self.input(now, |worker, now| worker.apply_answer(now, number, answer));
+        }
     }
 
     /// Handles the failure of [`Output::Ask`]. A persistent error, such as a wrong password, gets a longer backoff.
@@ -258,6 +278,7 @@ impl Worker {
     pub fn poll_timeout(&self) -> Option<Instant> {
         let deadlines = [
             self.machine.poll_timeout(),
+            self.undated.as_ref().map(|_| self.asked_at.saturating_add(Duration::from_nanos(1))),
             self.holds.poll_timeout(self.now),
             self.views.poll_timeout(),
             self.directory.poll_timeout().filter(|_| !self.views.is_looking_up()),
@@ -272,6 +293,7 @@ impl Worker {
             machine::Output::Expire(reason) => Output::Expire(reason),
             machine::Output::Ask(request) => {
                 self.steering.handle_request(request.says);
+                self.asked_at = self.now;
                 Output::Ask(request)
             }
             // The machine's deadline comes last, and is only one of the worker's.
@@ -296,9 +318,22 @@ impl Worker {
             self.machine.handle_finished_on(self.now, &overdue);
         }
         self.follow_machine();
+        if let Some((number, answer)) = self.undated.take_if(|_| now > self.asked_at) {
+            self.apply_answer(self.now, number, answer);
+            self.settle();
+        }
         let output = input(self, self.now);
         self.settle();
         output
+    }
+
+    fn apply_answer(&mut self, now: Instant, number: u64, answer: Answer) {
+        if let Answer::Renewed(renewed) = &answer
+            && self.machine.in_flight() == Some(number)
+        {
+            self.spread_renewal(now, renewed);
+        }
+        self.machine.handle_answer(now, number, answer);
     }
 
     /// Passes a renewal on to the parts beside the machine.

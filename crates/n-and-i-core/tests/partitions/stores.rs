@@ -225,10 +225,7 @@ pub(crate) fn drain_during_a_rollout<R: Registry>() {
     // On PostgreSQL, this worker brings the released functions back.
     step(World::start, &[12, 12, 0, 12, 12, 12]);
     step(|world| world.resume(4), &[10; 6]);
-    step(
-        |world| (4..=6).for_each(|it| world.drain(it)),
-        &[20, 20, 0, 0, 0, 20],
-    );
+    step(|world| (4..=6).for_each(|it| world.drain(it)), &[20, 20, 0, 0, 0, 20]);
     step(|world| world.leave(4), &[20, 20, 0, 0, 20]);
     step(|world| (5..=6).for_each(|it| world.crash(it)), &[20; 3]);
     step(World::start, &[15; 4]);

@@ -6,7 +6,9 @@ use std::{iter, mem};
 use n_and_i_core::partitions::worker::{
     Diagnostic, DrainError, DrainStep, Hold, Output, Owner, Purpose, Settings,
 };
-use n_and_i_core::partitions::{Answer, Command, Request, ViewReply, ViewRequest, Worker};
+use n_and_i_core::partitions::{
+    Answer, Command, Request, Seen, Terms, ViewReply, ViewRequest, Worker,
+};
 use n_and_i_core::{Instant, ServerTime, WorkerId};
 
 use crate::balancing::WithNotes;
@@ -173,6 +175,8 @@ fn a_partition_is_released_when_its_last_hold_ends() {
     let mut scene = Scene::with(1);
     let [first, last] = [2, 2].map(|partition| scene.hold(0, partition));
     scene.drain(0);
+    // The release follows the answer that announces the drain.
+    scene.run(TICK);
     assert_eq!(scene.assigned(), [2]);
     assert!(scene.owned(0).is_empty() && !scene.workers[0].is_live(scene.now, &last));
 
@@ -291,7 +295,7 @@ fn only_the_answer_in_flight_carries_a_command_and_each_is_obeyed_once() {
         let Answer::Renewed(mut renewed) = scene.answer(request) else { panic!("a member") };
         renewed.advice.command = Some(Command { stamp: 7, drain: true });
         scene.workers[0].handle_answer(scene.now, request.number, Answer::Renewed(renewed));
-        scene.run(Duration::ZERO);
+        scene.run(TICK);
     };
     let [stale, current] = mem::take(&mut scene.dropped).try_into().unwrap();
     answer_with_drain(&mut scene, &stale);
@@ -407,4 +411,42 @@ fn a_drain_is_linear_in_the_number_of_holds() {
     // A quadratic drain would take a hundred times as long per hold. Further attempts outlast a busy machine.
     let fastest = (0..5).map(|_| end_holds(500).1).min().unwrap();
     assert!((0..20).any(|_| end_holds(50_000).1 < 10 * fastest), "{fastest:?}");
+}
+
+#[test]
+fn an_answer_with_the_time_of_its_request_waits_for_a_later_time() {
+    // The caller has read the clock before a request that took this long.
+    for (took, is_in_time) in [(INTERVAL / 4, true), (INTERVAL, false)] {
+        let mut scene = Scene::with(1);
+        scene.drops_leases = true;
+        let due = scene.workers[0].poll_timeout().unwrap();
+        scene.run_until(due);
+        let request = scene.dropped.pop().unwrap();
+        let answer = scene.answer(&request);
+        let worker = &mut scene.workers[0];
+        worker.handle_answer(due, request.number, answer);
+        assert_eq!(worker.poll_timeout(), Some(due.saturating_add(TICK)));
+        worker.handle_timeout(due.saturating_add(took));
+        let is_renewed = worker.machine().leased_until() == due.saturating_add(2 * INTERVAL);
+        assert_eq!(is_renewed, is_in_time);
+    }
+}
+
+#[test]
+fn a_conflict_during_a_shutdown_ends_the_holds_with_the_lease() {
+    let mut scene = Scene::with(1);
+    scene.run(INTERVAL / 8);
+    let (now, hold) = (scene.now, scene.hold_all(0).remove(0));
+    let worker = &mut scene.workers[0];
+    worker.handle_leave(now);
+    let number = worker.machine().in_flight().unwrap();
+    outputs(worker);
+    let theirs = Terms::new(Duration::from_millis(1), 1).unwrap();
+    let later = now.saturating_add(INTERVAL / 4);
+    worker.handle_answer(
+        later,
+        number,
+        Answer::Occupied { terms: theirs, is_older: false, seen: Seen(1) },
+    );
+    assert!(worker.is_stopped() && !worker.may_finish(later, &hold));
 }

@@ -21,6 +21,10 @@ impl Machine {
             && self.active().contains(partition)
     }
 
+    pub(in crate::partitions) const fn final_expiry(&self) -> Instant {
+        self.final_expiry
+    }
+
     pub(in crate::partitions) const fn token(&self) -> i64 {
         self.holdings.token()
     }

@@ -304,6 +304,7 @@ impl Machine {
     }
 
     pub(super) fn stop(&mut self) {
+        self.final_expiry = self.final_expiry.max(self.leased_until());
         self.phase = Phase::Stopped;
         self.idle_reason = Reason::Stopped;
         self.exchange.cancel();

@@ -126,7 +126,8 @@ impl Holds {
     pub(super) fn follow(&mut self, now: Instant, machine: &Machine) -> Vec<Hold> {
         if machine.is_stopped() {
             // A stopped worker releases nothing more, so what is left is safe until the lease expires.
-            self.set_leased_until(self.leased_until.min(now.saturating_add(self.drain_timeout)));
+            let limit = machine.final_expiry().min(now.saturating_add(self.drain_timeout));
+            self.set_leased_until(self.leased_until.min(limit));
             self.draining = PartitionSet::new();
             self.drained.clear();
             return Vec::new();

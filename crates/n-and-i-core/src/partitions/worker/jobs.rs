@@ -25,7 +25,8 @@ impl Worker {
     /// It causes no output, and allocates only the first time.
     #[must_use = "a job may start only under a hold"]
     pub fn begin_hold(&mut self, now: Instant, partition: u16) -> Option<Hold> {
-        let now = now.max(self.now);
+        self.now = self.now.max(now);
+        let now = self.now;
         if !self.machine.may_start(now, partition) {
             return None;
         }
@@ -62,7 +63,9 @@ impl Worker {
     /// succeeds. Use it as the timeout of a side effect. A later call may return a later time. It returns an earlier
     /// one only if the store has lost its data and a group with other parameters has taken the name.
     #[must_use]
-    pub fn deadline(&self, now: Instant, hold: &Hold) -> Instant {
+    pub fn deadline(&mut self, now: Instant, hold: &Hold) -> Instant {
+        // No later input may date a revocation back to before this promise.
+        self.now = self.now.max(now);
         self.holds.drain_until(hold).min(now.saturating_add(self.settings.drain_timeout))
     }
 

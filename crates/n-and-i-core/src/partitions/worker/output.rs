@@ -30,8 +30,8 @@ pub enum Output {
     Own(PartitionSet),
     /// No hold can begin until the next `Own`.
     Expire(Reason),
-    /// These partitions go to another worker. Ask their jobs to finish, and [end](super::Worker::end_hold) each of
-    /// these holds once nothing runs on its partition without a hold of its own.
+    /// These partitions go to another worker. If every job has its own hold, [end](super::Worker::end_hold) these at
+    /// once. Otherwise end each when the work on its partition has stopped. Ignoring them delays every move.
     Revoke(Vec<Hold>),
     /// A refresh of the [cached owners](super::Worker::owner_of) has ended. Retry the lookups that found none.
     OwnersRefreshed,

@@ -282,7 +282,10 @@ impl Embedder {
         for (number, sent_at) in &self.views {
             assert!(timer <= sent_at.saturating_add(longest), "view request {number} hangs");
         }
-        for hold in self.revoked.iter().filter(|hold| self.worker.may_finish(now, hold)) {
+        for hold in &self.revoked {
+            if !self.worker.may_finish(now, hold) {
+                continue;
+            }
             let is_covered = timer <= self.worker.deadline(now, hold);
             assert!(is_covered || self.worker.is_stopped(), "{hold:?} has no timer");
         }

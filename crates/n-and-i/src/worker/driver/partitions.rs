@@ -118,6 +118,10 @@ impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
         answer: Result<Answer, RegistrationError>,
     ) {
         self.publisher.meter.answered(now);
+        if self.io.state.in_flight != Some(number) {
+            // The request has timed out, so its error explains nothing.
+            return;
+        }
         let is_renewal = matches!(answer, Ok(Answer::Renewed(_)));
         if is_renewal {
             self.reports.sample(now);

@@ -44,6 +44,7 @@ pub(super) struct Snapshot {
     pub(super) lease: Option<Lease>,
     pub(super) leased_until: Instant,
     pub(super) is_stopped: bool,
+    pub(super) in_flight: Option<u64>,
     shortenings: u64,
 }
 
@@ -125,6 +126,7 @@ impl<'a, R: Registry, T: Runtime> Io<'a, R, T> {
             lease: machine.lease(),
             leased_until: machine.leased_until(),
             is_stopped: machine.is_stopped(),
+            in_flight: machine.in_flight(),
             shortenings: worker.shortenings(),
         };
         let abandoned: Vec<_> =
