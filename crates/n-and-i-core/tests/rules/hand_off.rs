@@ -236,3 +236,13 @@ fn a_registration_that_is_due_goes_before_the_announcement() {
     worker.register(counted(1, 3).inward(5));
     assert!(question(&mut worker).is_some());
 }
+
+#[test]
+fn a_draining_worker_that_is_refused_still_stops() {
+    let mut worker = leaving(2_600, true);
+    for _ in 0..10 {
+        worker.fail(10, Failure::Mismatch { interval: millis(2_000) });
+    }
+    assert_eq!(worker.drained(60_000), None);
+    assert!(worker.machine.is_stopped());
+}

@@ -273,7 +273,10 @@ impl Machine {
         let millis = u32::try_from(interval.as_millis()).unwrap_or(u32::MAX);
         self.refused_by_millis = self.refused_by_millis.max(millis);
         self.back_off(now);
-        if self.supports_hand_off && self.owned.is_none() {
+        // A worker that is leaving must not forget it.
+        let stays =
+            matches!(self.phase, Phase::Member | Phase::StandingBy { .. } | Phase::Refused { .. });
+        if stays && self.supports_hand_off && self.owned.is_none() {
             self.phase = Phase::Refused { free_at: NEVER };
         }
     }
