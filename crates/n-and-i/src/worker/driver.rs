@@ -67,32 +67,33 @@ pub fn discover<R: Registry, T: Runtime, S>(
         hub.close_lookups(LookupError::NoView { registry: registry.kind() });
     }
     let (peers, lookups) = (Peers::new(&hub), OpenLookups(Arc::clone(&hub)));
-    (
-        peers,
-        drive(Parts { registry, runtime, publisher: Publisher::new(hub) }, config.profile, lookups),
-    )
+    let parts = Parts { registry, runtime, publisher: Publisher::new(hub) };
+    (peers, drive(parts, Box::new((config.profile, lookups))))
 }
 
-async fn drive<R: Registry, T: Runtime>(
+/// Runs the protocol that fits the group and the registry. `rest` is boxed, because pairs have no use for it.
+#[expect(clippy::manual_async_fn, reason = "an `async fn` would keep its arguments twice")]
+fn drive<R: Registry, T: Runtime>(
     mut parts: Parts<R, T>,
-    profile: Profile,
-    lookups: OpenLookups,
-) {
-    let (kind, is_partitioned) = (parts.registry.kind(), lookups.0.group.partitions().is_some());
-    parts.publisher.set_polled(true);
-    parts.publisher.start(kind);
-    if lookups.0.lock().worker.is_some() {
-        // Boxed, so that this large future adds nothing to the size of a pairs worker.
-        Box::pin(partitions::drive(parts, profile, lookups)).await;
-    } else if !is_partitioned && !parts.registry.serves_pairs() {
-        parts.publisher.refuse_pairs(kind);
-    } else {
-        if profile.asks_for_balancing() {
-            parts.publisher.reporter().placement(&Diagnostic::SharesByCount(ByCount::NoView));
+    rest: Box<(Profile, OpenLookups)>,
+) -> impl Future<Output = ()> + Send + 'static {
+    async move {
+        parts.publisher.set_polled(true);
+        parts.publisher.start(parts.registry.kind());
+        if parts.publisher.hub.lock().worker.is_some() {
+            // Boxed, so that this large future adds nothing to the size of a pairs worker.
+            Box::pin(partitions::drive(parts, rest.0, rest.1)).await;
+        } else if parts.publisher.hub.group.partitions().is_none() && !parts.registry.serves_pairs()
+        {
+            parts.publisher.refuse_pairs(parts.registry.kind());
+        } else {
+            if rest.0.asks_for_balancing() {
+                parts.publisher.reporter().placement(&Diagnostic::SharesByCount(ByCount::NoView));
+            }
+            pairs::drive(&mut parts).await;
         }
-        pairs::drive(&mut parts).await;
+        // Dropping `Publisher` notifies the consumer.
     }
-    // Dropping `Publisher` notifies the consumer.
 }
 
 /// Makes lookups fail once the driver has ended, even if it was cancelled or never polled.
