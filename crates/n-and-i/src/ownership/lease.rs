@@ -139,6 +139,11 @@ impl Lease<Partitions> {
 }
 
 impl<S> Lease<S> {
+    /// Removes the consumer's sharing type.
+    pub(crate) fn untyped(self) -> Lease<()> {
+        Lease { state: self.state, sharing: PhantomData }
+    }
+
     /// Returns whether the lease covers this task: `task_id % partitions` is one of its
     /// [partitions](Lease::partitions) or, with pairs, `task_id % n == i`.
     ///

@@ -119,7 +119,8 @@ impl Permit {
     }
 
     /// Returns the fencing token. While a partition task runs, this is [its token](crate::Partition::token), so
-    /// that a request does not fence off the worker's own task.
+    /// that a request does not fence off the worker's own task. The same holds for the work of
+    /// [`run`](crate::Peers::run), also while it drains.
     #[doc(alias = "fencing_token")]
     pub fn token(&self) -> i64 {
         // Never borrow the greater token of a later grant: another worker may have come in between.

@@ -76,8 +76,10 @@ impl<S> Peers<S> {
                 if !lease.is_live() {
                     continue;
                 }
+                self.hub.set_lease_in_work(Some(lease.clone().untyped()));
                 // The work is dropped with this statement, before its tasks are released.
                 let end = self.supervise(&lease, pin!(work(lease.clone())), &mut next).await;
+                self.hub.set_lease_in_work(None);
                 if !lease.is_live() {
                     self.hub.mailbox.acknowledge();
                 }

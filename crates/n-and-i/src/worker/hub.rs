@@ -50,6 +50,8 @@ pub(crate) struct State {
     pub(crate) lease: Option<Lease>,
     /// Set if the consumer is `run_each`.
     running: Option<Running>,
+    /// The lease on which the work of `run` is running or draining.
+    in_work: Option<Lease>,
     pub(crate) lookups: Lookups,
     /// The time of the latest renewal, and the group's size then.
     pub(crate) renewal: Option<(Instant, Option<u32>)>,

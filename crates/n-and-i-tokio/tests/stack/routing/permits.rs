@@ -70,3 +70,26 @@ async fn without_time_to_finish_a_permit_learns_of_its_expiry_at_once() {
     pass(0.01).await;
     assert!(expired.is_finished());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_request_does_not_fence_off_the_draining_work_of_run() {
+    let registry = Viewing::of(&Server::new());
+    let b = run_each(registry.join("b"));
+    let (peers, (tokens, latest)) = (registry.join("a"), tokio::sync::watch::channel(0));
+    let a = peers.handle();
+    tokio::spawn(peers.run(async move |lease| {
+        tokens.send_replace(lease.token());
+        lease.ended().await;
+        pass(3.0).await;
+        Ok::<_, Infallible>(())
+    }));
+    pass(30.0).await;
+    let id = i32::try_from(super::owners(&a).await.find('*').unwrap()).unwrap();
+    let before = *latest.borrow();
+    b.stop();
+    for _ in 0..200 {
+        pass(0.1).await;
+        assert_eq!(permit(&a, id).await.token(), *latest.borrow());
+    }
+    assert!(*latest.borrow() > before, "the work has restarted under a new lease");
+}

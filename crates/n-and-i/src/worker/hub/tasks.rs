@@ -70,9 +70,18 @@ impl Hub {
         self.lock().running.as_ref().is_some_and(Running::is_working)
     }
 
-    /// Returns the token of the partition task, if one may be working on this partition.
+    /// Records the lease whose work `run` has started, or that this work has ended.
+    pub(crate) fn set_lease_in_work(&self, lease: Option<Lease>) {
+        self.lock().in_work = lease;
+    }
+
+    /// Returns the token of the consumer's work, if any may be running on this partition.
     pub(crate) fn token_of_task(&self, partition: i32) -> Option<i64> {
-        let life = self.lock().running.as_ref()?.life(partition)?;
-        life.token_in_use()
+        let state = self.lock();
+        let life = state.running.as_ref().and_then(|running| running.life(partition));
+        let lease = state.in_work.clone();
+        drop(state);
+        let lease = lease.filter(|it| it.tasks().contains_partition(partition) && it.may_finish());
+        life.and_then(|life| life.token_in_use()).or_else(|| Some(lease?.token()))
     }
 }
