@@ -40,7 +40,7 @@ fn a_singleton_returns_from_a_broken_replica() {
 fn added_workers_relieve_overloaded_ones() {
     let server = RedisServer::start();
     let url = server.url();
-    let script = r#"set -- ${N_AND_I_PARTITIONS//,/ }; [ $# -gt 10 ] && exit 1; exec sleep 600"#;
+    let script = "set -- ${N_AND_I_PARTITIONS//,/ }; [ $# -gt 10 ] && exit 1; exec sleep 600";
     let start = |_| exec(&url, "--partitions=24 --load-balancing", script);
     let mut workers: Vec<_> = (0..3).map(start).collect();
     wait_until(&url, "the group settles", |report| {
