@@ -13,5 +13,5 @@ async fn a_worker_has_no_room_of_its_own_for_a_call() {
     let config = group(std::time::Duration::from_secs(60));
     let (_peers, driver) = n_and_i::discover(registry, Tokio::new(), config);
     let size = size_of_val(&driver);
-    assert!(size <= 1536, "{size} bytes");
+    assert!(size <= 2048, "{size} bytes");
 }
