@@ -124,7 +124,7 @@ impl Permit {
     #[doc(alias = "fencing_token")]
     pub fn token(&self) -> i64 {
         // Never borrow the greater token of a later grant: another worker may have come in between.
-        self.hub.token_of_task(self.partition).map_or(self.token, |token| token.min(self.token))
+        self.hub.token_of_work(self.partition).map_or(self.token, |token| token.min(self.token))
     }
 
     /// Adds to the load of the key's partition, like [`Partition::record_load`](crate::Partition::record_load).

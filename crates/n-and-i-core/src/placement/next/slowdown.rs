@@ -144,8 +144,8 @@ fn update(census: &Census<'_>, baselines: &mut Baselines, draft: &Draft, trends:
         let trend = partition.owner.and_then(|owner| *trends.members.get(owner)?);
         let has_risen = trend.is_some_and(|it| BEGINS * it.low > trends.ceiling);
         let is_slow = partition.owner.is_some_and(|it| is_slow(census, &baselines.slowdowns, it));
-        // A young baseline is the mean of all loads so far. But it must not hurry after loads that fall together, nor
-        // after those that rise together, as with a cold cache: their return would look like a slowdown.
+        // A new baseline is the mean of all loads so far. It adapts slowly if a worker's loads fall or rise together.
+        // Otherwise the end of a brief rise, as with a cold cache, would look like a slowdown.
         let gain = step.div_duration_f64(if is_slow || has_risen { MEMORY } else { age }.max(step));
         let (before, load) = (f64::from(*baseline), partition.load.rate());
         if before <= 0.0 {

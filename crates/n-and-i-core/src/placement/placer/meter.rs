@@ -74,7 +74,7 @@ impl Meter {
         for gauge in self.owned.values_mut().filter(|it| it.time >= period / 4) {
             let (amount, time) = (mem::take(&mut gauge.amount), mem::take(&mut gauge.time));
             let rate = amount / time.as_secs_f64();
-            // Work that fails does less, whatever the demand.
+            // Failing work records less load than its demand, so it must not lower the estimate.
             if !mem::take(&mut gauge.has_failed) || rate > gauge.load.rate() {
                 gauge.load.observe(rate, time.div_duration_f64(period));
             }

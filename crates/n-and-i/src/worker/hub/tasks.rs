@@ -1,4 +1,4 @@
-//! The hub's part in `run_each`: the partition tasks, and the holds that wait for them.
+//! Tracks the consumer's work: the partition tasks of `run_each` with their holds, and the lease of `run`.
 
 use std::sync::Arc;
 
@@ -76,7 +76,7 @@ impl Hub {
     }
 
     /// Returns the token of the consumer's work, if any may be running on this partition.
-    pub(crate) fn token_of_task(&self, partition: i32) -> Option<i64> {
+    pub(crate) fn token_of_work(&self, partition: i32) -> Option<i64> {
         let state = self.lock();
         let life = state.running.as_ref().and_then(|running| running.life(partition));
         let lease = state.in_work.clone();

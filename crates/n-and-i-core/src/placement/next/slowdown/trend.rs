@@ -1,7 +1,7 @@
 //! Compares each member's loads with their baselines.
 //!
-//! Only quantiles of the ratios are compared, so the test needs no model of the noise: the more the loads vary, the
-//! deeper a fall must be to stand out.
+//! Only quantiles of the ratios are compared, so the test needs no model of the noise. Noisier loads need a deeper
+//! fall to count as a slowdown.
 
 use alloc::vec;
 use alloc::vec::Vec;
