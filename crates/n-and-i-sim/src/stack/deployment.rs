@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use n_and_i::partitions::Era;
+use n_and_i::partitions::{self, Era};
 use n_and_i::store::Store;
 use n_and_i_core::{ServerTime, Timing};
 
@@ -174,6 +174,11 @@ impl Program for Deployment {
     }
 
     fn on_answer(&mut self, answer: &Answer, store: &mut Store, at: ServerTime) -> bool {
+        if let Answer::Leased(answer) = answer
+            && let partitions::Answer::Occupied { terms, .. } = **answer
+        {
+            self.ledger.lock().history.refuse(terms);
+        }
         self.saboteur.act(answer, store, at)
     }
 

@@ -2,9 +2,11 @@
 //!
 //! Every exemption here must be a limit that `docs/guarantees.md` states.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use n_and_i::partitions::Era;
+use n_and_i::partitions::{Era, Terms};
+use n_and_i_core::WorkerId;
 
 use super::release::Release;
 use crate::rehearsal::TrueTime;
@@ -18,8 +20,12 @@ pub(super) struct History {
     pub(super) hides_data_loss: bool,
     /// Every process so far, in order of start.
     pub(super) pods: Vec<PodRecord>,
+    /// The workers whose note the saboteur has forged under the very number that they published next.
+    pub(super) shadowed_notes: BTreeSet<WorkerId>,
     servers: [ServerRecord; 2],
     storm_began: Duration,
+    /// The longest interval of a table that has refused a worker since the storm began. Its group may be long gone.
+    refusing_interval: Duration,
     /// When the last fault, rollout, long job or retry backoff ends.
     disturbed_until: Duration,
 }
@@ -92,9 +98,15 @@ impl History {
         self.is_storming = is_storming;
         if is_storming {
             self.storm_began = self.now();
+            self.refusing_interval = Duration::ZERO;
         } else {
             self.disturb(MAX_MESSAGE_DELAY);
         }
+    }
+
+    pub(super) fn refuse(&mut self, table: Terms) {
+        let interval = Duration::from_millis(table.interval_millis.into());
+        self.refusing_interval = self.refusing_interval.max(interval);
     }
 
     pub(super) fn lose_data(&mut self, server: usize) {
@@ -130,12 +142,14 @@ impl History {
         }
         let releases = || self.releases_since(self.storm_began);
         let interval = releases().map(|release| release.interval).max().unwrap_or_default();
+        // A refused worker outwaits the table's leases, and once more if the server has restarted since.
+        let takeover = 4 * self.refusing_interval.saturating_sub(interval);
         if releases().all(|release| release.partitions.is_some()) {
-            return self.now() > self.disturbed_until + 8 * interval;
+            return self.now() > self.disturbed_until + 8 * interval + takeover;
         }
         // Pairs wait for keys to expire by the server's clock.
         let behind = self.servers.iter().filter_map(|server| server.behind_until);
-        self.now() > behind.fold(self.disturbed_until, Duration::max) + 16 * interval
+        self.now() > behind.fold(self.disturbed_until, Duration::max) + 16 * interval + takeover
     }
 
     /// Whether another worker may be granted a task while a worker of `owner` still has a lease on it.

@@ -43,7 +43,7 @@ pub(super) struct Owner {
 #[derive(Default)]
 struct TaskRecord {
     running: Vec<RunningJob>,
-    /// When the latest job began.
+    /// When a job last began or ended.
     served: Duration,
     /// The latest owner, its token, and when it first used that token.
     fence: Option<(Owner, i64, Duration)>,
@@ -89,7 +89,9 @@ impl<'a> Job<'a> {
 
 impl Drop for Job<'_> {
     fn drop(&mut self) {
-        self.ledger.lock().tasks[self.task].running.retain(|job| job.id != self.id);
+        let mut ledger = self.ledger.lock();
+        ledger.tasks[self.task].running.retain(|job| job.id != self.id);
+        ledger.tasks[self.task].served = ledger.history.now();
     }
 }
 

@@ -73,7 +73,10 @@ fn check_hint(answer: &Result<Owner, LookupError>, task: u8, worker: &Worker) {
     };
     // During a move, some processes use a wrapper that offers no view.
     let may_lack_view = worker.release.moved_from.is_some();
+    let is_shadowed = |id| worker.ledger.lock().history.shadowed_notes.contains(&id);
     let is_right = match answer {
+        // Only its own lookups would show that worker the damage, and it may have none.
+        Ok(Owner::Remote(peer)) if is_shadowed(peer.id()) => true,
         Ok(Owner::Remote(peer)) => peer.address().map_or(may_lack_view, |it| it == address(owner)),
         // A late rebalance may just have revoked the partition.
         Ok(Owner::Local(_) | Owner::Unassigned) => owner == worker.owner,

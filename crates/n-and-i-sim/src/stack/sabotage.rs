@@ -1,9 +1,11 @@
 //! Damages plans and notes in the store, kills planners, and sends drain commands.
 
+use std::collections::BTreeMap;
+
 use n_and_i::partitions::{Note, PartitionSet, Proposal, View, ViewReply, ViewRequest};
 use n_and_i::placement::{Cause, Part, Summary};
 use n_and_i::store::Store;
-use n_and_i_core::ServerTime;
+use n_and_i_core::{ServerTime, WorkerId};
 
 use super::ledger::SharedLedger;
 use crate::random::Random;
@@ -23,6 +25,8 @@ pub(super) struct Saboteur {
     acts: Vec<Act>,
     /// The probability that a worker crashes at a step of planning, in a storm.
     kills: f64,
+    /// The number of each worker's latest forged note.
+    forged: BTreeMap<WorkerId, u64>,
     ledger: SharedLedger,
     random: Random,
 }
@@ -30,11 +34,16 @@ pub(super) struct Saboteur {
 impl Saboteur {
     pub(super) fn new(ledger: SharedLedger, mut random: Random) -> Self {
         let acts = ACTS.iter().copied().filter(|_| random.chance(0.3)).collect();
-        Self { acts, kills: random.pick(&[0.0, 0.0, 0.2]), ledger, random }
+        let kills = random.pick(&[0.0, 0.0, 0.2]);
+        Self { acts, kills, forged: BTreeMap::new(), ledger, random }
     }
 
     /// Acts after a server has answered. Returns whether the caller crashes before it receives the answer.
     pub(super) fn act(&mut self, answer: &Answer, store: &mut Store, at: ServerTime) -> bool {
+        if let Answer::Viewed(ViewReply::Published { note }) = answer {
+            let shadowed = self.forged.iter().filter(|(_, number)| *number == note);
+            self.ledger.lock().history.shadowed_notes.extend(shadowed.map(|(worker, _)| worker));
+        }
         if !self.acts.is_empty() && self.chance_in_storm(0.02) {
             self.write(store, at);
         }
@@ -51,7 +60,11 @@ impl Saboteur {
     fn write(&mut self, store: &mut Store, at: ServerTime) {
         let Some(view) = read(store, at) else { return };
         let (name, act) = self.random.pick(&self.acts);
-        store.view(at, &act(&view, &mut self.random));
+        let request = act(&view, &mut self.random);
+        store.view(at, &request);
+        if let ViewRequest::Publish { worker, note } = request {
+            self.forged.insert(worker, note.number());
+        }
         // Only a write into a group with a plan counts towards coverage.
         self.ledger.lock().count(name, Summary::of(&view).is_planned.into());
     }

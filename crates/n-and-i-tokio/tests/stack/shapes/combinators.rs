@@ -70,6 +70,27 @@ async fn a_silent_job_beside_loops_that_share_a_clone() {
     .await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_loop_that_quits_in_a_short_lapse_restarts_although_another_waits() {
+    let (link, ledger) = (Server::new().link(), Ledger::default());
+    let (own, (send, remaining)) = (ledger.clone(), std::sync::mpsc::channel());
+    tokio::spawn(join(link.clone(), partitions(1)).run_each(async move |p| {
+        let quitter = async {
+            while p.is_live() {
+                let _job = own.begin(1, 0, p.token());
+                send.send(p.remaining()).ok();
+                pass(0.01).await;
+            }
+        };
+        FuturesUnordered::from_iter(beside(&p, 1, quitter)).count().await;
+        std::io::Result::Ok(())
+    }));
+    pass(22.0).await;
+    link.cut_for(remaining.try_iter().last().unwrap().as_secs_f64() + 0.5).await;
+    pass(30.0).await;
+    assert_eq!(ledger.served_within(1.0).await.1, [1]);
+}
+
 /// The inner `run_each` is a combinator too, and its probe knows only the inner partition.
 #[tokio::test(start_paused = true)]
 async fn loops_inside_the_work_of_another_group() {

@@ -156,7 +156,10 @@ impl Drop for Waiting<'_> {
 
 fn begin_wait(holder: &mut Holder, caller: Caller) {
     holder.loops.begin_wait(caller);
-    holder.forget_end();
+    // Another loop on this handle may have seen the lapse and quit, and only a restart brings it back.
+    if !holder.loops.may_be_in_job() {
+        holder.forget_end();
+    }
 }
 
 /// Records that a `live()` call keeps one clone of this waker.
