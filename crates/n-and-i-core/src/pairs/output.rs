@@ -81,6 +81,7 @@ pub enum Output {
         message: HandOff,
     },
     /// Call `handle_timeout` at this instant. Replaces the previous deadline, and equals `poll_timeout`.
+    /// It is not repeated, so if your timer can fire early, set it from `poll_timeout` instead.
     ScheduleAt(Instant),
 }
 

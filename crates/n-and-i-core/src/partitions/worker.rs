@@ -216,6 +216,8 @@ impl Worker {
 
     /// Handles every deadline that has passed. Calling it early, late or twice does no harm.
     pub fn handle_timeout(&mut self, now: Instant) {
+        // The caller's timer is spent, even if it has fired early.
+        self.scheduled = None;
         self.input(now, |worker, now| {
             worker.machine.handle_timeout(now);
             worker.expire_view_requests(now);

@@ -450,3 +450,12 @@ fn a_conflict_during_a_shutdown_ends_the_holds_with_the_lease() {
     );
     assert!(worker.is_stopped() && !worker.may_finish(later, &hold));
 }
+
+#[test]
+fn a_timer_that_fires_early_is_set_again() {
+    let mut worker = Worker::new(WorkerId::from_u128(1), settings(), Instant::ORIGIN);
+    outputs(&mut worker);
+    let deadline = worker.poll_timeout().unwrap();
+    worker.handle_timeout(just_before(deadline));
+    assert!(matches!(outputs(&mut worker)[..], [Output::ScheduleAt(at)] if at == deadline));
+}

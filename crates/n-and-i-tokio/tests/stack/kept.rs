@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use n_and_i::partitions::{ViewReply, ViewRequest};
 use n_and_i::{Registry, WorkerState};
 use n_and_i_tokio::{Config, Handle, Partitions, Peers};
 
 use crate::moved::work;
-use crate::world::{Ledger, Server, join, pairs, partitions, pass};
+use crate::world::{Ledger, Server, Viewing, join, pairs, partitions, pass};
 
 fn at_interval(seconds: u64) -> Config<Partitions> {
     Config::new("feeds", Duration::from_secs(seconds)).unwrap().with_partitions(12).unwrap()
@@ -93,4 +94,59 @@ async fn stays_in_a_group_that_nobody_else_wants() {
         assert!(kept.status().is_healthy());
     }
     assert_eq!(kept.status().state, WorkerState::Drained);
+}
+
+/// Returns a drained worker, and its successor with another partition count, which has taken the name.
+async fn superseded(old: impl Registry, new: impl Registry, ledger: &Ledger) -> [Handle; 2] {
+    let kept = work(join(old, partitions(12)), 1, ledger);
+    pass(20.0).await;
+    kept.force_drain().unwrap();
+    let successor = work(join(new, partitions(7)), 2, ledger);
+    pass(100.0).await;
+    assert_eq!(ledger.served_within(1.0).await, (12, vec![2]));
+    [kept, successor]
+}
+
+#[tokio::test(start_paused = true)]
+async fn does_not_take_the_name_when_the_store_restarts_empty() {
+    let (server, ledger) = (Server::new(), Ledger::default());
+    let link = server.link();
+    superseded(link.clone(), link.clone(), &ledger).await;
+    for phase in 0..12 {
+        pass(f64::from(phase) * 0.43).await;
+        link.cut_for(3.0).await;
+        server.restart();
+        for _ in 0..20 {
+            assert_eq!(ledger.served_within(1.0).await, (12, vec![2]));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn does_not_keep_a_resume_from_reaching_a_paused_successor() {
+    let (server, ledger) = (Server::new(), Ledger::default());
+    let (registry, config) = (Viewing::of(&server), partitions(7));
+    let [_, successor] = superseded(server.link(), registry.clone(), &ledger).await;
+    successor.force_drain().unwrap();
+    pass(90.0).await;
+    let reply = registry.view(config.group(), ViewRequest::Read).await;
+    let Ok(ViewReply::View(view)) = reply else { panic!("{reply:?}") };
+    let (era, expected, worker) = (view.era, view.command_stamp, view.workers[0].id);
+    let resume = ViewRequest::Command { era, expected, worker, drain: false };
+    registry.view(config.group(), resume).await.unwrap();
+    pass(2.0).await;
+    assert_eq!(ledger.served_within(1.0).await, (12, vec![2]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drain_right_after_a_resume_still_spares_the_last_worker() {
+    let (server, ledger) = (Server::new(), Ledger::default());
+    let only = work(join(server.link(), partitions(12)), 1, &ledger);
+    pass(20.0).await;
+    only.force_drain().unwrap();
+    pass(5.0).await;
+    only.resume();
+    only.drain().ok();
+    pass(5.0).await;
+    assert_eq!(ledger.served_within(1.0).await, (12, vec![1]));
 }

@@ -59,6 +59,7 @@ impl Durations {
         let base = match failure {
             Failure::Transient => self.interval / 32,
             Failure::Persistent => self.interval / 4,
+            Failure::Superseded => return (self.interval * 720).max(MIN_DELAY),
         };
         (base * (1 << earlier_failures.min(2))).max(MIN_DELAY)
     }
@@ -69,4 +70,6 @@ impl Durations {
 pub(super) enum Failure {
     Transient,
     Persistent,
+    /// Another group has refused a drained worker, which has no use for the name.
+    Superseded,
 }

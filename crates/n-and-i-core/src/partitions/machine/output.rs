@@ -24,6 +24,7 @@ pub enum Output {
     #[doc(alias = "send")]
     Ask(Request),
     /// Call `handle_timeout` at this instant. Replaces the previous deadline, and equals `poll_timeout`.
+    /// It is not repeated, so if your timer can fire early, set it from `poll_timeout` instead.
     ScheduleAt(Instant),
 }
 

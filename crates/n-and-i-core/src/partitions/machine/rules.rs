@@ -248,6 +248,11 @@ impl Machine {
         let interval = self.durations.interval.min(theirs.interval).max(MIN_DELAY);
         self.lease.truncate(3 * interval / 2);
         self.outbox.report(Diagnostic::Refused { own: self.terms, group: terms });
+        if self.is_drained() && !self.holdings.is_in_use() {
+            // Its requests would disturb the group that has the name now (rule 12).
+            let diagnostic = self.exchange.fail(now, Failure::Superseded, None, &self.durations);
+            return self.outbox.report(diagnostic);
+        }
         self.fail(now, Failure::Persistent);
         if takeover_at > now && !self.is_drained() {
             self.exchange.expedite(takeover_at);

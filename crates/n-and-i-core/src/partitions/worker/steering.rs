@@ -106,6 +106,8 @@ impl Steering {
                 return Err(DrainError::LastWorker);
             }
             self.wish = Wish::DrainUnlessLast;
+            // The machine may not have seen the resume before this drain.
+            self.last_worker = LastWorkerCheck::Unannounced;
         }
         Ok(())
     }
