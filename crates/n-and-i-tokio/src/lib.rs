@@ -48,8 +48,8 @@ use tokio::task::JoinSet;
 pub use n_and_i::{
     Change, Config, ConfigError, DrainError, DrainWindow, Failure, FailureReport, Gateway, Handle,
     Key, Lease, Load, LookupError, MemoryRegistry, Owner, Pairs, Partition, Partitions, Peer,
-    Peers, Permit, Reason, RegistrationError, ReloadError, Reloader, Status, Task, TaskSource,
-    WorkerState,
+    Peers, Permit, Reason, RegistrationError, ReloadError, Reloader, Shard, ShardError, Shards,
+    Status, Task, TaskSource, WorkerState,
 };
 
 /// Joins a group and spawns the worker's driver on the current Tokio runtime.

@@ -128,6 +128,21 @@ impl Config<Partitions> {
         Ok(self)
     }
 
+    /// Sets whether a graceful shutdown is announced. The default is `true` for a worker with an
+    /// [address](Config::with_address), and `false` otherwise. It makes no difference if a standby takes over.
+    ///
+    /// - `true`: the worker keeps working for a quarter of an interval, until the others expect its partitions. They are
+    ///   then without an owner for at most a sixteenth of an interval.
+    /// - `false`: the worker releases its partitions at once, and they stay reserved for half an interval. That suits
+    ///   a StatefulSet, whose next process gets the same partitions back, so that no others move.
+    #[must_use]
+    #[doc(alias("departure", "notice", "vacancy"))]
+    #[expect(clippy::doc_markdown, reason = "StatefulSet is no code")]
+    pub fn with_announced_stop(mut self, announces: bool) -> Self {
+        self.profile.announces_stop = Some(announces);
+        self
+    }
+
     /// Sets the drain timeout: how long in-flight tasks may run after a rebalance or a shutdown revokes their
     /// partition. The next owner waits for at most this long.
     ///

@@ -50,6 +50,7 @@ mod routing;
 mod run;
 mod runtime;
 pub mod scripts;
+mod shards;
 #[doc(hidden)]
 pub mod store;
 mod telemetry;
@@ -78,4 +79,5 @@ pub use reports::{Failure, FailureReport, Load};
 pub use routing::{Gateway, Owner, Permit, gateway};
 pub use run::{ReloadError, Reloader, TaskSource};
 pub use runtime::{Runtime, boot_time};
+pub use shards::{Shard, ShardError, Shards};
 pub use worker::{DrainError, Handle, Peers, Status, WorkerState, discover};

@@ -112,6 +112,11 @@ impl Time {
         self.0.now()
     }
 
+    /// Returns whether both belong to one worker. Each worker wraps its runtime anew.
+    pub(crate) fn is(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+
     /// Sleeps for `duration`, counted from this call.
     pub(crate) fn sleep_for(&self, duration: Duration) -> impl Future<Output = ()> + use<> {
         self.clone().sleep_until(self.now().saturating_add(duration))

@@ -7,6 +7,7 @@ mod expiry;
 mod holdings;
 mod inside;
 mod lease;
+mod notice;
 mod outbox;
 mod output;
 mod plan;
@@ -27,6 +28,7 @@ use exchange::Exchange;
 use expiry::ExpiryTracker;
 use holdings::Holdings;
 use lease::LeaseTimer;
+use notice::Notice;
 use outbox::Outbox;
 use plan::Plan;
 use silence::Silence;
@@ -69,6 +71,10 @@ pub struct Machine {
     durations: Durations,
 
     phase: Phase,
+    /// Set while a worker that has announced its departure still works. Its phase is `Drained`.
+    notice: Option<Notice>,
+    /// The group's size at the latest renewal.
+    members: u32,
     /// Whether the registry ever queued the worker as a standby.
     was_standby: bool,
     /// Whether the worker has yet to claim its partitions in a new era.
@@ -123,6 +129,8 @@ impl Machine {
             terms,
             durations,
             phase: if patience.is_zero() { Phase::Member } else { Phase::Standby { until } },
+            notice: None,
+            members: 0,
             was_standby: false,
             must_claim: false,
             idle_reason: Reason::Starting,
@@ -303,6 +311,7 @@ impl Machine {
             self.exchange.deadline(),
             self.lease.deadline(&self.durations),
             self.holdings.drain_deadline(),
+            self.notice.as_ref().map(Notice::ends_at),
         ];
         // A deadline that has saturated lies beyond the range of the clock.
         deadlines.into_iter().flatten().min().filter(|&deadline| deadline < Instant::MAX)

@@ -224,8 +224,8 @@ impl Worker {
         });
     }
 
-    /// Moves all partitions to the other workers, and takes none until [`handle_resume`](Self::handle_resume). The
-    /// worker also obeys `n-and-i drain` and `n-and-i resume`.
+    /// Moves all partitions to the other workers, and takes none until [`handle_resume`](Self::handle_resume). The drain is
+    /// [announced](Machine::handle_announced_drain) first. The worker also obeys `n-and-i drain` and `n-and-i resume`.
     ///
     /// Unless `is_forced`, the worker resumes by itself if it turns out that no member is left.
     ///
@@ -240,13 +240,17 @@ impl Worker {
         self.input(now, |worker, _| worker.request_resume());
     }
 
-    /// Starts a graceful shutdown, which revokes every partition. Keep polling until the worker
-    /// [has stopped](Self::is_stopped).
+    /// Starts a graceful shutdown, which revokes every partition: at once, or after it is
+    /// [announced](Settings::with_announced_stop). Keep polling until the worker [has stopped](Self::is_stopped).
     #[doc(alias = "shutdown")]
     pub fn handle_leave(&mut self, now: Instant) {
         self.input(now, |worker, now| {
             worker.steering.handle_leave();
-            worker.machine.handle_leave(now);
+            if worker.settings.announces_stop() {
+                worker.machine.handle_announced_leave(now);
+            } else {
+                worker.machine.handle_leave(now);
+            }
         });
     }
 

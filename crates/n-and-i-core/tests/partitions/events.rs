@@ -129,8 +129,10 @@ fn a_group_follows_a_plan_through_data_loss_and_returns_to_counts() {
 fn a_drained_worker_owns_nothing_until_it_resumes() {
     for mut world in groups(3) {
         world.drain(1);
+        // The notice period, and then the others' next poll.
+        world.run(INTERVAL / 4 + STEP);
         world.finish(1);
-        world.run(INTERVAL / 4);
+        world.run(INTERVAL / 16 + STEP);
         watch(&mut world, INTERVAL, |owned| owned == [0, 12, 12]);
         world.lose_data();
         watch(&mut world, INTERVAL * 3, |owned| owned == [0, 12, 12]);
@@ -141,8 +143,9 @@ fn a_drained_worker_owns_nothing_until_it_resumes() {
         world.start();
         world.run(SECOND);
         world.drain(2);
+        world.run(STEP);
         world.finish(2);
-        world.run(INTERVAL / 8);
+        world.run(INTERVAL / 8 - STEP);
         assert_eq!(world.owned(), [8, 0, 8, 8]);
         world.leave(2);
         watch(&mut world, INTERVAL, |owned| owned == [8; 3]);

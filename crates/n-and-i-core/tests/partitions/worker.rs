@@ -203,8 +203,11 @@ fn each_partition_is_released_at_its_own_drain_deadline() {
     }
     let (first_revocation, kept) = (scene.now, scene.owned(0));
     scene.run(INTERVAL);
-    let second_revocation = scene.now;
     scene.drain(0);
+    while !scene.owned(0).is_empty() {
+        scene.run_until(scene.workers[0].poll_timeout().unwrap());
+    }
+    let second_revocation = scene.now;
 
     let mut expected: Vec<_> = (0..PARTITIONS).collect();
     for (revoked_at, left) in [(first_revocation, kept), (second_revocation, Vec::new())] {
@@ -369,8 +372,11 @@ fn of_two_workers_that_drain_together_one_resumes() {
     for worker in &mut scene.workers {
         worker.handle_drain(scene.now, false).unwrap();
     }
+    let kept = scene.hold_all(1);
     scene.run(INTERVAL * 4);
-    assert!(scene.drain_steps().ends_with(&[DrainStep::Cancelled, DrainStep::Resumed]));
+    let steps = [DrainStep::Cancelled, DrainStep::Resumed, DrainStep::Completed];
+    assert!(scene.drain_steps().ends_with(&steps));
+    assert!(kept.iter().all(|hold| scene.workers[1].is_live(scene.now, hold)), "never revoked");
     assert!(scene.workers[0].is_drained());
     assert_eq!(scene.owned(1).len(), PARTITIONS.into());
 }

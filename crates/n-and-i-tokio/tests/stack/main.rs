@@ -1,6 +1,7 @@
 //! Ownership as the user's code sees it, through the driver and the consumer loops, on Tokio's paused clock.
 
 mod cancellation;
+mod departures;
 mod draining;
 mod failed_loads;
 mod failures;
@@ -15,6 +16,7 @@ mod rollback;
 mod routing;
 mod service;
 mod shapes;
+mod shards;
 mod singleton;
 mod tasks;
 mod terms;

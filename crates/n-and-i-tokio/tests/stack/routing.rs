@@ -7,12 +7,13 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use n_and_i::partitions::ViewRequest;
 use n_and_i_tokio::{
     Gateway, Handle, LookupError, Owner, Partitions, Peers, Permit, Tokio, WorkerState,
 };
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::world::{Server, Viewing, join, pairs, partitions, pass};
 
@@ -199,16 +200,66 @@ async fn a_shutdown_waits_for_a_permit_until_the_drain_timeout_and_lookups_outla
     let (a, b) = Viewing::of(&Server::new()).two_workers().await;
     let (held, token) = (permit(&a, 1).await, permit(&b, 2).await.token());
     a.stop();
-    pass(19.9).await;
+    // The notice period comes before the drain timeout.
+    pass(1.25 + 19.9).await;
     assert!(held.may_finish());
     assert_eq!((a.status().state, &*owners(&b).await), (WorkerState::Stopping, "*a**"));
-    pass(1.5).await;
+    pass(0.5).await;
     assert!(!held.may_finish());
     a.refresh_owners().await.unwrap();
     assert_eq!((a.status().state, &*owners(&a).await), (WorkerState::Stopped, "bbbb"));
     assert_eq!(permit(&b, 2).await.token(), token, "that of the task, which has kept running");
     pass(30.0).await;
     assert!(matches!(a.owner_of(&0).await, Err(LookupError::Stopped)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_loop_reaches_its_timeout_when_lookups_fail_for_good() {
+    let stopped = run_each(Viewing::of(&Server::new()).join("a"));
+    stopped.stop();
+    pass(31.0).await;
+    let of_pairs = join(Server::new().link(), pairs("other"));
+    for handle in [stopped, of_pairs.handle()] {
+        assert!(handle.owner_of(&0).now_or_never().is_none(), "it yields");
+        let retries = async {
+            for _ in 0..100 {
+                assert!(handle.owner_of(&0).await.is_err());
+                assert!(handle.refresh_owners().await.is_err());
+            }
+        };
+        assert!(timeout(Duration::from_secs(5), retries).await.is_err());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_permit_keeps_its_token_when_the_task_ends() {
+    let (a, b) = Viewing::of(&Server::new()).two_workers().await;
+    let first = permit(&a, 1).await.token();
+    b.stop();
+    pass(5.0).await;
+    // The lease has a greater token than the task by now.
+    let (held, other) = (permit(&a, 1).await, permit(&a, 0).await.token());
+    a.stop();
+    pass(5.0).await;
+    assert!(held.may_finish() && other > first);
+    assert_eq!(held.token(), first);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_outlasts_its_worker_by_the_delay() {
+    let (a, _) = Viewing::of(&Server::new()).two_workers().await;
+    let (held, signal) = (permit(&a, 1).await, tokio::spawn(a.after_stop(Duration::from_secs(5))));
+    a.stop();
+    pass(10.0).await;
+    drop(held);
+    pass(4.9).await;
+    assert!(!signal.is_finished());
+    pass(0.2).await;
+    assert!(signal.is_finished());
+    assert!(
+        a.after_stop(Duration::from_secs(5)).now_or_never().is_some(),
+        "it counts from the stop"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -12,6 +12,8 @@ use super::{Config, ConfigError, Partitions};
 pub(crate) struct Profile {
     pub(crate) address: Option<Arc<str>>,
     pub(crate) balancing: Option<Balancing>,
+    /// `None` leaves it to the core.
+    pub(super) announces_stop: Option<bool>,
 }
 
 impl Profile {
@@ -45,6 +47,9 @@ impl<S> Config<S> {
             .with_drain_timeout(group.time_to_finish());
         if let Some(balancing) = profile.balancing {
             settings = settings.with_weight(balancing.weight);
+        }
+        if let Some(announces) = profile.announces_stop {
+            settings = settings.with_announced_stop(announces);
         }
         // `with_address` has checked the address by the same rule.
         let addressed = profile.address.as_deref().map(|it| settings.clone().with_address(it));

@@ -50,17 +50,19 @@ impl DrainWindow {
     /// as well.
     pub fn closed(&self) -> impl Future<Output = ()> + Send + use<> {
         let window = self.clone();
-        async move {
-            while window.is_open() {
-                // Listen before reading the deadline, so that no move is missed.
-                let mut listeners = window.finish_by.listen();
-                let moved = poll_fn(|cx| {
-                    let has_moved = listeners.iter_mut().any(|it| Pin::new(it).poll(cx).is_ready());
-                    if has_moved { Poll::Ready(()) } else { Poll::Pending }
-                });
-                first_of(pin!(moved), pin!(window.time.clone().sleep_until(window.deadline())))
-                    .await;
-            }
+        async move { window.reached(|deadline| deadline).await }
+    }
+
+    /// Completes at a time that is derived from the deadline, and moves with it.
+    pub(crate) async fn reached(&self, time: impl Fn(Instant) -> Instant) {
+        while self.time.now() < time(self.deadline()) {
+            // Listen before reading the deadline, so that no move is missed.
+            let mut listeners = self.finish_by.listen();
+            let moved = poll_fn(|cx| {
+                let has_moved = listeners.iter_mut().any(|it| Pin::new(it).poll(cx).is_ready());
+                if has_moved { Poll::Ready(()) } else { Poll::Pending }
+            });
+            first_of(pin!(moved), pin!(self.time.clone().sleep_until(time(self.deadline())))).await;
         }
     }
 }

@@ -47,6 +47,20 @@ impl Partition {
         &self.hold.shared.time
     }
 
+    pub(crate) fn life(&self) -> &Arc<SharedLife> {
+        &self.hold.shared
+    }
+
+    /// Returns the drain window in which the task started. It is closed if the task has waited in `live` since.
+    pub(crate) fn first_drain_window(&self) -> DrainWindow {
+        self.hold.shared.drain_window(Some(life::FIRST_TENURE))
+    }
+
+    /// Makes the task see a revocation, so that it returns and is started again.
+    pub(crate) fn retire(&self) {
+        self.hold.shared.update(life::Life::handle_revocation);
+    }
+
     /// For runtime adapters that move the work to another async task.
     #[doc(hidden)]
     pub fn supervisor(&self) -> Supervisor {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use n_and_i_core::partitions::Worker;
 use n_and_i_core::partitions::worker::Peer;
 
+use super::owner::yield_on_error;
 use crate::config::{Config, Key, Partitions};
 use crate::registry::{LookupError, Registry};
 use crate::reports::Loads;
@@ -57,9 +58,9 @@ impl Gateway {
         let read =
             || hub.cached_owner(hub.time.now(), partition, |count| key.partition_among(count));
         let cached = read();
-        let Some(ticket) = cached.pending else { return cached.owner };
+        let Some(ticket) = cached.pending else { return yield_on_error(cached.owner).await };
         hub.wait_for(ticket).await;
-        read().owner
+        yield_on_error(read().owner).await
     }
 
     /// Waits for fresher owners after a miss, like [`Handle::refresh_owners`](crate::Handle::refresh_owners).

@@ -10,7 +10,7 @@ use n_and_i_core::partitions::worker::{Hold, Peer};
 use crate::config::Key;
 use crate::registry::LookupError;
 use crate::reports::Load;
-use crate::runtime::first_of;
+use crate::runtime::{first_of, yield_now};
 use crate::worker::Handle;
 use crate::worker::Hub;
 
@@ -31,6 +31,8 @@ impl Handle {
     /// It reads the worker's lease and a cache, without a request or an allocation. If the cache is empty or older
     /// than two intervals, it first waits up to a second for the registry, unless the registry is known to be down.
     /// Lookups keep working for 30 seconds after the worker has stopped, so that its last requests find the successor.
+    ///
+    /// `Local` is not ordered with the partition's task. To serve state that the task loads, use [`Shards`](crate::Shards).
     ///
     /// ```
     /// use n_and_i::{Handle, LookupError, Owner};
@@ -63,6 +65,14 @@ impl Handle {
         &self,
         key: &(impl Key<Kind> + ?Sized),
     ) -> Result<Owner, LookupError> {
+        let owner = self.find_owner(key).await;
+        yield_on_error(owner).await
+    }
+
+    async fn find_owner<Kind>(
+        &self,
+        key: &(impl Key<Kind> + ?Sized),
+    ) -> Result<Owner, LookupError> {
         let hub = &self.hub;
         let partition = key.partition_among(hub.group.partitions().ok_or(LookupError::Pairs)?);
         let mut may_wait = true;
@@ -89,9 +99,16 @@ impl Handle {
     /// # Errors
     /// If the registry fails or is too slow. The cache stays usable, so a retry loop can ignore the error.
     pub async fn refresh_owners(&self) -> Result<(), LookupError> {
-        self.hub.group.partitions().ok_or(LookupError::Pairs)?;
         self.hub.refresh_owners().await
     }
+}
+
+/// Lets the executor run the timeout around a retry loop whose lookups fail at once.
+pub(super) async fn yield_on_error<T>(result: Result<T, LookupError>) -> Result<T, LookupError> {
+    if result.is_err() {
+        yield_now().await;
+    }
+    result
 }
 
 /// The right to serve one request for a key. While you hold it, a rebalance or a graceful shutdown waits for you.
@@ -100,13 +117,14 @@ impl Handle {
 /// [drain timeout](crate::Config::with_time_to_finish) after its partition is revoked. The library cannot
 /// cancel your handler, so check [`may_finish`](Permit::may_finish) or pass the [token](Permit::token) on.
 ///
-/// It excludes other workers, but not other requests or tasks of this worker.
+/// It excludes other workers, but not other requests or tasks of this worker. **It is not ordered with the partition's
+/// task**, which may not have loaded its state yet, or may already have saved it. For state in memory, use
+/// [`Shards`](crate::Shards).
 #[must_use = "the partition may move as soon as the permit is dropped"]
 #[doc(alias = "guard")]
 pub struct Permit {
     hub: Arc<Hub>,
     partition: i32,
-    /// The token of the lease under which the permit was issued.
     token: i64,
     /// `None` only while the permit is dropped.
     hold: Option<Hold>,
@@ -118,13 +136,13 @@ impl Permit {
         self.partition
     }
 
-    /// Returns the fencing token. While a partition task runs, this is [its token](crate::Partition::token), so
-    /// that a request does not fence off the worker's own task. The same holds for the work of
-    /// [`run`](crate::Peers::run), also while it drains.
+    /// Returns the fencing token, which never changes. If a partition task was running when the permit was issued, this
+    /// is [its token](crate::Partition::token), so that a request does not fence off the worker's own task. The same
+    /// holds for the work of [`run`](crate::Peers::run). Otherwise it is the lease's token, which rises with each grant.
+    /// So after a restart of the task, or in a manual loop, a later permit can have a greater token.
     #[doc(alias = "fencing_token")]
     pub fn token(&self) -> i64 {
-        // Never borrow the greater token of a later grant: another worker may have come in between.
-        self.hub.token_of_work(self.partition).map_or(self.token, |token| token.min(self.token))
+        self.token
     }
 
     /// Adds to the load of the key's partition, like [`Partition::record_load`](crate::Partition::record_load).

@@ -30,6 +30,7 @@ const CLOCK_STEPS: &str = "n_and_i_clock_steps_total";
 const STOPS: &str = "n_and_i_stops_total";
 const WORK_DROPPED: &str = "n_and_i_work_dropped_total";
 const WORK_FAILED: &str = "n_and_i_work_failed_total";
+const NOT_SAVED: &str = "n_and_i_state_not_saved_total";
 const HAND_OFFS: &str = "n_and_i_hand_offs_total";
 const REFUSED: &str = "n_and_i_refused_total";
 const WORKERS: &str = "n_and_i_workers";
@@ -66,6 +67,7 @@ fn describe() {
         Unit::Count,
         "Work on one partition that returned an error or panicked."
     );
+    describe_counter!(NOT_SAVED, Unit::Count, "Partitions whose final save did not succeed.");
     describe_counter!(
         HAND_OFFS,
         Unit::Count,
@@ -180,6 +182,7 @@ impl Meter {
         // Create these series at zero. The run loops look them up on demand.
         counter!(target: TARGET, WORK_DROPPED, &labels()).increment(0);
         counter!(target: TARGET, WORK_FAILED, &labels()).increment(0);
+        counter!(target: TARGET, NOT_SAVED, &labels()).increment(0);
         let stops = |reason| counter!(target: TARGET, STOPS, "group" => group.to_owned(), "reason" => reason);
         let changes = |reason| counter!(target: TARGET, CHANGES, "group" => group.to_owned(), "reason" => reason);
         let index = gauge!(target: TARGET, INDEX, &labels());
@@ -345,4 +348,9 @@ pub(crate) fn work_dropped(config: &Group) {
 /// Counts a partition task that failed or panicked.
 pub(crate) fn work_failed(config: &Group) {
     counter!(target: TARGET, WORK_FAILED, "group" => config.name().to_owned()).increment(1);
+}
+
+/// Counts a partition whose state was dropped without a final save.
+pub(crate) fn state_not_saved(config: &Group) {
+    counter!(target: TARGET, NOT_SAVED, "group" => config.name().to_owned()).increment(1);
 }

@@ -66,6 +66,9 @@ pub fn discover<R: Registry, T: Runtime, S>(
         // The legacy protocol records no owners.
         hub.close_lookups(LookupError::NoView { registry: registry.kind() });
     }
+    if !is_partitioned {
+        hub.close_lookups(LookupError::Pairs);
+    }
     let (peers, lookups) = (Peers::new(&hub), OpenLookups(Arc::clone(&hub)));
     let parts = Parts { registry, runtime, publisher: Publisher::new(hub) };
     (peers, drive(parts, Box::new((config.profile, lookups))))

@@ -1,7 +1,9 @@
 //! Controls a worker from outside its consumer loop.
 
 use std::fmt::Display;
+use std::future::poll_fn;
 use std::sync::Arc;
+use std::time::Duration;
 
 use n_and_i_core::partitions::{Worker, worker};
 
@@ -9,6 +11,7 @@ use super::status::Status;
 use crate::ownership::StopReason;
 use crate::registry::RegistrationError;
 use crate::reports::{FailureReport, Load};
+use crate::runtime::poll_while;
 use crate::worker::hub::User;
 
 /// A handle that stops a worker, reads its status or looks up owners, from any thread. Cheap to clone.
@@ -25,6 +28,30 @@ impl Handle {
     #[doc(alias = "shutdown")]
     pub fn stop(&self) {
         self.hub.mailbox.request_stop(StopReason::Stopped);
+    }
+
+    /// Completes once the worker has been stopped for `delay`. Use it as the shutdown signal of your server.
+    ///
+    /// The server must outlive the worker. It forwards requests while the partitions move, and then until the load
+    /// balancer and the other workers have noticed. Five seconds are usually enough. Lookups work for 30.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # async fn serve_until(_: impl Future<Output = ()> + Send + 'static) {}
+    /// # async fn example(handle: n_and_i::Handle) {
+    /// // With axum: `axum::serve(listener, router).with_graceful_shutdown(..)`
+    /// serve_until(handle.after_stop(Duration::from_secs(5))).await;
+    /// # }
+    /// ```
+    #[doc(alias("linger", "stopped", "preStop"))]
+    pub fn after_stop(&self, delay: Duration) -> impl Future<Output = ()> + Send + use<> {
+        let hub = Arc::clone(&self.hub);
+        async move {
+            let (mut listener, is_running) = (None, || hub.lock().stopped_at.is_none());
+            poll_fn(|cx| poll_while(cx, &hub.stopped, &mut listener, is_running)).await;
+            let stopped_at = hub.lock().stopped_at.unwrap_or_default();
+            hub.time.clone().sleep_until(stopped_at.saturating_add(delay)).await;
+        }
     }
 
     /// Returns the error of the latest request, or `None` if it succeeded or none has completed yet.
@@ -60,7 +87,8 @@ impl Handle {
     }
 
     /// Moves all partitions of this worker to the others, and takes no more until [`resume`](Handle::resume). Work
-    /// drains as in a rebalance, and the worker keeps running.
+    /// goes on for a quarter of an interval, until the others expect the partitions, and then drains as in a rebalance.
+    /// The worker keeps running.
     ///
     /// Returns at once. The [status](Handle::status) becomes [`Drained`](crate::WorkerState::Drained) when all work
     /// has ended.

@@ -34,6 +34,8 @@ pub(crate) struct Hub {
     pub(crate) refreshed: Event,
     /// Notified when the deadline of a hold may have moved earlier.
     pub(crate) shortened: Event,
+    /// Notified when the worker has stopped.
+    pub(crate) stopped: Event,
     /// Whether user code reads the stream directly, and so might never acknowledge a drain.
     is_manual_loop: AtomicBool,
     users: AtomicUsize,
@@ -57,6 +59,7 @@ pub(crate) struct State {
     pub(crate) renewal: Option<(Instant, Option<u32>)>,
     /// The error of the latest request, if it failed.
     pub(crate) error: Option<Arc<RegistrationError>>,
+    pub(crate) stopped_at: Option<Instant>,
 }
 
 impl Hub {
@@ -75,6 +78,7 @@ impl Hub {
             mailbox: Mailbox::default(),
             refreshed: Event::new(),
             shortened: Event::new(),
+            stopped: Event::new(),
             is_manual_loop: AtomicBool::new(false),
             users: AtomicUsize::new(0),
             state: Mutex::new(State { worker: worker.map(Box::new), ..State::default() }),
@@ -136,6 +140,11 @@ impl Hub {
         let replaced = state.error.take();
         drop(state);
         drop(replaced);
+    }
+
+    pub(crate) fn set_stopped(&self, now: Instant) {
+        self.lock().stopped_at = Some(now);
+        self.stopped.notify(usize::MAX);
     }
 
     /// Records a failed request.

@@ -91,8 +91,10 @@ impl Holdings {
 
     /// Releases the new partitions of an assignment without a drain, since the consumer never saw them.
     pub(super) fn decline(&mut self, granted: &Granted) {
-        let unused = self.reconcile(&granted.partitions);
-        self.released = self.released.union(&unused);
+        let usable = self.reconcile(&granted.partitions);
+        // Partitions are active during the notice period of a departure.
+        self.active = self.active.intersection(&usable);
+        self.released = self.released.union(&usable.difference(&self.active));
     }
 
     /// Like `decline`, but leaves the active and the planned partitions for `accept`.

@@ -21,6 +21,7 @@ impl Machine {
         if self.holdings.drain_deadline().is_some_and(|deadline| now >= deadline) {
             self.release_all_draining(now);
         }
+        self.end_notice_if_due(now);
         if let Some(after) = self.lease.close_if_due(now, &self.durations)
             && self.holdings.is_in_use()
         {
@@ -116,7 +117,11 @@ impl Machine {
         if has_joined && matches!(self.phase, Phase::Standby { .. }) {
             self.phase = Phase::Member;
         }
-        if self.phase != Phase::Leaving {
+        if let Some(notice) = &mut self.notice {
+            if self.exchange.sent_intent() == Says::Leaves {
+                notice.handle_renewal(now, renewed, self.durations.renewal);
+            }
+        } else if self.phase != Phase::Leaving {
             self.rebalance(now, renewed.give);
             self.update_idle_reason(renewed);
         } else if self.holdings.is_handed_over() {
@@ -151,6 +156,7 @@ impl Machine {
         self.holdings.acknowledge_release(&self.exchange.take_released());
         self.plan.record_renewal(renewed);
         self.must_claim = false;
+        self.members = renewed.members;
         self.outbox.report(Diagnostic::Renewed { members: renewed.members });
         if renewed.waits && !mem::replace(&mut self.was_standby, true) {
             self.outbox.report(Diagnostic::StandsBy);
@@ -288,7 +294,7 @@ impl Machine {
             // The request in flight keeps the worker's record.
             self.exchange.mark_outdated();
         }
-        self.phase = Phase::Leaving;
+        (self.phase, self.notice) = (Phase::Leaving, None);
         self.idle_reason = Reason::Stopped;
         self.holdings.revoke_all(now);
         if !self.exchange.is_in_flight() {
@@ -310,7 +316,7 @@ impl Machine {
 
     pub(super) fn stop(&mut self) {
         self.final_expiry = self.final_expiry.max(self.leased_until());
-        self.phase = Phase::Stopped;
+        (self.phase, self.notice) = (Phase::Stopped, None);
         self.idle_reason = Reason::Stopped;
         self.exchange.cancel();
         self.lease.clear();

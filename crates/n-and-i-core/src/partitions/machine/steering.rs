@@ -1,5 +1,7 @@
-//! The inputs that change what a running worker should own: plans (rule 11), and drain and resume (rule 12).
+//! The inputs that change what a running worker should own: plans (rule 11), drain and resume (rule 12), and announced
+//! departures (rule 14).
 
+use super::notice::Notice;
 use super::output::Reason;
 use super::{Machine, Phase};
 use crate::partitions::set::PartitionSet;
@@ -45,17 +47,63 @@ impl Machine {
         }
     }
 
+    /// Like [`handle_drain`](Machine::handle_drain), but revokes the partitions only a quarter of an interval after the
+    /// registry has acknowledged the drain. By then the other members have renewed, and poll for the partitions. The worker
+    /// does not wait if a standby takes over.
+    pub fn handle_announced_drain(&mut self, now: Instant) {
+        let now = self.advance(now);
+        if !self.give_notice(now) {
+            self.handle_drain(now);
+        }
+    }
+
+    /// Like [`handle_leave`](Machine::handle_leave), but starts as an [announced drain](Machine::handle_announced_drain).
+    /// So the worker leaves no vacancy for a later successor.
+    pub fn handle_announced_leave(&mut self, now: Instant) {
+        let now = self.advance(now);
+        self.give_notice(now);
+        match &mut self.notice {
+            Some(notice) => notice.stops = true,
+            None => self.handle_leave(now),
+        }
+    }
+
+    /// Returns false if the worker has nothing to hand over, or nobody to hand it to.
+    fn give_notice(&mut self, now: Instant) -> bool {
+        if !self.phase.takes_partitions() || self.members < 2 || self.lease().is_none() {
+            return false;
+        }
+        (self.phase, self.idle_reason) = (Phase::Drained, Reason::Drained);
+        self.notice = Some(Notice::new(now, self.members, self.durations.renewal));
+        // The consumer has not seen the unconfirmed grants.
+        self.holdings.revoke_except(now, &self.holdings.active().clone());
+        self.announce_change(now);
+        true
+    }
+
+    /// Revokes the partitions once the notice period has ended, or the lease has.
+    pub(super) fn end_notice_if_due(&mut self, now: Instant) {
+        let is_open = self.lease.open_until(&self.durations).is_some_and(|end| now < end);
+        match self.notice.take_if(|notice| now >= notice.ends_at() || !is_open) {
+            Some(notice) if notice.stops => self.start_leaving(now),
+            Some(_) => self.holdings.revoke_all(now),
+            None => {}
+        }
+    }
+
     /// Makes a drained worker a member again. Does nothing for any other worker.
     #[doc(alias = "uncordon")]
     pub fn handle_resume(&mut self, now: Instant) {
         let now = self.advance(now);
-        if self.is_drained() {
+        if self.is_drained() && self.notice.is_none_or(|notice| !notice.stops) {
+            self.notice = None;
             (self.phase, self.idle_reason) = (Phase::Member, Reason::Rebalancing);
             self.announce_change(now);
         }
     }
 
-    /// Returns whether the worker was told to drain. Its [revoked partitions](Machine::giving) may still be in use.
+    /// Returns whether the worker was told to drain. Its [revoked partitions](Machine::giving) may still be in use, and
+    /// after an announcement it keeps its [lease](Machine::lease) for a moment.
     pub fn is_drained(&self) -> bool {
         self.phase == Phase::Drained
     }

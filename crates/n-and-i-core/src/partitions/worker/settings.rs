@@ -16,6 +16,7 @@ pub struct Settings {
     pub(super) drain_timeout: Duration,
     pub(super) address: Option<String>,
     pub(super) weight: Option<NonZeroU32>,
+    announces_stop: Option<bool>,
 }
 
 impl Settings {
@@ -27,6 +28,7 @@ impl Settings {
             drain_timeout: Duration::from_secs(20),
             address: None,
             weight: None,
+            announces_stop: None,
         }
     }
 
@@ -54,6 +56,17 @@ impl Settings {
     #[must_use]
     pub fn with_weight(self, weight: NonZeroU32) -> Self {
         Self { weight: Some(weight), ..self }
+    }
+
+    /// Sets whether a graceful shutdown is [announced](crate::partitions::Machine::handle_announced_leave). The default
+    /// is `true` for a worker with an address, and `false` otherwise.
+    #[must_use]
+    pub fn with_announced_stop(self, announces: bool) -> Self {
+        Self { announces_stop: Some(announces), ..self }
+    }
+
+    pub(super) fn announces_stop(&self) -> bool {
+        self.announces_stop.unwrap_or(self.address.is_some())
     }
 
     /// Sets the address that [lookups](super::Worker::owner_of) of other workers return for this one.

@@ -149,12 +149,16 @@ impl Steering {
     pub(super) fn apply(&mut self, now: Instant, machine: &mut Machine) -> Option<DrainStep> {
         match (self.wants_drain(), self.progress) {
             (true, Progress::Serving) => {
-                machine.handle_drain(now);
+                machine.handle_announced_drain(now);
                 self.last_worker = LastWorkerCheck::Unannounced;
                 self.progress = Progress::Draining;
                 Some(DrainStep::Started)
             }
-            (true, Progress::Draining) if machine.is_drained() && machine.giving().is_empty() => {
+            (true, Progress::Draining)
+                if machine.is_drained()
+                    && machine.active().is_empty()
+                    && machine.giving().is_empty() =>
+            {
                 self.progress = Progress::Drained;
                 Some(DrainStep::Completed)
             }

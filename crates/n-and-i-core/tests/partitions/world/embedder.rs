@@ -37,6 +37,8 @@ pub(super) struct Embedder {
     /// The latest `Output::ScheduleAt`, until the timer fires.
     timer: Option<Instant>,
     announced: Option<Instant>,
+    /// When the worker was told to drain, or announced its stop.
+    drained_at: Option<Instant>,
 }
 
 struct Job {
@@ -82,6 +84,7 @@ impl Embedder {
             views: Vec::new(),
             timer: None,
             announced: None,
+            drained_at: None,
         }
     }
 
@@ -158,6 +161,8 @@ impl Embedder {
                 _ => {}
             }
         }
+        self.drained_at =
+            self.worker.machine().is_drained().then(|| self.drained_at.unwrap_or(now));
         self.check_deadline(now, may_be_due);
         self.check_holds(now);
     }
@@ -189,7 +194,12 @@ impl Embedder {
         };
         let Some(hold) = hold else { return };
         assert!(self.worker.is_live(now, &hold) && self.worker.may_finish(now, &hold), "{hold:?}");
-        assert!(!self.worker.machine().is_drained(), "a drained worker has begun {hold:?}");
+        let interval = Duration::from_millis(self.worker.terms().interval_millis.into());
+        let is_in_notice = self.drained_at.is_some_and(|at| now < at.saturating_add(interval / 2));
+        assert!(
+            is_in_notice || !self.worker.machine().is_drained(),
+            "a drained worker has begun {hold:?}"
+        );
         let first = *self.tenures.entry(hold.partition()).or_insert(hold.token());
         assert_eq!(hold.token(), first, "the token has changed within a tenure");
         self.note_token(now, &hold);

@@ -18,6 +18,8 @@ use super::holders::{Holder, HolderId, Holders};
 /// How long suspended work may clean up after it learns that its partition is lost.
 const CLEAN_UP: Duration = Duration::from_secs(10);
 
+pub(super) const FIRST_TENURE: u32 = 0;
+
 /// A lease that covers the partition. Renewals move its deadlines without an input, so they cost nothing per partition.
 pub(super) trait Grant {
     fn is_live_at(&self, now: Instant) -> bool;
@@ -59,7 +61,7 @@ impl<G: Grant> Life<G> {
             state: State::Live,
             token: grant.token(),
             grant,
-            tenure: 0,
+            tenure: FIRST_TENURE,
             closed_at: Instant::ORIGIN,
             holders: Holders::default(),
         }

@@ -37,6 +37,7 @@ impl Meter {
 
 pub(crate) fn work_dropped(_: &Group) {}
 pub(crate) fn work_failed(_: &Group) {}
+pub(crate) fn state_not_saved(_: &Group) {}
 
 pub(crate) struct PlacementMeter;
 

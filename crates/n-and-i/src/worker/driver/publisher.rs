@@ -236,6 +236,12 @@ impl Drop for Publisher {
         let panicked = self.is_polled && std::thread::panicking();
         let end = self.hub.mailbox.close(panicked);
         self.hub.apply_ownership(Err(Reason::Stopped));
+        // After a panic in the runtime's clock, reading it again would abort the process.
+        self.hub.set_stopped(if std::thread::panicking() {
+            Instant::ORIGIN
+        } else {
+            self.hub.time.now()
+        });
         if panicked || self.started {
             self.meter.stopped(end);
             self.reporter().stopped(end);

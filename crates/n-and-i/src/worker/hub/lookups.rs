@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::MutexGuard;
+use std::time::Duration;
 
 use n_and_i_core::Instant;
 use n_and_i_core::partitions::worker::{Directory, Hold, MAX_WAIT, Peer, Ticket};
@@ -10,6 +11,9 @@ use n_and_i_core::partitions::worker::{Directory, Hold, MAX_WAIT, Peer, Ticket};
 use super::{Hub, State};
 use crate::registry::LookupError;
 use crate::runtime::{first_of, poll_while};
+
+/// How long a refresh takes to fail when there can be none.
+const CLOSED_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
 pub(crate) struct Lookups {
@@ -26,15 +30,18 @@ pub(crate) struct Cached {
 }
 
 impl Hub {
-    /// Returns a hold and the lease's token, if the worker's live lease covers the partition.
+    /// Returns a hold and its fencing token, if the worker's live lease covers the partition.
     pub(crate) fn begin_request(&self, now: Instant, partition: i32) -> Option<(Hold, i64)> {
         let mut state = self.lock();
         // The core may own more than is published, as while the worker waits for a move.
         let lease = state.lease.as_ref().filter(|lease| now < lease.ends());
         let token = lease.filter(|lease| lease.tasks().contains_partition(partition))?.token();
         let hold = state.worker.as_mut()?.begin_hold(now, partition.try_into().ok()?)?;
+        let work = state.work_on(partition);
         self.ask_directory(state, Directory::handle_first_use).ok();
-        Some((hold, token))
+        // A request must not fence off the worker's own work. But never borrow the greater token of a later grant:
+        // another worker may have come in between.
+        Some((hold, work.token().map_or(token, |of_work| of_work.min(token))))
     }
 
     /// Reads the cache. `partition` is the key's partition by the configured count, and `rehash` computes it for
@@ -68,7 +75,12 @@ impl Hub {
 
     /// Waits for a refresh that starts after this call.
     pub(crate) async fn refresh_owners(&self) -> Result<(), LookupError> {
-        let ticket = self.ask_directory(self.lock(), Directory::handle_miss)?;
+        let ticket = self.ask_directory(self.lock(), Directory::handle_miss);
+        if ticket.is_err() {
+            // Retry loops rely on this call to wait.
+            self.time.sleep_for(CLOSED_PAUSE).await;
+        }
+        let ticket = ticket?;
         self.wait_for(ticket).await;
         self.outcome(ticket).unwrap_or(Err(LookupError::Timeout))
     }

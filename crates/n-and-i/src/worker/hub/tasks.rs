@@ -5,7 +5,7 @@ use std::sync::Arc;
 use n_and_i_core::Instant;
 use n_and_i_core::partitions::worker::Hold;
 
-use super::{Hub, Lease};
+use super::{Hub, Lease, State};
 use crate::ownership::{Running, SharedLife};
 
 impl Hub {
@@ -74,14 +74,31 @@ impl Hub {
     pub(crate) fn set_lease_in_work(&self, lease: Option<Lease>) {
         self.lock().in_work = lease;
     }
+}
 
-    /// Returns the token of the consumer's work, if any may be running on this partition.
-    pub(crate) fn token_of_work(&self, partition: i32) -> Option<i64> {
-        let state = self.lock();
-        let life = state.running.as_ref().and_then(|running| running.life(partition));
-        let lease = state.in_work.clone();
-        drop(state);
-        let lease = lease.filter(|it| it.tasks().contains_partition(partition) && it.may_finish());
-        life.and_then(|life| life.token_in_use()).or_else(|| Some(lease?.token()))
+impl State {
+    pub(super) fn work_on(&self, partition: i32) -> Work {
+        Work {
+            task: self.running.as_ref().and_then(|running| running.life(partition)),
+            lease: self
+                .in_work
+                .as_ref()
+                .filter(|it| it.tasks().contains_partition(partition))
+                .cloned(),
+        }
+    }
+}
+
+/// The consumer's work on one partition.
+pub(super) struct Work {
+    task: Option<Arc<SharedLife>>,
+    lease: Option<Lease>,
+}
+
+impl Work {
+    /// Returns its token, if it may be running. Call this outside the lock, because it may wake a task.
+    pub(super) fn token(self) -> Option<i64> {
+        let of_lease = || self.lease.filter(Lease::may_finish).map(|lease| lease.token());
+        self.task.and_then(|task| task.token_in_use()).or_else(of_lease)
     }
 }

@@ -1,0 +1,37 @@
+//! The notice period between announcing a departure and revoking the partitions (rule 14).
+
+use core::time::Duration;
+
+use crate::partitions::messages::Renewed;
+use crate::time::Instant;
+
+/// Times a departure, so that the other members already poll for the partitions when they are released.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Notice {
+    ends_at: Instant,
+    /// The group's size before the announcement, until the registry has acknowledged it.
+    members: Option<u32>,
+    /// Whether the worker shuts down afterwards, rather than staying drained.
+    pub(super) stops: bool,
+}
+
+impl Notice {
+    /// An announcement that gets no answer within a renewal period ends the notice.
+    pub(super) const fn new(now: Instant, members: u32, renewal: Duration) -> Self {
+        Self { ends_at: now.saturating_add(renewal), members: Some(members), stops: false }
+    }
+
+    pub(super) const fn ends_at(&self) -> Instant {
+        self.ends_at
+    }
+
+    /// Handles the answer to a request that announced the departure.
+    pub(super) fn handle_renewal(&mut self, now: Instant, renewed: &Renewed, renewal: Duration) {
+        let Some(before) = self.members.take() else { return };
+        // If the group has not shrunk, a standby has taken the place, and standbys poll already.
+        let has_successor = renewed.members >= before;
+        // The last worker's drain may still be cancelled.
+        let is_last = renewed.members == 0 && self.stops;
+        self.ends_at = if has_successor || is_last { now } else { now.saturating_add(renewal) };
+    }
+}

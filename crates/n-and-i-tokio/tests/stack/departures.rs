@@ -1,0 +1,186 @@
+//! For how long a partition has no owner in a planned change. `docs/routing.md` has the figures that this prints.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use n_and_i_tokio::{Config, Handle, Partitions};
+use tokio::time::Instant;
+
+use crate::world::{Server, Viewing, join, partitions, pass};
+
+const PARTITIONS: usize = 61;
+const TARGET: Duration = Duration::from_millis(400);
+
+/// A group whose partition tasks record each pause between two owners.
+struct Group {
+    server: Server,
+    config: Config<Partitions>,
+    workers: Vec<Handle>,
+    pauses: Arc<Mutex<Pauses>>,
+}
+
+#[derive(Default)]
+struct Pauses {
+    since: BTreeMap<i32, Instant>,
+    ended: Vec<Duration>,
+}
+
+impl Group {
+    /// Returns five settled workers. `phase` shifts their renewals against each other and against the change.
+    async fn settled(config: Config<Partitions>, phase: u8) -> Self {
+        let mut group =
+            Self { server: Server::new(), config, workers: Vec::new(), pauses: Arc::default() };
+        for _ in 0..5 {
+            group.start();
+            pass(0.19 * f64::from(phase)).await;
+        }
+        pass(40.0 + 0.11 * f64::from(phase)).await;
+        group.forget_pauses();
+        group
+    }
+
+    fn start(&mut self) {
+        let mut registry = Viewing::of(&self.server);
+        registry.link = registry.link.with_latency(0.001);
+        let config = self.config.clone().with_address(self.workers.len().to_string()).unwrap();
+        let (peers, pauses) = (join(registry, config), Arc::clone(&self.pauses));
+        self.workers.push(peers.handle());
+        tokio::spawn(peers.run_each(async move |partition| {
+            let since = pauses.lock().unwrap().since.remove(&partition.number());
+            pauses.lock().unwrap().ended.extend(since.map(|since| since.elapsed()));
+            partition.ended().await;
+            pauses.lock().unwrap().since.insert(partition.number(), Instant::now());
+            Ok::<_, Infallible>(())
+        }));
+    }
+
+    fn forget_pauses(&self) {
+        self.pauses.lock().unwrap().ended.clear();
+    }
+
+    /// Lets the change end, and returns the pause of each partition that it has moved.
+    async fn finish(self) -> Vec<Duration> {
+        pass(20.0).await;
+        let owned: usize = self.workers.iter().map(|it| it.status().partitions.len()).sum();
+        let pauses = std::mem::take(&mut self.pauses.lock().unwrap().ended);
+        self.workers.iter().for_each(Handle::stop);
+        assert!(owned == PARTITIONS && pauses.len() >= PARTITIONS / 6, "{owned}, {pauses:?}");
+        pauses
+    }
+}
+
+fn by_count() -> Config<Partitions> {
+    partitions(PARTITIONS.try_into().unwrap())
+}
+
+/// Returns the longest pause of any partition, over many phases.
+async fn longest_pause(config: &Config<Partitions>, change: impl AsyncFn(&mut Group)) -> Duration {
+    let mut pauses = Vec::new();
+    for phase in 0..12 {
+        let mut group = Group::settled(config.clone(), phase).await;
+        change(&mut group).await;
+        pauses.extend(group.finish().await);
+    }
+    pauses.into_iter().max().unwrap()
+}
+
+async fn check(name: &str, change: impl AsyncFn(&mut Group)) {
+    let count = longest_pause(&by_count(), &change).await;
+    let load = longest_pause(&by_count().with_load_balancing(), &change).await;
+    println!("{name}: {count:.2?} by count, {load:.2?} by load");
+    assert!(count.max(load) <= TARGET);
+}
+
+async fn replace(group: &mut Group) {
+    group.start();
+    pass(2.0).await;
+    group.workers[0].stop();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_is_added() {
+    check("added", async |group| group.start()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_is_replaced() {
+    check("replaced", replace).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_is_drained() {
+    check("drained", async |group| group.workers[0].drain().unwrap()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_is_resumed() {
+    check("resumed", async |group| {
+        group.workers[0].drain().unwrap();
+        pass(20.0).await;
+        group.forget_pauses();
+        group.workers[0].resume();
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_stops_without_a_successor() {
+    check("stopped", async |group| group.workers[0].stop()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn several_workers_stop_without_a_successor() {
+    for gap in [0.0, 0.4] {
+        check(&format!("three stopped, {gap} s apart"), async |group| {
+            for worker in &group.workers[..3] {
+                worker.stop();
+                pass(gap).await;
+            }
+        })
+        .await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unannounced_stop_keeps_the_partitions_for_a_late_successor() {
+    let config = by_count().with_announced_stop(false);
+    let longest = longest_pause(&config, async |group| group.workers[0].stop()).await;
+    println!("stopped, not announced: {longest:.2?}");
+    assert!(longest > Duration::from_millis(2_500));
+
+    let mut group = Group::settled(config, 3).await;
+    let owned = group.workers[0].status().partitions;
+    group.workers[0].stop();
+    pass(2.0).await;
+    group.start();
+    pass(0.1).await;
+    assert_eq!(group.workers[5].status().partitions, owned);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_with_a_standby_or_without_peers_stops_at_once() {
+    let mut group = Group::settled(by_count(), 3).await;
+    replace(&mut group).await;
+    pass(0.1).await;
+    assert_eq!(group.workers[0].status().state.as_str(), "stopped");
+
+    group.workers[1..5].iter().for_each(Handle::stop);
+    pass(10.0).await;
+    group.workers[5].stop();
+    pass(0.1).await;
+    assert_eq!(group.workers[5].status().state.as_str(), "stopped");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_resume_during_the_notice_period_interrupts_nothing() {
+    let group = Group::settled(by_count(), 3).await;
+    let owned = group.workers[0].status().partitions;
+    group.workers[0].drain().unwrap();
+    pass(0.01).await;
+    group.workers[0].resume();
+    pass(20.0).await;
+    assert_eq!(group.workers[0].status().partitions, owned);
+    assert_eq!(group.pauses.lock().unwrap().ended, []);
+}

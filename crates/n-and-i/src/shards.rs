@@ -1,0 +1,217 @@
+//! Serves requests from state in memory, and saves that state before its partition moves.
+
+mod deadlines;
+mod error;
+mod guard;
+mod saver;
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Display};
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use event_listener::Event;
+
+use crate::config::Key;
+use crate::ownership::Partition;
+use crate::runtime::first_of;
+use crate::worker::Handle;
+use guard::Tenure;
+use saver::Saver;
+
+pub use error::ShardError;
+pub use guard::Shard;
+
+/// How long a request waits for a partition task that does not finish loading.
+const MAX_LOAD_WAIT: Duration = Duration::from_secs(30);
+
+/// The in-memory state of this worker's partitions, one `S` for each. Cheap to clone.
+///
+/// Each partition task loads its state and passes it to [`serve`](Shards::serve). Request handlers reach it through
+/// the guard that [`local`](Shards::local) returns. Every write that a guard accepts is part of the final save.
+///
+/// ```
+/// use n_and_i::{BoxError, Partitions, Peers, ShardError, Shards};
+///
+/// # async fn load(partition: i32, token: i64) -> Result<u64, BoxError> { Ok(0) }
+/// # async fn store(partition: i32, token: i64, count: u64) -> Result<(), BoxError> { Ok(()) }
+/// async fn host(peers: Peers<Partitions>, shards: Shards<u64>) -> Result<(), BoxError> {
+///     peers
+///         .run_each(async move |partition| {
+///             let count = load(partition.number(), partition.token()).await?;
+///             let save = async |shard: n_and_i::Shard<u64>| {
+///                 let count = shard.with(|count| *count)?;
+///                 store(shard.partition(), shard.token(), count).await
+///             };
+///             shards.serve(&partition, count, save).await
+///         })
+///         .await
+/// }
+///
+/// async fn increment(shards: &Shards<u64>, key: &str) -> Result<(), ShardError> {
+///     shards.local(key).await?.with(|count| *count += 1)
+/// }
+/// ```
+#[doc(alias("state", "actor", "entity"))]
+pub struct Shards<S> {
+    handle: Handle,
+    save_interval: Option<Duration>,
+    served: Arc<Served<S>>,
+}
+
+/// The tenures that admit requests, by partition.
+struct Served<S> {
+    tenures: Mutex<BTreeMap<i32, Arc<Tenure<S>>>>,
+    /// Notified when a partition's state is loaded.
+    loaded: Event,
+}
+
+impl<S> Shards<S> {
+    /// Creates an empty set for the worker of this handle. Use one `Shards` for each worker.
+    pub fn new(handle: Handle) -> Self {
+        let served = Served { tenures: Mutex::default(), loaded: Event::new() };
+        Self { handle, save_interval: None, served: Arc::new(served) }
+    }
+
+    /// Makes [`serve`](Shards::serve) also save while the partition stays, with this pause between two saves. That
+    /// bounds what a crash loses. By default, state is saved only when its partition is revoked.
+    #[must_use]
+    #[doc(alias("write_behind", "flush"))]
+    pub fn with_save_interval(self, pause: Duration) -> Self {
+        Self { save_interval: Some(pause), ..self }
+    }
+
+    /// Returns the worker's handle.
+    pub fn handle(&self) -> &Handle {
+        &self.handle
+    }
+
+    /// Serves `state` until the partition is revoked or its lease expires, and then saves it. Call this last in a task
+    /// of [`run_each`](crate::Peers::run_each), and return its result.
+    ///
+    /// 1. The revocation ends new requests, and completes [`Shard::revoked`].
+    /// 2. Existing guards may go on for half of the drain window. Then their [`with`](Shard::with) fails.
+    /// 3. The final `save` starts when no guard is left, or they have expired. It is retried with backoff until shortly
+    ///    before the drain deadline. The next owner waits meanwhile.
+    ///
+    /// Two calls of `save` never run at once. A [periodic](Shards::with_save_interval) one that is still running after
+    /// step 2 is cancelled. A cancelled write may reach your storage late, so make `save` write a version or fence it.
+    /// For the same reason, mark data as saved only after the storage has confirmed it.
+    ///
+    /// If the partition is not live, or another worker may have owned it since the task started, `state` may be stale. It is then dropped without being
+    /// served or saved. In every case the partition is not [live](Partition::live) afterwards, so a worker that still
+    /// owns it starts a new task, which loads again.
+    ///
+    /// Do not cancel this future, for example in a `select!` with [`Partition::ended`]. That drops the state unsaved.
+    ///
+    /// # Errors
+    /// The last error of `save`, or [`ShardError::SaveTimedOut`], if the final save never succeeded. That is also logged
+    /// as `state not saved`, and counted. [`ShardError::NotServable`] if the partition is of another worker, or is
+    /// being served already.
+    pub async fn serve<W, F, E>(&self, partition: &Partition, state: S, save: W) -> Result<(), E>
+    where
+        W: FnOnce(Shard<S>) -> F + Clone,
+        F: Future<Output = Result<(), E>>,
+        E: From<ShardError> + Display,
+    {
+        let hub = &self.handle.hub;
+        if !partition.time().is(&hub.time) {
+            return Err(ShardError::NotServable { partition: partition.number() }.into());
+        }
+        let Some(tenure) = Tenure::begin(partition, state) else {
+            partition.retire();
+            return Ok(());
+        };
+        let _entry = Entry::insert(&self.served, &tenure)?;
+        Saver::new(hub, &tenure).run(self.save_interval, save).await
+    }
+
+    /// Returns a guard on the state of the key's partition. Waits if the state is still being loaded. Cancel safe.
+    ///
+    /// # Errors
+    /// [`ShardError::NotOwner`] unless this worker has a live lease on the partition: forward the request then.
+    /// [`ShardError::NotLoaded`] if the load takes over 30 seconds.
+    pub async fn local<Kind>(
+        &self,
+        key: &(impl Key<Kind> + ?Sized),
+    ) -> Result<Shard<S>, ShardError> {
+        let hub = &self.handle.hub;
+        let count = hub.group.partitions().ok_or(ShardError::Pairs)?;
+        let partition = key.partition_among(count);
+        if let Some(shard) = self.served.enter(partition) {
+            return Ok(shard);
+        }
+        let deadline = hub.time.now().saturating_add(MAX_LOAD_WAIT);
+        loop {
+            // Listen before looking, so that no load is missed.
+            let loaded = self.served.loaded.listen();
+            if let Some(shard) = self.served.enter(partition) {
+                return Ok(shard);
+            }
+            let lease = hub.lease_on(partition).ok_or(ShardError::NotOwner { partition })?;
+            if hub.time.now() >= deadline {
+                return Err(ShardError::NotLoaded { partition });
+            }
+            let (ended, timeout) =
+                (pin!(lease.ended()), pin!(hub.time.clone().sleep_until(deadline)));
+            first_of(pin!(loaded), pin!(first_of(ended, timeout))).await;
+        }
+    }
+}
+
+impl<S> Served<S> {
+    fn enter(&self, partition: i32) -> Option<Shard<S>> {
+        let tenure = self.lock().get(&partition).cloned()?;
+        tenure.enter()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<i32, Arc<Tenure<S>>>> {
+        self.tenures.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Lets requests find a tenure. Dropping it ends the tenure, so that a cancelled `serve` leaves no state behind.
+struct Entry<'a, S> {
+    served: &'a Served<S>,
+    tenure: &'a Arc<Tenure<S>>,
+}
+
+impl<'a, S> Entry<'a, S> {
+    fn insert(served: &'a Served<S>, tenure: &'a Arc<Tenure<S>>) -> Result<Self, ShardError> {
+        let (partition, mut tenures) = (tenure.partition(), served.lock());
+        // A spawned task of an earlier tenure may not have been dropped yet.
+        if tenures.get(&partition).is_some_and(|other| other.has_same_task(tenure)) {
+            return Err(ShardError::NotServable { partition });
+        }
+        let replaced = tenures.insert(partition, Arc::clone(tenure));
+        drop(tenures);
+        drop(replaced);
+        served.loaded.notify(usize::MAX);
+        Ok(Self { served, tenure })
+    }
+}
+
+impl<S> Drop for Entry<'_, S> {
+    fn drop(&mut self) {
+        let (partition, mut tenures) = (self.tenure.partition(), self.served.lock());
+        if tenures.get(&partition).is_some_and(|it| Arc::ptr_eq(it, self.tenure)) {
+            tenures.remove(&partition);
+        }
+        drop(tenures);
+        self.tenure.end();
+    }
+}
+
+impl<S> Clone for Shards<S> {
+    fn clone(&self) -> Self {
+        Self { handle: self.handle.clone(), served: Arc::clone(&self.served), ..*self }
+    }
+}
+
+impl<S> fmt::Debug for Shards<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let partitions: Vec<_> = self.served.lock().keys().copied().collect();
+        f.debug_struct("Shards").field("partitions", &partitions).finish_non_exhaustive()
+    }
+}

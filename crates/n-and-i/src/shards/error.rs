@@ -1,0 +1,51 @@
+//! Why state cannot be reached or was not saved.
+
+use std::io;
+
+/// An error of [`Shards`](super::Shards) or of a [`Shard`](super::Shard).
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ShardError {
+    /// This worker has no live lease on the key's partition. Nothing ran, so forward the request to the owner.
+    #[error("this worker does not own partition {partition}")]
+    NotOwner {
+        /// The key's partition.
+        partition: i32,
+    },
+    /// This worker owns the partition, but its task has not served any state for 30 seconds. Nothing ran.
+    #[error("partition {partition} is not loaded after 30 s: its task must load and call `serve`")]
+    NotLoaded {
+        /// The key's partition.
+        partition: i32,
+    },
+    /// The guard has outlasted its partition. The closure did not run. Fail the request.
+    #[error("the guard on partition {partition} has expired")]
+    Expired {
+        /// The guard's partition.
+        partition: i32,
+    },
+    /// The final save was still running at the drain deadline. Writes since the last successful save may be lost.
+    #[error("the state of partition {partition} was not saved before the drain deadline")]
+    SaveTimedOut {
+        /// The partition.
+        partition: i32,
+    },
+    /// `serve` got a partition of another worker, or was called twice at once. The state was dropped.
+    #[error(
+        "partition {partition} is served already or by another worker: its task must call `serve` once, on the \
+         `Shards` of its own worker"
+    )]
+    NotServable {
+        /// The partition.
+        partition: i32,
+    },
+    /// The group has no partitions.
+    #[error("the group shares by pairs, must share by partitions: use `Config::with_partitions`")]
+    Pairs,
+}
+
+impl From<ShardError> for io::Error {
+    fn from(error: ShardError) -> Self {
+        Self::other(error)
+    }
+}
