@@ -6,7 +6,7 @@
 //! |---|---|
 //! | a consumer loop | `Loop` in `profile.rs`, and `consumer.rs` |
 //! | something that a task does | `task.rs` |
-//! | something that a request handler does | `requests.rs` |
+//! | something that a request handler does | `requests.rs`, or `state.rs` if it uses `Shards` |
 //! | an operation | `OPERATIONS` in `release.rs` |
 //! | damage to plans or notes | `ACTS` in `sabotage.rs` |
 //! | a documented limit of the guarantees | `history.rs` |
@@ -25,6 +25,7 @@ mod release;
 mod requests;
 mod sabotage;
 mod search;
+mod state;
 mod task;
 mod watchdog;
 

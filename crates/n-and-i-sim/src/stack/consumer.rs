@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 
 use super::profile::{Consumer, FanOut, Gate, Loop};
 use super::task::{InjectedPanic, Outcome, Worker};
-use super::{TASKS, catalog};
+use super::{TASKS, catalog, state};
 
 /// Runs the consumer of a worker that shares by partitions.
 pub(super) async fn by_partition(peers: Peers<Partitions>, worker: Arc<Worker>) {
@@ -25,6 +25,9 @@ pub(super) async fn by_partition(peers: Peers<Partitions>, worker: Arc<Worker>) 
         Loop::Singleton if worker.release.partitions == Some(1) => {
             worker.ledger.lock().count("singletons", 1);
             peers.run_singleton(work).await
+        }
+        Loop::RunEach | Loop::Singleton | Loop::Spawned if worker.release.consumer.has_state => {
+            Box::pin(state::host(peers, Arc::clone(&worker))).await.map_err(|_| "not saved")
         }
         Loop::RunEach | Loop::Singleton => peers.run_each(work).await,
         Loop::Spawned => peers.run_each(spawned(work)).await,

@@ -47,6 +47,16 @@ struct TaskRecord {
     served: Duration,
     /// The latest owner, its token, and when it first used that token.
     fence: Option<(Owner, i64, Duration)>,
+    writes: Writes,
+}
+
+/// The writes to one task, as its clients and its storage know them. Writes are numbered from 1.
+#[derive(Default)]
+pub(super) struct Writes {
+    pub(super) acknowledged: u64,
+    pub(super) stored: u64,
+    /// The latest write that a [documented limit](super::history) lets another owner miss.
+    pub(super) exempt: u64,
 }
 
 struct RunningJob {
@@ -107,6 +117,10 @@ impl Ledger {
 
     pub(super) fn count(&mut self, name: &'static str, count: u64) {
         *self.coverage.entry(name).or_default() += count;
+    }
+
+    pub(super) fn writes(&mut self, task: u8) -> &mut Writes {
+        &mut self.tasks[usize::from(task)].writes
     }
 
     pub(super) fn finish(&mut self) -> (Option<String>, Coverage) {

@@ -99,6 +99,7 @@ impl Pod {
             let mut config = config.with_partitions(count).unwrap();
             if !release.is_released() {
                 config = config.with_address(requests::address(worker.owner)).unwrap();
+                config = config.with_announced_stop(self.random.chance(0.5));
             }
             if release.balancing == Balancing::ByLoad {
                 config = config.with_weight(self.random.pick(&[1, 1, 1, 2, 3])).unwrap();

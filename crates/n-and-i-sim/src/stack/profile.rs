@@ -10,6 +10,8 @@ pub(super) struct Consumer {
     pub(super) gate: Gate,
     /// Read it through [`Consumer::only_pauses`].
     skips_gate: bool,
+    /// Whether `run_each` serves state in memory, in place of `fan_out` and `gate`.
+    pub(super) has_state: bool,
     /// The probability that a job in a storm takes up to 25 s.
     pub(super) long_jobs: f64,
     /// The probability that a job in a storm fails or panics.
@@ -91,6 +93,7 @@ impl Consumer {
             broken_workers: random.pick(&[0.0, 0.0, 0.0, 0.3]),
             drains: random.pick(&[0.0, 0.0, 0.05]),
             skips_gate: random.chance(0.2),
+            has_state: random.chance(0.4),
         }
     }
 }

@@ -137,16 +137,19 @@ impl Worker {
 
     fn inject_failure(&self, task: u8) -> Outcome {
         self.note(format_args!("task {task} fails"));
-        // An upper bound of the backoff of `run_each`, with jitter.
-        self.disturb(Duration::from_millis(
-            1_500 << self.failures.fetch_add(1, Ordering::Relaxed).min(6),
-        ));
+        self.expect_backoff();
         let panics = self.random().chance(0.5);
         self.ledger.lock().count(if panics { "panics" } else { "failures" }, 1);
         if panics {
             resume_unwind(Box::new(InjectedPanic));
         }
         Err("injected failure")
+    }
+
+    /// Declares an upper bound of the backoff of `run_each` after a failure, with jitter.
+    pub(super) fn expect_backoff(&self) {
+        let earlier = self.failures.fetch_add(1, Ordering::Relaxed);
+        self.disturb(Duration::from_millis(1_500 << earlier.min(6)));
     }
 
     async fn live(&self, partition: &Partition, gate: Gate) -> bool {
