@@ -47,16 +47,17 @@ struct TaskRecord {
     served: Duration,
     /// The latest owner, its token, and when it first used that token.
     fence: Option<(Owner, i64, Duration)>,
+    /// When the latest job began, and when the latest job of the owner before did, unless the two may overlap.
+    begun: Duration,
+    begun_by_predecessor: Duration,
     writes: Writes,
 }
 
-/// The writes to one task, as its clients and its storage know them. Writes are numbered from 1.
+/// The latest writes to one task, as its clients and its storage know them. Writes are numbered from 1.
 #[derive(Default)]
 pub(super) struct Writes {
     pub(super) acknowledged: u64,
     pub(super) stored: u64,
-    /// The latest write that a [documented limit](super::history) lets another owner miss.
-    pub(super) exempt: u64,
 }
 
 struct RunningJob {
@@ -77,6 +78,7 @@ impl<'a> Job<'a> {
     pub(super) fn begin(shared: &'a SharedLedger, task: u8, owner: Owner, token: i64) -> Self {
         let (mut ledger, task) = (shared.lock(), usize::from(task));
         ledger.check_exclusive(task, owner);
+        ledger.record_turn(task, owner);
         ledger.check_token(task, owner, token);
         ledger.jobs += 1;
         let id = ledger.jobs;
@@ -181,6 +183,21 @@ impl Ledger {
         }
         self.tasks[task].running = running;
         self.tasks[task].served = self.history.now();
+    }
+
+    fn record_turn(&mut self, task: usize, owner: Owner) {
+        let last = self.tasks[task].fence.map(|(last, ..)| last).filter(|last| *last != owner);
+        let may_overlap = last.map(|last| self.may_overlap(last, owner));
+        let record = &mut self.tasks[task];
+        let before = std::mem::replace(&mut record.begun, self.history.now());
+        if let Some(may_overlap) = may_overlap {
+            record.begun_by_predecessor = if may_overlap { Duration::ZERO } else { before };
+        }
+    }
+
+    /// Returns whether the task's latest owner has had it to itself since this time.
+    pub(super) fn has_one_owner_since(&self, task: u8, time: Duration) -> bool {
+        self.tasks[usize::from(task)].begun_by_predecessor <= time
     }
 
     fn check_token(&mut self, task: usize, owner: Owner, token: i64) {

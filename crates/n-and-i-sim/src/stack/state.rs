@@ -20,11 +20,28 @@ use super::task::Worker;
 /// How many requests a worker handles at once.
 const HANDLERS: usize = 2;
 
-/// The latest write of each task that was acknowledged before the load, or by this state.
 struct State {
-    known: BTreeMap<u8, u64>,
+    loaded_at: Duration,
     /// The latest write of each task that this state has acknowledged. It outlives the state.
     written: Arc<Mutex<BTreeMap<u8, u64>>>,
+}
+
+/// What a worker's handlers and partition tasks share.
+struct Service {
+    worker: Arc<Worker>,
+    shards: Shards<State>,
+    /// The guard of a handler that hangs until the guard expires, and writes at the worst moments.
+    hung: Mutex<Option<(Shard<State>, u8)>>,
+}
+
+impl Service {
+    fn wake_hung_handler(&self) {
+        let hung = self.hung.lock().unwrap().take();
+        let hung = hung.filter(|(shard, task)| {
+            self.worker.chance_in_storm(1.0) && write(shard, *task, &self.worker)
+        });
+        *self.hung.lock().unwrap() = hung;
+    }
 }
 
 pub(super) async fn host(peers: Peers<Partitions>, worker: Arc<Worker>) -> Result<(), BoxError> {
@@ -32,12 +49,13 @@ pub(super) async fn host(peers: Peers<Partitions>, worker: Arc<Worker>) -> Resul
     if worker.random().chance(0.5) {
         shards = shards.with_save_interval(worker.up_to(4 * worker.release.interval));
     }
+    let service = Arc::new(Service { worker: Arc::clone(&worker), shards, hung: Mutex::default() });
     let handlers = async {
-        join_all((0..HANDLERS).map(|_| handle_requests(&shards, &worker))).await;
+        join_all((0..HANDLERS).map(|_| handle_requests(&service))).await;
         pending().await
     };
-    let (own_shards, own_worker) = (shards.clone(), Arc::clone(&worker));
-    let work = move |partition| serve_partition(partition, own_shards, own_worker);
+    let own = Arc::clone(&service);
+    let work = move |partition| serve_partition(partition, own);
     // The handlers come first, so that they run before the partition tasks when a frozen process thaws.
     if worker.release.consumer.main_loop == Loop::Spawned {
         or(handlers, peers.run_each(spawned(work))).await
@@ -46,19 +64,15 @@ pub(super) async fn host(peers: Peers<Partitions>, worker: Arc<Worker>) -> Resul
     }
 }
 
-async fn serve_partition(
-    partition: Partition,
-    shards: Shards<State>,
-    worker: Arc<Worker>,
-) -> Result<(), BoxError> {
+async fn serve_partition(partition: Partition, service: Arc<Service>) -> Result<(), BoxError> {
+    let Service { worker, shards, .. } = &*service;
     let tasks: Vec<_> = (0..TASKS).filter(|&task| partition.owns(task)).collect();
-    call_storage(&worker).await?;
-    let acknowledged = |&task: &u8| (task, worker.ledger.lock().writes(task).acknowledged);
-    let state = State { known: tasks.iter().map(acknowledged).collect(), written: Arc::default() };
+    call_storage(worker).await?;
+    let state = State { loaded_at: worker.ledger.lock().history.now(), written: Arc::default() };
     let written = Arc::clone(&state.written);
-    if worker.chance_in_storm(0.2) {
+    if worker.chance_in_storm(0.3) {
         // The partition may be another worker's meanwhile.
-        let duration = worker.up_to(4 * worker.release.interval);
+        let duration = worker.up_to(12 * worker.release.interval);
         worker.disturb(duration);
         partition.pause(duration).await;
         partition.live().await;
@@ -66,7 +80,7 @@ async fn serve_partition(
     let is_saving = AtomicBool::new(false);
     let serve = async {
         let result =
-            shards.serve(&partition, state, |shard| save(shard, &is_saving, &worker)).await;
+            shards.serve(&partition, state, |shard| save(shard, &is_saving, &service)).await;
         worker.note(format_args!("has served {partition}: {result:?}"));
         worker
             .ledger
@@ -87,11 +101,13 @@ async fn serve_partition(
 async fn save(
     shard: Shard<State>,
     is_saving: &AtomicBool,
-    worker: &Worker,
+    service: &Service,
 ) -> Result<(), BoxError> {
+    let worker = &service.worker;
     worker.check(!is_saving.swap(true, Ordering::Relaxed), "two saves overlap");
     let _saving = Saving(is_saving);
     let snapshot = shard.with(|state| state.written.lock().unwrap().clone())?;
+    service.wake_hung_handler();
     call_storage(worker).await?;
     for (task, write) in snapshot {
         let mut ledger = worker.ledger.lock();
@@ -124,12 +140,18 @@ async fn call_storage(worker: &Worker) -> Result<(), BoxError> {
     Ok(())
 }
 
-async fn handle_requests(shards: &Shards<State>, worker: &Worker) {
+async fn handle_requests(service: &Service) {
+    let Service { worker, shards, .. } = service;
     loop {
         worker.time.sleep(worker.up_to(2 * worker.release.interval)).await;
+        service.wake_hung_handler();
         let task = u8::try_from(worker.random().index(TASKS.into())).expect("less than TASKS");
         match shards.local(&task).await {
             // Only in storms, so that requests do not hide a task that the consumer fails to serve.
+            Ok(shard) if worker.chance_in_storm(0.2) => {
+                worker.disturb(Duration::from_secs(15));
+                *service.hung.lock().unwrap() = Some((shard, task));
+            }
             Ok(shard) if worker.chance_in_storm(1.0) => handle(&shard, task, worker).await,
             Ok(_) => worker.ledger.lock().count("calm requests", 1),
             Err(error) => {
@@ -156,23 +178,17 @@ async fn handle(shard: &Shard<State>, task: u8, worker: &Worker) {
     worker.check(shard.token() == token, "a guard's token has changed");
 }
 
-fn write(shard: &Shard<State>, task: u8, worker: &Worker) {
+/// Returns false if the guard has expired.
+fn write(shard: &Shard<State>, task: u8, worker: &Worker) -> bool {
     let is_fresh = shard.with(|state| {
         let _job = Job::begin(&worker.ledger, task, worker.owner, shard.token());
         let mut ledger = worker.ledger.lock();
-        let is_exempt = ledger.history.may_lose_lease(&worker.release);
-        let writes = ledger.writes(task);
-        let known = state.known[&task];
-        let is_fresh = known == writes.acknowledged || known < writes.exempt || is_exempt;
-        writes.acknowledged += 1;
-        if is_exempt {
-            writes.exempt = writes.acknowledged;
-        }
-        state.known.insert(task, writes.acknowledged);
-        state.written.lock().unwrap().insert(task, writes.acknowledged);
-        is_fresh
+        ledger.writes(task).acknowledged += 1;
+        state.written.lock().unwrap().insert(task, ledger.writes(task).acknowledged);
+        ledger.has_one_owner_since(task, state.loaded_at)
     });
     worker.note(format_args!("writes to task {task}: {is_fresh:?}"));
     worker.ledger.lock().count(if is_fresh.is_ok() { "writes" } else { "expired guards" }, 1);
     worker.check(is_fresh != Ok(false), &format!("stale state answers for task {task}"));
+    is_fresh.is_ok()
 }
