@@ -282,6 +282,20 @@ mod tests {
     }
 
     #[test]
+    fn exec_passes_on_whether_a_stop_is_announced() {
+        for announces in [true, false] {
+            let line = format!(
+                "n-and-i exec --name=x --interval=5s --partitions=4 --redis=redis://127.0.0.1 --announced-stop={announces} -- true"
+            );
+            let task = CommandLine::try_parse_from(line.split(' ')).unwrap().command.check();
+            let Ok(Task::Exec(exec)) = task else { panic!("{line}") };
+            let crate::exec::Group::Partitions(config) = &exec.group else { panic!("{exec:?}") };
+            let settings = config.worker_settings();
+            assert_eq!(settings, settings.clone().with_announced_stop(announces));
+        }
+    }
+
+    #[test]
     fn each_command_has_examples_that_work_and_exit_codes() {
         let mut program = CommandLine::command();
         program.build();

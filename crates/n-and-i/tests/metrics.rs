@@ -289,3 +289,29 @@ fn a_partitioned_group_reports_its_size_until_the_leases_expire() {
     group.pass(3 * INTERVAL);
     assert_is(numbers.gauge(SIZE), 0.0);
 }
+
+#[test]
+fn state_that_is_never_saved_is_counted_once() {
+    let (numbers, time) = (Numbers::new(), Time::default());
+    let clock = time.clone();
+    let registry = n_and_i::MemoryRegistry::with_clock(move || clock.server());
+    let (peers, driver) = n_and_i::discover(registry, time.clone(), support::partitioned());
+    let (handle, shards) = (peers.handle(), n_and_i::Shards::new(peers.handle()));
+    let work = async move {
+        let work = peers.run_each(async |partition| {
+            let is_broken = partition.number() == 0;
+            let save =
+                async |_| if is_broken { Err(std::io::Error::other("away")) } else { Ok(()) };
+            shards.serve(&partition, (), save).await
+        });
+        work.await.unwrap_err();
+    };
+    let mut both = Driver::of(&time, async {
+        futures_util::future::join(driver, work).await;
+        std::future::pending::<()>().await;
+    });
+    numbers.during(|| both.run(LEASED));
+    handle.stop();
+    numbers.during(|| both.run(LEASED));
+    assert_eq!(numbers.all_counts("n_and_i_state_not_saved_total").into_values().sum::<u64>(), 1);
+}

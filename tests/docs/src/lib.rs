@@ -16,6 +16,7 @@ mod snippets {
         Placement: "docs/placement.md",
         Pairs: "docs/pairs.md",
         Routing: "docs/routing.md",
+        State: "docs/state.md",
         Testing: "docs/testing.md",
         Embedding: "docs/embedding.md",
         Upgrading: "docs/upgrading.md",

@@ -70,6 +70,12 @@ pub(super) struct ExecArguments {
     /// Owner lookups and inspect return this address. exec does not listen on it or connect to it.
     #[arg(long, value_hint = ValueHint::Other, requires = "partitions")]
     address: Option<String>,
+    /// With --partitions, whether to announce a shutdown to the other workers; defaults to true with --address
+    ///
+    /// true: keep working for a quarter of an interval, so that the others take the partitions almost at once. false:
+    /// release them at once, and reserve them for half an interval for a successor, as suits a Kubernetes stateful set.
+    #[arg(long, value_name = "BOOL", requires = "partitions")]
+    announced_stop: Option<bool>,
     /// With --partitions, place partitions by load and weight, and move them away from a program that keeps crashing
     ///
     /// The group shares by count until all its workers have this option or --weight.
@@ -173,6 +179,9 @@ impl ExecArguments {
         };
         if let Some(address) = &self.address {
             config = config.with_address(address)?;
+        }
+        if let Some(announces) = self.announced_stop {
+            config = config.with_announced_stop(announces);
         }
         if self.balances_load() {
             config = config.with_weight(self.weight.unwrap_or(1))?;

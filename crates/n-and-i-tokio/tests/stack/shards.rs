@@ -6,6 +6,7 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use n_and_i_test_support::Log;
 use n_and_i_tokio::{Handle, Partition, Shard, ShardError, Shards, spawned};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -236,10 +237,12 @@ async fn a_save_that_never_succeeds_fails_the_shutdown() {
     for (fault, message) in [(fails, "the storage is away"), (hangs, timeout)] {
         let (registry, storage) = (Viewing::of(&Server::new()), Storage::default());
         let (replica, began) = (Replica::alone(&registry, &storage).await, Instant::now());
+        let log = Log::default();
+        let _default = tracing::subscriber::set_default(log.clone());
         storage.set(fault);
         replica.handle.stop();
         assert_eq!(replica.result.await.unwrap().unwrap_err().to_string(), message);
-        assert_eq!(began.elapsed().as_secs(), 19);
+        assert_eq!((began.elapsed().as_secs(), log.count("state not saved")), (19, 1));
     }
 }
 

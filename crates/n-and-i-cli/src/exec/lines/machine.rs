@@ -147,6 +147,9 @@ impl<G: Grant> Machine<G> {
             self.run.due.insert((due, partition));
             self.run.unsent.insert((due, partition));
         }
+        if self.is_stopping {
+            self.expect_exit(now);
+        }
     }
 
     /// Forgets a partition that another worker may own by now. A program that still holds it is overdue.
@@ -170,10 +173,12 @@ impl<G: Grant> Machine<G> {
         Ok(())
     }
 
-    /// Begins a shutdown. The caller revokes the partitions.
+    /// Begins a shutdown. The time to finish starts when the caller revokes the partitions, which may follow a notice period.
     pub(super) fn handle_stop(&mut self, now: Instant) {
         self.is_stopping = true;
-        self.expect_exit(now);
+        if self.run.held.len() == self.run.due.len() {
+            self.expect_exit(now);
+        }
     }
 
     /// Begins to end a program that has closed a pipe. It may still be working, so this releases nothing.

@@ -210,6 +210,8 @@ fn a_shutdown_drains_then_closes_the_input_then_signals_then_kills() {
     world.grant(0);
     world.settle();
     world.machine.handle_stop(world.now);
+    // The notice period of an announced stop does not shorten the time to finish.
+    world.pass(1_250);
     world.revoke(0);
     world.grant(1);
     world.pass(500);
