@@ -18,7 +18,6 @@ use crate::ownership::Partition;
 use crate::runtime::first_of;
 use crate::worker::Handle;
 use guard::Tenure;
-use saver::Saver;
 
 pub use error::ShardError;
 pub use guard::Shard;
@@ -91,12 +90,14 @@ impl<S> Shards<S> {
     /// of [`run_each`](crate::Peers::run_each), and return its result.
     ///
     /// 1. The revocation ends new requests, and completes [`Shard::revoked`].
-    /// 2. Existing guards may go on for half of the drain window. Then their [`with`](Shard::with) fails.
+    /// 2. Existing guards may go on for half of the [drain timeout](crate::Config::with_time_to_finish), or less
+    ///    if the lease is not renewed. Then their [`with`](Shard::with) fails.
     /// 3. The final `save` starts when no guard is left, or they have expired. It is retried with backoff until shortly
     ///    before the drain deadline. The next owner waits meanwhile.
     ///
-    /// Two calls of `save` never run at once. A [periodic](Shards::with_save_interval) one that is still running after
-    /// step 2 is cancelled. A cancelled write may reach your storage late, so make `save` write a version or fence it.
+    /// Two calls of `save` never run at once. A call fails if it panics, and is cancelled after half of the drain timeout,
+    /// but at least 10 seconds. A [periodic](Shards::with_save_interval) one is also cancelled at the end of step 2. A
+    /// cancelled write may reach your storage late, so make `save` write a version or fence it.
     /// For the same reason, mark data as saved only after the storage has confirmed it.
     ///
     /// If the partition is not live, or another worker may have owned it since the task started, `state` may be stale. It is then dropped without being
@@ -124,7 +125,7 @@ impl<S> Shards<S> {
             return Ok(());
         };
         let _entry = Entry::insert(&self.served, &tenure)?;
-        Saver::new(hub, &tenure).run(self.save_interval, save).await
+        saver::run(hub, &tenure, self.save_interval, save).await
     }
 
     /// Returns a guard on the state of the key's partition. Waits if the state is still being loaded. Cancel safe.

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::io;
+use std::panic::resume_unwind;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use n_and_i_test_support::Log;
-use n_and_i_tokio::{Handle, Partition, Shard, ShardError, Shards, spawned};
+use n_and_i_tokio::{Config, Handle, Partition, Shard, ShardError, Shards, spawned};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -22,6 +23,7 @@ struct Stored {
     /// The fencing token and the counter.
     rows: BTreeMap<i32, (i64, u64)>,
     is_away: bool,
+    panics: bool,
     /// How long a call takes, in seconds.
     latency: f64,
     saves_running: u32,
@@ -58,6 +60,9 @@ impl Storage {
         self.set(|it| it.saves_running += 1);
         let _running = scopeguard::guard((), |()| self.set(|it| it.saves_running -= 1));
         let count = shard.with(|count| *count)?;
+        if self.set(|it| it.panics) {
+            resume_unwind(Box::new(()));
+        }
         self.call(shard.partition(), shard.token(), |stored| *stored = count).await
     }
 
@@ -233,8 +238,12 @@ async fn a_hung_handler_leaves_time_for_the_save_and_cannot_write_behind_it() {
 async fn a_save_that_never_succeeds_fails_the_shutdown() {
     let fails: fn(&mut Stored) = |it| it.is_away = true;
     let hangs: fn(&mut Stored) = |it| it.latency = 100.0;
-    let timeout = "the state of partition 0 was not saved before the drain deadline";
-    for (fault, message) in [(fails, "the storage is away"), (hangs, timeout)] {
+    let panics: fn(&mut Stored) = |it| it.panics = true;
+    for (fault, message) in [
+        (fails, "the storage is away"),
+        (hangs, "saving partition 0 timed out"),
+        (panics, "saving partition 0 panicked"),
+    ] {
         let (registry, storage) = (Viewing::of(&Server::new()), Storage::default());
         let (replica, began) = (Replica::alone(&registry, &storage).await, Instant::now());
         let log = Log::default();
@@ -269,6 +278,76 @@ async fn periodic_saves_never_overlap_and_a_hung_one_is_cancelled() {
     }
     replica.result.await.unwrap().unwrap();
     assert_eq!(storage.total(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_save_that_hangs_or_panics_for_a_while_is_retried() {
+    let hangs: fn(&mut Stored) = |it| it.latency = 1e6;
+    let panics: fn(&mut Stored) = |it| it.panics = true;
+    for fault in [hangs, panics] {
+        let (registry, storage) = (Viewing::of(&Server::new()), Storage::default());
+        let configure = |shards: Shards<u64>| shards.with_save_interval(Duration::from_secs(1));
+        let replica = Replica::start_with(&registry, &storage, 1, configure);
+        pass(15.0).await;
+        for (stops, total) in [(false, 1), (true, 2)] {
+            storage.set(fault);
+            increment(&replica.shard().await).unwrap();
+            if stops {
+                replica.handle.stop();
+            }
+            pass(2.0).await;
+            storage.set(|it| (it.latency, it.panics) = (0.0, false));
+            pass(11.0).await;
+            assert_eq!(storage.total(), total);
+        }
+        replica.result.await.unwrap().unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn guards_and_saves_get_the_drain_timeout_although_the_lease_is_shorter() {
+    let config = Config::new("feeds", Duration::from_secs(1)).unwrap().with_partitions(1).unwrap();
+    let peers = join(Server::new().link(), config.with_time_to_finish(Duration::from_secs(120)));
+    let shards = Shards::new(peers.handle());
+    let own = shards.clone();
+    let result = tokio::spawn(peers.run_each(async move |partition| {
+        own.serve(&partition, 0, async |_| Err(io::Error::other("away"))).await
+    }));
+    pass(5.0).await;
+    let (shard, began) = (shards.local(&0).await.unwrap(), Instant::now());
+    shards.handle().stop();
+    pass(59.9).await;
+    assert!(increment(&shard).is_ok());
+    pass(0.2).await;
+    assert!(increment(&shard).is_err());
+    result.await.unwrap().unwrap_err();
+    assert_eq!(began.elapsed().as_secs(), 119);
+}
+
+#[tokio::test(start_paused = true)]
+async fn load_balancing_does_not_move_state_that_cannot_be_saved() {
+    let (registry, storage) = (Viewing::of(&Server::new()), Storage::default());
+    let replicas = [(); 2].map(|()| {
+        let peers = join(registry.clone(), partitions(8).with_load_balancing());
+        let shards = Shards::new(peers.handle()).with_save_interval(Duration::from_secs(1));
+        let (own, storage) = (shards.clone(), storage.clone());
+        tokio::spawn(peers.run_each(async move |partition| {
+            own.serve(&partition, 0, async |shard| storage.save(shard).await).await
+        }));
+        shards.handle().clone()
+    });
+    pass(60.0).await;
+    let hot = replicas[0].status().partitions;
+    for is_away in [true, false] {
+        storage.set(|it| it.is_away = is_away);
+        for _ in 0..900 {
+            for (handle, partition) in replicas.iter().flat_map(|it| (0..8).map(move |p| (it, p))) {
+                handle.record_load(partition, if hot.contains(&partition) { 10 } else { 1 });
+            }
+            pass(1.0).await;
+        }
+        assert_eq!(replicas[0].status().partitions == hot, is_away);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -24,9 +24,15 @@ pub enum ShardError {
         /// The guard's partition.
         partition: i32,
     },
-    /// The final save was still running at the drain deadline. Writes since the last successful save may be lost.
-    #[error("the state of partition {partition} was not saved before the drain deadline")]
+    /// A save was cancelled, because it took too long. From `serve`, this means that writes may be lost.
+    #[error("saving partition {partition} timed out")]
     SaveTimedOut {
+        /// The partition.
+        partition: i32,
+    },
+    /// A save panicked, which the panic hook has reported. From `serve`, this means that writes may be lost.
+    #[error("saving partition {partition} panicked")]
+    SavePanicked {
         /// The partition.
         partition: i32,
     },

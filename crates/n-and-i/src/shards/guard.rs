@@ -14,7 +14,7 @@ use crate::runtime::poll_while;
 
 /// A guard on the state of one partition, from [`Shards::local`](super::Shards::local). Thread-safe and cheap to clone.
 ///
-/// The final save waits for it, for at most half of the drain window. So hold it for one request, and let a longer
+/// The final save waits for it, for at most half of the drain timeout. So hold it for one request, and let a longer
 /// one end on [`revoked`](Shard::revoked).
 #[must_use = "a guard does nothing by itself"]
 #[doc(alias = "guard")]

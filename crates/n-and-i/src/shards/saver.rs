@@ -1,13 +1,15 @@
 //! Saves a tenure's state: periodically, and one last time after its guards.
 
 use std::fmt::Display;
+use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::{Either, select};
 
-use super::deadlines::{Deadlines, retry_delay};
+use super::deadlines::{Deadlines, retry_delay, save_timeout};
 use super::error::ShardError;
 use super::guard::{Shard, Tenure};
 use crate::log_target::TARGET;
@@ -16,49 +18,58 @@ use crate::runtime::first_of;
 use crate::telemetry::metrics;
 use crate::worker::Hub;
 
+/// Serves a tenure until its partition ends, and saves its state.
+pub(super) async fn run<S, W, F, E>(
+    hub: &Hub,
+    tenure: &Arc<Tenure<S>>,
+    pause: Option<Duration>,
+    save: W,
+) -> Result<(), E>
+where
+    W: FnOnce(Shard<S>) -> F + Clone,
+    F: Future<Output = Result<(), E>>,
+    E: From<ShardError> + Display,
+{
+    let mut saver = Saver { hub, tenure, is_saved: false };
+    let result = {
+        let (saver, for_periodic_saves) = (&saver, save.clone());
+        let deadlines =
+            saver.serve_and_seal(pause, move || saver.attempt(for_periodic_saves.clone())).await;
+        saver.save_at_last(deadlines, move || saver.attempt(save.clone())).await
+    };
+    saver.is_saved = result.is_ok();
+    result
+}
+
 /// Reports the state as lost if it is dropped before the final save has succeeded.
-pub(super) struct Saver<'a, S> {
+struct Saver<'a, S> {
     hub: &'a Hub,
     tenure: &'a Arc<Tenure<S>>,
     is_saved: bool,
 }
 
-impl<'a, S> Saver<'a, S> {
-    pub(super) fn new(hub: &'a Hub, tenure: &'a Arc<Tenure<S>>) -> Self {
-        Self { hub, tenure, is_saved: false }
-    }
-
-    pub(super) async fn run<W, F, E>(mut self, pause: Option<Duration>, save: W) -> Result<(), E>
-    where
-        W: FnOnce(Shard<S>) -> F + Clone,
-        F: Future<Output = Result<(), E>>,
-        E: From<ShardError> + Display,
-    {
-        let deadlines = self.serve_and_seal(pause, save.clone()).await;
-        let mut last_error = None;
-        self.is_saved = {
-            let saved = pin!(self.save_until_done(save, &mut last_error));
-            let late = pin!(self.tenure.window.reached(|end| deadlines.give_up_at(end)));
-            matches!(select(saved, late).await, Either::Left(_))
-        };
-        let timeout = || ShardError::SaveTimedOut { partition: self.tenure.partition() }.into();
-        if self.is_saved { Ok(()) } else { Err(last_error.unwrap_or_else(timeout)) }
-    }
-
+impl<S> Saver<'_, S> {
     /// Saves periodically until the revocation. Then waits for the guards and a running save, while they have time.
-    async fn serve_and_seal<W, F, E>(&self, pause: Option<Duration>, save: W) -> Deadlines
+    async fn serve_and_seal<F, E>(
+        &self,
+        pause: Option<Duration>,
+        attempt: impl FnMut() -> F,
+    ) -> Deadlines
     where
-        W: FnOnce(Shard<S>) -> F + Clone,
         F: Future<Output = Result<(), E>>,
         E: Display,
     {
         let mut idle = pin!(async move {
-            self.save_periodically(pause, save).await;
+            self.save_periodically(pause, attempt).await;
             self.tenure.unguarded().await;
         });
         let revoked = pin!(self.tenure.partition.ended());
         let is_idle = matches!(select(revoked, idle.as_mut()).await, Either::Right(_));
-        let deadlines = Deadlines { revoked_at: self.hub.time.now() };
+        let deadlines = Deadlines {
+            revoked_at: self.hub.time.now(),
+            interval: self.hub.group.interval(),
+            drain_timeout: self.hub.time_to_finish(),
+        };
         if !is_idle {
             first_of(idle, pin!(self.tenure.window.reached(|end| deadlines.seal_at(end)))).await;
         }
@@ -71,9 +82,8 @@ impl<'a, S> Saver<'a, S> {
     }
 
     /// Returns once the partition has ended and no save is running.
-    async fn save_periodically<W, F, E>(&self, pause: Option<Duration>, save: W)
+    async fn save_periodically<F, E>(&self, pause: Option<Duration>, mut attempt: impl FnMut() -> F)
     where
-        W: FnOnce(Shard<S>) -> F + Clone,
         F: Future<Output = Result<(), E>>,
         E: Display,
     {
@@ -85,31 +95,61 @@ impl<'a, S> Saver<'a, S> {
             if !partition.is_live() {
                 return;
             }
-            match save.clone()(self.tenure.guard_for_save()).await {
+            match attempt().await {
                 Ok(()) => (failures, streak) = (0, None),
                 Err(error) => {
                     failures = failures.saturating_add(1);
                     self.log_failure(&error, failures);
-                    // A failover would lose the state that cannot be saved.
+                    // This keeps load balancing from moving the partition, which would lose its state.
                     let begin =
-                        || self.hub.failures.streak(partition.number(), None).for_bad_input();
+                        || self.hub.failures.streak(partition.number(), None).beside_running_work();
                     streak.get_or_insert_with(begin).fail(self.hub.time.now(), error.to_string());
                 }
             }
         }
     }
 
-    async fn save_until_done<W, F, E>(&self, save: W, last_error: &mut Option<E>)
+    /// Retries until a save succeeds or time is up.
+    async fn save_at_last<F, E>(
+        &self,
+        deadlines: Deadlines,
+        mut attempt: impl FnMut() -> F,
+    ) -> Result<(), E>
     where
-        W: FnOnce(Shard<S>) -> F + Clone,
         F: Future<Output = Result<(), E>>,
-        E: Display,
+        E: From<ShardError> + Display,
     {
-        for failures in 1.. {
-            let Err(error) = save.clone()(self.tenure.guard_for_save()).await else { return };
-            self.log_failure(&error, failures);
-            *last_error = Some(error);
-            self.hub.time.sleep_for(retry_delay(failures)).await;
+        let mut last_error = None;
+        let is_saved = {
+            let last_error = &mut last_error;
+            let saved = pin!(async move {
+                for failures in 1.. {
+                    let Err(error) = attempt().await else { return };
+                    self.log_failure(&error, failures);
+                    *last_error = Some(error);
+                    self.hub.time.sleep_for(retry_delay(failures)).await;
+                }
+            });
+            let late = pin!(self.tenure.window.reached(|end| deadlines.give_up_at(end)));
+            matches!(select(saved, late).await, Either::Left(_))
+        };
+        let timeout = || ShardError::SaveTimedOut { partition: self.tenure.partition() }.into();
+        if is_saved { Ok(()) } else { Err(last_error.unwrap_or_else(timeout)) }
+    }
+
+    /// Saves once. A hang or a panic is a failure like any other, so that the state survives it.
+    async fn attempt<F, E>(&self, save: impl FnOnce(Shard<S>) -> F) -> Result<(), E>
+    where
+        F: Future<Output = Result<(), E>>,
+        E: From<ShardError>,
+    {
+        let (partition, shard) = (self.tenure.partition(), self.tenure.guard_for_save());
+        let saved = pin!(AssertUnwindSafe(async move { save(shard).await }).catch_unwind());
+        let timeout = pin!(self.hub.time.sleep_for(save_timeout(self.hub.time_to_finish())));
+        match select(saved, timeout).await {
+            Either::Left((Ok(result), _)) => result,
+            Either::Left((Err(_), _)) => Err(ShardError::SavePanicked { partition }.into()),
+            Either::Right(_) => Err(ShardError::SaveTimedOut { partition }.into()),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use crate::partitions::messages::Renewed;
+use crate::partitions::messages::{Renewed, Says};
 use crate::time::Instant;
 
 /// Times a departure, so that the other members already poll for the partitions when they are released.
@@ -25,9 +25,19 @@ impl Notice {
         self.ends_at
     }
 
-    /// Handles the answer to a request that announced the departure.
-    pub(super) fn handle_renewal(&mut self, now: Instant, renewed: &Renewed, renewal: Duration) {
+    /// Handles the answer to a request with this `intent`.
+    pub(super) fn handle_renewal(
+        &mut self,
+        now: Instant,
+        intent: Says,
+        renewed: &Renewed,
+        renewal: Duration,
+    ) {
         let Some(before) = self.members.take() else { return };
+        if intent != Says::Leaves {
+            self.members = Some(renewed.members);
+            return;
+        }
         // If the group has not shrunk, a standby has taken the place, and standbys poll already.
         let has_successor = renewed.members >= before;
         // The last worker's drain may still be cancelled.

@@ -118,9 +118,12 @@ impl Machine {
             self.phase = Phase::Member;
         }
         if let Some(notice) = &mut self.notice {
-            if self.exchange.sent_intent() == Says::Leaves {
-                notice.handle_renewal(now, renewed, self.durations.renewal);
-            }
+            notice.handle_renewal(
+                now,
+                self.exchange.sent_intent(),
+                renewed,
+                self.durations.renewal,
+            );
         } else if self.phase != Phase::Leaving {
             self.rebalance(now, renewed.give);
             self.update_idle_reason(renewed);
