@@ -145,7 +145,7 @@ fn a_drained_worker_owns_nothing_until_it_resumes() {
         world.drain(2);
         world.run(STEP);
         world.finish(2);
-        world.run(INTERVAL / 8 - STEP);
+        world.run((INTERVAL / 8).saturating_sub(STEP));
         assert_eq!(world.owned(), [8, 0, 8, 8]);
         world.leave(2);
         watch(&mut world, INTERVAL, |owned| owned == [8; 3]);
