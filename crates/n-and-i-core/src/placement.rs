@@ -1,5 +1,6 @@
 //! What workers tell each other through the registry. All of it is advice: only the lease table grants ownership.
 
+mod addresses;
 mod baselines;
 mod census;
 mod diagnostic;
@@ -18,6 +19,7 @@ mod report;
 mod streak;
 mod summary;
 
+pub use addresses::{SharedAddress, is_wildcard_address};
 pub use diagnostic::{ByCount, Cause, Diagnostic};
 pub use load::Load;
 pub use note::Note;

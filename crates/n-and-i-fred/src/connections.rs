@@ -7,6 +7,7 @@ use fred::clients::{Client, Pool};
 use fred::error::Error;
 use fred::interfaces::{ClientLike, EventInterface};
 use fred::types::config::Server;
+use n_and_i::wire::Recheck;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::TryRecvError;
 
@@ -56,6 +57,8 @@ pub(crate) struct Connection {
     /// The number of completed forced reconnects, which identifies the current connection.
     reconnects: AtomicU64,
     renewing: AtomicBool,
+    /// The clients of a pool may be connected to different servers, so each has its own schedule.
+    pub(crate) recheck: Recheck,
 }
 
 /// Subscriptions to the client's connection events.
@@ -67,9 +70,15 @@ struct Events {
 }
 
 impl Connection {
-    fn new(client: Client) -> Self {
+    pub(crate) fn new(client: Client) -> Self {
         let events = Mutex::new(Events::of(&client));
-        Self { client, events, reconnects: AtomicU64::new(0), renewing: AtomicBool::new(false) }
+        Self {
+            client,
+            events,
+            reconnects: AtomicU64::new(0),
+            renewing: AtomicBool::new(false),
+            recheck: Recheck::default(),
+        }
     }
 
     pub(crate) fn client(&self) -> &Client {

@@ -44,6 +44,7 @@
 mod connections;
 mod error;
 mod listing;
+mod probe;
 mod registry;
 mod suitable;
 

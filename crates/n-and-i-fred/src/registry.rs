@@ -10,15 +10,20 @@ use fred::types::config::Options;
 use fred::types::{ClusterHash, CustomCommand, Resp3Frame, Value};
 use fred::util::redis_keyslot;
 use n_and_i::scripts::{self, Answer, Call, Client};
+use n_and_i::wire::Recheck;
 use n_and_i::{
     Group, HandOff, HandOffReply, Left, Registered, RegistrationError, Registry, Request, WorkerId,
-    partitions,
+    boot_time, partitions,
 };
 use tokio::time::Instant;
 
 use crate::connections::{Clients, Connection, Connections};
+use crate::probe::Probe;
 use crate::suitable::ClientError;
 use crate::{error, listing};
+
+/// The lower bound of a probe's connect timeout.
+const MIN_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A [`Registry`] backed by a fred client for a single server, Redis Cluster or Sentinel.
 ///
@@ -30,7 +35,8 @@ use crate::{error, listing};
 /// disconnect is not yet known, so requests wait.
 ///
 /// After a timeout, or a reply that indicates a failover, the registry forces a reconnect. Other commands in flight
-/// on that connection are retried or fail, depending on the client's configuration.
+/// on that connection are retried or fail, depending on the client's configuration. If a lookup finds its group
+/// silent, the registry asks again on a temporary copy of the client, and reconnects only if the group is active there.
 ///
 /// In a cluster, `unresponsive.max_timeout` detects a silent node only if the client sends it nothing else for that
 /// long, so give the registry a dedicated client. After a slot migration, one request fails and is retried.
@@ -106,8 +112,12 @@ impl Registry for FredRegistry {
         group: &Group,
         request: partitions::ViewRequest,
     ) -> Result<partitions::ViewReply, RegistrationError> {
-        scripts::view(&mut Paged { group, connection: self.connections.next() }, group, &request)
-            .await
+        let connection = self.connections.next();
+        let reply = scripts::view(&mut Paged { group, connection }, group, &request).await?;
+        if !connection.recheck.is_due(boot_time(), group, &request, &reply) {
+            return Ok(reply);
+        }
+        Ok(follow_group(connection, group, &request).await.unwrap_or(reply))
     }
 
     async fn groups(&self, prefix: &str) -> Result<Vec<String>, RegistrationError> {
@@ -134,6 +144,24 @@ impl fmt::Debug for FredRegistry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("FredRegistry").finish_non_exhaustive()
     }
+}
+
+/// Repeats a read on a temporary client. If the group is active there, reconnects and returns that reply.
+async fn follow_group(
+    stale: &Arc<Connection>,
+    group: &Group,
+    request: &partitions::ViewRequest,
+) -> Option<partitions::ViewReply> {
+    let generation = stale.generation();
+    let probe =
+        Probe::connect(stale.client(), (group.interval() / 4).max(MIN_PROBE_TIMEOUT)).await?;
+    let mut client = Paged { group, connection: &probe.connection };
+    let reply = scripts::view(&mut client, group, request).await.ok()?;
+    if Recheck::is_silent(&reply) {
+        return None;
+    }
+    stale.reconnect(generation);
+    Some(reply)
 }
 
 /// Returns the command timeout. It must expire before the worker cancels the request after one interval, because

@@ -138,6 +138,11 @@ impl Connections {
         self.unused.lock().idle.retain(|idle| idle.used.elapsed() < SPARE_TIMEOUT);
     }
 
+    /// Closes all idle connections, so that the next request resolves the server's name again.
+    pub(crate) fn close_idle(&self) {
+        self.unused.lock().idle.clear();
+    }
+
     fn take_idle(&self) -> Option<Idle> {
         let lifetime = self.template.options().get_max_lifetime().unwrap_or(Duration::MAX);
         let mut unused = self.unused.lock();

@@ -36,6 +36,7 @@ pub struct PostgresRegistry {
 struct Shared {
     connections: Connections,
     view_connections: Connections,
+    recheck: wire::Recheck,
     /// False from a lease request that found the schema too old for notes, until a probe or a view request succeeds.
     has_notes: AtomicBool,
     /// Whether the default isolation level is stricter than `READ COMMITTED`.
@@ -70,6 +71,7 @@ impl PostgresRegistry {
             // At least two, so that one blocked request does not stall other groups.
             connections: Connections::like(pool, pool.options().get_max_connections().clamp(2, 8)),
             view_connections: Connections::like(pool, 1),
+            recheck: wire::Recheck::default(),
             has_notes: true.into(),
             is_strict: false.into(),
         };

@@ -16,6 +16,9 @@ use crate::error::NotOpened;
 /// The lower bound of the connect timeout for one server.
 const MIN_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The number of a spare connection, which no shared connection has.
+const SPARE: u64 = u64::MAX;
+
 /// A connection that supports concurrent calls.
 pub(crate) trait Shared: Any + ConnectionLike + Send + Sync {
     fn share(&self) -> Box<dyn Shared>;
@@ -171,6 +174,20 @@ impl Connections {
                 Err(error)
             }
         }
+    }
+
+    /// Opens a further connection, which stays private unless it is [adopted](Self::adopt).
+    pub(crate) async fn open_spare(&self, interval: Duration) -> Option<Borrowed<'_>> {
+        let _opening = self.opening.lock().await;
+        let connection = (self.open)(interval).await.ok()?;
+        Some(Borrowed { connections: self, connection, number: SPARE, keep: false })
+    }
+
+    /// Replaces the shared connection. Calls in flight finish on the previous one.
+    pub(crate) fn adopt(&self, spare: &Borrowed<'_>) {
+        let mut current = self.current();
+        current.opened += 1;
+        current.connection = Some(spare.connection.share());
     }
 
     fn borrow(&self) -> Option<Borrowed<'_>> {

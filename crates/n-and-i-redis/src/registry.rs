@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use n_and_i::scripts::{self, Answer, Call, Client};
+use n_and_i::wire::Recheck;
 use n_and_i::{
     BoxError, Group, HandOff, HandOffReply, Left, Registered, RegistrationError, Registry, Request,
-    WorkerId, partitions,
+    WorkerId, boot_time, partitions,
 };
 use redis::Cmd;
 use redis::aio::ConnectionLike;
@@ -34,6 +35,7 @@ const UNLIMITED: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 #[derive(Clone)]
 pub struct RedisRegistry {
     connections: Arc<Connections>,
+    recheck: Arc<Recheck>,
 }
 
 impl RedisRegistry {
@@ -122,7 +124,7 @@ impl RedisRegistry {
     }
 
     fn new(connections: Connections) -> Self {
-        Self { connections: Arc::new(connections) }
+        Self { connections: Arc::new(connections), recheck: Arc::default() }
     }
 
     async fn connection(&self, group: &Group) -> Result<Borrowed<'_>, RegistrationError> {
@@ -137,6 +139,22 @@ impl RedisRegistry {
             borrowed = self.connections.get(interval).await?;
         }
         Ok(borrowed)
+    }
+
+    /// Repeats a read on a new connection. If the group is active there, switches to that connection and returns its
+    /// reply.
+    async fn follow_group(
+        &self,
+        group: &Group,
+        request: &partitions::ViewRequest,
+    ) -> Option<partitions::ViewReply> {
+        let mut spare = self.connections.open_spare(group.interval()).await?;
+        let reply = scripts::view(&mut spare, group, request).await.ok()?;
+        if Recheck::is_silent(&reply) {
+            return None;
+        }
+        self.connections.adopt(&spare);
+        Some(reply)
     }
 }
 
@@ -170,7 +188,11 @@ impl Registry for RedisRegistry {
         group: &Group,
         request: partitions::ViewRequest,
     ) -> Result<partitions::ViewReply, RegistrationError> {
-        scripts::view(&mut self.connection(group).await?, group, &request).await
+        let reply = scripts::view(&mut self.connection(group).await?, group, &request).await?;
+        if !self.recheck.is_due(boot_time(), group, &request, &reply) {
+            return Ok(reply);
+        }
+        Ok(self.follow_group(group, &request).await.unwrap_or(reply))
     }
 
     async fn groups(&self, prefix: &str) -> Result<Vec<String>, RegistrationError> {

@@ -73,6 +73,7 @@ impl Config {
             finish_millis: None,
             worker: default_worker_name().into(),
             clock: WorkerClock::default(),
+            purpose: group::Purpose::default(),
         };
         Ok(Self { group, profile: Profile::default(), sharing: PhantomData })
     }
@@ -114,7 +115,10 @@ impl Config {
 
 impl Config<Partitions> {
     /// Sets the address that [lookups](crate::Handle::owner_of) in other processes return for this worker, such as
-    /// `10.0.0.7:8080` or a URL. The library publishes it, but never parses it or connects to it.
+    /// `10.0.0.7:8080` or a URL. The library publishes it, but never connects to it.
+    ///
+    /// The address must lead to this worker alone. The worker logs a warning if it is a wildcard such as `0.0.0.0`, or
+    /// if a lookup shows that another member has the same.
     ///
     /// # Errors
     /// If the address is empty, is longer than 255 bytes, or contains control characters.

@@ -8,6 +8,7 @@ mod memory_counters;
 mod moved;
 mod pairs;
 mod random;
+mod recheck;
 pub mod wire;
 
 use std::future::ready;
@@ -167,7 +168,7 @@ pub trait Registry: Send + Sync + 'static {
     ///
     /// New workers own nothing while old workers remain, and take over within two intervals after the last
     /// has gone. Keep both registries available until the rollout is complete, and then deploy again without
-    /// this call.
+    /// this call. Owner lookups through this registry name the old workers until the takeover.
     ///
     /// ```
     /// use n_and_i::{ConfigError, MemoryRegistry, Registry};

@@ -159,6 +159,11 @@ impl WorkerClock {
         self.time().map_or_else(boot_time, |time| time.now())
     }
 
+    /// Returns whether both clocks belong to the same driver.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        self.0.as_ref().zip(other.0.as_ref()).is_some_and(|(own, other)| own.ptr_eq(other))
+    }
+
     /// Returns whether the worker has ended, or `None` if no driver makes the request.
     pub(crate) fn has_ended(&self) -> Option<bool> {
         self.0.as_ref().map(|runtime| runtime.strong_count() == 0)

@@ -23,6 +23,7 @@ mod scene;
 mod sentinel;
 mod span;
 mod stall;
+mod switchover;
 mod tasks;
 mod wait;
 
@@ -45,6 +46,7 @@ pub use routing::check_routing;
 pub use scene::Scene;
 pub use sentinel::SentinelSetup;
 pub use span::Span;
+pub use switchover::{check_redis_switchovers, check_switchover};
 pub use tasks::{Sharing, Tasks};
 #[cfg(feature = "tokio")]
 pub use wait::eventually_async;

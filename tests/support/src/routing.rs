@@ -48,7 +48,7 @@ pub fn check_routing(
     }
 }
 
-async fn hold(partition: Partition) -> Result<(), Infallible> {
+pub(crate) async fn hold(partition: Partition) -> Result<(), Infallible> {
     partition.ended().await;
     Ok(())
 }

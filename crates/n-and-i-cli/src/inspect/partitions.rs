@@ -1,5 +1,6 @@
 //! Interprets the library's view of a lease table.
 
+mod addresses;
 mod analysis;
 mod summary;
 

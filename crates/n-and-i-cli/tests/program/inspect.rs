@@ -1,5 +1,6 @@
 //! Tests of `inspect`.
 
+mod addresses;
 mod escaping;
 mod foreign;
 mod group;

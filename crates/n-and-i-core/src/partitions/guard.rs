@@ -2,7 +2,8 @@
 //!
 //! Each new worker also joins a guard group under the old name, with parameters that no service uses. The old registry
 //! admits either the guards or the old workers, never both. A worker renews its [`Guard`] before each of its own
-//! requests, so the guard outlasts the lease that the request earns.
+//! requests, so the guard outlasts the lease that the request earns. A [`Locator`] tells owner lookups which
+//! registry to believe.
 //!
 //! Wrap each request of the worker in a [`Check`], and perform [steps](Step) until one ends the check:
 //!
@@ -47,6 +48,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+mod locator;
 mod membership;
 mod step;
 mod waiting;
@@ -59,6 +61,8 @@ use crate::time::Instant;
 use crate::worker_id::WorkerId;
 use membership::{Membership, Verdict};
 
+pub(crate) use locator::shows_guards;
+pub use locator::{Locator, Place};
 pub use step::{Blocked, Progress, Step};
 
 /// The state machine that keeps one worker from owning anything while the old group can.

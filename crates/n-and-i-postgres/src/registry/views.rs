@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use n_and_i::partitions::{View, ViewReply, ViewRequest};
-use n_and_i::{Group, RegistrationError, wire};
+use n_and_i::{Group, RegistrationError, boot_time, wire};
 use sqlx::{AssertSqlSafe, PgConnection, Row};
 
 use super::{KIND, PostgresRegistry};
@@ -32,7 +32,21 @@ impl PostgresRegistry {
         reply?.first().map(|reply| view::parse_view(reply)).transpose()
     }
 
+    /// A server that the workers have left may keep answering, so a silent group is read again on a new connection.
     pub(super) async fn serve_view(
+        &self,
+        group: &Group,
+        request: &ViewRequest,
+    ) -> Result<ViewReply, RegistrationError> {
+        let reply = self.send_view(group, request).await?;
+        if !self.shared.recheck.is_due(boot_time(), group, request, &reply) {
+            return Ok(reply);
+        }
+        self.shared.view_connections.close_idle();
+        self.send_view(group, request).await
+    }
+
+    async fn send_view(
         &self,
         group: &Group,
         request: &ViewRequest,

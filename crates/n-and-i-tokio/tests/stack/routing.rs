@@ -1,5 +1,7 @@
 //! Owner lookups, permits and the status.
 
+mod addresses;
+mod moves;
 mod permits;
 mod staleness;
 

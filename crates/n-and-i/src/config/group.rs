@@ -1,6 +1,7 @@
 //! A validated configuration, as registries see it.
 
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +21,26 @@ pub struct Group {
     pub(super) finish_millis: Option<u32>,
     pub(super) worker: Arc<str>,
     pub(crate) clock: WorkerClock,
+    pub(crate) purpose: Purpose,
+}
+
+/// Tells a [`Moved`](crate::Moved) which view requests are lookups. It travels with the group, so that every wrapper
+/// passes it on, and takes no part in comparisons.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Purpose {
+    pub(crate) is_lookup: bool,
+}
+
+impl PartialEq for Purpose {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Purpose {}
+
+impl Hash for Purpose {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
 /// In bytes.

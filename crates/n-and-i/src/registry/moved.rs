@@ -1,10 +1,12 @@
 //! Migration of a group to another registry or name.
 
+mod lookups;
+
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use n_and_i_core::partitions::guard::{Check, Guard, Progress, Step};
+use n_and_i_core::partitions::guard::{Check, Guard, Locator, Progress, Step};
 use n_and_i_core::partitions::{self, Answer, Era, Says, ViewReply, ViewRequest};
 use n_and_i_core::{HandOff, HandOffReply, Instant, Left, WorkerId};
 
@@ -26,6 +28,8 @@ pub struct Moved<R, O> {
     old_name: Option<String>,
     old_prefix: Option<String>,
     workers: Mutex<HashMap<WorkerId, Arc<Mutex<Move>>>>,
+    /// By the group's tag.
+    locators: Mutex<HashMap<String, Locator>>,
 }
 
 /// One worker's migration state.
@@ -39,7 +43,14 @@ struct Move {
 
 impl<R, O> Moved<R, O> {
     pub(crate) fn new(new: R, old: O) -> Self {
-        Self { new, old, old_name: None, old_prefix: None, workers: Mutex::default() }
+        Self {
+            new,
+            old,
+            old_name: None,
+            old_prefix: None,
+            workers: Mutex::default(),
+            locators: Mutex::default(),
+        }
     }
 
     /// Sets the group's previous name.
@@ -78,6 +89,7 @@ impl<R, O> Moved<R, O> {
         let config = config().map_err(|error| RegistrationError::Configuration(error.into()))?;
         let mut old = config.group;
         old.clock = group.clock.clone();
+        old.purpose = group.purpose;
         Ok(old)
     }
 
@@ -259,12 +271,15 @@ impl<R: Registry, O: Registry> Registry for Moved<R, O> {
         Ok(lock(&progress).guard.handle_new_answer(check, answer))
     }
 
-    fn view(
+    async fn view(
         &self,
         group: &Group,
         request: ViewRequest,
-    ) -> impl Future<Output = Result<ViewReply, RegistrationError>> + Send {
-        self.new.view(group, request)
+    ) -> Result<ViewReply, RegistrationError> {
+        if group.purpose.is_lookup {
+            return self.look_up(group, request).await;
+        }
+        self.new.view(group, request).await
     }
 
     fn groups(

@@ -12,6 +12,8 @@ use n_and_i_core::{ServerTime, WorkerId};
 use super::error::RegistrationError;
 use crate::config::Group;
 
+pub use super::recheck::Recheck;
+
 /// Checks that the sender of a request times its lease by the group's terms.
 ///
 /// # Errors

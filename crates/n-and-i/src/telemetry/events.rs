@@ -64,6 +64,14 @@ impl Reporter<'_> {
         tracing::warn!(target: TARGET, group, %error, attempt, "address not published");
     }
 
+    pub(crate) fn address_is_wildcard(self, address: &str) {
+        tracing::warn!(target: TARGET, group = self.0.name(), address, "address is a wildcard");
+    }
+
+    pub(crate) fn address_shared(self, address: &str, workers: usize) {
+        tracing::warn!(target: TARGET, group = self.0.name(), address, workers, "address is shared");
+    }
+
     pub(crate) fn owners_not_refreshed(self, error: &impl ToString, attempt: u32) {
         let (group, error) = (self.0.name(), printable(error));
         tracing::warn!(target: TARGET, group, %error, attempt, "owners not refreshed");

@@ -4,7 +4,7 @@ use n_and_i::partitions::{Answer, Request};
 use n_and_i::scripts::{self, Call};
 use n_and_i::{Group, LeaseStore, RegistrationError};
 use n_and_i_redis::RedisRegistry;
-use n_and_i_test_support::{RedisServer, check_routing};
+use n_and_i_test_support::{RedisServer, check_redis_switchovers, check_routing};
 use n_and_i_tokio::{discover, gateway};
 use redis::aio::MultiplexedConnection;
 
@@ -35,5 +35,15 @@ async fn workers_and_a_gateway_find_the_owners() {
         },
         |config| gateway(registry.clone(), config).unwrap(),
         || server.command(&["FLUSHALL"]),
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gateway_follows_a_switchover() {
+    let registry =
+        |port| RedisRegistry::from_client(redis::Client::open(("127.0.0.1", port)).unwrap());
+    check_redis_switchovers(
+        |port, config| discover(registry(port), config).unwrap(),
+        |port, config| gateway(registry(port), config).unwrap(),
     );
 }

@@ -1,14 +1,18 @@
 //! The cache of the other workers' partitions and addresses. Its answers are hints, never ownership.
 
+mod conflicts;
 mod owners;
 mod schedule;
 
 use core::time::Duration;
 
+use super::output::Diagnostic;
+use crate::partitions::guard::shows_guards;
 use crate::partitions::{Renewed, View, ViewReply, ViewRequest, ViewVersion};
 use crate::placement::Note;
 use crate::time::Instant;
 use crate::worker_id::WorkerId;
+use conflicts::Conflicts;
 use owners::Owners;
 use schedule::{Action, Schedule};
 
@@ -20,8 +24,10 @@ pub use schedule::{MAX_WAIT, Ticket};
 #[derive(Debug)]
 pub struct Directory {
     pub(super) local: WorkerId,
+    interval: Duration,
     schedule: Schedule,
     owners: Owners,
+    conflicts: Conflicts,
     /// The local worker's note in the latest view, until the next renewal.
     own_note: Option<(ViewVersion, Note)>,
     /// Whether the request in flight asks only for the version.
@@ -30,8 +36,15 @@ pub struct Directory {
 
 impl Directory {
     pub(super) fn new(local: WorkerId, interval: Duration) -> Self {
-        let (schedule, owners) = (Schedule::new(interval), Owners::default());
-        Self { local, schedule, owners, own_note: None, is_checking: false }
+        Self {
+            local,
+            interval,
+            schedule: Schedule::new(interval),
+            owners: Owners::default(),
+            conflicts: Conflicts::default(),
+            own_note: None,
+            is_checking: false,
+        }
     }
 
     /// Returns the partition count of the running group, which may differ from the configured count.
@@ -78,7 +91,15 @@ impl Directory {
 
     /// Returns the worker's stored note, if a view has shown it since the previous renewal and is still current.
     pub(super) fn handle_renewal(&mut self, now: Instant, renewed: &Renewed) -> Option<Note> {
-        self.schedule.handle_renewal(now, renewed.version);
+        if self.conflicts.take_recheck(now) {
+            self.schedule.forget_version();
+        }
+        if renewed.revision == 0 {
+            // The worker waits for a move, so the renewal says nothing about the real owners.
+            self.schedule.handle_possible_change();
+        } else {
+            self.schedule.handle_renewal(now, renewed.version);
+        }
         let (version, note) = self.own_note.take()?;
         (renewed.version == Some(version) && renewed.note != 0).then_some(note)
     }
@@ -92,7 +113,13 @@ impl Directory {
             }
             ViewReply::View(view) => {
                 self.schedule.handle_view(now, view.version, view.has_expired());
-                self.owners.apply(view, self.local, are_recent);
+                if shows_guards(view, self.interval.as_millis().try_into().unwrap_or(u32::MAX)) {
+                    // The group has moved away, and guards serve no key.
+                    self.owners = Owners::default();
+                } else {
+                    self.owners.apply(view, self.local, are_recent);
+                }
+                self.conflicts.handle_view(now, view, self.local);
                 self.own_note = self.own_note(view).map(|note| (view.version, note));
             }
             ViewReply::NoGroup => {
@@ -125,6 +152,10 @@ impl Directory {
         };
         self.is_checking = request == ViewRequest::Version;
         Some((request, self.schedule.timeout()))
+    }
+
+    pub(super) fn poll_diagnostic(&mut self) -> Option<Diagnostic> {
+        self.conflicts.poll_diagnostic()
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {

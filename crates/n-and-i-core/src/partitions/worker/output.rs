@@ -1,6 +1,7 @@
 //! The values that the worker returns to its caller.
 
 use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::holds::Hold;
@@ -62,6 +63,14 @@ pub enum Diagnostic {
         purpose: Purpose,
         /// The number of consecutive failures, including this one.
         attempt: u32,
+    },
+    /// Several members have published one address, so requests reach the wrong worker. Only a worker that looks owners
+    /// up notices this. It reports its own address, once.
+    AddressShared {
+        /// The address.
+        address: String,
+        /// How many members have published it.
+        workers: usize,
     },
 }
 

@@ -71,6 +71,12 @@ impl Worker {
         self.views.in_flight().any(|it| it.number == number)
     }
 
+    /// Returns the number of the view request in flight that refreshes the cached owners. During a move, a
+    /// [`Locator`](crate::partitions::guard::Locator) chooses the registry for that request.
+    pub fn lookup_in_flight(&self) -> Option<u64> {
+        self.views.lookup.map(|it| it.number)
+    }
+
     /// Handles the reply to [`Output::AskView`], or ignores it if that request is no longer in flight.
     pub fn handle_view_reply(&mut self, now: Instant, number: u64, reply: ViewReply) {
         self.input(now, |worker, now| {
@@ -86,6 +92,7 @@ impl Worker {
                 }
                 (_, reply) => worker.placer.handle_reply(now, reply),
             }
+            worker.outputs.extend(worker.directory.poll_diagnostic().map(Output::Report));
         });
     }
 

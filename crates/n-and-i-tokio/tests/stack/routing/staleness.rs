@@ -89,3 +89,14 @@ async fn a_slow_view_loads_in_the_end() {
     keep_busy(&gateway, 20).await;
     assert_eq!(owner(&gateway).await, "a");
 }
+
+#[tokio::test(start_paused = true)]
+async fn misses_read_an_unchanged_group_once_per_interval() {
+    let (_a, registry, gateway) = start(&Server::new()).await;
+    registry.take_sent();
+    for _ in 0..22 {
+        pass(1.0).await;
+        gateway.refresh_owners().await.unwrap();
+    }
+    assert_eq!(registry.take_sent().iter().filter(|it| **it == ViewRequest::Read).count(), 4);
+}

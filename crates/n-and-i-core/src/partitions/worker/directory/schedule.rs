@@ -7,7 +7,7 @@
 //! |---|---|
 //! | a renewal has an unknown version, and the cache is in use | refresh |
 //! | a lookup finds no owner, or nothing has confirmed the cache for half an interval | refresh |
-//! | a caller reports a miss | refresh |
+//! | a caller reports a miss | refresh, with a read unless a read or a renewal has confirmed the cache within an interval |
 
 use core::time::Duration;
 
@@ -55,6 +55,8 @@ pub(super) struct Schedule {
     leased_until: Instant,
     /// Until when an unchanged version confirms the cache.
     trusted_until: Instant,
+    /// When a read or a renewal last confirmed the cache.
+    trusted_since: Instant,
     /// Whether the cached view is that of an expired group.
     has_expired: bool,
     /// When the read in flight was sent, and how long the previous one took to succeed or fail.
@@ -129,7 +131,20 @@ impl Schedule {
     /// Returns a ticket for the next refresh. The one in flight may have read the view before the miss.
     pub(super) fn handle_miss(&mut self) -> Ticket {
         self.must_refresh = true;
+        // The version never changes on a server that the workers have left. Only a read shows their silence.
+        self.trusted_until =
+            self.trusted_until.min(self.trusted_since.saturating_add(self.interval));
         Ticket(self.started + 1)
+    }
+
+    /// Starts a refresh if the cache is in use.
+    pub(super) fn handle_possible_change(&mut self) {
+        self.must_refresh |= self.started > 0;
+    }
+
+    /// Makes the next refresh read the view.
+    pub(super) fn forget_version(&mut self) {
+        self.version = None;
     }
 
     /// `version` is `None` if the registry offers no view.
@@ -140,7 +155,7 @@ impl Schedule {
         }
         match version {
             Some(_) if version == self.version => self.trust(now),
-            Some(_) => self.must_refresh |= self.started > 0,
+            Some(_) => self.handle_possible_change(),
             None => {}
         }
     }
@@ -201,6 +216,7 @@ impl Schedule {
 
     fn trust(&mut self, now: Instant) {
         self.confirmed_at = Some(now);
+        self.trusted_since = now;
         self.leased_until = now.saturating_add(self.lease());
         self.trusted_until = now.saturating_add(TRUSTED_INTERVALS * self.interval);
     }

@@ -45,6 +45,7 @@ pub(super) struct Snapshot {
     pub(super) leased_until: Instant,
     pub(super) is_stopped: bool,
     pub(super) in_flight: Option<u64>,
+    lookup_in_flight: Option<u64>,
     shortenings: u64,
 }
 
@@ -127,6 +128,7 @@ impl<'a, R: Registry, T: Runtime> Io<'a, R, T> {
             leased_until: machine.leased_until(),
             is_stopped: machine.is_stopped(),
             in_flight: machine.in_flight(),
+            lookup_in_flight: worker.lookup_in_flight(),
             shortenings: worker.shortenings(),
         };
         let abandoned: Vec<_> =
@@ -153,12 +155,17 @@ impl<'a, R: Registry, T: Runtime> Io<'a, R, T> {
         match output {
             Output::Ask(request) => (self.lease, self.pending) = (None, Some(request)),
             Output::AskView { number, request } => {
-                let (registry, group) = (self.registry, &self.hub.group);
+                let (registry, mut group) = (self.registry, self.hub.group.clone());
+                group.purpose.is_lookup = self.state.lookup_in_flight == Some(number);
                 // The lease goes first, so the call waits for the first poll.
                 self.views
-                    .push((number, async move { registry.view(group, request).await }.boxed()));
+                    .push((number, async move { registry.view(&group, request).await }.boxed()));
             }
             Output::OwnersRefreshed => _ = self.hub.refreshed.notify(usize::MAX),
+            // Logged here, because a gateway has no other part of the driver.
+            Output::Report(Diagnostic::AddressShared { address, workers }) => {
+                Reporter(&self.hub.group).address_shared(&address, workers);
+            }
             Output::ScheduleAt(_) => {}
             other => return Some(other),
         }

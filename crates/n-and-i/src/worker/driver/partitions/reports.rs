@@ -20,6 +20,11 @@ pub(super) struct Reports<'a> {
 
 impl<'a> Reports<'a> {
     pub(super) fn new(hub: &'a Hub, profile: Profile) -> Self {
+        if let Some(address) =
+            profile.address.as_deref().filter(|it| placement::is_wildcard_address(it))
+        {
+            Reporter(&hub.group).address_is_wildcard(address);
+        }
         let meter = profile.balancing.map(|_| PlacementMeter::new(&hub.group));
         Self { hub, profile, sampler: Sampler::default(), meter }
     }

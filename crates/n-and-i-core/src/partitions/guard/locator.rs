@@ -1,0 +1,80 @@
+//! Decides which registry answers owner lookups during a move.
+
+use crate::partitions::{Terms, View, ViewReply, ViewVersion};
+
+/// One of the two registries of a move.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Place {
+    /// The registry and name that the group moves from.
+    Old,
+    /// The registry and name that the group moves to.
+    New,
+}
+
+/// The state machine that finds the real owners during a move.
+///
+/// The new registry assigns partitions to workers that still wait, so its view is wrong until the takeover. Send each
+/// request of a lookup to the old registry first, and pass the reply to [`locate`](Self::locate). Placement, notes and
+/// commands always use the new registry.
+#[derive(Clone, Debug, Default)]
+pub struct Locator {
+    /// The latest view of the old place, so that an unchanged version needs no further read.
+    latest: Option<(ViewVersion, Occupant)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Occupant {
+    OldGroup,
+    Guards,
+    Nobody,
+}
+
+impl Locator {
+    /// Returns whose reply the lookup gets. `reply` is the old registry's, or `None` if the request has failed.
+    ///
+    /// `terms` are those of the new group. `is_waiting` says whether the reader is a worker that
+    /// [may not own](super::Guard::may_own) anything yet. It is false for a gateway.
+    pub fn locate(&mut self, terms: Terms, reply: Option<&ViewReply>, is_waiting: bool) -> Place {
+        let occupant = match reply {
+            Some(ViewReply::View(view)) => {
+                self.latest.insert((view.version, Occupant::of(view, terms))).1
+            }
+            Some(ViewReply::Version(version)) => match self.latest {
+                Some((known, occupant)) if known == *version => occupant,
+                // An unknown version makes the reader ask for the view.
+                _ => return Place::Old,
+            },
+            _ => Occupant::Nobody,
+        };
+        match occupant {
+            Occupant::OldGroup => Place::Old,
+            // The old group may share by pairs or be unreachable. No owner is better than a wrong one.
+            Occupant::Nobody if is_waiting => Place::Old,
+            Occupant::Guards | Occupant::Nobody => Place::New,
+        }
+    }
+}
+
+impl Occupant {
+    fn of(view: &View, terms: Terms) -> Self {
+        if view.has_expired() || view.workers.is_empty() {
+            Self::Nobody
+        } else if shows_guards(view, terms.interval_millis) {
+            Self::Guards
+        } else {
+            Self::OldGroup
+        }
+    }
+}
+
+/// Returns whether a view lists guards instead of owners, for a reader that is configured with this interval.
+///
+/// The store has no marker for a guard, and a move may change the interval. So an interval that is no multiple of
+/// 10 ms counts too, unless it is the reader's own or a worker has published a note, which guards never do.
+pub(crate) fn shows_guards(view: &View, own_interval_millis: u32) -> bool {
+    let interval = view.terms.interval_millis;
+    let is_unusual = interval != own_interval_millis && !interval.is_multiple_of(10);
+    let has_notes = || view.workers.iter().any(|worker| worker.note.is_some());
+    view.terms.partitions == 1
+        && (interval == own_interval_millis.saturating_add(1) || (is_unusual && !has_notes()))
+}

@@ -1,0 +1,89 @@
+//! Finds published addresses that cannot lead to their worker.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::net::IpAddr;
+
+use super::note::Note;
+use crate::partitions::{Phase, View, WorkerView};
+
+/// Returns whether an address names no host, like `0.0.0.0:8080`, `:8080` or `http://[::]/`. A server can listen on
+/// such an address, but a client that connects to it reaches its own machine.
+pub fn is_wildcard_address(address: &str) -> bool {
+    let is_unspecified = |host: &str| {
+        let host = host.trim_start_matches('[').trim_end_matches(']');
+        host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_unspecified())
+    };
+    let after_scheme = address.split_once("://").map_or(address, |(_, rest)| rest);
+    let authority = after_scheme.split(['/', '?', '#']).next().unwrap_or_default();
+    let endpoint = authority.rsplit('@').next().unwrap_or_default();
+    is_unspecified(endpoint)
+        || endpoint.rsplit_once(':').is_some_and(|(host, port)| {
+            port.parse::<u16>().is_ok() && (host.is_empty() || is_unspecified(host))
+        })
+}
+
+/// An address that several members have published.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct SharedAddress<'a> {
+    /// The address.
+    pub address: String,
+    /// The members that have published it, and are neither silent nor leaving.
+    pub workers: Vec<&'a WorkerView>,
+    /// Whether two of them have run side by side for [long enough](Self::OVERLAP_INTERVALS). Until then, one may be a
+    /// restarted process, and the other its crashed predecessor.
+    pub is_confirmed: bool,
+}
+
+impl<'a> SharedAddress<'a> {
+    /// For how many intervals two members must overlap. By then, a crashed worker is silent or evicted.
+    pub const OVERLAP_INTERVALS: u32 = 3;
+
+    /// Returns the shared addresses of a group, in alphabetical order.
+    pub fn all_in(view: &'a View) -> Vec<Self> {
+        let mut by_address = BTreeMap::<_, Vec<_>>::new();
+        for worker in view.workers.iter().filter(|it| it.phase == Phase::Member && !it.is_silent) {
+            if let Some(address) =
+                worker.note.as_ref().and_then(|it| Note::decode(it.text()).address)
+            {
+                by_address.entry(address).or_default().push(worker);
+            }
+        }
+        let shared = by_address.into_iter().filter(|(_, workers)| workers.len() > 1);
+        shared
+            .map(|(address, workers)| {
+                let is_confirmed = workers.iter().filter(|it| is_established(view, it)).count() > 1;
+                Self { address, workers, is_confirmed }
+            })
+            .collect()
+    }
+}
+
+/// A fencing token is the time of a grant in milliseconds, so the worker has run at least since then.
+fn is_established(view: &View, worker: &WorkerView) -> bool {
+    let overlap =
+        u64::from(SharedAddress::OVERLAP_INTERVALS) * u64::from(view.terms.interval_millis);
+    let now = view.at.as_micros() / 1_000;
+    u64::try_from(worker.token).is_ok_and(|at| at > 0 && now.saturating_sub(at) >= overlap)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wildcard_is_found_in_endpoints_and_urls() {
+        let wildcards = "0.0.0.0 0.0.0.0:80 :: [::] [::]:80 :::80 :8080 [0:0:0:0:0:0:0:0]:1 [::ffff:0.0.0.0]:80 \
+            http://0.0.0.0 https://user:secret@[::]:443/a?b grpc://:50051 0.0.0.0:80/path";
+        for address in wildcards.split(' ') {
+            assert!(is_wildcard_address(address), "{address}");
+        }
+        let hosts = "10.0.0.0:80 127.0.0.1:80 ::1 [::1]:80 fe80:: 0.0.0.0.example:80 0 8080 web-0 \
+            unix:///run/a.sock http://web/0.0.0.0 http://0.0.0.0@web http://web?via=0.0.0.0:80";
+        for address in hosts.split(' ') {
+            assert!(!is_wildcard_address(address), "{address}");
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! Lookups while a group moves to another registry.
+
+use n_and_i::Registry;
+use n_and_i::partitions::ViewRequest;
+use n_and_i_tokio::{Gateway, Handle, Owner, Tokio};
+
+use super::{owners, run_each};
+use crate::world::{Server, Viewing, join, pairs, partitions, pass};
+
+fn worker(registry: impl Registry, count: i32, address: &str) -> Handle {
+    run_each(join(registry, partitions(count).with_address(address).unwrap()))
+}
+
+fn gateway(registry: impl Registry) -> Gateway {
+    let (gateway, driver) = n_and_i::gateway(registry, Tokio::with_tokio_clock(), partitions(7));
+    tokio::spawn(driver);
+    gateway
+}
+
+/// Like [`owners`], after a refresh.
+async fn named_by(gateway: &Gateway) -> String {
+    gateway.refresh_owners().await.unwrap();
+    let mut text = String::new();
+    for id in 0..4 {
+        let peer = gateway.owner_of(&id).await.unwrap();
+        text += peer.as_ref().map_or("-", |peer| peer.address().unwrap_or("?"));
+    }
+    text
+}
+
+/// Moves a group from 4 to 7 partitions, and rolls the move back.
+async fn follows_a_move<R: Registry>(old: &Viewing, moved: impl Fn() -> R) {
+    let (a, b) = old.two_workers().await;
+    let (c, gateway) = (worker(moved(), 7, "c"), gateway(moved()));
+    pass(30.0).await;
+    assert_eq!(owners(&c).await, "baba");
+    assert_eq!(named_by(&gateway).await, "baba");
+    // 7 is in partition 3 of 4, but in partition 0 of 7.
+    assert!(matches!(c.owner_of(&7).await, Ok(Owner::Remote(peer)) if peer.address() == Some("a")));
+
+    b.stop();
+    pass(15.0).await;
+    assert_eq!(owners(&c).await, "aaaa");
+    a.stop();
+    pass(5.0).await;
+    assert_eq!(owners(&c).await, "****");
+    assert_eq!(named_by(&gateway).await, "cccc");
+    a.refresh_owners().await.unwrap();
+    assert_eq!(owners(&a).await, "----", "a guard is no owner");
+
+    let (d, back) = (worker(moved(), 7, "d"), worker(old.clone(), 4, "e"));
+    pass(1.0).await;
+    assert_eq!(owners(&d).await, "cccc");
+    assert_eq!(owners(&back).await, "----");
+    c.stop();
+    d.stop();
+    pass(25.0).await;
+    assert_eq!(owners(&back).await, "****");
+    assert_eq!(named_by(&gateway).await, "eeee");
+    assert_eq!(owners(&d).await, "eeee");
+}
+
+#[tokio::test(start_paused = true)]
+async fn lookups_name_the_real_owners_throughout_a_move_and_its_rollback() {
+    let [old, new] = [(); 2].map(|()| Viewing::of(&Server::new()));
+    follows_a_move(&old, || new.clone().moved_from(old.clone())).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn lookups_follow_a_move_from_two_places() {
+    let [old, between, new] = [(); 3].map(|()| Viewing::of(&Server::new()));
+    follows_a_move(&old, || new.clone().moved_from(old.clone()).moved_from(between.clone())).await;
+    let [old, between, new] = [(); 3].map(|()| Viewing::of(&Server::new()));
+    follows_a_move(&old, || new.clone().moved_from(between.clone().moved_from(old.clone()))).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_lookups_use_the_old_registry_and_they_read_it_once() {
+    let [old, new] = [(); 2].map(|()| Viewing::of(&Server::new()));
+    old.two_workers().await;
+    old.take_sent();
+    let config = partitions(4).with_address("c").unwrap().with_load_balancing();
+    let c = run_each(join(new.clone().moved_from(old.clone()), config));
+    pass(60.0).await;
+    assert_eq!(old.take_sent(), []);
+    assert!(new.take_sent().contains(&ViewRequest::Read), "the worker has planned");
+    for _ in 0..20 {
+        assert_eq!(owners(&c).await, "baba");
+        pass(1.0).await;
+    }
+    let mut sent = old.take_sent();
+    sent.retain(|request| *request != ViewRequest::Version);
+    assert_eq!(sent, [ViewRequest::Read]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_worker_names_nobody_if_the_old_group_shares_by_pairs() {
+    let (old, new) = (Server::new(), Server::new());
+
+    let mut before = join(old.link(), pairs("feeds"));
+    tokio::spawn(async move { while before.next().await.is_some() {} });
+    pass(30.0).await;
+    let moved = || Viewing::of(&new).moved_from(Viewing::of(&old));
+    let waiting = [worker(moved(), 4, "c"), worker(moved(), 4, "d")];
+    pass(30.0).await;
+    assert_eq!(owners(&waiting[0]).await, "----");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_gateway_outlives_the_old_server() {
+    let [old, new] = [(); 2].map(|()| Viewing::of(&Server::new()));
+    new.two_workers().await;
+    let silent = Viewing { latency: 1e6, ..old.clone() };
+    assert_eq!(named_by(&gateway(new.clone().moved_from(silent))).await, "baba");
+    let gateway = gateway(new.moved_from(old.clone()));
+    assert_eq!(tokio::join!(biased; old.link.cut_for(5.0), named_by(&gateway)).1, "baba");
+}

@@ -1,0 +1,96 @@
+//! Decides when a reader checks that its connection still leads to the group's server.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, PoisonError};
+
+use n_and_i_core::Instant;
+use n_and_i_core::partitions::{Phase, ViewReply, ViewRequest};
+
+use crate::config::Group;
+
+/// The longest pause between two checks, in intervals.
+const MAX_PAUSE: u32 = 8;
+
+/// The schedule on which an adapter repeats a read on a new connection.
+///
+/// A former primary refuses writes, but keeps answering reads. A reader sees only that the group has gone silent,
+/// which may also be true. So the checks back off while the group stays silent.
+#[derive(Debug, Default)]
+pub struct Recheck {
+    /// The silent groups, by tag.
+    silent: Mutex<HashMap<String, Backoff>>,
+}
+
+#[derive(Debug, Default)]
+struct Backoff {
+    next: Instant,
+    /// In intervals.
+    pause: u32,
+}
+
+impl Recheck {
+    /// Takes a reply from the current connection. Returns whether to repeat the request on a new connection.
+    pub fn is_due(
+        &self,
+        now: Instant,
+        group: &Group,
+        request: &ViewRequest,
+        reply: &ViewReply,
+    ) -> bool {
+        // An unchanged version proves neither silence nor activity.
+        let is_read = matches!(request, ViewRequest::Read | ViewRequest::Version);
+        if !is_read || matches!(reply, ViewReply::Version(_)) {
+            return false;
+        }
+        let mut silent = self.silent.lock().unwrap_or_else(PoisonError::into_inner);
+        if !Self::is_silent(reply) {
+            silent.remove(group.tag());
+            return false;
+        }
+        let backoff = silent.entry(group.tag().into()).or_default();
+        if now < backoff.next {
+            return false;
+        }
+        backoff.pause = (2 * backoff.pause).clamp(1, MAX_PAUSE);
+        backoff.next = now.saturating_add(backoff.pause * group.interval());
+        true
+    }
+
+    /// Returns whether a reply shows that the group is missing, or has sent this server no request for an interval.
+    pub fn is_silent(reply: &ViewReply) -> bool {
+        match reply {
+            ViewReply::View(view) => view.is_overdue(Phase::Member, view.last_request),
+            ViewReply::NoGroup => true,
+            _ => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use n_and_i_core::ServerTime;
+    use n_and_i_core::partitions::{Terms, View, ViewVersion};
+
+    use super::*;
+    use crate::config::Config;
+
+    #[test]
+    fn checks_back_off_until_the_group_is_active_again() {
+        let (recheck, interval) = (Recheck::default(), Duration::from_secs(1));
+        let config = Config::new("silent", interval).unwrap();
+        let is_due = |second, reply: &ViewReply| {
+            let now = Instant::from_elapsed(Duration::from_secs(second));
+            recheck.is_due(now, config.group(), &ViewRequest::Read, reply)
+        };
+        let checks = |seconds: std::ops::Range<u64>| -> Vec<_> {
+            seconds.filter(|&second| is_due(second, &ViewReply::NoGroup)).collect()
+        };
+        assert_eq!(checks(0..30), [0, 1, 3, 7, 15, 23]);
+        let terms = Terms::new(interval, 4).unwrap();
+        let active = View::new(ViewVersion::of(1), terms, ServerTime::from_micros(1));
+        assert!(!is_due(40, &ViewReply::View(Box::new(active))));
+        assert_eq!(checks(41..45), [41, 42, 44]);
+    }
+}
