@@ -24,7 +24,9 @@ COMPUTING = re.compile(r"^(n-and-i-core|n-and-i-sim|model|performance)/|n-and-i-
 # Real-time tests that need a whole core or more: one at a time, after the others.
 HEAVY = re.compile(r"redis/(many_workers|busy_threads)")
 # Tests that wait for half a minute or more start first.
-LONG = re.compile(r"harm::|reports_load|exec::group::|killed_or_stopped|devices::|uptime_monitor::|redis/deployments")
+LONG = re.compile(
+    r"harm::|reports_load|exec::group::|killed_or_stopped|devices::|uptime_monitor::|storage_is_away|redis/deployments"
+)
 
 CORES = len(os.sched_getaffinity(0)) if sys.platform == "linux" else os.cpu_count() or 1
 TESTS_PER_CORE = 7

@@ -59,4 +59,4 @@ jobs:
       - run: rustup toolchain install "$RUST_VERSION" --profile minimal
       - run: >-
           cargo "+$RUST_VERSION" build --locked --package n-and-i
-          --package=n-and-i-{core,tokio,smol,async-std,redis,fred,postgres,contract,sim}
+          --package=n-and-i-{core,tokio,smol,async-std,redis,fred,postgres,tower,contract,sim}

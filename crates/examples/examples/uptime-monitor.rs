@@ -3,11 +3,12 @@
 use std::{collections::HashMap, env, sync::Arc, sync::Mutex, time::Duration};
 
 use axum::extract::{Path, State};
-use axum::http::{Method, Request, StatusCode, Uri, request::Parts};
+use axum::http::{Method, Request, StatusCode, Uri};
 use axum::response::{IntoResponse, Response, Result};
-use axum::{BoxError, Router, routing::get};
+use axum::{BoxError, Extension, Router, routing::get};
 use hyper_util::client::legacy::{Client, connect::HttpConnector};
-use n_and_i_tokio::{Config, Handle, Owner, Reloader, Task, TaskSource, discover, shutdown_signal};
+use n_and_i_tokio::{Config, Permit, Reloader, Task, TaskSource, discover, shutdown_signal};
+use n_and_i_tower::ForwardLayer;
 use tokio::{net::TcpListener, time::timeout};
 use uuid::Uuid;
 
@@ -17,13 +18,11 @@ const SAVE: &str =
     "INSERT INTO monitors VALUES ($1::uuid, $2) ON CONFLICT (id) DO UPDATE SET url = $2";
 const DELETE: &str = "DELETE FROM monitors WHERE id = $1::uuid";
 const TIMEOUT: Duration = Duration::from_secs(5);
-const MISDIRECTED: StatusCode = StatusCode::MISDIRECTED_REQUEST;
 
 #[derive(Clone)]
 struct App {
     db: sqlx::PgPool,
     http: Client<HttpConnector, String>,
-    worker: Handle,
     tasks: Reloader<Uuid>,
     latest: Arc<Mutex<HashMap<Uuid, String>>>,
 }
@@ -43,17 +42,24 @@ async fn main() -> Result<(), BoxError> {
         rows.map(|rows| rows.into_iter().map(|(id, url)| (Uuid::from_bytes(id), url)))
     });
     let http = Client::builder(hyper_util::rt::TokioExecutor::new()).build_http();
-    let (worker, tasks) = (peers.handle(), monitors.reloader());
-    let app = App { db, http, worker, tasks, latest: Arc::default() };
+    let app = App { db, http, tasks: monitors.reloader(), latest: Arc::default() };
+
+    let worker = peers.handle();
+    let forward = ForwardLayer::new(peers.handle(), |request| {
+        request.uri.path().strip_prefix("/monitors/")?.parse::<Uuid>().ok()
+    });
     let router = Router::new()
-        .route("/monitors/{id}", get(route).put(route).delete(route))
-        .route("/health", get(async |app: State<App>| app.worker.status().to_string()))
+        .route("/monitors/{id}", get(serve).put(serve).delete(serve))
+        .route("/health", get(async move || worker.status().to_string()))
+        .layer(forward.with_timeout(TIMEOUT).with_retry_if(|it| it.method.is_idempotent()))
         .with_state(app.clone());
+    // The server stops last: it forwards requests until the load balancer has noticed the stop.
+    let stopped = peers.handle().after_stop(Duration::from_secs(5));
+    let server = axum::serve(listener, router).with_graceful_shutdown(stopped);
     let peers = peers.with_graceful_shutdown(shutdown_signal());
     let work = peers.run_tasks(monitors, async move |task| check(&app, &address, task).await);
-    // The server stops last: it forwards requests while the worker hands its monitors over.
-    let stopped = async { work.await.unwrap_or_else(|error| eprintln!("{error}")) };
-    Ok(axum::serve(listener, router).with_graceful_shutdown(stopped).await?)
+    let (work_result, server_result) = tokio::join!(work, server.into_future());
+    work_result.and(Ok(server_result?))
 }
 
 /// Checks one URL until its monitor is changed, deleted or moved to another replica.
@@ -72,35 +78,17 @@ async fn check(app: &App, address: &str, task: Task<Uuid, String>) -> Result<(),
     Ok(())
 }
 
-/// Gets the answer of the monitor's owner. All three methods are idempotent, so retries are safe.
-async fn route(app: State<App>, Path(id): Path<Uuid>, head: Parts, url: String) -> Response {
-    let attempt = async || match app.worker.owner_of(&id).await.ok()? {
-        Owner::Local(_permit) => Some(serve(&app, id, &head.method, &url).await.into_response()),
-        _ if head.headers.contains_key("x-hop") => Some(MISDIRECTED.into_response()),
-        Owner::Remote(peer) => {
-            let uri = format!("http://{}/monitors/{id}", peer.address()?);
-            let request = Request::builder().method(&head.method).uri(uri).header("x-hop", 1);
-            let response = app.http.request(request.body(url.clone()).ok()?).await.ok()?;
-            (response.status() != MISDIRECTED).then(|| response.into_response())
-        }
-        Owner::Unassigned => None,
-    };
-    let retries = timeout(TIMEOUT, async {
-        loop {
-            match attempt().await {
-                Some(response) => return response,
-                None => _ = app.worker.refresh_owners().await,
-            }
-        }
-    });
-    retries.await.map_err(|_| StatusCode::SERVICE_UNAVAILABLE).into_response()
-}
-
-/// Answers on the replica that owns the monitor.
-async fn serve(app: &App, id: Uuid, method: &Method, url: &str) -> Result<Response> {
+/// Answers on the replica that owns the monitor. While the permit exists, a hand-off waits.
+async fn serve(
+    app: State<App>,
+    Path(id): Path<Uuid>,
+    _permit: Extension<Arc<Permit>>,
+    method: Method,
+    url: String,
+) -> Result<Response> {
     let query = |sql: &'static str| sqlx::query(sql).bind(id.to_string());
     let is_valid = url.starts_with("http://") && url.parse::<Uri>().is_ok();
-    let (query, status) = match (method, app.latest.lock().unwrap().get(&id)) {
+    let (query, status) = match (&method, app.latest.lock().unwrap().get(&id)) {
         (&Method::PUT, _) if is_valid => (query(SAVE).bind(url), StatusCode::NO_CONTENT),
         (&Method::PUT, _) => Err((StatusCode::BAD_REQUEST, "the body must be an http:// URL"))?,
         (&Method::DELETE, _) => (query(DELETE), StatusCode::NO_CONTENT),

@@ -17,6 +17,7 @@ mod snippets {
         Pairs: "docs/pairs.md",
         Routing: "docs/routing.md",
         State: "docs/state.md",
+        Forwarding: "docs/forwarding.md",
         Testing: "docs/testing.md",
         Embedding: "docs/embedding.md",
         Upgrading: "docs/upgrading.md",

@@ -3,7 +3,9 @@
 
 mod blocking_thread;
 mod connections;
+mod http;
 mod postgres;
+mod rooms;
 mod tutorial;
 mod uptime_monitor;
 
@@ -15,7 +17,9 @@ use n_and_i::partitions::PartitionSet;
 use n_and_i_contract::{Check, Contract};
 use n_and_i_examples::sqlite_registry::SqliteRegistry;
 use n_and_i_smol::Smol;
-use n_and_i_test_support::{Process, RedisServer, eventually, example};
+use n_and_i_test_support::{
+    PostgresServer, Process, RedisServer, eventually, example, unique_name,
+};
 use rusqlite::Connection;
 use rustix::process::Signal;
 
@@ -24,6 +28,19 @@ fn start(program: &str, directory: &Path, redis: &str, arguments: &[String]) -> 
     let mut command = Command::new(example(program));
     command.args(arguments).current_dir(directory).env("REDIS_URL", redis).env("NO_COLOR", "1");
     Process::start(&mut command)
+}
+
+/// Creates a database with the tables of a guide, and returns its name.
+fn create_database(postgres: &PostgresServer, guide: &str) -> String {
+    let name = unique_name("example");
+    let (_, schema) = guide.split_once("<<'SQL'\n").unwrap();
+    let (schema, _) = schema.split_once("\nSQL\n").unwrap();
+    for (database, sql) in [("postgres", &*format!("CREATE DATABASE \"{name}\"")), (&name, schema)]
+    {
+        let output = postgres.client("psql", database).args(["-c", sql]).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
+    name
 }
 
 /// What follows this word in the lines that begin with it.

@@ -1,6 +1,5 @@
 //! The uptime monitor on four processes, under 50 requests a second. `MONITORS` sets the number of monitors.
 
-mod http;
 mod service;
 mod site;
 mod traffic;
@@ -14,6 +13,7 @@ use uuid::Uuid;
 
 use self::service::Service;
 use self::traffic::{Traffic, all_succeeded};
+use crate::http;
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The example's interval.
@@ -45,12 +45,19 @@ fn the_example_has_at_most_120_lines() {
 fn no_request_fails_during_a_rolling_update() {
     run("a rolling update fails no request", |service| {
         let traffic = Traffic::start(service);
+        let mut stopping = Vec::new();
         for _ in 0..4 {
             service.add_replica();
-            traffic.send_to(&service.replicas[1..]);
-            sleep(2 * SECOND);
-            let mut old = service.replicas.remove(0);
+            traffic.send_to(&service.replicas);
+            sleep(SECOND);
+            let old = service.replicas.remove(0);
             old.process.signal(Signal::TERM);
+            // Like Kubernetes, the load balancer notices late.
+            sleep(2 * SECOND);
+            traffic.send_to(&service.replicas);
+            stopping.push(old);
+        }
+        for mut old in stopping {
             assert!(old.process.end().success(), "it leaves in order");
         }
         service.settle();

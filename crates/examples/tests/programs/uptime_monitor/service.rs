@@ -4,13 +4,11 @@ use std::process::Command;
 use std::sync::Arc;
 use std::{env, thread};
 
-use n_and_i_test_support::{
-    Port, PostgresServer, Process, RedisServer, eventually, example, unique_name,
-};
+use n_and_i_test_support::{Port, PostgresServer, Process, RedisServer, eventually, example};
 use uuid::Uuid;
 
-use super::http;
 use super::site::Site;
+use crate::{create_database, http};
 
 const GUIDE: &str = include_str!("../../../../../docs/uptime-monitor.md");
 
@@ -42,7 +40,7 @@ impl Service {
             monitors: (0..count).map(Uuid::from_u128).collect(),
             site: Site::start(),
             redis: RedisServer::start(),
-            database: create_database(&postgres),
+            database: create_database(&postgres, GUIDE),
             postgres,
             ports: Vec::new(),
         };
@@ -104,21 +102,6 @@ impl Service {
 impl Replica {
     /// Returns the number of partitions that the health endpoint reports.
     fn partitions(&self) -> Option<usize> {
-        let health = http::call(&self.address, "GET", "/health", "").ok()?.body;
-        let (_, rest) = health.split_once("partitions: ").expect(&health);
-        Some(rest.split(',').next()?.parse().expect(&health))
+        http::partitions(&self.address)
     }
-}
-
-/// Creates a database with the guide's table, and returns its name.
-fn create_database(postgres: &PostgresServer) -> String {
-    let name = unique_name("monitors");
-    let (_, schema) = GUIDE.split_once("<<'SQL'\n").unwrap();
-    let (schema, _) = schema.split_once("\nSQL\n").unwrap();
-    for (database, sql) in [("postgres", &*format!("CREATE DATABASE \"{name}\"")), (&name, schema)]
-    {
-        let output = postgres.client("psql", database).args(["-c", sql]).output().unwrap();
-        assert!(output.status.success(), "{output:?}");
-    }
-    name
 }

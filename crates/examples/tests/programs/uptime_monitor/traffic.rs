@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use uuid::Uuid;
 
-use super::http::{self, Reply};
 use super::service::{Replica, Service};
 use super::site::Site;
+use crate::http::{self, Reply};
 
 const SPACING: Duration = Duration::from_millis(20);
 

@@ -1,0 +1,62 @@
+//! Decides which error a request gets, so that it is never reported as not run if it may have run.
+
+use std::time::Duration;
+
+use crate::error::{ForwardError, Miss};
+
+/// What the attempts of one request have come to.
+#[derive(Debug, Default)]
+pub(crate) struct Attempts {
+    last_miss: Option<Miss>,
+    is_in_flight: bool,
+    /// The error of an earlier attempt that may have run.
+    in_doubt: Option<ForwardError>,
+}
+
+impl Attempts {
+    /// Records that the request was given to the handler or the client.
+    pub(crate) fn begin(&mut self) {
+        self.is_in_flight = true;
+    }
+
+    /// Records an attempt that cannot have run.
+    pub(crate) fn miss(&mut self, miss: Miss) {
+        self.is_in_flight = false;
+        self.last_miss = Some(miss);
+    }
+
+    /// Records an attempt that may have run.
+    pub(crate) fn doubt(&mut self, error: ForwardError) {
+        self.is_in_flight = false;
+        self.in_doubt = Some(error);
+    }
+
+    /// Returns the error to report when the request is given up because of `error`.
+    pub(crate) fn give_up(self, error: ForwardError) -> ForwardError {
+        self.in_doubt.unwrap_or(error)
+    }
+
+    /// Returns the error to report at the deadline.
+    pub(crate) fn time_out(mut self, timeout: Duration) -> ForwardError {
+        if self.is_in_flight {
+            return ForwardError::TimedOut { timeout };
+        }
+        let last = self.last_miss.take().unwrap_or(Miss::Loading);
+        self.give_up(ForwardError::NoOwner { timeout, last })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_later_miss_does_not_hide_that_the_request_may_have_run() {
+        let mut attempts = Attempts::default();
+        attempts.begin();
+        attempts.doubt(ForwardError::TimedOut { timeout: Duration::ZERO });
+        attempts.begin();
+        attempts.miss(Miss::Misdirected);
+        assert_eq!(attempts.time_out(Duration::ZERO).status(), 504);
+    }
+}

@@ -1,0 +1,95 @@
+//! Sends one attempt of a request to its owner.
+
+use std::error::Error;
+use std::time::Duration;
+use std::{io, iter};
+
+use bytes::Bytes;
+use http::request::Parts;
+use http::{Request, Response, Uri, Version};
+use hyper::ext::Protocol;
+use hyper::upgrade::OnUpgrade;
+use hyper_util::client::legacy::{self, connect::HttpConnector};
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use tower::util::BoxCloneSyncService;
+use tower::{BoxError, Service, ServiceExt};
+
+use crate::body::Body;
+use crate::error::ForwardError;
+use crate::{address, headers, marker};
+
+/// Short, because a vanished pod does not refuse connections, and a failed connect is retried anyway.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How soon a quiet connection is probed, so that streams from a vanished owner end.
+const KEEPALIVE: Duration = Duration::from_secs(10);
+
+#[derive(Clone)]
+pub(crate) struct Client {
+    service: BoxCloneSyncService<Request<Body>, Response<Body>, BoxError>,
+    /// Whether the client is known to have no TLS.
+    is_plain: bool,
+}
+
+impl Client {
+    /// Returns hyper's client, with HTTP/2 by prior knowledge for the requests of that version.
+    pub(crate) fn plain() -> Self {
+        let mut connector = HttpConnector::new();
+        connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
+        connector.set_keepalive(Some(KEEPALIVE));
+        connector.set_keepalive_interval(Some(KEEPALIVE));
+        connector.set_nodelay(true);
+        let mut builder = legacy::Client::builder(TokioExecutor::new());
+        builder.timer(TokioTimer::new()).pool_timer(TokioTimer::new()).set_host(false);
+        let http1 = builder.build(connector.clone());
+        let http2 = builder.http2_only(true).http2_keep_alive_interval(KEEPALIVE).build(connector);
+        let by_version = tower::service_fn(move |request: Request<Body>| match request.version() {
+            Version::HTTP_2 => http2.request(request),
+            _ => http1.request(request),
+        });
+        Self { is_plain: true, ..Self::custom(by_version) }
+    }
+
+    pub(crate) fn custom<C, B>(client: C) -> Self
+    where
+        C: Service<Request<Body>, Response = Response<B>> + Clone + Send + Sync + 'static,
+        C::Error: Into<BoxError>,
+        C::Future: Send + 'static,
+        B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+    {
+        let service = client.map_response(|it: Response<B>| it.map(Body::new)).map_err(Into::into);
+        Self { service: BoxCloneSyncService::new(service), is_plain: false }
+    }
+
+    pub(crate) fn uri_at(&self, address: &str, head: &Parts) -> Result<Uri, ForwardError> {
+        address::uri_at(address, &head.uri, self.is_plain)
+    }
+
+    pub(crate) async fn send(
+        &self,
+        uri: Uri,
+        head: &Parts,
+        body: Body,
+    ) -> Result<Response<Body>, BoxError> {
+        let mut request = Request::new(body);
+        *request.method_mut() = head.method.clone();
+        *request.uri_mut() = uri;
+        *request.version_mut() = head.version.clamp(Version::HTTP_11, Version::HTTP_2);
+        let can_upgrade = head.extensions.get::<OnUpgrade>().is_some();
+        *request.headers_mut() = headers::of_request(&head.headers, can_upgrade);
+        marker::mark(request.headers_mut(), &head.uri);
+        // The `:protocol` of a WebSocket over HTTP/2.
+        if let Some(protocol) = head.extensions.get::<Protocol>() {
+            request.extensions_mut().insert(protocol.clone());
+        }
+        self.service.clone().oneshot(request).await
+    }
+}
+
+/// Returns whether the client failed before it sent any of the request.
+pub(crate) fn is_connect_error(error: &(dyn Error + 'static)) -> bool {
+    iter::successors(Some(error), |&error| error.source()).any(|error| {
+        let is_refused = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
+        error.downcast_ref().is_some_and(legacy::Error::is_connect)
+            || error.downcast_ref().is_some_and(is_refused)
+    })
+}

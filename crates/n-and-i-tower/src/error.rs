@@ -1,0 +1,108 @@
+//! The responses that the layer makes itself.
+
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, Response, StatusCode};
+use http_body_util::Full;
+use n_and_i::LookupError;
+
+use crate::body::Body;
+
+/// Why the layer gave a request up. The response has its [status](ForwardError::status) and its text, and carries the
+/// error as an extension, so that an outer layer can log or replace it.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ForwardError {
+    /// No owner took the request before the deadline. It did not run. 503.
+    #[error("no owner took the request within {timeout:?}: {last}")]
+    NoOwner {
+        /// The layer's timeout.
+        timeout: Duration,
+        /// Why the last attempt failed.
+        #[source]
+        last: Miss,
+    },
+    /// The request reached a former owner, and its body was too large to keep for a retry. It did not run. 503.
+    #[error("the owner changed, and the body is over the {limit} bytes that are kept for a retry")]
+    NotReplayable {
+        /// The layer's replay limit.
+        limit: usize,
+    },
+    /// The handler or the owner did not answer before the deadline. The request may have run. 504.
+    #[error("no response within {timeout:?}: the request may have run")]
+    TimedOut {
+        /// The layer's timeout.
+        timeout: Duration,
+    },
+    /// The connection to the owner broke before the response. The request may have run. 502.
+    #[error("the connection to the owner broke: the request may have run")]
+    Broken(#[source] Arc<dyn Error + Send + Sync>),
+    /// The caller's own request body failed or ended early. The owner saw it fail too. 400.
+    #[error("cannot read the request's body")]
+    RequestBody,
+    /// The owner has published an address that the layer cannot use. The request did not run. 500.
+    #[error("the owner's address is {address:?}, must be {expected}")]
+    BadAddress {
+        /// The published address.
+        address: String,
+        /// What would be right.
+        expected: &'static str,
+    },
+    /// The lookup can never succeed. The request did not run. 400 for a negative id, 503 if the worker has stopped,
+    /// and 500 if the group or its registry has no lookups.
+    #[error(transparent)]
+    Lookup(LookupError),
+}
+
+/// Why an attempt reached no owner. The request did not run, so the layer retries it until the deadline.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Miss {
+    /// The partition is between two owners.
+    #[error("the partition has no owner")]
+    Unassigned,
+    /// The partition's task or the registry has not answered yet.
+    #[error("the partition's state or its owner is still being loaded")]
+    Loading,
+    /// The owner has published no address.
+    #[error("the owner has no address: give each worker one with `Config::with_address`")]
+    NoAddress,
+    /// The connection to the owner could not be established.
+    #[error("cannot connect to the owner")]
+    Unreachable(#[source] Arc<dyn Error + Send + Sync>),
+    /// The receiver does not own the key.
+    #[error("the replica at the owner's address does not own the key")]
+    Misdirected,
+    /// The registry failed or was slow.
+    #[error("cannot read the owners from the registry")]
+    Lookup(#[source] LookupError),
+}
+
+impl ForwardError {
+    /// Returns the response's status. 502 and 504 mean that the request may have run.
+    pub fn status(&self) -> StatusCode {
+        match self {
+            Self::RequestBody | Self::Lookup(LookupError::NoPartition { .. }) => {
+                StatusCode::BAD_REQUEST
+            }
+            Self::NoOwner { .. }
+            | Self::NotReplayable { .. }
+            | Self::Lookup(LookupError::Stopped) => StatusCode::SERVICE_UNAVAILABLE,
+            Self::BadAddress { .. } | Self::Lookup(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            Self::Broken(_) => StatusCode::BAD_GATEWAY,
+            Self::TimedOut { .. } => StatusCode::GATEWAY_TIMEOUT,
+        }
+    }
+
+    pub(crate) fn into_response(self) -> Response<Body> {
+        let mut response = Response::new(Body::new(Full::from(self.to_string())));
+        *response.status_mut() = self.status();
+        let text = HeaderValue::from_static("text/plain; charset=utf-8");
+        response.headers_mut().insert(CONTENT_TYPE, text);
+        response.extensions_mut().insert(self);
+        response
+    }
+}

@@ -1,0 +1,130 @@
+//! The layer and its settings.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::request::Parts;
+use http::{Request, Response};
+use n_and_i::Key;
+use tower::{BoxError, Layer, Service};
+
+use crate::body::Body;
+use crate::client::Client;
+use crate::service::Forward;
+use crate::source::{AnyKey, Locate, Source};
+
+type OfRequest<T> = Arc<dyn Fn(&Parts) -> T + Send + Sync>;
+
+/// Serves each request on the worker that owns its key. Cheap to clone, and clones share their connections.
+///
+/// It forwards the URI that it sees. With axum, add it to the outermost router, because `nest` strips a prefix.
+#[derive(Clone)]
+#[must_use]
+#[doc(alias("proxy", "middleware", "router"))]
+pub struct ForwardLayer {
+    pub(crate) source: Arc<dyn Locate>,
+    pub(crate) key_of: OfRequest<Option<AnyKey>>,
+    pub(crate) may_repeat: OfRequest<bool>,
+    pub(crate) client: Client,
+    pub(crate) timeout: Duration,
+    pub(crate) replay_limit: usize,
+    pub(crate) stream_grace: Duration,
+}
+
+impl ForwardLayer {
+    /// Creates a layer that routes by the key that `key_of` returns. A request without a key goes to the inner service
+    /// on any replica, without a guard or a deadline.
+    ///
+    /// A request with a key reaches the inner service only on the owner. Its extensions then hold a guard: a
+    /// [`Shard<S>`](n_and_i::Shard) if `source` is a [`Shards<S>`](n_and_i::Shards), or an
+    /// `Arc<`[`Permit`](n_and_i::Permit)`>` if it is a [`Handle`](n_and_i::Handle). The layer keeps a clone of the guard
+    /// until the inner service has returned the response head.
+    ///
+    /// `key_of` must return one key for all spellings that the handler takes for the same, such as `a` and `%61`.
+    pub fn new<K, Kind: 'static>(
+        source: impl Source,
+        key_of: impl Fn(&Parts) -> Option<K> + Send + Sync + 'static,
+    ) -> Self
+    where
+        K: Key<Kind> + Send + Sync + 'static,
+    {
+        Self {
+            source: Arc::new(source),
+            key_of: Arc::new(move |head| key_of(head).map(AnyKey::new)),
+            may_repeat: Arc::new(|_| false),
+            client: Client::plain(),
+            timeout: Duration::from_secs(30),
+            replay_limit: 1 << 20,
+            stream_grace: Duration::from_secs(10),
+        }
+    }
+
+    /// Sets the deadline for the response head, 30 seconds by default. It covers the wait for an owner, all retries and
+    /// the handler, which is cancelled at the deadline. The response body has no deadline.
+    #[doc(alias = "deadline")]
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
+    /// Allows retries of requests that may have run, if `may_repeat` returns `true` for them. By default, none are.
+    ///
+    /// Such a request is retried if its connection breaks before the response head, or if its partition gets another
+    /// owner while the former one does not answer.
+    #[doc(alias = "idempotent")]
+    pub fn with_retry_if(
+        self,
+        may_repeat: impl Fn(&Parts) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        Self { may_repeat: Arc::new(may_repeat), ..self }
+    }
+
+    /// Sets how many bytes of a forwarded request's body are kept for a retry, 1 MiB by default. A larger body is
+    /// streamed too, but is not retried once more than this has been sent.
+    #[doc(alias = "buffer")]
+    pub fn with_replay_limit(self, bytes: usize) -> Self {
+        Self { replay_limit: bytes, ..self }
+    }
+
+    /// Sets how long forwarded responses and upgraded connections may go on after the worker has stopped, 10 seconds by
+    /// default. Then they are aborted, so that the server can finish its graceful shutdown. A response that starts
+    /// after the stop gets this time from its start.
+    pub fn with_stream_grace(self, grace: Duration) -> Self {
+        Self { stream_grace: grace, ..self }
+    }
+
+    /// Forwards with your own client, for example one with TLS. Give it a short connect timeout.
+    ///
+    /// Its requests have an absolute URI with the owner's address, and the version HTTP/2 if they came by HTTP/2. The
+    /// layer takes an error as proof that nothing was sent if it, or one of its sources, is a connect error of
+    /// `hyper-util`'s client or an I/O error of the kind `ConnectionRefused`.
+    #[doc(alias("tls", "https"))]
+    pub fn with_client<C, B>(self, client: C) -> Self
+    where
+        C: Service<Request<Body>, Response = Response<B>> + Clone + Send + Sync + 'static,
+        C::Error: Into<BoxError>,
+        C::Future: Send + 'static,
+        B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+    {
+        Self { client: Client::custom(client), ..self }
+    }
+}
+
+impl<S> Layer<S> for ForwardLayer {
+    type Service = Forward<S>;
+
+    fn layer(&self, inner: S) -> Forward<S> {
+        Forward { inner, layer: Arc::new(self.clone()) }
+    }
+}
+
+impl fmt::Debug for ForwardLayer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ForwardLayer")
+            .field("timeout", &self.timeout)
+            .field("replay_limit", &self.replay_limit)
+            .field("stream_grace", &self.stream_grace)
+            .finish_non_exhaustive()
+    }
+}

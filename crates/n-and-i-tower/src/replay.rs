@@ -1,0 +1,185 @@
+//! Streams a request's body, and keeps a copy so that a retry can send it again.
+
+use std::mem::take;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker, ready};
+
+use bytes::Bytes;
+use http::HeaderMap;
+use http_body::{Body as _, Frame, SizeHint};
+
+use crate::body::{Body, NextFrame};
+
+/// A body that can be read again from its start, until more than `limit` bytes of it have been read. Dropping it
+/// frees the copy, and lets the current reader finish.
+pub(crate) struct Replay(Arc<Mutex<Shared>>);
+
+#[derive(Default)]
+struct Shared {
+    source: Body,
+    has_ended: bool,
+    has_failed: bool,
+    limit: usize,
+    /// All that was read from the source, or `None` if that is not kept.
+    copy: Option<Copy>,
+    /// What the current reader gets before it goes on with the source.
+    backlog: Copy,
+    /// The number of the current reader. The client may still poll an earlier one.
+    reader: u64,
+    waker: Option<Waker>,
+}
+
+/// Data is joined, so that many small frames take no more memory than the limit says.
+#[derive(Clone, Default)]
+struct Copy {
+    data: Vec<u8>,
+    trailers: Option<HeaderMap>,
+}
+
+impl Replay {
+    pub(crate) fn new(source: Body, limit: usize) -> Self {
+        let shared = Shared { source, limit, copy: Some(Copy::default()), ..Shared::default() };
+        Self(Arc::new(Mutex::new(shared)))
+    }
+
+    /// Returns a reader of the whole body, or `None` if its start is gone. Earlier readers fail from now on.
+    pub(crate) fn rewind(&self) -> Option<Body> {
+        let mut shared = lock(&self.0);
+        shared.backlog = shared.copy.clone()?;
+        shared.reader += 1;
+        let (number, earlier) = (shared.reader, shared.waker.take());
+        drop(shared);
+        earlier.into_iter().for_each(Waker::wake);
+        Some(Body::new(Reader { shared: Arc::clone(&self.0), number }))
+    }
+
+    pub(crate) fn can_rewind(&self) -> bool {
+        lock(&self.0).copy.is_some()
+    }
+
+    /// Returns whether the source has returned an error.
+    pub(crate) fn has_failed(&self) -> bool {
+        lock(&self.0).has_failed
+    }
+}
+
+impl Drop for Replay {
+    fn drop(&mut self) {
+        lock(&self.0).copy = None;
+    }
+}
+
+impl Shared {
+    fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<NextFrame> {
+        if !self.backlog.data.is_empty() {
+            return Poll::Ready(Some(Ok(Frame::data(take(&mut self.backlog.data).into()))));
+        }
+        if let Some(trailers) = self.backlog.trailers.take() {
+            return Poll::Ready(Some(Ok(Frame::trailers(trailers))));
+        }
+        if self.has_ended {
+            return Poll::Ready(None);
+        }
+        self.waker = Some(cx.waker().clone());
+        let next = ready!(Pin::new(&mut self.source).poll_frame(cx));
+        match &next {
+            Some(Ok(frame)) => self.keep(frame),
+            Some(Err(_)) => {
+                self.has_failed = true;
+                self.copy = None;
+            }
+            None => self.has_ended = true,
+        }
+        Poll::Ready(next)
+    }
+
+    fn keep(&mut self, frame: &Frame<Bytes>) {
+        let Some(copy) = &mut self.copy else { return };
+        match frame.data_ref() {
+            Some(data) if data.len() > self.limit - copy.data.len() => self.copy = None,
+            Some(data) => copy.data.extend_from_slice(data),
+            None => copy.trailers = frame.trailers_ref().cloned(),
+        }
+    }
+}
+
+struct Reader {
+    shared: Arc<Mutex<Shared>>,
+    number: u64,
+}
+
+impl Reader {
+    fn current(&self) -> Option<MutexGuard<'_, Shared>> {
+        Some(lock(&self.shared)).filter(|shared| shared.reader == self.number)
+    }
+}
+
+impl http_body::Body for Reader {
+    type Data = Bytes;
+    type Error = tower::BoxError;
+
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<NextFrame> {
+        match self.current() {
+            Some(mut shared) => shared.poll_frame(cx),
+            // An error, so that the earlier receiver never takes a part for the whole body.
+            None => Poll::Ready(Some(Err("the request was sent again".into()))),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.current().is_some_and(|shared| {
+            let has_backlog = !shared.backlog.data.is_empty() || shared.backlog.trailers.is_some();
+            !has_backlog && (shared.has_ended || shared.source.is_end_stream())
+        })
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let exact = self.current().and_then(|shared| {
+            shared.source.size_hint().exact()?.checked_add(shared.backlog.data.len() as u64)
+        });
+        exact.map_or_else(SizeHint::default, SizeHint::with_exact)
+    }
+}
+
+fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::{BodyExt, Channel, Full};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_retry_gets_the_whole_body_and_the_earlier_reader_fails() {
+        let (mut sender, source) = Channel::<Bytes>::new(4);
+        let replay = Replay::new(Body::new(source), 4);
+        let mut first = replay.rewind().unwrap();
+        sender.send_data("ab".into()).await.unwrap();
+        first.frame().await.unwrap().unwrap();
+        let waiting = tokio::spawn(first.collect());
+        tokio::task::yield_now().await;
+
+        let second = replay.rewind().unwrap();
+        assert!(waiting.await.unwrap().is_err());
+        let trailers = HeaderMap::from_iter([(http::header::ETAG, 1.into())]);
+        sender.send_data("cd".into()).await.unwrap();
+        sender.send_trailers(trailers.clone()).await.unwrap();
+        drop(sender);
+        for all in [second.collect().await, replay.rewind().unwrap().collect().await] {
+            let all = all.unwrap();
+            assert_eq!(all.trailers(), Some(&trailers));
+            assert_eq!(all.to_bytes(), "abcd");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_body_over_the_limit_is_read_once() {
+        let replay = Replay::new(Body::new(Full::from("abcde")), 4);
+        drop(replay.rewind().unwrap());
+        assert_eq!(replay.rewind().unwrap().collect().await.unwrap().to_bytes(), "abcde");
+        assert!(replay.rewind().is_none());
+    }
+}

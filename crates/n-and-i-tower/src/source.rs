@@ -1,0 +1,103 @@
+//! Finds out where a key is served, and obtains the guard for a local one.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use http::Extensions;
+use n_and_i::{Handle, Key, LookupError, Owner, Peer, ShardError, Shards};
+
+use crate::error::{ForwardError, Miss};
+
+/// What guards local requests: [`Shards<S>`] gives handlers a [`Shard<S>`](n_and_i::Shard), and a [`Handle`] gives
+/// them an `Arc<`[`Permit`](n_and_i::Permit)`>`. Other crates cannot implement it.
+pub trait Source: sealed::Locate {}
+
+impl<S: Send + 'static> Source for Shards<S> {}
+impl Source for Handle {}
+
+pub(crate) mod sealed {
+    use super::{BoxFuture, Extensions, ForwardError, Handle, Miss, Peer};
+
+    pub trait Locate: Send + Sync + 'static {
+        fn handle(&self) -> &Handle;
+
+        /// Looks for another owner only if `may_forward`.
+        fn locate<'a>(&'a self, key: &'a AnyKey, may_forward: bool) -> BoxFuture<'a, Location>;
+    }
+
+    /// A key of any type, as the function from a partition count to its partition.
+    #[expect(missing_debug_implementations, reason = "users cannot name it")]
+    pub struct AnyKey(pub(super) Box<dyn Fn(i32) -> i32 + Send + Sync>);
+
+    #[derive(Debug)]
+    pub enum Location {
+        /// Holds the guard.
+        Local(Extensions),
+        Remote(Peer),
+        Unknown(Miss),
+        Failed(ForwardError),
+    }
+}
+
+pub(crate) use sealed::{AnyKey, Locate, Location};
+
+impl<S: Send + 'static> Locate for Shards<S> {
+    fn handle(&self) -> &Handle {
+        Shards::handle(self)
+    }
+
+    fn locate<'a>(&'a self, key: &'a AnyKey, may_forward: bool) -> BoxFuture<'a, Location> {
+        Box::pin(async move {
+            match self.local(key).await {
+                Ok(shard) => Location::local(shard),
+                Err(ShardError::NotLoaded { .. }) => Location::Unknown(Miss::Loading),
+                Err(_) if !may_forward => Location::Unknown(Miss::Misdirected),
+                Err(_) => match Shards::handle(self).locate(key, may_forward).await {
+                    // The partition has just arrived. A permit does not guard its state.
+                    Location::Local(_) => Location::Unknown(Miss::Loading),
+                    elsewhere => elsewhere,
+                },
+            }
+        })
+    }
+}
+
+impl Locate for Handle {
+    fn handle(&self) -> &Handle {
+        self
+    }
+
+    fn locate<'a>(&'a self, key: &'a AnyKey, _may_forward: bool) -> BoxFuture<'a, Location> {
+        Box::pin(async move {
+            match self.owner_of(key).await {
+                Ok(Owner::Local(permit)) => Location::local(Arc::new(permit)),
+                Ok(Owner::Remote(peer)) => Location::Remote(peer),
+                Ok(Owner::Unassigned) => Location::Unknown(Miss::Unassigned),
+                Err(error @ (LookupError::Unavailable(_) | LookupError::Timeout)) => {
+                    Location::Unknown(Miss::Lookup(error))
+                }
+                Err(error) => Location::Failed(ForwardError::Lookup(error)),
+            }
+        })
+    }
+}
+
+impl Location {
+    fn local(guard: impl Clone + Send + Sync + 'static) -> Self {
+        let mut extensions = Extensions::new();
+        extensions.insert(guard);
+        Self::Local(extensions)
+    }
+}
+
+impl AnyKey {
+    pub(crate) fn new<Kind: 'static>(key: impl Key<Kind> + Send + Sync + 'static) -> Self {
+        Self(Box::new(move |count| key.partition_among(count)))
+    }
+}
+
+impl Key for AnyKey {
+    fn partition_among(&self, count: i32) -> i32 {
+        (self.0)(count)
+    }
+}

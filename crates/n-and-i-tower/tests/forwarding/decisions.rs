@@ -1,0 +1,190 @@
+//! Retries, deadlines and guards, in virtual time. Scripted clients stand in for the network.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use http::{Request, Response, StatusCode};
+use http_body_util::{BodyExt, Channel, Full};
+use n_and_i::{Config, MemoryRegistry, Shard};
+use n_and_i_tower::{Body, ForwardError, ForwardLayer};
+use tokio::time::{Instant, sleep};
+use tower::{Layer, ServiceExt, service_fn};
+
+use crate::group::{Group, hand_over, key_of, layer, status_and_text};
+use crate::servers::never_local;
+
+const SECOND: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+fn post(path: &str) -> Request<Body> {
+    Request::post(path).body(Body::new(Full::from("abc"))).unwrap()
+}
+
+/// Answers with the address of the worker whose state it got, and with the request's body.
+async fn handler(request: Request<Body>) -> Result<Response<String>, Infallible> {
+    let (head, body) = request.into_parts();
+    assert!(head.headers.is_empty(), "{:?}", head.headers);
+    let state = head.extensions.get::<Shard<String>>().map(|it| it.with(|it| it.clone()).unwrap());
+    Ok(Response::new(format!("{state:?} {:?}", body.collect().await.unwrap().to_bytes())))
+}
+
+async fn ask(layer: &ForwardLayer, path: &str) -> (StatusCode, String) {
+    status_and_text(layer.layer(service_fn(handler)).oneshot(post(path)).await.unwrap()).await
+}
+
+/// Reads each request's body, and delivers it to `receiver`.
+fn delivering(sender: ForwardLayer, receiver: &ForwardLayer) -> ForwardLayer {
+    let receiver = receiver.layer(service_fn(handler));
+    sender.with_client(service_fn(move |request: Request<Body>| {
+        let receiver = receiver.clone();
+        async move {
+            let (head, body) = request.into_parts();
+            receiver.oneshot(Request::from_parts(head, body.collect().await.unwrap())).await
+        }
+    }))
+}
+
+fn unanswered(layer: ForwardLayer) -> ForwardLayer {
+    layer.with_client(service_fn(|_| pending::<io::Result<Response<Body>>>()))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_waits_for_the_first_owner_and_one_without_a_key_does_not() {
+    let (layer, start) = (layer(&Group::new().join("a:1")), Instant::now());
+    assert_eq!(ask(&layer, "/health").await.1, r#"None b"abc""#);
+    assert_eq!(start.elapsed(), Duration::ZERO);
+    assert_eq!(ask(&layer, "/key").await.1, r#"Some("a:1") b"abc""#);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_receiver_never_forwards_and_the_sender_retries_until_the_deadline() {
+    let (_owner, forward) = Group::with_owner("a:1").await;
+    let receiver = forward.clone().with_client(service_fn(never_local));
+    let start = Instant::now();
+    let (status, text) = ask(&delivering(forward, &receiver), "/key").await;
+    assert_eq!((status.as_u16(), start.elapsed()), (503, TIMEOUT));
+    assert!(text.ends_with("does not own the key"), "{text}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_request_is_served_locally_with_its_body_when_the_partition_arrives() {
+    let group = Group::new();
+    let (owner, successor) = (group.owner("a:1").await, group.bystander());
+    let forward = delivering(layer(&successor), &layer(&group.bystander()));
+    let (status, text) = ask(&forward.clone().with_replay_limit(2), "/key").await;
+    assert!(status == 503 && text.contains("over the 2 bytes"), "{text}");
+
+    let answer = tokio::spawn(async move { ask(&forward.with_replay_limit(3), "/key").await });
+    sleep(SECOND).await;
+    hand_over(&owner, &successor).await;
+    assert_eq!(answer.await.unwrap().1, r#"Some("bystander.invalid:1") b"abc""#);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_receiver_reads_a_refused_body_for_a_while_so_that_the_connection_is_not_reset() {
+    let receiver = layer(&Group::new().bystander()).layer(service_fn(never_local));
+    let (mut sender, body) = Channel::<bytes::Bytes>::new(1);
+    let request = Request::post("/key").header("n-and-i-forwarded", "/").body(body).unwrap();
+    assert_eq!(receiver.oneshot(request).await.unwrap().status(), 421);
+    for _ in 0..3 {
+        sender.send_data("more".into()).await.unwrap();
+    }
+    sleep(3 * SECOND).await;
+    assert!(sender.send_data("more".into()).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handlers_own_421_is_passed_on() {
+    let (owner, forward) = Group::with_owner("a:1").await;
+    let calls = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&calls);
+    let receiver = layer(&owner).layer(service_fn(move |_| {
+        counter.fetch_add(1, Ordering::SeqCst);
+        let response = Response::builder().status(421).header("n-and-i-forwarded", "not-owner");
+        std::future::ready(response.body(Body::default()))
+    }));
+    assert_eq!(ask(&forward.with_client(receiver), "/key").await.0, 421);
+    assert_eq!(calls.load(Ordering::SeqCst), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_deadline_is_the_same_for_local_and_forwarded_requests() {
+    let (owner, forward) = Group::with_owner("a:1").await;
+    for layer in [layer(&owner), unanswered(forward)] {
+        let hanging = service_fn(|_| pending::<io::Result<Response<Body>>>());
+        let (service, start) = (layer.with_timeout(3 * SECOND).layer(hanging), Instant::now());
+        let response = service.oneshot(post("/key")).await.unwrap();
+        assert_eq!((response.status().as_u16(), start.elapsed()), (504, 3 * SECOND));
+        assert!(matches!(response.extensions().get(), Some(ForwardError::TimedOut { .. })));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_repeatable_request_leaves_a_silent_former_owner() {
+    let group = Group::new();
+    let (owner, successor) = (group.owner("a:1").await, group.bystander());
+    let once = unanswered(layer(&successor));
+    let repeatable = once.clone().with_retry_if(|_| true);
+    let moved = async {
+        sleep(SECOND).await;
+        hand_over(&owner, &successor).await;
+    };
+    let (once, repeated, ()) = tokio::join!(ask(&once, "/key"), ask(&repeatable, "/key"), moved);
+    assert_eq!((once.0.as_u16(), repeated.0.as_u16()), (504, 200));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hand_off_waits_for_a_handler_that_has_dropped_its_request() {
+    for has_state in [true, false] {
+        let group = Group::new();
+        let (owner, successor) = (group.owner("a:1").await, group.bystander());
+        let with_permit = ForwardLayer::new(owner.handle().clone(), key_of);
+        let slow = service_fn(|_| async {
+            sleep(SECOND * 3 / 2).await;
+            Ok::<_, Infallible>(Response::new(Body::default()))
+        });
+        let layer = if has_state { layer(&owner) } else { with_permit };
+        let start = Instant::now();
+        let _response = tokio::spawn(layer.layer(slow).oneshot(post("/key")));
+        sleep(SECOND / 100).await;
+        hand_over(&owner, &successor).await;
+        assert!((SECOND * 3 / 2..2 * SECOND).contains(&start.elapsed()), "{:?}", start.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_response_that_starts_long_after_the_stop_is_complete() {
+    let group = Group::new();
+    let (owner, stopped) = (group.owner("a:1").await, group.bystander());
+    let forward = delivering(layer(&stopped), &layer(&owner));
+    sleep(SECOND).await;
+    stopped.handle().stop();
+    stopped.handle().after_stop(20 * SECOND).await;
+    assert_eq!(ask(&forward, "/key").await.1, r#"Some("a:1") b"abc""#);
+    sleep(20 * SECOND).await;
+    assert_eq!(ask(&forward, "/key").await.0, 503);
+}
+
+#[tokio::test(start_paused = true)]
+async fn errors_say_what_is_wrong() {
+    async fn fails(layer: ForwardLayer, status: u16, cause: &str) {
+        let answer = ask(&unanswered(layer), "/key").await;
+        assert!(answer.0 == status && answer.1.contains(cause), "{answer:?}");
+    }
+    fails(Group::with_owner("no-port").await.1, 500, r#"is "no-port", must be like"#).await;
+    fails(Group::with_owner("").await.1, 503, "Config::with_address").await;
+    fails(layer(&Group::new().bystander()), 503, "the partition has no owner").await;
+
+    let start = Instant::now();
+    let config = Config::new("test", SECOND).unwrap();
+    let pairs = n_and_i_tokio::discover(MemoryRegistry::new(), config.clone()).unwrap();
+    fails(ForwardLayer::new(pairs.handle(), key_of), 500, "with_partitions").await;
+    let peers = n_and_i_tokio::discover(MemoryRegistry::new(), config.with_partitions(4).unwrap());
+    let peers = peers.unwrap();
+    fails(ForwardLayer::new(peers.handle(), |_| Some(-1)), 400, "must not be negative").await;
+    assert_eq!(start.elapsed(), Duration::ZERO);
+}

@@ -1,0 +1,188 @@
+//! What passes through the layer.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use axum::extract::{Request, WebSocketUpgrade};
+use axum::routing::{any, get};
+use axum::{Extension, Router};
+use bytes::Bytes;
+use futures_util::{SinkExt, StreamExt};
+use http::{HeaderMap, Response, StatusCode};
+use http_body_util::{BodyExt, Channel, Full};
+use hyper::client::conn::http2;
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use n_and_i::{Permit, Shard};
+use n_and_i_tower::{Body, ForwardLayer};
+use rustls::pki_types::PrivateKeyDer;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::{Message, protocol::Role};
+use tower::Layer;
+
+use crate::group::{Group, key_of, status_and_text};
+use crate::servers::{client, front, in_front_of, listen, serve_connection};
+
+/// Answers with all that the owner's handler has received.
+async fn describe(_: Extension<Shard<String>>, request: Request) -> Response<String> {
+    let (head, body) = request.into_parts();
+    let mut headers: Vec<_> =
+        head.headers.iter().map(|it| format!("{}={:?}", it.0, it.1)).collect();
+    headers.sort();
+    let body = body.collect().await.unwrap();
+    let trailers = body.trailers().cloned();
+    let (method, uri, headers, body) = (head.method, head.uri, headers.join(" "), body.to_bytes());
+    let response = Response::builder().header("connection", "x-hop").header("x-hop", "1");
+    let response = response.header("set-cookie", "a").header("set-cookie", "b");
+    response.body(format!("{method} {uri} {headers} {body:?} {trailers:?}")).unwrap()
+}
+
+async fn http2_to(address: &str) -> http2::SendRequest<Body> {
+    let io = TokioIo::new(TcpStream::connect(address).await.unwrap());
+    let (sender, connection) = http2::handshake(TokioExecutor::new(), io).await.unwrap();
+    tokio::spawn(connection);
+    sender
+}
+
+#[tokio::test]
+async fn only_hop_by_hop_headers_change() {
+    let nested = Router::new().nest("/api", Router::new().route("/{*rest}", any(describe)));
+    let address = in_front_of(nested).await;
+    let mut stream = TcpStream::connect(&address).await.unwrap();
+    let request = "GET /api/a%2Fb/../c?d=%20 HTTP/1.1\r\nhost: example.test\r\n\
+        connection: close, X-Secret\r\nx-secret: 1\r\nkeep-alive: 5\r\nupgrade: unasked\r\nte: gzip\r\n\
+        x-twice: 1\r\nx-twice: 2\r\ntrailer: x-sum\r\ntransfer-encoding: chunked\r\n\r\n\
+        2\r\nab\r\n1\r\nc\r\n0\r\nx-sum: 3\r\n\r\n";
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
+    let expected = concat!(
+        r#"GET /a%2Fb/../c?d=%20 host="example.test" trailer="x-sum" transfer-encoding="chunked" "#,
+        r#"x-twice="1" x-twice="2" b"abc" Some({"x-sum": "3"})"#
+    );
+    assert_eq!(body, expected);
+    assert!(head.contains("set-cookie: a\r\nset-cookie: b") && !head.contains("x-hop"), "{head}");
+
+    let request = Request::put("https://example.test:8/api/a?b").body(Body::new(Full::from("abc")));
+    let response = http2_to(&address).await.send_request(request.unwrap()).await.unwrap();
+    let expected = r#"PUT https://example.test:8/a?b content-length="3" b"abc" None"#;
+    assert_eq!(status_and_text(response).await.1, expected);
+
+    let request = Request::head(format!("http://{address}/api/a")).body(Body::default());
+    let response = client().request(request.unwrap()).await.unwrap();
+    assert_ne!(response.headers()["content-length"], "0");
+}
+
+#[tokio::test]
+async fn both_directions_stream_with_trailers_as_grpc_needs() {
+    let echo = async |_: Extension<Shard<String>>, request: Request| {
+        assert_eq!(request.headers()["te"], "trailers");
+        Response::builder().header("trailer", "grpc-status").body(request.into_body()).unwrap()
+    };
+    let address = in_front_of(Router::new().fallback(echo)).await;
+    for is_http2 in [true, false] {
+        let (mut sender, body) = Channel::<Bytes>::new(1);
+        let request = Request::post(format!("http://{address}/chat.Rooms/Talk"));
+        let request = request.header("te", "trailers").header("trailer", "grpc-status");
+        let request = request.header("content-type", "application/grpc");
+        let request = request.body(Body::new(body)).unwrap();
+        let mut answers = if is_http2 {
+            http2_to(&address).await.send_request(request).await.unwrap().into_body()
+        } else {
+            client().request(request).await.unwrap().into_body()
+        };
+        for number in 0..3 {
+            let message = Bytes::from(vec![0, 0, 0, 0, 1, number]);
+            sender.send_data(message.clone()).await.unwrap();
+            assert_eq!(answers.frame().await.unwrap().unwrap().into_data().unwrap(), message);
+        }
+        let trailers = HeaderMap::from_iter([("grpc-status".parse().unwrap(), 0.into())]);
+        sender.send_trailers(trailers.clone()).await.unwrap();
+        drop(sender);
+        assert_eq!(answers.collect().await.unwrap().trailers(), Some(&trailers));
+    }
+}
+
+#[tokio::test]
+async fn a_body_over_the_replay_limit_passes() {
+    let count = async |request: Request| {
+        request.into_body().collect().await.unwrap().to_bytes().len().to_string()
+    };
+    let address = in_front_of(Router::new().fallback(count)).await;
+    let body = Body::new(Full::from(vec![7; 5_000_000]));
+    let response = client().request(Request::put(format!("http://{address}/")).body(body).unwrap());
+    assert_eq!(status_and_text(response.await.unwrap()).await.1, "5000000");
+}
+
+#[tokio::test]
+async fn websockets_pass_by_both_versions_of_http() {
+    async fn talk(mut socket: WebSocketStream<impl AsyncRead + AsyncWrite + Unpin>) {
+        for text in ["one", "two"] {
+            socket.send(Message::text(text)).await.unwrap();
+            assert_eq!(socket.next().await.unwrap().unwrap(), Message::text(text));
+        }
+    }
+    let echo = async |_: Extension<Shard<String>>, upgrade: WebSocketUpgrade| {
+        upgrade.on_upgrade(async |mut socket| {
+            while let Some(Ok(message)) = socket.recv().await {
+                socket.send(message).await.ok();
+            }
+        })
+    };
+    let address =
+        in_front_of(Router::new().route("/", any(echo)).route("/health", get("ok"))).await;
+    let stream = TcpStream::connect(&address).await.unwrap();
+    talk(tokio_tungstenite::client_async(format!("ws://{address}/"), stream).await.unwrap().0)
+        .await;
+
+    let request = Request::connect(format!("http://{address}/"));
+    let request = request.extension(hyper::ext::Protocol::from_static("websocket"));
+    let request = request.header("sec-websocket-version", 13).body(Body::default()).unwrap();
+    let response = http2_to(&address).await.send_request(request).await.unwrap();
+    assert_eq!(response.status(), StatusCode::OK);
+    let upgraded = TokioIo::new(hyper::upgrade::on(response).await.unwrap());
+    talk(WebSocketStream::from_raw_socket(upgraded, Role::Client, None).await).await;
+}
+
+#[tokio::test]
+async fn plain_hyper_servers_forward_over_tls_with_a_permit() {
+    let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let certificate = identity.cert.der().clone();
+    let key = PrivateKeyDer::Pkcs8(identity.signing_key.serialize_der().into());
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let server = rustls::ServerConfig::builder_with_provider(Arc::clone(&provider));
+    let server = server.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+    let mut server = server.with_single_cert(vec![certificate.clone()], key).unwrap();
+    server.alpn_protocols = vec![b"h2".into()];
+    let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(server));
+
+    let (listener, address) = listen().await;
+    let (owner, forward) = Group::with_owner(&format!("https://{address}")).await;
+    let handler = tower::service_fn(async |request: Request<Body>| {
+        let partition = request.extensions().get::<Arc<Permit>>().unwrap().partition();
+        Ok::<_, Infallible>(Response::new(format!("{} {partition}", request.uri())))
+    });
+    let service = ForwardLayer::new(owner.handle().clone(), key_of).layer(handler);
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            tokio::spawn(serve_connection(acceptor.accept(stream).await.unwrap(), service.clone()));
+        }
+    });
+
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(certificate).unwrap();
+    let tls = rustls::ClientConfig::builder_with_provider(provider);
+    let tls = tls.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
+    let https =
+        hyper_rustls::HttpsConnectorBuilder::new().with_tls_config(tls.with_no_client_auth());
+    let https = https.https_only().enable_all_versions().build();
+    let secure = forward.clone().with_client(Client::builder(TokioExecutor::new()).build(https));
+    for (layer, expected) in [(secure, "/a?b 0"), (forward, "see `ForwardLayer::with_client`")] {
+        let uri = format!("http://{}/a?b", front(layer).await).parse().unwrap();
+        let (_, text) = status_and_text(client().get(uri).await.unwrap()).await;
+        assert!(text.ends_with(expected), "{text}");
+    }
+}
