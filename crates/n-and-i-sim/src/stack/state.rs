@@ -75,7 +75,9 @@ async fn serve_partition(partition: Partition, service: Arc<Service>) -> Result<
         let duration = worker.up_to(12 * worker.release.interval);
         worker.disturb(duration);
         partition.pause(duration).await;
-        partition.live().await;
+        if !partition.live().await {
+            return Ok(());
+        }
     }
     let is_saving = AtomicBool::new(false);
     let serve = async {
