@@ -22,6 +22,9 @@ use crate::{address, headers, marker};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How soon a quiet connection is probed, so that streams from a vanished owner end.
 const KEEPALIVE: Duration = Duration::from_secs(10);
+/// The most that HTTP/2 allows. Callers share a connection, so those that stop reading must not use up its window.
+/// Each stream's own window still bounds the memory.
+const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 
 #[derive(Clone)]
 pub(crate) struct Client {
@@ -41,6 +44,7 @@ impl Client {
         let mut builder = legacy::Client::builder(TokioExecutor::new());
         builder.timer(TokioTimer::new()).pool_timer(TokioTimer::new()).set_host(false);
         let http1 = builder.build(connector.clone());
+        builder.http2_initial_connection_window_size(CONNECTION_WINDOW);
         let http2 = builder.http2_only(true).http2_keep_alive_interval(KEEPALIVE).build(connector);
         let by_version = tower::service_fn(move |request: Request<Body>| match request.version() {
             Version::HTTP_2 => http2.request(request),

@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::{Request, WebSocketUpgrade};
 use axum::routing::{any, get};
@@ -103,6 +104,27 @@ async fn both_directions_stream_with_trailers_as_grpc_needs() {
         sender.send_trailers(trailers.clone()).await.unwrap();
         drop(sender);
         assert_eq!(answers.collect().await.unwrap().trailers(), Some(&trailers));
+    }
+}
+
+#[tokio::test]
+async fn callers_that_stop_reading_do_not_block_others() {
+    let endless = async || {
+        let chunk = Ok::<_, Infallible>(Bytes::from(vec![7; 1 << 14]));
+        axum::body::Body::from_stream(futures_util::stream::repeat(chunk))
+    };
+    let address = in_front_of(Router::new().fallback(endless)).await;
+    let mut stalled = Vec::new();
+    for _ in 0..6 {
+        let request = Request::get(format!("http://{address}/")).body(Body::default()).unwrap();
+        let mut body = http2_to(&address).await.send_request(request).await.unwrap().into_body();
+        // Meanwhile, the earlier streams fill their windows.
+        let mut length = 0;
+        while length < 8_000_000 {
+            let frame = tokio::time::timeout(Duration::from_secs(20), body.frame()).await;
+            length += frame.expect("it is blocked").unwrap().unwrap().into_data().unwrap().len();
+        }
+        stalled.push(body);
     }
 }
 
