@@ -54,6 +54,15 @@ impl Replay {
         Some(Body::new(Reader { shared: Arc::clone(&self.0), number }))
     }
 
+    /// Makes the current reader fail, so that a failed attempt does not read on past the limit.
+    pub(crate) fn pause(&self) {
+        let mut shared = lock(&self.0);
+        shared.reader += 1;
+        let earlier = shared.waker.take();
+        drop(shared);
+        earlier.into_iter().for_each(Waker::wake);
+    }
+
     pub(crate) fn can_rewind(&self) -> bool {
         lock(&self.0).copy.is_some()
     }

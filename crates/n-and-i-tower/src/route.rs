@@ -127,6 +127,7 @@ impl Pending<'_> {
             Err(error) if may_repeat => attempts.doubt(ForwardError::Broken(error.into())),
             Err(error) => return Err(ForwardError::Broken(error.into())),
         }
+        self.body.pause();
         Ok(None)
     }
 

@@ -188,3 +188,20 @@ async fn errors_say_what_is_wrong() {
     fails(ForwardLayer::new(peers.handle(), |_| Some(-1)), 400, "must not be negative").await;
     assert_eq!(start.elapsed(), Duration::ZERO);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_upload_pauses_after_a_refusal_so_that_it_can_be_sent_again() {
+    let group = Group::new();
+    let (owner, successor) = (group.owner("a:1").await, group.bystander());
+    let receiver = layer(&group.bystander()).layer(service_fn(never_local));
+    let forward = layer(&successor).with_replay_limit(2).with_client(receiver);
+    let (mut sender, body) = Channel::<bytes::Bytes>::new(1);
+    let request = Request::post("/key").body(body).unwrap();
+    let answer = tokio::spawn(forward.layer(service_fn(handler)).oneshot(request));
+    sleep(SECOND).await;
+    sender.send_data("abc".into()).await.unwrap();
+    drop(sender);
+    hand_over(&owner, &successor).await;
+    let (_, text) = status_and_text(answer.await.unwrap().unwrap()).await;
+    assert_eq!(text, r#"Some("bystander.invalid:1") b"abc""#);
+}
