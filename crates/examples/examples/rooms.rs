@@ -20,12 +20,13 @@ use sqlx::PgPool;
 use tokio::sync::broadcast::{self, Receiver, Sender};
 use tokio::{net::TcpListener, time::sleep};
 
-/// Reads a room and stores the fencing token, so that no former owner can write after this read.
-const LOAD: &str = "INSERT INTO rooms (id, token) VALUES ($1, $2)
-    ON CONFLICT (id) DO UPDATE SET token = $2 WHERE rooms.token <= $2 RETURNING messages";
-/// Writes the messages after the first `$3`. A repeated or late write of this owner never shortens the room.
-const SAVE: &str = "UPDATE rooms SET messages = messages[:$3] || $4
-    WHERE id = $1 AND token = $2 AND cardinality(messages) <= $3 + cardinality($4)";
+/// Reads a room and stores the fence, so that no earlier task can write after this read.
+const LOAD: &str = "INSERT INTO rooms (id, token, generation) VALUES ($1, $2, $3)
+    ON CONFLICT (id) DO UPDATE SET token = $2, generation = $3
+    WHERE (rooms.token, rooms.generation) <= ($2, $3) RETURNING messages";
+/// Writes the messages after the first `$4`. A repeated or late write of this task never shortens the room.
+const SAVE: &str = "UPDATE rooms SET messages = messages[:$4] || $5
+    WHERE (id, token, generation) = ($1, $2, $3) AND cardinality(messages) <= $4 + cardinality($5)";
 
 /// The rooms of one partition that are in memory.
 type Rooms = HashMap<i64, Room>;
@@ -133,7 +134,8 @@ async fn with_room<T>(
     let pin = shard.with(|rooms| Room::of(rooms, id).events.subscribe());
     let _pin = pin.map_err(unavailable)?;
     while shard.with(|rooms| Room::of(rooms, id).messages.is_none()).map_err(unavailable)? {
-        match sqlx::query_scalar(LOAD).bind(id).bind(shard.token()).fetch_optional(db).await {
+        let query = sqlx::query_scalar(LOAD).bind(id).bind(shard.token()).bind(shard.generation());
+        match query.fetch_optional(db).await {
             Ok(Some(stored)) => {
                 shard.with(|rooms| Room::of(rooms, id).fill(stored)).map_err(unavailable)?;
             }
@@ -159,8 +161,8 @@ async fn save_and_unload(
 ) -> Result<(), BoxError> {
     let mut result = Ok(());
     for (id, saved, new) in unsaved(shard)? {
-        let query = sqlx::query(SAVE).bind(id).bind(shard.token()).bind(i32::try_from(saved)?);
-        if query.bind(&new).execute(db).await?.rows_affected() == 1 {
+        let query = sqlx::query(SAVE).bind(id).bind(shard.token()).bind(shard.generation());
+        if query.bind(i32::try_from(saved)?).bind(&new).execute(db).await?.rows_affected() == 1 {
             // Only now, because this future can be cancelled at any await point.
             shard.with(|rooms| Room::of(rooms, id).saved = saved + new.len())?;
         } else {

@@ -1,10 +1,12 @@
 //! Sends one attempt of a request to its owner.
 
 use std::error::Error;
+use std::sync::Arc;
 use std::time::Duration;
 use std::{io, iter};
 
 use bytes::Bytes;
+use futures_util::{FutureExt, TryFutureExt};
 use http::request::Parts;
 use http::{Request, Response, Uri, Version};
 use hyper::ext::Protocol;
@@ -16,15 +18,13 @@ use tower::{BoxError, Service, ServiceExt};
 
 use crate::body::Body;
 use crate::error::ForwardError;
+use crate::lanes::Lanes;
 use crate::{address, headers, marker};
 
 /// Short, because a vanished pod does not refuse connections, and a failed connect is retried anyway.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How soon a quiet connection is probed, so that streams from a vanished owner end.
 const KEEPALIVE: Duration = Duration::from_secs(10);
-/// The most that HTTP/2 allows. Callers share a connection, so those that stop reading must not use up its window.
-/// Each stream's own window still bounds the memory.
-const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 
 #[derive(Clone)]
 pub(crate) struct Client {
@@ -44,11 +44,11 @@ impl Client {
         let mut builder = legacy::Client::builder(TokioExecutor::new());
         builder.timer(TokioTimer::new()).pool_timer(TokioTimer::new()).set_host(false);
         let http1 = builder.build(connector.clone());
-        builder.http2_initial_connection_window_size(CONNECTION_WINDOW);
-        let http2 = builder.http2_only(true).http2_keep_alive_interval(KEEPALIVE).build(connector);
+        builder.http2_only(true).http2_keep_alive_interval(KEEPALIVE);
+        let http2 = Lanes::new(builder, connector);
         let by_version = tower::service_fn(move |request: Request<Body>| match request.version() {
-            Version::HTTP_2 => http2.request(request),
-            _ => http1.request(request),
+            Version::HTTP_2 => Arc::clone(&http2).send(request).left_future(),
+            _ => http1.request(request).map_ok(|it| it.map(Body::new)).right_future(),
         });
         Self { is_plain: true, ..Self::custom(by_version) }
     }

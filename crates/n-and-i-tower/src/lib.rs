@@ -52,6 +52,7 @@ mod body;
 mod client;
 mod error;
 mod headers;
+mod lanes;
 mod layer;
 mod marker;
 mod replay;

@@ -1,6 +1,7 @@
 //! Relays an owner's response or upgraded connection, and ends it when this replica shuts down.
 
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use tokio::io::copy_bidirectional;
 
 use crate::body::{Body, NextFrame};
 use crate::headers::remove_hop_by_hop;
+use crate::lanes::Lane;
 
 /// Returns the response for the caller. It may stream for `grace` after the worker's stop, or after its own start if
 /// that is later.
@@ -30,11 +32,15 @@ pub(crate) fn relay(
     let is_switching = response.status() == StatusCode::SWITCHING_PROTOCOLS;
     let is_tunnel = request.method == Method::CONNECT && response.status().is_success();
     remove_hop_by_hop(response.headers_mut(), is_switching);
+    let lane = response.extensions_mut().remove::<Arc<Lane>>();
     if (is_switching || is_tunnel)
         && let Some(caller) = request.extensions.remove()
         && let Some(owner) = response.extensions_mut().remove()
     {
-        tokio::spawn(async move { drop(select(pin!(splice(caller, owner)), cutoff).await) });
+        tokio::spawn(async move {
+            select(pin!(splice(caller, owner)), cutoff).await;
+            drop(lane);
+        });
         return response;
     }
     response.map(|body| Body::new(Relayed { body, cutoff: cutoff.fuse() }))

@@ -89,8 +89,7 @@ fn no_change_loses_anything_while_storage_is_away_for_two_seconds() {
         sleep(after);
         service.postgres.restart();
     };
-    // A request that waits for the database keeps its guard for about one and a half intervals after a revocation.
-    change("a storage outage loses nothing", 3 * INTERVAL, |service, writers| {
+    change("a storage outage loses nothing", INTERVAL, |service, writers| {
         service.postgres.stop();
         scale_up(service, writers);
         come_back(service, 2 * SECOND);

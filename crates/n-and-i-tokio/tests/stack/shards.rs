@@ -360,7 +360,9 @@ async fn an_outage_of_the_registry_saves_the_state_and_loads_it_again() {
         registry.link.cut_for(outage).await;
         pass(15.0).await;
         assert_eq!(increment(&old), Err(ShardError::Expired { partition: 0 }));
-        assert_eq!((storage.total(), increment(&replica.shard().await)), (1, Ok(2)));
+        let new = replica.shard().await;
+        assert_eq!((storage.total(), increment(&new)), (1, Ok(2)));
+        assert!((new.token(), new.generation()) > (old.token(), old.generation()));
     }
 }
 

@@ -107,6 +107,31 @@ async fn both_directions_stream_with_trailers_as_grpc_needs() {
     }
 }
 
+/// hyper's server allows 200 streams on one connection, and 1 MiB of unread uploads.
+#[tokio::test]
+async fn open_streams_and_unread_uploads_do_not_block_other_callers() {
+    let hold = async |request: Request| {
+        axum::body::Body::from_stream(futures_util::stream::once(async move {
+            let _unread = request;
+            std::future::pending::<Result<Bytes, Infallible>>().await
+        }))
+    };
+    let router = Router::new().route("/hold", any(hold)).fallback(async |text: String| text);
+    let address = in_front_of(router).await;
+    let put = async |path: &str, body: Vec<u8>| {
+        let request = Request::put(format!("http://{address}{path}"));
+        let request = request.body(Body::new(http_body_util::Full::from(body))).unwrap();
+        http2_to(&address).await.send_request(request).await.unwrap()
+    };
+    let mut open = vec![put("/hold", vec![7; 3_000_000]).await];
+    for _ in 0..205 {
+        open.push(put("/hold", Vec::new()).await);
+        assert_eq!(open.last().unwrap().status(), 200);
+    }
+    let echo = put("/", "abc".into()).await.into_body().collect().await.unwrap();
+    assert_eq!(echo.to_bytes(), "abc");
+}
+
 #[tokio::test]
 async fn callers_that_stop_reading_do_not_block_others() {
     let endless = async || {

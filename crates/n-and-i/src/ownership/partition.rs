@@ -93,6 +93,15 @@ impl Partition {
         self.hold.ask(|life| life.token())
     }
 
+    /// Returns a number that is greater for each later task of this worker.
+    ///
+    /// A task that restarts under one lease has the same [token](Partition::token) as its predecessor. But the pair of
+    /// token and generation always rises, so a storage that compares both also refuses that predecessor's late writes.
+    #[doc(alias = "epoch")]
+    pub fn generation(&self) -> i64 {
+        self.hold.shared.generation
+    }
+
     /// Adds to the partition's load, for [load balancing](crate::Config::with_load_balancing). Without that setting it
     /// does nothing.
     ///

@@ -60,6 +60,11 @@ impl<S> Shard<S> {
         self.tenure.token
     }
 
+    /// Returns the [generation of the partition's task](Partition::generation), which never changes.
+    pub fn generation(&self) -> i64 {
+        self.tenure.partition.generation()
+    }
+
     /// Adds to the partition's load, like [`Partition::record_load`].
     pub fn record_load(&self, load: impl Load) {
         self.tenure.partition.record_load(load);

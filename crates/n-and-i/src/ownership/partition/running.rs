@@ -12,9 +12,16 @@ pub(crate) struct Running {
     lives: BTreeMap<i32, Arc<SharedLife>>,
     /// The partitions whose work is running, each with its hold once it is revoked. The others are in backoff.
     working: BTreeMap<i32, Option<Hold>>,
+    /// How many tasks have begun.
+    generation: i64,
 }
 
 impl Running {
+    pub(crate) const fn next_generation(&mut self) -> i64 {
+        self.generation += 1;
+        self.generation
+    }
+
     pub(crate) fn insert(&mut self, life: Arc<SharedLife>, is_working: bool) {
         self.working.extend(is_working.then_some((life.number, None)));
         self.lives.insert(life.number, life);

@@ -20,6 +20,7 @@ pub(crate) struct SharedLife {
     pub(crate) number: i32,
     /// How many partitions the group has.
     pub(super) partition_count: i32,
+    pub(super) generation: i64,
     pub(super) time: Time,
     pub(super) loads: Loads,
     life: Mutex<Life<Lease>>,
@@ -28,9 +29,23 @@ pub(crate) struct SharedLife {
 }
 
 impl SharedLife {
-    pub(crate) fn new(number: i32, lease: Lease, time: Time, loads: Loads) -> Arc<Self> {
+    pub(crate) fn new(
+        number: i32,
+        generation: i64,
+        lease: Lease,
+        time: Time,
+        loads: Loads,
+    ) -> Arc<Self> {
         let (partition_count, life) = (lease.tasks().partition_count, Mutex::new(Life::new(lease)));
-        Arc::new(Self { number, partition_count, time, loads, life, changed: Event::new() })
+        Arc::new(Self {
+            number,
+            partition_count,
+            generation,
+            time,
+            loads,
+            life,
+            changed: Event::new(),
+        })
     }
 
     pub(crate) fn is_live(&self) -> bool {

@@ -30,8 +30,10 @@ impl Hub {
             }
             let mut state = self.lock();
             if state.lease.as_ref().is_some_and(|latest| latest.is(&lease)) {
-                let life = SharedLife::new(number, lease, self.time.clone(), self.loads.clone());
-                state.running.get_or_insert_default().insert(Arc::clone(&life), is_working);
+                let running = state.running.get_or_insert_default();
+                let (time, loads) = (self.time.clone(), self.loads.clone());
+                let life = SharedLife::new(number, running.next_generation(), lease, time, loads);
+                running.insert(Arc::clone(&life), is_working);
                 return Some(life);
             }
         }
