@@ -18,6 +18,7 @@ mod service;
 mod shapes;
 mod shards;
 mod singleton;
+mod start_rate;
 mod tasks;
 mod terms;
 mod world;

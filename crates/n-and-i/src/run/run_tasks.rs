@@ -1,10 +1,11 @@
 //! The loop that runs one future per task.
 //!
 //! It is `run_each` with a [`Runner`] as each partition's work, so it drains and releases partitions by the same rules.
-//! One [`Loader`] sends each runner its partition's tasks. Two pure state machines decide: `Schedule` which partitions
-//! to load when, and `Roster` which task to start, stop or cancel.
+//! One [`Loader`] sends each runner its partition's tasks. Pure state machines decide: `Schedule` which partitions
+//! to load when, `Roster` which task to start, stop or cancel, and `Pacer` how fast tasks may start.
 
 mod loader;
+mod pacer;
 mod reloader;
 mod requests;
 mod roster;
@@ -40,6 +41,7 @@ impl Peers<Partitions> {
     ///   timeout](crate::Config::with_time_to_finish). Otherwise it is cancelled.
     /// - **A task that returns early, fails or panics restarts alone**, with exponential backoff from a second up to a
     ///   minute.
+    /// - **All tasks start at once**, unless you [limit the rate](TaskSource::with_max_start_rate).
     /// - **If a load fails**, running tasks continue. The worker narrows the failure down to the partitions that cause
     ///   it, and loads the others without them.
     /// - **If a registry outage outlasts the lease**, all tasks end. They restart after the outage, from a new load.
@@ -77,7 +79,7 @@ impl Peers<Partitions> {
         F: Future<Output = Result<(), E>>,
         E: Display,
     {
-        let shared = &Shared::new(Arc::clone(&self.hub));
+        let shared = &Shared::new(Arc::clone(&self.hub), source.start_rate);
         let (loader, subscriptions) = Loader::new(source, Arc::clone(&self.hub));
         let mut loader = pin!(loader.run());
         let mut runners = pin!(self.run_each(move |partition| async move {

@@ -32,7 +32,8 @@ impl<K> Reloader<K> {
     /// Loads the tasks of all partitions that this worker owns. Concurrent calls share a load. Cancel safe.
     ///
     /// Returns when a load that began after this call is applied. By then, new tasks have run up to their first wait, and the
-    /// runs of removed or changed tasks are no longer live. It does not wait for those runs to drain. Before
+    /// runs of removed or changed tasks are no longer live. It does not wait for those runs to drain, or for
+    /// starts that a [rate limit](crate::TaskSource::with_max_start_rate) delays. Before
     /// `run_tasks` starts, there is nothing to load, and it returns at once.
     ///
     /// # Errors

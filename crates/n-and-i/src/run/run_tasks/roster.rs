@@ -6,6 +6,8 @@
 //! | `Stopping` | | | `Running` if the task is listed, else forgotten | the run is cancelled |
 //! | `Waiting` | `Running` | forgotten | | `Running` |
 //!
+//! With a rate limit, a task is `Queued` before each `Running`, until its turn comes.
+//!
 //! Only the end of a run leads out of the first two rows, so the runs of a key never overlap.
 
 use std::collections::btree_map::Entry as MapEntry;
@@ -66,6 +68,8 @@ pub(super) enum Output<K, V> {
 pub(super) struct Roster<K, V> {
     entries: BTreeMap<K, Entry<K, V>>,
     timers: BTreeSet<(Instant, K)>,
+    /// The tasks that wait for their turn, oldest first. `None` without a rate limit.
+    queue: Option<BTreeSet<(Instant, K)>>,
     outputs: VecDeque<Output<K, V>>,
     time_to_finish: Duration,
     jitter_seed: u32,
@@ -80,15 +84,23 @@ struct Entry<K, V> {
 
 #[derive(Clone, Copy)]
 enum State {
+    Queued { since: Instant },
     Running { since: Instant },
     Stopping { until: Instant },
     Waiting { until: Instant },
 }
 
 impl<K: Ord + Clone, V: PartialEq> Roster<K, V> {
-    pub(super) fn new(time_to_finish: Duration, jitter_seed: u32) -> Self {
+    pub(super) fn new(time_to_finish: Duration, jitter_seed: u32, is_paced: bool) -> Self {
         let (entries, timers, outputs) = Default::default();
-        Self { entries, timers, outputs, time_to_finish, jitter_seed }
+        Self {
+            entries,
+            timers,
+            queue: is_paced.then(BTreeSet::new),
+            outputs,
+            time_to_finish,
+            jitter_seed,
+        }
     }
 
     pub(super) fn poll_output(&mut self) -> Option<Output<K, V>> {
@@ -97,6 +109,19 @@ impl<K: Ord + Clone, V: PartialEq> Roster<K, V> {
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         self.timers.first().map(|&(time, _)| time)
+    }
+
+    pub(super) fn wants_turn(&self) -> bool {
+        self.queue.as_ref().is_some_and(|queue| !queue.is_empty())
+    }
+
+    /// Starts the task that has been queued for longest.
+    pub(super) fn handle_turn(&mut self, now: Instant) {
+        let Some((_, key)) = self.queue.as_mut().and_then(BTreeSet::pop_first) else { return };
+        if let Some(Entry { listed: Some(task), state, .. }) = self.entries.get_mut(&key) {
+            *state = State::Running { since: now };
+            self.outputs.push_back(Output::Start(Arc::clone(task)));
+        }
     }
 
     pub(super) fn handle_list(&mut self, now: Instant, list: List<K, V>) {
@@ -133,7 +158,7 @@ impl<K: Ord + Clone, V: PartialEq> Roster<K, V> {
                 self.start(now, next, Backoff::default());
                 None
             }
-            State::Waiting { .. } => None,
+            State::Queued { .. } | State::Waiting { .. } => None,
         }
     }
 
@@ -154,16 +179,18 @@ impl<K: Ord + Clone, V: PartialEq> Roster<K, V> {
     pub(super) fn handle_close(&mut self) {
         self.outputs.retain(|output| !matches!(output, Output::Start(_)));
         self.entries.clear();
+        self.queue = None;
     }
 
     fn start(&mut self, now: Instant, task: Arc<(K, V)>, backoff: Backoff) {
-        let entry = Entry {
-            listed: Some(Arc::clone(&task)),
-            state: State::Running { since: now },
-            backoff,
+        let state = if let Some(queue) = &mut self.queue {
+            queue.insert((now, task.0.clone()));
+            State::Queued { since: now }
+        } else {
+            self.outputs.push_back(Output::Start(Arc::clone(&task)));
+            State::Running { since: now }
         };
-        self.entries.insert(task.0.clone(), entry);
-        self.outputs.push_back(Output::Start(task));
+        self.entries.insert(task.0.clone(), Entry { listed: Some(task), state, backoff });
     }
 
     fn stop(&mut self, now: Instant, key: &K) {
@@ -176,6 +203,12 @@ impl<K: Ord + Clone, V: PartialEq> Roster<K, V> {
             }
             State::Waiting { until } => {
                 self.timers.remove(&(until, key.clone()));
+                self.entries.remove(key);
+            }
+            State::Queued { since } => {
+                if let Some(queue) = &mut self.queue {
+                    queue.remove(&(since, key.clone()));
+                }
                 self.entries.remove(key);
             }
             State::Stopping { .. } => return,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Display};
 use std::future::poll_fn;
+use std::num::NonZeroU32;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
@@ -12,6 +13,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use n_and_i_core::Instant;
 
+use super::pacer::{Pacer, Turn};
 use super::roster::{Output, Roster};
 use super::run::run;
 use super::subscriptions::{Delivery, Receipt, Subscription};
@@ -28,12 +30,14 @@ pub(super) struct Shared<E> {
     hub: Arc<Hub>,
     /// Runners charge it after their turn, so that a busy partition cannot starve another.
     pub(super) budget: Budget,
+    pacer: Option<Mutex<Pacer>>,
     shutdown_error: Mutex<Option<E>>,
 }
 
 impl<E> Shared<E> {
-    pub(super) fn new(hub: Arc<Hub>) -> Self {
-        Self { hub, budget: Budget::default(), shutdown_error: Mutex::new(None) }
+    pub(super) fn new(hub: Arc<Hub>, start_rate: Option<NonZeroU32>) -> Self {
+        let pacer = start_rate.map(|rate| Mutex::new(Pacer::new(rate)));
+        Self { hub, budget: Budget::default(), pacer, shutdown_error: Mutex::new(None) }
     }
 
     pub(super) fn take_error(&self) -> Option<E> {
@@ -53,6 +57,7 @@ pub(super) struct Runner<'a, K, V, E> {
     /// Held until the roster's outputs for the latest list are carried out.
     receipt: Option<Receipt>,
     roster: Roster<K, V>,
+    turn: Option<Turn>,
     timer: Option<(Instant, BoxFuture<'static, ()>)>,
     leases: BTreeMap<K, Arc<TaskLease>>,
     failing_tasks: BTreeMap<K, Streak>,
@@ -71,10 +76,15 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
         shared.hub.loads.expect_tasks(partition.number());
         Self {
             shared,
-            roster: Roster::new(shared.hub.time_to_finish(), partition.number().unsigned_abs()),
+            roster: Roster::new(
+                shared.hub.time_to_finish(),
+                partition.number().unsigned_abs(),
+                shared.pacer.is_some(),
+            ),
             partition: Arc::new(partition),
             subscription: Some(subscription),
             receipt: None,
+            turn: None,
             timer: None,
             leases: BTreeMap::new(),
             failing_tasks: BTreeMap::new(),
@@ -146,7 +156,7 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
     }
 
     fn poll_timer(&mut self, cx: &mut Context<'_>) {
-        while let Some(due) = self.roster.poll_timeout() {
+        while let Some(due) = self.poll_timeout() {
             self.timer.take_if(|(time, _)| *time != due);
             let sleep = || (due, self.partition.time().clone().sleep_until(due).boxed());
             if self.timer.get_or_insert_with(sleep).1.poll_unpin(cx).is_pending() {
@@ -155,6 +165,21 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
             self.roster.handle_timeout(self.now());
         }
         self.timer = None;
+    }
+
+    /// Uses the turns that are due, and returns the next deadline.
+    fn poll_timeout(&mut self) -> Option<Instant> {
+        let mut held = self.turn.take();
+        while let Some(pacer) = self.shared.pacer.as_ref().filter(|_| self.roster.wants_turn()) {
+            let now = self.now();
+            let turn = pacer.lock().unwrap_or_else(PoisonError::into_inner).turn(now, held.take());
+            if turn.0 > now {
+                self.turn = Some(turn);
+                break;
+            }
+            self.roster.handle_turn(now);
+        }
+        self.roster.poll_timeout().into_iter().chain(self.turn.map(|turn| turn.0)).min()
     }
 
     /// Carries out a limited number of outputs, and asks for another poll if there were any.

@@ -1,6 +1,7 @@
 //! The user's loader and its settings.
 
 use std::fmt::{self, Display};
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use futures_channel::mpsc::UnboundedReceiver;
@@ -17,6 +18,7 @@ pub struct TaskSource<K, V = ()> {
     pub(super) load: Box<Load<K, V>>,
     pub(super) period: Duration,
     pub(super) timeout: Duration,
+    pub(super) start_rate: Option<NonZeroU32>,
     pub(super) reloader: Reloader<K>,
     pub(super) requests: UnboundedReceiver<Request>,
 }
@@ -49,6 +51,7 @@ impl<K, V> TaskSource<K, V> {
             }),
             period: Duration::from_secs(10),
             timeout: Duration::from_secs(30),
+            start_rate: None,
             reloader,
             requests,
         }
@@ -70,6 +73,20 @@ impl<K, V> TaskSource<K, V> {
         Ok(Self { timeout: check("timeout", timeout)?, ..self })
     }
 
+    /// Limits how many tasks this worker starts or restarts per second. By default there is no limit.
+    ///
+    /// Use it if a start is expensive for something else, such as a server from which each task restores its state. The
+    /// limit is per worker, so divide that server's capacity by the number of workers. Up to a tenth of `per_second` can
+    /// start together. Partitions take turns, and a task that waits for its start delays no hand-off.
+    ///
+    /// # Errors
+    /// If the rate is zero.
+    #[doc(alias("rate_limit", "throttle"))]
+    pub fn with_max_start_rate(self, per_second: u32) -> Result<Self, ConfigError> {
+        let rate = NonZeroU32::new(per_second).ok_or(ConfigError::StartRate { per_second })?;
+        Ok(Self { start_rate: Some(rate), ..self })
+    }
+
     /// Returns a handle that requests a load, for example from an HTTP handler that has created a task.
     pub fn reloader(&self) -> Reloader<K> {
         self.reloader.clone()
@@ -88,6 +105,7 @@ impl<K, V> fmt::Debug for TaskSource<K, V> {
         f.debug_struct("TaskSource")
             .field("period", &self.period)
             .field("timeout", &self.timeout)
+            .field("start_rate", &self.start_rate)
             .finish_non_exhaustive()
     }
 }

@@ -1,0 +1,115 @@
+//! The limit on how fast `run_tasks` starts tasks.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use n_and_i_tokio::{Handle, TaskSource};
+use tokio::time::Instant;
+
+use crate::world::{Server, join, partitions, pass};
+
+/// A server from which each task restores its state. It refuses more than 110 attempts within a second.
+#[derive(Default)]
+struct Backend {
+    attempts: Vec<Instant>,
+    refused: usize,
+    is_down: bool,
+    listed: Vec<u32>,
+    running: BTreeSet<u32>,
+}
+
+impl Backend {
+    fn restore(&mut self, key: u32) -> Result<(), &'static str> {
+        self.attempts.push(Instant::now());
+        let recent = self.attempts.iter().rev().take_while(|at| at.elapsed().as_secs() == 0);
+        if recent.take(111).count() > 110 {
+            self.refused += 1;
+            return Err("overloaded");
+        }
+        if self.is_down {
+            return Err("down");
+        }
+        assert!(self.running.insert(key), "two runs of {key}");
+        Ok(())
+    }
+}
+
+/// Starts a worker with 3,000 tasks, and returns when it has its partitions.
+async fn start(count: i32, rate: Option<u32>) -> (Arc<Mutex<Backend>>, Handle) {
+    let backend =
+        Arc::new(Mutex::new(Backend { listed: (0..3_000).collect(), ..Backend::default() }));
+    let (list, own) = (Arc::clone(&backend), Arc::clone(&backend));
+    let mut source = TaskSource::new(async move |_| {
+        Ok::<_, Infallible>(
+            list.lock().unwrap().listed.iter().map(|key| (*key, ())).collect::<Vec<_>>(),
+        )
+    });
+    if let Some(rate) = rate {
+        source = source.with_max_start_rate(rate).unwrap();
+    }
+    let peers = join(Server::new().link(), partitions(count));
+    let handle = peers.handle();
+    tokio::spawn(peers.run_tasks(source, async move |task| {
+        own.lock().unwrap().restore(*task.key())?;
+        task.ended().await;
+        own.lock().unwrap().running.remove(task.key());
+        Ok::<_, &str>(())
+    }));
+    while handle.status().partitions.is_empty() {
+        pass(0.01).await;
+    }
+    (backend, handle)
+}
+
+fn running_and_refused(backend: &Mutex<Backend>) -> (usize, usize) {
+    let backend = backend.lock().unwrap();
+    (backend.running.len(), backend.refused)
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_tasks_run_as_soon_as_the_rate_allows() {
+    for count in [1, 251] {
+        let (backend, _) = start(count, Some(100)).await;
+        pass(30.1).await;
+        assert_eq!(running_and_refused(&backend), (3_000, 0));
+    }
+    let (backend, _) = start(251, None).await;
+    pass(30.1).await;
+    assert!(running_and_refused(&backend).0 < 1_500, "without a limit, the backend is overloaded");
+}
+
+#[tokio::test(start_paused = true)]
+async fn restarts_count_too() {
+    let (backend, _) = start(7, Some(100)).await;
+    backend.lock().unwrap().is_down = true;
+    pass(60.0).await;
+    backend.lock().unwrap().is_down = false;
+    pass(31.0).await;
+    assert_eq!(running_and_refused(&backend), (3_000, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_queued_task_can_be_removed_and_delays_no_stop() {
+    let (backend, handle) = start(7, Some(1)).await;
+    backend.lock().unwrap().listed = vec![2_999];
+    pass(18.0).await;
+    assert_eq!(backend.lock().unwrap().running, [2_999].into());
+
+    backend.lock().unwrap().listed = (0..3_000).collect();
+    pass(15.0).await;
+    let (attempts, began) = (backend.lock().unwrap().attempts.len(), Instant::now());
+    handle.stop();
+    handle.after_stop(Duration::ZERO).await;
+    assert!(began.elapsed() < Duration::from_millis(10));
+    assert!(attempts <= 1 + 18 + 15, "at most one per second: {attempts}");
+    assert_eq!(backend.lock().unwrap().attempts.len(), attempts);
+}
+
+#[test]
+fn a_rate_of_zero_is_refused() {
+    let source = TaskSource::new(async |_| Ok::<_, Infallible>([(1, ())]));
+    let error = source.with_max_start_rate(0).unwrap_err();
+    assert_eq!(error.to_string(), "max start rate is 0, must be at least 1 per second");
+}
