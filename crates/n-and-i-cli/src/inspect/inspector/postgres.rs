@@ -82,7 +82,7 @@ impl PostgresSource {
             } else {
                 read_group(&mut connection, analyzer, report).await?;
             }
-            if health.has_recovered && report.state == Some(State::Absent) {
+            if report.state == Some(State::Absent) && has_recovered(&mut connection).await? {
                 report.notes.push(RECOVERED);
             }
         }
@@ -139,6 +139,15 @@ async fn tags(connection: &mut PgConnection) -> Result<Vec<String>, Error> {
     const ACTIVE: &str = "SELECT name FROM n_and_i.groups_1
         WHERE slots > 0 AND n_and_i.clock_1() - asked < interval_millis * 6000::bigint";
     sqlx::raw_sql(ACTIVE).fetch_all(connection).await?.iter().map(|row| row.try_get(0)).collect()
+}
+
+/// Returns whether the server was promoted or recovered from a crash since it started, if it tells.
+async fn has_recovered(connection: &mut PgConnection) -> Result<bool, Error> {
+    match fetch(connection, "SELECT '' WHERE pg_last_wal_replay_lsn() IS NOT NULL").await {
+        // Hosted services may refuse the function, and the answer only adds a note.
+        Err(Error::Database(_)) => Ok(false),
+        row => Ok(row?.is_some()),
+    }
 }
 
 /// Fills in the report from the group's rows.

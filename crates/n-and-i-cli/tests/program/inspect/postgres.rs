@@ -100,6 +100,17 @@ fn a_server_that_is_a_replica_or_away_is_named_without_the_password() {
 }
 
 #[test]
+fn a_server_that_refuses_to_tell_its_replay_position_is_inspected() {
+    let database = Database::new();
+    database.execute(PostgresRegistry::SCHEMA);
+    // The catalog belongs to this database alone.
+    database.execute("ALTER FUNCTION pg_catalog.pg_last_wal_replay_lsn() RENAME TO refused");
+    let seen = report(&database.url(), &[]);
+    has_problems(&seen, &[]);
+    assert_eq!(seen["state"], "absent");
+}
+
+#[test]
 fn damage_from_a_restore_is_named() {
     let database = Database::new();
     let finds = |sql: &str, problems: &[&str]| {

@@ -9,8 +9,6 @@ use crate::inspect::finding::Finding;
 #[derive(Deserialize)]
 pub(super) struct Health {
     is_read_only: bool,
-    /// Whether the server was promoted or recovered from a crash since it started.
-    pub(super) has_recovered: bool,
     lacks_standby: bool,
     /// The processes that hold locks on the lease tables while they wait for a standby.
     stuck_commits: Vec<i32>,

@@ -7,7 +7,6 @@ WITH tables AS (
 )
 SELECT json_build_object(
     'is_read_only', current_setting('default_transaction_read_only')::boolean,
-    'has_recovered', pg_last_wal_replay_lsn() IS NOT NULL,
     -- Without pg_monitor, a standby's state is null.
     'lacks_standby', current_setting('synchronous_standby_names') <> '' AND NOT EXISTS (
         SELECT FROM pg_stat_replication WHERE coalesce(sync_state IN ('sync', 'quorum'), true)),
