@@ -112,7 +112,7 @@ impl Time {
         self.0.now()
     }
 
-    /// Returns whether both belong to one worker. Each worker wraps its runtime anew.
+    /// Returns whether both belong to one worker. Each worker puts its runtime into its own `Arc`.
     pub(crate) fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }

@@ -72,8 +72,9 @@ pub(super) struct ExecArguments {
     address: Option<String>,
     /// With --partitions, whether to announce a shutdown to the other workers; defaults to true with --address
     ///
-    /// true: keep working for a quarter of an interval, so that the others take the partitions almost at once. false:
-    /// release them at once, and reserve them for half an interval for a successor, as suits a Kubernetes stateful set.
+    /// With true, the worker keeps working for a quarter of an interval, and the others then take its partitions almost
+    /// at once. With false, it releases them immediately, and they stay reserved for a successor for half an interval.
+    /// Use false in a Kubernetes stateful set.
     #[arg(long, value_name = "BOOL", requires = "partitions")]
     announced_stop: Option<bool>,
     /// With --partitions, place partitions by load and weight, and move them away from a program that keeps crashing
