@@ -285,7 +285,8 @@ mod tests {
         let good = || Config::new("a", SECOND).unwrap();
         let partitioned = |count| good().with_partitions(count).map(|_| good());
         let weighted = |weight| good().with_partitions(1)?.with_weight(weight).map(|_| good());
-        let cases: [(Result<Config, ConfigError>, &str); 15] = [
+        let limited = |max| good().with_partitions(9)?.with_max_partitions(max).map(|_| good());
+        let cases: [(Result<Config, ConfigError>, &str); 16] = [
             (Config::new("", SECOND), "name is empty"),
             (Config::new("a{b", SECOND), "name is \"a{b\""),
             (Config::new("}", SECOND), "name is \"}\""),
@@ -297,6 +298,7 @@ mod tests {
             (good().with_gap(f64::NAN), "gap is NaN, must be"),
             (weighted(0), "weight is 0, must be from 1 to 1000"),
             (weighted(1_001), "weight is 1001, must be"),
+            (limited(0), "max partitions is 0, must be at least 1"),
             (partitioned(0), "partitions is 0, must be from 1 to 65536"),
             (partitioned(65_537), "partitions is 65537, must be"),
             (good().with_worker_name(""), "worker name is \"\", must have 1 to 100 bytes"),

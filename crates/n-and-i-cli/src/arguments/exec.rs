@@ -85,6 +85,11 @@ pub(super) struct ExecArguments {
     /// With --partitions, this worker's relative capacity, such as 2 for a double share; implies --load-balancing
     #[arg(long, value_hint = ValueHint::Other, allow_negative_numbers = true, requires = "partitions")]
     weight: Option<u32>,
+    /// With --partitions, the most partitions that this worker takes
+    ///
+    /// Partitions that nobody has room for stay unowned. Give all workers the same limit, or add --load-balancing.
+    #[arg(long, value_name = "COUNT", value_hint = ValueHint::Other, allow_negative_numbers = true, requires = "partitions")]
+    max_partitions: Option<u32>,
     #[command(flatten)]
     registry: RegistryArguments,
     /// The program and its arguments
@@ -186,6 +191,9 @@ impl ExecArguments {
         }
         if self.balances_load() {
             config = config.with_weight(self.weight.unwrap_or(1))?;
+        }
+        if let Some(max) = self.max_partitions {
+            config = config.with_max_partitions(max)?;
         }
         let at_most = self.time_to_finish.unwrap_or(config.group().time_to_finish());
         let config = config.with_time_to_finish(at_most);

@@ -1,13 +1,14 @@
 //! Decides from successive views when to send a command, and when it has taken effect. Does no I/O.
 
 use n_and_i::partitions::{Command, PartitionSet, Phase, View, ViewRequest, WorkerView};
+use n_and_i::placement::Summary;
 use n_and_i::{ServerTime, WorkerId};
 
 /// What the operator asks for.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(crate) enum Action {
     Drain,
-    /// Drains even the last worker.
+    /// Drains even the last worker, or one whose partitions the others have no room for.
     ForceDrain,
     Resume,
 }
@@ -23,6 +24,8 @@ pub(super) enum Step {
 
 const LAST: &str =
     "is the last worker in service, so draining it stops all work. Use --force to do that";
+const NO_ROOM: &str = "is needed, because the other workers' limits leave no room for all partitions. Start another \
+                       worker first, or use --force";
 const IGNORED: &str = "renews its lease but ignores the command, as workers of release 601fc46 do. Stop or upgrade it instead";
 const PENDING: &str = "has not obeyed yet";
 const GONE: &str = "has left the group or was evicted before it obeyed";
@@ -71,6 +74,12 @@ impl Progress {
         let Some(command) = worker.command.filter(is_current) else {
             if self.action == Action::Drain && is_in_service(worker) && !self.has_successor(view) {
                 return self.without_successor(view);
+            }
+            if self.action == Action::Drain
+                && !worker.partitions.is_empty()
+                && self.lacks_room(view)
+            {
+                return Step::Fail(NO_ROOM);
             }
             let (era, expected) = (view.era, view.command_stamp);
             return Step::Send(ViewRequest::Command { era, expected, worker: worker.id, drain });
@@ -128,7 +137,9 @@ impl Progress {
             Step::Done("is drained, and had no partitions".into())
         } else if unowned.is_empty() {
             Step::Done(format!("is drained, and partitions {} have moved", self.owned))
-        } else if self.action == Action::ForceDrain && !self.has_successor(view) {
+        } else if self.action == Action::ForceDrain
+            && (!self.has_successor(view) || self.lacks_room(view))
+        {
             Step::Done(waiting)
         } else {
             Step::Wait(waiting)
@@ -137,6 +148,21 @@ impl Progress {
 
     fn has_successor(&self, view: &View) -> bool {
         self.candidates(view).any(|other| !other.is_silent)
+    }
+
+    /// Returns whether the limits of the other workers would leave partitions unowned.
+    fn lacks_room(&self, view: &View) -> bool {
+        let summary = Summary::of(view);
+        let limit = |id| summary.workers.iter().find(|it| it.id == id)?.max_partitions;
+        let limits = self.candidates(view).map(|it| limit(it.id).map_or(u64::MAX, u64::from));
+        let limits: Vec<_> = limits.collect();
+        let capacity = match limits.iter().min() {
+            None => return false,
+            // Shares by count are even.
+            Some(lowest) if !summary.is_planned => lowest.saturating_mul(limits.len() as u64),
+            Some(_) => limits.into_iter().fold(0, u64::saturating_add),
+        };
+        capacity < view.terms.partitions.into()
     }
 
     /// Returns the other workers that are in service and not about to drain. Commands are stored by compare-and-set, so

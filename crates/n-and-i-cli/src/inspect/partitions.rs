@@ -2,6 +2,7 @@
 
 mod addresses;
 mod analysis;
+mod limits;
 mod summary;
 
 use std::time::Duration;
@@ -144,6 +145,8 @@ impl Leases {
     pub(super) fn ownerless(&self) -> Vec<Ownerless> {
         let free = if self.view.vacancies > 0 {
             OwnerlessReason::PlaceKept
+        } else if self.summary.without_room > 0 {
+            OwnerlessReason::NoRoom
         } else {
             OwnerlessReason::Free
         };

@@ -137,6 +137,8 @@ pub(super) enum OwnerlessReason {
     PerhapsLeased,
     /// Reserved for the successor of a worker that has left.
     PlaceKept,
+    /// The workers are at their limits.
+    NoRoom,
     Free,
 }
 
@@ -151,6 +153,7 @@ impl OwnerlessReason {
     pub(super) fn as_str(self) -> &'static str {
         match self {
             Self::Free => "free, given out when the next worker asks",
+            Self::NoRoom => "free, as workers are at their limit of partitions",
             Self::PlaceKept => "kept for a worker that starts, as one has left",
             Self::PerhapsLeased => {
                 "kept for two intervals, as a worker may have them since before the group began or the server lost its data"

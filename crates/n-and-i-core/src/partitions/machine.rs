@@ -7,6 +7,7 @@ mod expiry;
 mod holdings;
 mod inside;
 mod lease;
+mod limit;
 mod notice;
 mod outbox;
 mod output;
@@ -15,6 +16,7 @@ mod rules;
 mod silence;
 mod steering;
 
+use core::num::NonZeroU32;
 use core::time::Duration;
 
 use crate::partitions::messages::Answer;
@@ -69,6 +71,7 @@ pub struct Machine {
     worker: WorkerId,
     terms: Terms,
     durations: Durations,
+    max_partitions: Option<NonZeroU32>,
 
     phase: Phase,
     /// Set while a worker that has announced its departure still works. Its phase is `Drained`.
@@ -128,6 +131,7 @@ impl Machine {
             worker,
             terms,
             durations,
+            max_partitions: None,
             phase: if patience.is_zero() { Phase::Member } else { Phase::Standby { until } },
             notice: None,
             members: 0,

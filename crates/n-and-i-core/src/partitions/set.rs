@@ -127,7 +127,8 @@ impl PartitionSet {
             if left == 0 {
                 break;
             }
-            let last = last.min(u16::try_from(u32::from(first) + left - 1).unwrap_or(u16::MAX));
+            let last = last
+                .min(u16::try_from(u32::from(first).saturating_add(left - 1)).unwrap_or(u16::MAX));
             ranges.push((first, last));
             left -= u32::from(last) - u32::from(first) + 1;
         }

@@ -141,6 +141,8 @@ pub struct Worker {
     planned: Option<PartitionSet>,
     /// Whether the store's schema predates plans. It would grant again whatever the worker declines.
     ignores_plans: bool,
+    /// The number in the latest [`Diagnostic::NoRoom`].
+    without_room: u32,
     /// The time of the latest input.
     now: Instant,
     /// The time of the latest input before the latest lease request was polled.
@@ -156,16 +158,23 @@ impl Worker {
     /// Creates a worker and queues its first request. Choose `id` at random, and never reuse it.
     pub fn new(id: WorkerId, settings: Settings, now: Instant) -> Self {
         let Settings { terms, standby, drain_timeout, weight, .. } = settings;
+        let mut machine = Machine::new(id, terms, now, standby, drain_timeout);
+        let mut placer = Placer::new(id, terms, settings.address.clone(), weight);
+        if let Some(max) = settings.max_partitions {
+            machine = machine.with_max_partitions(max);
+            placer = placer.with_max_partitions(max);
+        }
         let mut worker = Self {
-            machine: Machine::new(id, terms, now, standby, drain_timeout),
+            machine,
             holds: Holds::new(id, terms.partitions, drain_timeout),
-            placer: Placer::new(id, terms, settings.address.clone(), weight),
+            placer,
             steering: Steering::default(),
             directory: Directory::new(id, interval(terms)),
             views: Views::default(),
             reports: Some(Reports::default()),
             planned: None,
             ignores_plans: false,
+            without_room: 0,
             now,
             asked_at: now,
             undated: None,
@@ -369,6 +378,21 @@ impl Worker {
             self.report(Diagnostic::Drain(step));
         }
         self.follow_machine();
+        self.check_room();
+    }
+
+    fn check_room(&mut self) {
+        let partitions = match self.planned {
+            _ if self.is_stopped() || self.steering.is_leaving() => 0,
+            Some(_) => self.placer.without_room(),
+            None => self.machine.beyond_limits(),
+        };
+        if partitions > 0 {
+            self.machine.end_standby(self.now);
+        }
+        if core::mem::replace(&mut self.without_room, partitions) != partitions {
+            self.report(Diagnostic::NoRoom { partitions });
+        }
     }
 
     fn follow_machine(&mut self) {

@@ -31,6 +31,8 @@ pub(super) struct Header {
     pub(super) is_taken: bool,
     /// Whether a grace period is running, so that the plan needs another look soon.
     pub(super) is_provisional: bool,
+    /// How many partitions the plan leaves unowned, because every member is at its limit.
+    pub(super) without_room: u32,
 }
 
 impl Header {
@@ -42,6 +44,7 @@ impl Header {
             version: get(text, "view").map(String::from),
             is_taken: get(text, "taken").is_some(),
             is_provisional: get(text, "provisional").is_some(),
+            without_room: get(text, "unplaced").and_then(|it| it.parse().ok()).unwrap_or(0),
         }
     }
 
@@ -51,6 +54,7 @@ impl Header {
         put(&mut text, "view", self.version.as_ref());
         put(&mut text, "taken", self.is_taken.then_some(1));
         put(&mut text, "provisional", self.is_provisional.then_some(1));
+        put(&mut text, "unplaced", Some(self.without_room).filter(|count| *count > 0));
         text
     }
 }

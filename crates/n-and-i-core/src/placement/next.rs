@@ -13,7 +13,6 @@ use super::baselines::Baselines;
 use super::census::Census;
 use super::header::{Header, Mode};
 use super::plan::Plan;
-use super::planner;
 use crate::partitions::View;
 use crate::worker_id::WorkerId;
 use draft::Draft;
@@ -43,7 +42,7 @@ pub(super) fn next_plan(view: &View) -> Option<Next> {
     let version = Some(view.version.to_string());
     let is_provisional = !plan.unannounced.is_empty();
     let mut next = Next {
-        header: Header { mode, version, is_taken: false, is_provisional },
+        header: Header { mode, version, is_provisional, ..Header::default() },
         body: None,
         parts: Vec::new(),
         moves: 0,
@@ -65,11 +64,13 @@ fn assign(census: &Census<'_>, plan: &mut Plan, next: &mut Next) {
     slowdown::detect(census, &mut plan.baselines, &mut draft);
     next.header.is_provisional |= failover::apply(census, &mut plan.incidents, &mut draft);
     slowdown::shed(census, &plan.baselines, &mut draft);
-    let outcome = planner::plan(&draft.workers, &draft.partitions);
+    let outcome = draft.solve();
     let moves = draft.moves(census, &outcome);
     let loads = (0..=u16::MAX).zip(draft.partitions.iter().map(|it| it.load));
     (plan.unit, plan.loads) = (census.unit, loads.filter(|(_, load)| load.is_known()).collect());
     plan.shares = draft.into_shares(census.members.len(), &outcome);
+    let placed: u32 = plan.shares.iter().map(|it| it.partitions.len()).sum();
+    next.header.without_room = census.view.terms.partitions - placed;
     next.parts = parts::changed(census, plan, &moves, &outcome.too_hot);
     next.moves = moves.len();
     plan.moves = moves.iter().chain(&plan.moves).take(HISTORY).copied().collect();

@@ -85,6 +85,19 @@ impl Placer {
         }
     }
 
+    /// Publishes the worker's limit, which planners respect. Give the machine the
+    /// [same limit](crate::partitions::Machine::with_max_partitions).
+    #[must_use]
+    pub fn with_max_partitions(mut self, max: NonZeroU32) -> Self {
+        self.author.max_partitions = Some(max);
+        self
+    }
+
+    /// Returns how many partitions the plan leaves unowned, because every member is at its limit.
+    pub const fn without_room(&self) -> u32 {
+        self.follower.without_room()
+    }
+
     /// Returns the partitions that the worker should own, or `None` if it shares by count.
     pub const fn planned(&self) -> Option<&PartitionSet> {
         self.follower.planned.as_ref()

@@ -105,6 +105,7 @@ impl Failing {
 pub(super) struct Report {
     /// Present if the worker follows plans.
     pub(super) weight: Option<NonZeroU32>,
+    pub(super) max_partitions: Option<NonZeroU32>,
     /// The set that the worker follows, from which the plan is rebuilt after data loss.
     pub(super) planned: Option<PartitionSet>,
     pub(super) unit: Unit,
@@ -121,6 +122,7 @@ impl Report {
     pub(super) fn decode(text: &str) -> Self {
         Self {
             weight: get(text, "weight").and_then(|weight| weight.parse().ok()),
+            max_partitions: get(text, "max").and_then(|max| max.parse().ok()),
             planned: get(text, "planned").and_then(|set| set.parse().ok()),
             unit: Unit::decode(text),
             is_time: get(text, "time").is_some(),
@@ -133,6 +135,7 @@ impl Report {
     /// Appends the fields to a note.
     pub(super) fn encode(&self, text: &mut String) {
         put(text, "weight", self.weight);
+        put(text, "max", self.max_partitions);
         put(text, "planned", self.planned.as_ref());
         self.unit.encode(text);
         put(text, "time", self.is_time.then_some(1));

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use super::census::{Census, Worker};
 use super::diagnostic::ByCount;
-use super::header::Mode;
+use super::header::{Header, Mode};
 use super::plan::Move;
 use super::planner::{self, Partition};
 use super::report::Failing;
@@ -28,6 +28,8 @@ pub struct Summary {
     pub failing: Vec<(WorkerId, Failing)>,
     /// The latest 32 moves, newest first.
     pub moves: Vec<Move>,
+    /// How many partitions stay unowned because of the members' [limits](WorkerLoad::max_partitions).
+    pub without_room: u32,
 }
 
 /// One worker in a [`Summary`].
@@ -38,6 +40,8 @@ pub struct WorkerLoad {
     pub id: WorkerId,
     /// The weight, if the worker follows plans.
     pub weight: Option<u32>,
+    /// The most partitions that the worker takes, if it has a limit.
+    pub max_partitions: Option<u32>,
     /// The load of the partitions that the worker owns.
     pub load: f64,
     /// The worker's share of the group's load, by weight. Zero unless it is a member.
@@ -84,9 +88,22 @@ impl Summary {
             workers: workers(&census, &partitions, is_planned),
             hottest: hottest(&census, &partitions),
             failing: failing.collect(),
+            without_room: without_room(&census, is_planned),
             moves: census.plan.moves,
         }
     }
+}
+
+fn without_room(census: &Census<'_>, is_planned: bool) -> u32 {
+    let beyond_limit = |member: &Worker<'_>| {
+        Some(member.view.target?.saturating_sub(member.report.max_partitions?.get()))
+    };
+    let count = if is_planned {
+        Header::decode(&census.view.plan.text).without_room
+    } else {
+        census.members.iter().filter_map(beyond_limit).sum()
+    };
+    count.min(census.view.free.len())
 }
 
 fn workers(census: &Census<'_>, partitions: &[Partition], is_planned: bool) -> Vec<WorkerLoad> {
@@ -98,6 +115,7 @@ fn workers(census: &Census<'_>, partitions: &[Partition], is_planned: bool) -> V
         WorkerLoad {
             id: worker.view.id,
             weight: worker.report.weight.map(u32::from),
+            max_partitions: worker.report.max_partitions.map(u32::from),
             load: owned.fold(0.0, |sum, it| sum + it.load.rate()),
             fair_share: if is_member { level * f64::from(worker.weight()) } else { 0.0 },
             planned: worker.part.as_ref().filter(|_| is_planned).map(|it| it.partitions.clone()),

@@ -1,6 +1,6 @@
 //! The outside observer: records who works on each task, and checks the guarantees.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -83,6 +83,7 @@ impl<'a> Job<'a> {
         ledger.jobs += 1;
         let id = ledger.jobs;
         ledger.tasks[task].running.push(RunningJob { id, owner, is_superseded: false });
+        ledger.check_limit(owner);
         Self { ledger: shared, task, id }
     }
 
@@ -183,6 +184,19 @@ impl Ledger {
         }
         self.tasks[task].running = running;
         self.tasks[task].served = self.history.now();
+    }
+
+    fn check_limit(&mut self, owner: Owner) {
+        let release = self.history.pods[owner.pod].release;
+        let Some((max, count)) = release.max_partitions().zip(release.partitions) else { return };
+        // A job that is superseded has only not been polled since its process woke up.
+        let is_own = |job: &RunningJob| job.owner == owner && !job.is_superseded;
+        let busy = (0..).zip(&self.tasks).filter(|(_, task)| task.running.iter().any(is_own));
+        let partitions: BTreeSet<i32> = busy.map(|(task, _)| task % count).collect();
+        self.count("jobs at a limit", u64::from(partitions.len() == max as usize));
+        if partitions.len() > max as usize {
+            self.fail(&format!("over its limit: {} works on {partitions:?}", self.describe(owner)));
+        }
     }
 
     fn record_turn(&mut self, task: usize, owner: Owner) {

@@ -104,6 +104,9 @@ impl Pod {
             if release.balancing == Balancing::ByLoad {
                 config = config.with_weight(self.random.pick(&[1, 1, 1, 2, 3])).unwrap();
             }
+            if let Some(max) = release.max_partitions() {
+                config = config.with_max_partitions(max).unwrap();
+            }
             if let Some(standby) = release.standby {
                 config = config.with_standby(standby);
             }

@@ -21,6 +21,7 @@ pub(super) struct Release {
     pub(super) server: usize,
     pub(super) moved_from: Option<usize>,
     pub(super) balancing: Balancing,
+    pub(super) is_limited: bool,
     pub(super) consumer: Consumer,
 }
 
@@ -45,6 +46,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
     ("new partition count", |next, _, random| next.partitions = partitions(random)),
     ("load balancing on", |next, _, _| next.balancing = Balancing::ByLoad),
     ("load balancing off", |next, _, _| next.balancing = Balancing::ByCount),
+    ("limit on or off", |next, _, _| next.is_limited = !next.is_limited),
     ("to or from 601fc46", |next, _, _| {
         next.balancing = if next.is_released() { Balancing::ByLoad } else { Balancing::Released };
     }),
@@ -74,11 +76,19 @@ impl Release {
             moved_from: None,
             balancing: random.pick(&[Balancing::ByCount, Balancing::ByLoad, Balancing::ByLoad]),
             consumer: Consumer::generate(random),
+            is_limited: random.chance(0.25),
         }
     }
 
     pub(super) fn is_released(&self) -> bool {
         self.balancing == Balancing::Released
+    }
+
+    /// Returns the workers' limit, which leaves room for all partitions only while all workers run.
+    pub(super) fn max_partitions(&self) -> Option<u32> {
+        let workers = u32::try_from(self.replicas * self.workers).expect("a group is small");
+        let partitions = self.partitions.filter(|_| self.is_limited && !self.is_released())?;
+        Some(partitions.unsigned_abs().div_ceil(workers))
     }
 
     pub(super) fn uses(&self, server: usize) -> bool {
@@ -108,6 +118,9 @@ impl fmt::Display for Release {
         match self.partitions {
             Some(count) => write!(f, "{count} partitions {:?}", self.balancing)?,
             None => f.write_str("pairs")?,
+        }
+        if let Some(max) = self.max_partitions() {
+            write!(f, ", at most {max}")?;
         }
         write!(f, ", {:?}, {:?}, server {}", self.interval, self.consumer.main_loop, self.server)?;
         self.moved_from.map_or(Ok(()), |old| write!(f, " from {old}"))

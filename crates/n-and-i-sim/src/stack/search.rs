@@ -61,6 +61,7 @@ fn generated_services_keep_the_guarantees() {
         "unsaved states",
         "calm requests",
         "settled lookups",
+        "jobs at a limit",
         "absurd loads",
         "drains",
         "refused drains",

@@ -61,3 +61,15 @@ async fn workers_do_not_fight_a_schema_that_ignores_their_plan() {
     let (counts, requests) = (fleet.counts_after(8.0).await, store.requests.load(Relaxed));
     assert!(counts == [0, 6, 6] && requests < 50, "{counts:?} after {requests} requests");
 }
+
+#[tokio::test(start_paused = true)]
+async fn full_workers_do_not_fight_a_schema_that_keeps_granting() {
+    let inner = Viewing::of(&Server::new());
+    let store = Arc::new(Store { inner, is_outdated: true.into(), requests: 0.into() });
+    let config = partitions(12).with_max_partitions(3).unwrap();
+    let fleet = Fleet::of_three(Arc::clone(&store), config).await;
+    store.requests.store(0, Relaxed);
+    let (counts, requests) = (fleet.counts_after(50.0).await, store.requests.load(Relaxed));
+    assert!(counts == [3, 3, 3] && requests < 140, "{counts:?} after {requests} requests");
+    assert_eq!(fleet.workload.take_moves(), 0);
+}

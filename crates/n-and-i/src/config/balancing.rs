@@ -12,6 +12,7 @@ use super::{Config, ConfigError, Partitions};
 pub(crate) struct Profile {
     pub(crate) address: Option<Arc<str>>,
     pub(crate) balancing: Option<Balancing>,
+    pub(crate) max_partitions: Option<NonZeroU32>,
     /// `None` leaves it to the core.
     pub(super) announces_stop: Option<bool>,
 }
@@ -47,6 +48,9 @@ impl<S> Config<S> {
             .with_drain_timeout(group.time_to_finish());
         if let Some(balancing) = profile.balancing {
             settings = settings.with_weight(balancing.weight);
+        }
+        if let Some(max) = profile.max_partitions {
+            settings = settings.with_max_partitions(max);
         }
         if let Some(announces) = profile.announces_stop {
             settings = settings.with_announced_stop(announces);
@@ -100,6 +104,28 @@ impl Config<Partitions> {
         let valid = NonZeroU32::new(weight).filter(|_| weight <= Config::MAX_WEIGHT);
         let weight = valid.ok_or(ConfigError::Weight { weight })?;
         self.profile.balancing = Some(Balancing { weight, is_explicit: true });
+        Ok(self)
+    }
+
+    /// Limits how many partitions this worker holds at once, including those that still drain. Use it if a worker
+    /// would crash under more, so that the loss of some workers does not take down the others.
+    ///
+    /// Partitions that nobody has room for stay unowned until a worker joins, and the workers log a warning. Shares by
+    /// count stay even, so give all workers the same limit, or turn on [load balancing](Config::with_load_balancing).
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// // Three workers can serve everything, so run four.
+    /// let config = n_and_i::Config::new("rooms", Duration::from_secs(5))?.with_partitions(24)?.with_max_partitions(9)?;
+    /// # Ok::<(), n_and_i::ConfigError>(())
+    /// ```
+    ///
+    /// # Errors
+    /// If the limit is zero. To give a worker nothing, [drain](crate::Handle::drain) it.
+    #[doc(alias("limit", "capacity"))]
+    pub fn with_max_partitions(mut self, max: u32) -> Result<Self, ConfigError> {
+        let valid = NonZeroU32::new(max).ok_or(ConfigError::MaxPartitions { max })?;
+        self.profile.max_partitions = Some(valid);
         Ok(self)
     }
 }

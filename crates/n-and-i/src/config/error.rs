@@ -68,6 +68,12 @@ pub enum ConfigError {
         /// The rejected weight.
         weight: u32,
     },
+    /// The worker's limit of partitions is zero.
+    #[error("max partitions is {max}, must be at least 1")]
+    MaxPartitions {
+        /// The rejected limit.
+        max: u32,
+    },
     /// The start rate of a [`TaskSource`](crate::TaskSource) is zero.
     #[error("max start rate is {per_second}, must be at least 1 per second")]
     StartRate {

@@ -115,6 +115,15 @@ impl Reporter<'_> {
         }
     }
 
+    pub(crate) fn no_room(self, partitions: u32, max: Option<u32>) {
+        let group = self.0.name();
+        if partitions > 0 {
+            tracing::warn!(target: TARGET, group, partitions, max, "no room for partitions");
+        } else {
+            tracing::info!(target: TARGET, group, max, "no longer short of room");
+        }
+    }
+
     pub(crate) fn drain(self, step: &str) {
         tracing::info!(target: TARGET, group = self.0.name(), worker = self.0.worker_name(), step, "worker drain");
     }

@@ -36,6 +36,7 @@ const REFUSED: &str = "n_and_i_refused_total";
 const WORKERS: &str = "n_and_i_workers";
 const OWNING: &str = "n_and_i_owning";
 const OWNED: &str = "n_and_i_owned_ratio";
+const WITHOUT_ROOM: &str = "n_and_i_partitions_without_room";
 const INDEX: &str = "n_and_i_index";
 const GROUP_SIZE: &str = "n_and_i_group_size";
 const INTERVAL: &str = "n_and_i_interval_seconds";
@@ -77,6 +78,7 @@ fn describe() {
     describe_gauge!(WORKERS, Unit::Count, "Workers of this process that run.");
     describe_gauge!(OWNING, Unit::Count, "Workers of this process that own something.");
     describe_gauge!(OWNED, "Part of the group's tasks that workers of this process own, 0 to 1.");
+    describe_gauge!(WITHOUT_ROOM, Unit::Count, "Partitions that stay unowned because of limits.");
     describe_gauge!(INDEX, "Index that a worker of this process owns, NaN if none does.");
     describe_gauge!(
         GROUP_SIZE,
@@ -353,4 +355,9 @@ pub(crate) fn work_failed(config: &Group) {
 /// Counts a partition whose state was dropped without a final save.
 pub(crate) fn state_not_saved(config: &Group) {
     counter!(target: TARGET, NOT_SAVED, "group" => config.name().to_owned()).increment(1);
+}
+
+/// Records how many partitions of the whole group stay unowned because of limits.
+pub(crate) fn without_room(config: &Group, partitions: u32) {
+    gauge!(target: TARGET, WITHOUT_ROOM, "group" => config.name().to_owned()).set(partitions);
 }

@@ -55,3 +55,19 @@ fn a_worker_that_has_slowed_down_is_counted_until_it_recovers() {
         );
     }
 }
+
+#[test]
+fn the_partitions_that_nobody_has_room_for_show_until_the_worker_ends() {
+    let (numbers, time) = (Numbers::new(), Time::default());
+    let clock = time.clone();
+    let registry = MemoryRegistry::with_clock(move || clock.server());
+    let config = partitioned().with_max_partitions(1).unwrap();
+    let total = f64::from(config.group().partitions().unwrap());
+    let (_peers, driver) = discover(registry, time.clone(), config);
+    let mut driver = Driver::of(&time, driver);
+    let read = || numbers.gauges("n_and_i_partitions_without_room").into_values().sum::<f64>();
+    numbers.during(|| driver.run(Duration::from_secs(60)));
+    assert_eq!([read()], [total - 1.0]);
+    numbers.during(|| drop(driver));
+    assert_eq!([read()], [0.0]);
+}

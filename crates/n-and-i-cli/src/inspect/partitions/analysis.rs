@@ -45,6 +45,7 @@ impl Analyzer {
         (report.placement, report.failing) = (leases.placement(), leases.failing());
         report.findings.extend(placement::findings(&report.failing));
         report.findings.extend(leases.address_findings());
+        report.findings.extend(leases.room_finding());
         report.workers = leases.members();
         let slow =
             report.workers.iter().filter(|it| it.share.as_ref().is_some_and(|it| it.is_slow));

@@ -53,7 +53,7 @@ impl Leases {
         self.load_of(id)?.planned.as_ref()
     }
 
-    fn load_of(&self, id: WorkerId) -> Option<&WorkerLoad> {
+    pub(super) fn load_of(&self, id: WorkerId) -> Option<&WorkerLoad> {
         self.summary.workers.iter().find(|worker| worker.id == id)
     }
 

@@ -1,6 +1,7 @@
 //! Loads, weights and failing work: real programs under `exec`, observed by `inspect`.
 
 mod harm;
+mod limits;
 
 use n_and_i_test_support::{RedisServer, eventually};
 use serde_json::Value;
@@ -42,6 +43,10 @@ fn wait_until(url: &str, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
 
 fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
+}
+
+fn owned(report: &Value) -> Vec<usize> {
+    list(&report["workers"]).iter().map(|worker| list(&worker["partitions"]).len()).collect()
 }
 
 fn is_healthy(report: &Value, workers: usize) -> bool {

@@ -26,6 +26,8 @@ pub(super) struct Exchange {
     sent_intent: Says,
     sent_revision: u64,
     sent_released: PartitionSet,
+    /// Whether the request named the partitions to grant.
+    sent_plan: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -55,6 +57,7 @@ impl Exchange {
             sent_intent: Says::Stays,
             sent_revision: 0,
             sent_released: PartitionSet::new(),
+            sent_plan: false,
         }
     }
 
@@ -72,6 +75,10 @@ impl Exchange {
 
     pub(super) const fn sent_revision(&self) -> u64 {
         self.sent_revision
+    }
+
+    pub(super) const fn sent_plan(&self) -> bool {
+        self.sent_plan
     }
 
     /// Returns the value of [`Request::elapsed`].
@@ -130,6 +137,7 @@ impl Exchange {
         self.sent_intent = request.says;
         self.sent_revision = request.revision;
         self.sent_released = request.returns.clone();
+        self.sent_plan = request.planned.is_some();
     }
 
     /// Takes the partitions that the request released, so that each release is acknowledged only once.

@@ -55,6 +55,12 @@ impl Holdings {
         !self.active.is_empty() || !self.draining.is_empty()
     }
 
+    /// Returns how many partitions the consumer is working on, or soon will be.
+    pub(super) fn count(&self) -> u32 {
+        let unconfirmed = self.unconfirmed.iter().map(|(_, grant)| grant.len());
+        self.active.len() + self.draining.len() + unconfirmed.sum::<u32>()
+    }
+
     pub(super) fn has_unconfirmed(&self) -> bool {
         !self.unconfirmed.is_empty()
     }
@@ -103,6 +109,18 @@ impl Holdings {
         self.released = self.released.union(&unused.difference(planned));
     }
 
+    /// Like `decline`, but leaves as many new partitions for `accept` as fit within `max`, preferring the previous ones.
+    /// Returns whether it has declined any.
+    pub(super) fn decline_excess(&mut self, granted: &Granted, max: u32, total: u32) -> bool {
+        let usable = self.reconcile(&granted.partitions);
+        let new = self.missing(&usable);
+        let excess = (usable.len() + self.draining.len()).saturating_sub(max).min(new.len());
+        let unfamiliar = pick(&new.difference(&self.previous), excess, total);
+        let others = pick(&new.difference(&unfamiliar), excess - unfamiliar.len(), total);
+        self.released = self.released.union(&unfamiliar).union(&others);
+        excess > 0
+    }
+
     /// Drops the draining and released partitions that are no longer assigned. Returns the rest of the assignment.
     fn reconcile(&mut self, assigned: &PartitionSet) -> PartitionSet {
         self.draining = self.draining.intersection(assigned);
@@ -120,16 +138,10 @@ impl Holdings {
         }
     }
 
-    /// Drains active partitions, so that `total` are draining or released. Picks evenly spaced ones, or the highest if the
-    /// group has very many partitions.
+    /// Drains active partitions, so that `total` are draining or released.
     pub(super) fn revoke(&mut self, now: Instant, total: u32, partition_count: u32) {
         let missing = total.saturating_sub(self.draining.len() + self.released.len());
-        let revoked = if partition_count > MAX_SPREAD_PARTITIONS {
-            self.active.highest(missing)
-        } else {
-            spread::pick(&self.active, missing, &self.active)
-        };
-        self.drain(now, &revoked);
+        self.drain(now, &pick(&self.active, missing, partition_count));
     }
 
     /// Drains all active partitions, and releases the unconfirmed ones, which the consumer never saw.
@@ -196,5 +208,14 @@ impl Holdings {
         } else if self.active.is_empty() {
             request.had = self.previous.clone();
         }
+    }
+}
+
+/// Returns `count` partitions to give up: evenly spaced ones, or the highest if the group has very many partitions.
+fn pick(candidates: &PartitionSet, count: u32, partition_count: u32) -> PartitionSet {
+    if partition_count > MAX_SPREAD_PARTITIONS {
+        candidates.highest(count)
+    } else {
+        spread::pick(candidates, count, candidates)
     }
 }

@@ -91,7 +91,7 @@ impl Machine {
             request.silent = None;
         }
         if self.phase.takes_partitions() {
-            request.planned = self.plan.wanted().map(|planned| self.holdings.missing(planned));
+            request.planned = self.wanted();
         }
         request
     }
@@ -109,10 +109,9 @@ impl Machine {
     // ---- answers ----
 
     pub(super) fn apply_renewal(&mut self, now: Instant, renewed: &Renewed) {
+        let was_refusing = self.plan.wanted().is_none() && self.refuses_share();
         self.record_renewal(now, renewed);
-        if let Some(granted) = &renewed.has {
-            self.apply_assignment(now, granted);
-        }
+        let has_declined = renewed.has.as_ref().is_some_and(|it| self.apply_assignment(now, it));
         let has_joined = self.exchange.sent_intent() == Says::Stays && !renewed.waits;
         if has_joined && matches!(self.phase, Phase::Standby { .. }) {
             self.phase = Phase::Member;
@@ -133,12 +132,20 @@ impl Machine {
         self.lease.open(now, &self.durations);
         // A claim makes even a drained worker a member.
         let must_leave = self.is_drained() && self.exchange.sent_intent() != Says::Leaves;
-        if self.holdings.has_pending_release() || self.exchange.is_outdated() || must_leave {
+        // A registry without plans grants a full worker the same partitions again, which must not become a busy loop.
+        let is_futile = has_declined && self.exchange.sent_plan();
+        let must_release = self.holdings.has_pending_release() && !is_futile;
+        // The answer to a full worker does not tell what it must give to a new member.
+        let may_have_surplus = was_refusing && self.beyond_limits() == 0;
+        if must_release || must_leave || may_have_surplus || self.exchange.is_outdated() {
             self.queue_request(now);
         } else {
             let silence = self.fall_silent(renewed);
             let delay = silence.unwrap_or_else(|| self.next_request_delay(now, renewed));
             self.exchange.schedule(now.saturating_add(delay));
+        }
+        if self.plan.wanted().is_none() && self.beyond_limits() > 0 {
+            self.end_standby(now);
         }
     }
 
@@ -166,19 +173,25 @@ impl Machine {
         }
     }
 
-    fn apply_assignment(&mut self, now: Instant, granted: &Granted) {
+    /// Returns whether the worker has declined partitions for lack of room.
+    fn apply_assignment(&mut self, now: Instant, granted: &Granted) -> bool {
         if matches!(self.phase, Phase::Standby { .. }) && !granted.partitions.is_empty() {
             self.phase = Phase::Member;
             self.outbox.report(Diagnostic::TookOver);
         }
         // The answer to a request from before a resume carries no fresh fencing token.
         if !self.phase.takes_partitions() || self.exchange.sent_intent() == Says::Leaves {
-            return self.holdings.decline(granted);
+            self.holdings.decline(granted);
+            return false;
         }
         if let Some(planned) = self.plan.enforced() {
             self.holdings.decline_unplanned(granted, planned);
         }
+        let has_declined = self.max_partitions.is_some_and(|max| {
+            self.holdings.decline_excess(granted, max.get(), self.terms.partitions)
+        });
         self.holdings.accept(now, granted, self.era.detects_data_loss());
+        has_declined
     }
 
     /// Activates confirmed grants, and revokes the partitions outside the plan, or else the surplus by count.

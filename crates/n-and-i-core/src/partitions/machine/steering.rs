@@ -114,7 +114,7 @@ impl Machine {
     }
 
     /// Sends a request now, or after the answer to the one in flight. Abandoning that one could starve renewals.
-    fn announce_change(&mut self, now: Instant) {
+    pub(super) fn announce_change(&mut self, now: Instant) {
         if self.exchange.is_in_flight() {
             self.exchange.mark_outdated();
         } else {

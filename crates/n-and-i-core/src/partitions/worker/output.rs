@@ -64,6 +64,12 @@ pub enum Diagnostic {
         /// The number of consecutive failures, including this one.
         attempt: u32,
     },
+    /// The number of partitions that stay unowned because of [limits](super::Settings::with_max_partitions) has changed.
+    NoRoom {
+        /// The number in the whole group; 0 once there is room again, or the worker is no longer a member. By count, the
+        /// worker assumes that all members have its own limit.
+        partitions: u32,
+    },
     /// Several members have published one address, so requests reach the wrong worker. Only a worker that looks owners
     /// up notices this. It reports its own address, once.
     AddressShared {

@@ -16,6 +16,7 @@ pub struct Settings {
     pub(super) drain_timeout: Duration,
     pub(super) address: Option<String>,
     pub(super) weight: Option<NonZeroU32>,
+    pub(super) max_partitions: Option<NonZeroU32>,
     announces_stop: Option<bool>,
 }
 
@@ -28,6 +29,7 @@ impl Settings {
             drain_timeout: Duration::from_secs(20),
             address: None,
             weight: None,
+            max_partitions: None,
             announces_stop: None,
         }
     }
@@ -56,6 +58,13 @@ impl Settings {
     #[must_use]
     pub fn with_weight(self, weight: NonZeroU32) -> Self {
         Self { weight: Some(weight), ..self }
+    }
+
+    /// Limits how many partitions the worker holds at once. Those that nobody has room for stay unowned, which it
+    /// [reports](super::Diagnostic::NoRoom).
+    #[must_use]
+    pub fn with_max_partitions(self, max: NonZeroU32) -> Self {
+        Self { max_partitions: Some(max), ..self }
     }
 
     /// Sets whether a graceful shutdown is [announced](crate::partitions::Machine::handle_announced_leave). The default

@@ -1,5 +1,6 @@
 //! Translates between a group and the numeric planner, which knows workers only by index.
 
+mod limits;
 mod relocation;
 
 use alloc::collections::BTreeMap;
@@ -18,6 +19,8 @@ use crate::worker_id::WorkerId;
 pub(super) struct Draft {
     ids: Vec<WorkerId>,
     pub(super) workers: Vec<Worker>,
+    /// The most partitions that each worker can have.
+    limits: Vec<usize>,
     pub(super) partitions: Vec<Partition>,
     /// Each partition's owner before this plan.
     previous: Vec<Option<WorkerId>>,
@@ -36,6 +39,7 @@ impl Draft {
         let mut draft = Self {
             ids: Vec::new(),
             workers: Vec::new(),
+            limits: Vec::new(),
             has_newcomer: false,
             costs: planner::fractions(&partitions),
             partitions,
@@ -52,6 +56,7 @@ impl Draft {
         }
         let departed = draft.add_members(census, &shares);
         draft.add_vacancies(census.view.vacancies as usize, &departed);
+        draft.apply_limits(census);
         draft
     }
 
@@ -117,10 +122,10 @@ impl Draft {
         for (partition, cause) in &self.relocated {
             causes[usize::from(*partition)] = *cause;
         }
-        let all = (0..=u16::MAX).zip(&outcome.owners).map(|(partition, owner)| {
+        let all = (0..=u16::MAX).zip(&outcome.owners).filter_map(|(partition, owner)| {
             let index = usize::from(partition);
-            let (from, to) = (self.previous[index], self.ids[*owner]);
-            Move { partition, from, to, cause: causes[index], at: census.view.at }
+            let (from, to) = (self.previous[index], *self.ids.get(*owner)?);
+            Some(Move { partition, from, to, cause: causes[index], at: census.view.at })
         });
         all.filter(|it| it.from != Some(it.to)).collect()
     }
@@ -128,7 +133,11 @@ impl Draft {
     /// Returns the shares, vacancies first, so that departures stay in order.
     pub(super) fn into_shares(self, members: usize, outcome: &Outcome) -> Vec<Share> {
         let mut sets = vec![Vec::new(); self.ids.len()];
-        (0..=u16::MAX).zip(&outcome.owners).for_each(|(it, owner)| sets[*owner].push(it));
+        for (partition, owner) in (0..=u16::MAX).zip(&outcome.owners) {
+            if let Some(set) = sets.get_mut(*owner) {
+                set.push(partition);
+            }
+        }
         let shares = sets.into_iter().enumerate().map(|(index, set)| Share {
             worker: self.ids[index],
             weight: self.workers[index].weight,

@@ -22,6 +22,7 @@ pub(super) enum Urgency {
 pub(super) struct Author {
     address: Option<String>,
     weight: Option<NonZeroU32>,
+    pub(super) max_partitions: Option<NonZeroU32>,
     failing: Vec<Failing>,
     /// The number of the latest note that was sent.
     number: u64,
@@ -36,6 +37,7 @@ impl Author {
         Self {
             address,
             weight,
+            max_partitions: None,
             failing: Vec::new(),
             number: 0,
             settled: 0,
@@ -55,8 +57,8 @@ impl Author {
     /// Publishes again if the registry has lost the note. A renewal may have overtaken the latest note, but not one
     /// that was acknowledged before the previous renewal.
     pub(super) fn handle_renewal(&mut self, stored: u64, is_publishing: bool) {
-        let has_content =
-            self.address.is_some() || self.weight.is_some() || !self.failing.is_empty();
+        let has_settings = self.address.is_some() || self.weight.or(self.max_partitions).is_some();
+        let has_content = has_settings || !self.failing.is_empty();
         let may_overtake_first = self.settled == 0 && self.acknowledged > 0;
         let is_missing = stored == 0 && has_content && !may_overtake_first;
         let is_wrong = stored > 0 && !(self.settled..=self.number).contains(&stored);
@@ -96,7 +98,9 @@ impl Author {
     /// Returns the next note.
     pub(super) fn compose(&self, report: Report) -> Option<partitions::Note> {
         let mut text = Note { address: self.address.clone() }.encode();
-        Report { weight: self.weight, failing: self.failing.clone(), ..report }.encode(&mut text);
+        let Self { weight, max_partitions, .. } = *self;
+        Report { weight, max_partitions, failing: self.failing.clone(), ..report }
+            .encode(&mut text);
         partitions::Note::new(self.number.saturating_add(1), text).ok()
     }
 

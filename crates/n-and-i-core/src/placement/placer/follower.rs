@@ -74,6 +74,10 @@ impl Follower {
         self.planned.clone().filter(|_| self.mode == Some(Mode::Planned))
     }
 
+    pub(super) const fn without_room(&self) -> u32 {
+        self.header.without_room
+    }
+
     pub(super) fn must_read_part(&self) -> bool {
         self.header.mode == Some(Mode::Planned) && self.stored_part != self.read_part
     }
@@ -123,7 +127,8 @@ impl Follower {
         if now.saturating_duration_since(self.seen_at) < self.pause(renewed, is_stale) {
             return None;
         }
-        let taken = Header { mode: self.header.mode, is_taken: true, ..Header::default() };
+        let Header { mode, without_room, .. } = self.header;
+        let taken = Header { mode, without_room, is_taken: true, ..Header::default() };
         Proposal::new(self.stamp, taken.encode(), None, [].into()).ok()
     }
 

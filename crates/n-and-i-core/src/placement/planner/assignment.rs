@@ -24,24 +24,41 @@ pub(super) struct Bin {
     /// The reciprocal of its weight.
     pub(super) per_cost: f64,
     pub(super) is_closed: bool,
+    /// How many partitions it has, and may have.
+    count: usize,
+    limit: usize,
     /// Its partitions that are neither pinned nor negligible, lightest first.
     pub(super) movable: Vec<usize>,
 }
 
+impl Bin {
+    /// Returns how many more partitions it can take.
+    pub(super) const fn room(&self) -> usize {
+        self.limit.saturating_sub(self.count)
+    }
+}
+
 impl<'a> Assignment<'a> {
     /// Keeps the current owners where allowed, and places the other partitions. There must be a worker.
-    pub(super) fn new(workers: &[Worker], partitions: &'a [Partition], demand: &'a Demand) -> Self {
+    pub(super) fn new(
+        workers: &[Worker],
+        limits: &[usize],
+        partitions: &'a [Partition],
+        demand: &'a Demand,
+    ) -> Self {
         let costs = &demand.costs;
-        let empty = |worker: &Worker| Bin {
+        let empty = |(index, worker): (usize, &Worker)| Bin {
             busy: 0.0,
             per_cost: 1.0 / worker.capacity(),
             is_closed: worker.is_closed,
+            count: 0,
+            limit: limits.get(index).copied().unwrap_or(usize::MAX),
             movable: Vec::new(),
         };
         let mut this = Self {
             partitions,
             costs,
-            bins: workers.iter().map(empty).collect(),
+            bins: workers.iter().enumerate().map(empty).collect(),
             ranking: (0..workers.len()).collect(),
             owners: vec![0; partitions.len()],
             reasons: vec![None; partitions.len()],
@@ -81,6 +98,8 @@ impl<'a> Assignment<'a> {
         let (old, new) = (position(&self.bins[from]), position(&self.bins[to]));
         self.bins[from].movable.remove(old);
         self.bins[to].movable.insert(new, partition);
+        self.bins[from].count -= 1;
+        self.bins[to].count += 1;
         self.add_and_rank(from, -costs[partition]);
         self.add_and_rank(to, costs[partition]);
         self.owners[partition] = to;
@@ -103,6 +122,7 @@ impl<'a> Assignment<'a> {
 
     fn assign(&mut self, partition: usize, worker: usize) {
         self.owners[partition] = worker;
+        self.bins[worker].count += 1;
         self.bins[worker].busy += self.costs[partition] * self.bins[worker].per_cost;
     }
 
@@ -121,7 +141,7 @@ impl<'a> Assignment<'a> {
         for (worker, (bin, &is_avoided)) in self.bins.iter().zip(&*is_avoided).enumerate() {
             let tier = 2 * usize::from(is_avoided) + usize::from(bin.is_closed);
             let busy = bin.busy + cost * bin.per_cost;
-            if busy < least[tier] {
+            if busy < least[tier] && bin.room() > 0 {
                 (least[tier], best[tier]) = (busy, Some(worker));
             }
         }

@@ -30,6 +30,9 @@ pub(super) struct Pair<'a> {
 impl Pair<'_> {
     /// Returns the best move of one partition.
     pub(super) fn single(&self, work: &mut usize) -> Option<Transfer> {
+        if self.receiver().room() == 0 {
+            return None;
+        }
         let (costs, movable) = (self.assignment.costs, &self.donor().movable);
         self.gain(costs[*movable.first()?])?;
         let ideal = self.ideal();
@@ -68,9 +71,11 @@ impl Pair<'_> {
             return None;
         }
         *work += 4 + self.receiver().movable.len();
+        let is_overfull = |returned: &[usize]| returned.is_empty() && self.receiver().room() == 0;
         // Stop near the ideal, because further partitions would add moves but little gain.
         for &other in self.receiver().movable.iter().rev() {
-            if net > 1.25 * ideal
+            if (net > 1.25 * ideal || is_overfull(&returned))
+                && returned.len() <= self.donor().room()
                 && net - costs[other] >= 0.5 * ideal
                 && self.allows(other, self.from, work)
             {
@@ -78,7 +83,8 @@ impl Pair<'_> {
                 returned.push(other);
             }
         }
-        Some(Transfer { partition, to: self.to, returned, gain: self.gain(net)? / moves })
+        let gain = self.gain(net).filter(|_| !is_overfull(&returned))? / moves;
+        Some(Transfer { partition, to: self.to, returned, gain })
     }
 
     /// Returns the cost whose transfer would make both workers equally busy.

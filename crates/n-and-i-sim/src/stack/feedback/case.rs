@@ -24,6 +24,8 @@ pub(super) struct Case {
     pub(super) bottleneck: Bottleneck,
     /// All work fails on a worker that owns more partitions.
     pub(super) limit: usize,
+    /// Whether the workers are configured with that limit.
+    pub(super) knows_limit: bool,
     /// Whether a partition costs three times as much for its first five minutes on a worker.
     pub(super) has_cold_caches: bool,
     /// The speed of the first worker, from its start.
@@ -136,6 +138,7 @@ impl Case {
             unit: Unit::ItemsDone,
             bottleneck: Bottleneck::Latency,
             limit: usize::MAX,
+            knows_limit: false,
             has_cold_caches: false,
             first_speed: 1.0,
             fails_after: 0,

@@ -42,6 +42,7 @@ pub(super) fn generate(seed: u64) -> Case {
             event => case.events.push((time, event)),
         }
     }
+    case.knows_limit = case.limit < usize::MAX && random.chance(0.5);
     case.events.sort_by_key(|(time, _)| *time);
     case
 }

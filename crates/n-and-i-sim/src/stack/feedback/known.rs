@@ -45,6 +45,18 @@ fn added_workers_relieve_overloaded_ones() {
 }
 
 #[test]
+fn workers_that_know_their_limit_keep_serving_what_they_have_room_for() {
+    let case = Case { limit: 9, knows_limit: true, noise: 0.5, ..Case::new(4, 24) };
+    let case = case.then(0, Event::Crash(Victim::Busiest)).then(5, Event::Crash(Victim::Busiest));
+    let comparison = expect(case.then(30 * MINUTE, Event::Add(2)), 86.0);
+    for run in [&comparison.by_count, &comparison.by_load] {
+        assert!(run.0.iter().all(|second| second.most_owned <= 9));
+        assert!(run.served(START + MINUTE, START + 30 * MINUTE) > 70.0);
+        assert!(run.served(START + 31 * MINUTE, START + HOUR) > 99.9);
+    }
+}
+
+#[test]
 fn a_broken_worker_does_not_overload_the_others() {
     let case = Case { limit: 100, length: 3 * HOUR, ..Case::new(3, 251) };
     expect(case.then(0, broken(Victim::Busiest, HOUR)), 66.0);

@@ -44,7 +44,10 @@ impl Operator {
     pub(super) fn new(case: &Case, site: SharedSite, by_load: bool) -> Self {
         let interval = Duration::from_millis(case.interval_millis);
         let config = Config::new("service", interval).unwrap();
-        let config = config.with_partitions(case.partitions.into()).unwrap();
+        let mut config = config.with_partitions(case.partitions.into()).unwrap();
+        if case.knows_limit {
+            config = config.with_max_partitions(case.limit.try_into().unwrap()).unwrap();
+        }
         Self {
             config: if by_load { config.with_load_balancing() } else { config },
             site,

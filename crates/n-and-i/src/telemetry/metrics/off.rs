@@ -38,6 +38,7 @@ impl Meter {
 pub(crate) fn work_dropped(_: &Group) {}
 pub(crate) fn work_failed(_: &Group) {}
 pub(crate) fn state_not_saved(_: &Group) {}
+pub(crate) fn without_room(_: &Group, _: u32) {}
 
 pub(crate) struct PlacementMeter;
 

@@ -8,12 +8,8 @@ use n_and_i_test_support::{RedisServer, eventually};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{CRASH, exec, is_healthy, list, look, wait_until};
+use super::{CRASH, exec, is_healthy, list, look, owned, wait_until};
 use crate::database::Database;
-
-fn owned(report: &Value) -> Vec<usize> {
-    list(&report["workers"]).iter().map(|worker| list(&worker["partitions"]).len()).collect()
-}
 
 #[test]
 fn a_singleton_returns_from_a_broken_replica() {

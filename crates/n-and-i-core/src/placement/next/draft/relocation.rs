@@ -62,15 +62,18 @@ impl Draft {
     }
 
     /// Returns a new owner for each partition: the least busy of the `targets`, and an open one if there is any.
+    /// Leaves out the partitions that no target has room for.
     pub(crate) fn distribute(&self, partitions: &[u16], targets: &[usize]) -> Vec<(u16, usize)> {
-        let mut carried = self.carried();
+        let (mut carried, mut rooms) = (self.carried(), self.rooms());
         let moves = partitions.iter().filter_map(|&partition| {
             let cost = self.cost(partition);
-            let target = targets.iter().copied().min_by_key(|&index| {
-                let worker = self.workers[index];
-                (worker.is_closed, ((carried[index] + cost) / worker.capacity()).to_bits())
-            })?;
+            let target =
+                targets.iter().copied().filter(|&index| rooms[index] > 0).min_by_key(|&index| {
+                    let worker = self.workers[index];
+                    (worker.is_closed, ((carried[index] + cost) / worker.capacity()).to_bits())
+                })?;
             carried[target] += cost;
+            rooms[target] -= 1;
             Some((partition, target))
         });
         moves.collect()

@@ -75,7 +75,8 @@ impl Failover<'_> {
             if !health.needs_help() || self.incidents.trials.contains_key(&health.id) {
                 continue;
             }
-            let targets = self.evidence.healthier_than(member);
+            let (mut targets, rooms) = (self.evidence.healthier_than(member), self.draft.rooms());
+            targets.retain(|&target| rooms[target] > 0);
             if targets.is_empty() {
                 self.postpone(member, AFTER_OUTAGE);
                 continue;

@@ -56,6 +56,7 @@ impl Failover<'_> {
             if !probation.has_passed {
                 moves.truncate(1);
             }
+            moves.truncate(self.draft.rooms()[member]);
             if moves.is_empty() {
                 self.end_probation(member);
             } else {

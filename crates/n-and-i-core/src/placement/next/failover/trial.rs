@@ -56,7 +56,9 @@ impl Failover<'_> {
                 return true;
             }
             if let Some(&home) = self.evidence.indices.get(home) {
-                self.draft.relocate(partition, home, Cause::Failure);
+                if self.draft.rooms()[home] > 0 {
+                    self.draft.relocate(partition, home, Cause::Failure);
+                }
                 self.excuse(owner, partition);
             }
             failed.push(partition);

@@ -8,7 +8,7 @@ use super::io::ViewError;
 use crate::config::Profile;
 use crate::reports::Sampler;
 use crate::telemetry::events::Reporter;
-use crate::telemetry::metrics::PlacementMeter;
+use crate::telemetry::metrics::{self, PlacementMeter};
 use crate::worker::hub::Hub;
 
 pub(super) struct Reports<'a> {
@@ -16,6 +16,8 @@ pub(super) struct Reports<'a> {
     profile: Profile,
     sampler: Sampler,
     meter: Option<PlacementMeter>,
+    /// Whether the group lacks room for some partitions.
+    lacks_room: bool,
 }
 
 impl<'a> Reports<'a> {
@@ -26,7 +28,10 @@ impl<'a> Reports<'a> {
             Reporter(&hub.group).address_is_wildcard(address);
         }
         let meter = profile.balancing.map(|_| PlacementMeter::new(&hub.group));
-        Self { hub, profile, sampler: Sampler::default(), meter }
+        if profile.max_partitions.is_some() {
+            metrics::without_room(&hub.group, 0);
+        }
+        Self { hub, profile, sampler: Sampler::default(), meter, lacks_room: false }
     }
 
     /// Passes the recorded loads and failures to the core, if a sample is due.
@@ -49,7 +54,7 @@ impl<'a> Reports<'a> {
         }
     }
 
-    pub(super) fn log(&self, diagnostic: &Diagnostic, error: &mut ViewError) {
+    pub(super) fn log(&mut self, diagnostic: &Diagnostic, error: &mut ViewError) {
         let reporter = Reporter(&self.hub.group);
         match *diagnostic {
             Diagnostic::Placement(ref diagnostic) => self.log_placement(diagnostic),
@@ -57,6 +62,11 @@ impl<'a> Reports<'a> {
             Diagnostic::Drain(DrainStep::Completed) => reporter.drain("completed"),
             Diagnostic::Drain(DrainStep::Resumed) => reporter.drain("resumed"),
             Diagnostic::Drain(DrainStep::Cancelled) => reporter.drain_cancelled(),
+            Diagnostic::NoRoom { partitions } => {
+                self.lacks_room = partitions > 0;
+                metrics::without_room(&self.hub.group, partitions);
+                reporter.no_room(partitions, self.profile.max_partitions.map(u32::from));
+            }
             Diagnostic::ViewFailed { number, purpose, attempt } if attempt.is_power_of_two() => {
                 if purpose == Purpose::Address {
                     reporter.address_not_published(&error.take(number), attempt);
@@ -79,6 +89,14 @@ impl<'a> Reports<'a> {
             || !matches!(diagnostic, placement::Diagnostic::SharesByCount(_))
         {
             Reporter(&self.hub.group).placement(diagnostic);
+        }
+    }
+}
+
+impl Drop for Reports<'_> {
+    fn drop(&mut self) {
+        if self.lacks_room {
+            metrics::without_room(&self.hub.group, 0);
         }
     }
 }

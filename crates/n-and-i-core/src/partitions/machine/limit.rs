@@ -1,0 +1,51 @@
+//! The most partitions that a worker holds at once (rule 15).
+
+use core::num::NonZeroU32;
+
+use super::{Machine, Phase};
+use crate::partitions::set::PartitionSet;
+use crate::time::Instant;
+
+impl Machine {
+    /// Limits how many partitions the worker holds at once, including those that still drain. The rest of its share
+    /// stays unowned, because sharing by count gives no other worker more for it.
+    #[must_use]
+    pub fn with_max_partitions(self, max: NonZeroU32) -> Self {
+        Self { max_partitions: Some(max), ..self }
+    }
+
+    /// Returns how many more partitions the worker can take.
+    pub(super) fn room(&self) -> u32 {
+        self.max_partitions.map_or(u32::MAX, |max| max.get().saturating_sub(self.holdings.count()))
+    }
+
+    /// Returns how many partitions would stay unowned by count if all members had this worker's limit.
+    pub(in crate::partitions) fn beyond_limits(&self) -> u32 {
+        let is_in_group = self.phase.takes_partitions() && self.members > 0;
+        let capacity = self.max_partitions.map(|max| max.get().saturating_mul(self.members));
+        capacity.filter(|_| is_in_group).map_or(0, |it| self.terms.partitions.saturating_sub(it))
+    }
+
+    /// Makes a standby join at once, because the members have no room for some partitions.
+    pub(in crate::partitions) fn end_standby(&mut self, now: Instant) {
+        if matches!(self.phase, Phase::Standby { .. }) {
+            self.phase = Phase::Member;
+            self.announce_change(now);
+        }
+    }
+
+    /// Returns the value of [`Request::planned`](crate::partitions::Request::planned).
+    ///
+    /// The registry knows nothing of limits. So a full worker that shares by count asks for an empty set, or the
+    /// registry would keep granting what the worker has just declined.
+    pub(super) fn wanted(&self) -> Option<PartitionSet> {
+        match self.plan.wanted() {
+            Some(planned) => Some(self.holdings.missing(planned).lowest(self.room())),
+            None => self.refuses_share().then(PartitionSet::new),
+        }
+    }
+
+    pub(super) fn refuses_share(&self) -> bool {
+        self.beyond_limits() > 0 && self.room() == 0
+    }
+}

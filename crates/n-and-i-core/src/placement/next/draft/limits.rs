@@ -1,0 +1,63 @@
+//! Keeps each worker within its limit of partitions, and chooses the partitions that nobody has room for.
+
+use alloc::vec::Vec;
+
+use super::Draft;
+use crate::placement::census::Census;
+use crate::placement::planner::{self, Outcome, Worker};
+
+impl Draft {
+    /// Reads the members' limits, and takes from each member the partitions beyond its limit.
+    pub(super) fn apply_limits(&mut self, census: &Census<'_>) {
+        let limit = |it: &crate::placement::census::Worker<'_>| {
+            it.report.max_partitions.map_or(usize::MAX, |max| max.get() as usize)
+        };
+        // A vacancy and a member without a note will probably be like the other workers.
+        let announced = census.workers().filter(|it| it.report.weight.is_some());
+        let assumed = announced.map(limit).max().unwrap_or(usize::MAX);
+        let counts = self.counts();
+        for (index, count) in counts.into_iter().enumerate() {
+            let member = census.members.get(index).filter(|it| it.report.weight.is_some());
+            self.limits.push(member.map_or(assumed.max(count), limit));
+            let Some(member) = member.filter(|it| limit(it) < count) else { continue };
+            let all = (0..=u16::MAX).zip(&mut self.partitions);
+            let mut planned: Vec<_> = all.filter(|(_, it)| it.owner == Some(index)).collect();
+            // Work that runs stays where it is.
+            planned.sort_by_key(|(partition, _)| !member.view.partitions.contains(*partition));
+            for (_, excess) in planned.drain(limit(member)..) {
+                excess.owner = None;
+                excess.is_pinned = false;
+            }
+        }
+    }
+
+    /// Returns how many more partitions each worker can take.
+    pub(crate) fn rooms(&self) -> Vec<usize> {
+        let counts = self.counts().into_iter();
+        self.limits.iter().zip(counts).map(|(limit, count)| limit.saturating_sub(count)).collect()
+    }
+
+    /// Runs the planner. In the outcome, a partition that nobody has room for has an owner beyond the last worker.
+    ///
+    /// Those are the lightest of the partitions without an owner. So no running work makes way for other work.
+    pub(crate) fn solve(&mut self) -> Outcome {
+        let room = self.rooms().into_iter().fold(0, usize::saturating_add);
+        let all = (0..=u16::MAX).zip(&self.partitions);
+        let unowned = all.filter(|(_, it)| it.owner.is_none()).map(|(partition, _)| partition);
+        let unowned = self.heaviest_first(&unowned.collect());
+        let left_over = unowned.get(room..).unwrap_or_default();
+        let (mut workers, mut limits) = (self.workers.clone(), self.limits.clone());
+        if !left_over.is_empty() {
+            for &partition in left_over {
+                let entry = &mut self.partitions[usize::from(partition)];
+                entry.owner = Some(workers.len());
+                entry.is_pinned = true;
+            }
+            // This weight makes its limit the tightest, so that it gets no share of the others' load.
+            workers.push(Worker { is_closed: true, ..Worker::new(u32::from(u16::MAX)) });
+            limits.push(left_over.len());
+        }
+        let outcome = planner::plan_within(&workers, &limits, &self.partitions);
+        Outcome { too_hot: planner::too_hot(&self.workers, &self.partitions), ..outcome }
+    }
+}

@@ -1,0 +1,39 @@
+//! Turns limits on the number of partitions into fair shares that the workers can reach.
+
+use alloc::vec::Vec;
+
+use super::problem::Worker;
+
+/// The mean of the adjusted weights, which sets their precision.
+const MEAN_WEIGHT: u64 = 64;
+
+/// Lowers the weight of each worker whose limit is below its share by weight, and passes the rest on to the others.
+///
+/// Otherwise such a worker would always look idle, and would collect the hottest partitions. Returns `None` if no limit
+/// is that low.
+pub(super) fn adjust_weights(
+    workers: &[Worker],
+    limits: &[usize],
+    partitions: usize,
+) -> Option<Vec<Worker>> {
+    let weight = |index: usize| u64::from(workers[index].weight.max(1));
+    let limit =
+        |index: usize| limits.get(index).map_or(partitions, |it| partitions.min(*it)) as u64;
+    let mut order: Vec<_> = (0..workers.len()).collect();
+    order.sort_by(|&a, &b| (limit(a) * weight(b)).cmp(&(limit(b) * weight(a))));
+    let mut weights_left: u64 = order.iter().map(|&index| weight(index)).sum();
+    let tightest = *order.first()?;
+    if limit(tightest) * weights_left >= partitions as u64 * weight(tightest) {
+        return None;
+    }
+    let total = MEAN_WEIGHT * workers.len() as u64;
+    let (mut left, mut adjusted) = (total, workers.to_vec());
+    for index in order {
+        let by_weight = left * weight(index) / weights_left;
+        let share = by_weight.min(total * limit(index) / partitions as u64);
+        left -= share;
+        weights_left -= weight(index);
+        adjusted[index].weight = u32::try_from(share).unwrap_or(u32::MAX);
+    }
+    Some(adjusted)
+}

@@ -1,0 +1,94 @@
+//! Workers that have room for only so many partitions.
+
+use n_and_i::placement::Summary;
+use n_and_i_test_support::partition_counts;
+use n_and_i_tokio::{Config, Partitions};
+
+use crate::fleet::{Fleet, read_view};
+use crate::world::{Server, Viewing, join, partitions, pass};
+
+fn limited(max: u32, by_load: bool) -> Config<Partitions> {
+    let config = partitions(12).with_max_partitions(max).unwrap();
+    if by_load { config.with_load_balancing() } else { config }
+}
+
+/// Returns the counts after `seconds`. Fails if a worker exceeds its limit meanwhile.
+async fn watch(fleet: &Fleet, limits: &[usize], seconds: u32) -> Vec<usize> {
+    for _ in 0..10 * seconds {
+        let counts = fleet.counts_after(0.1).await;
+        assert!(counts.iter().zip(limits).all(|(count, limit)| count <= limit), "{counts:?}");
+    }
+    partition_counts(&fleet.workers)
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_nobody_has_room_for_stays_unowned_without_churn_until_workers_return() {
+    for by_load in [false, true] {
+        let server = Server::new();
+        let registry = Viewing::of(&server);
+        let fleet = Fleet::start(registry.clone(), vec![limited(5, by_load); 4], 1.0).await;
+        assert_eq!((fleet.counts_after(0.0).await, fleet.warnings()), (vec![3; 4], vec![]));
+
+        fleet.workers[2..].iter().for_each(|worker| worker.drain().unwrap());
+        assert_eq!(watch(&fleet, &[5; 4], 10).await, [5, 5, 0, 0], "{by_load}");
+        assert_eq!(fleet.log.find("no room for partitions").unwrap().fields["partitions"], "2");
+        let (before, warnings) = (read_view(&registry).await, fleet.warnings());
+        assert_eq!(Summary::of(&before).without_room, 2);
+
+        fleet.workload.take_moves();
+        pass(600.0).await;
+        let tokens = |view: &n_and_i::partitions::View| {
+            view.workers.iter().map(|worker| worker.token).collect::<Vec<_>>()
+        };
+        assert_eq!(tokens(&read_view(&registry).await), tokens(&before), "nothing is granted");
+        assert_eq!(fleet.warnings(), warnings);
+
+        server.restart();
+        assert_eq!(watch(&fleet, &[5; 4], 60).await, [5, 5, 0, 0], "{by_load}");
+        assert_eq!(fleet.workload.take_moves(), 0, "{by_load}");
+
+        fleet.workers[2].resume();
+        assert_eq!(watch(&fleet, &[5; 4], 3).await, [4, 4, 4, 0], "{by_load}");
+        assert!(fleet.log.find("no longer short of room").is_some());
+        assert_eq!(Summary::of(&read_view(&registry).await).without_room, 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_worker_stands_by_only_while_the_others_have_room_for_everything() {
+    for (by_load, max, expected) in [(false, 5, 4), (true, 5, 4), (false, 6, 0), (true, 6, 0)] {
+        let registry = Viewing::of(&Server::new());
+        let _fleet = Fleet::start(registry.clone(), vec![limited(max, by_load); 2], 1.0).await;
+        let newcomer = join(registry, limited(max, by_load));
+        pass(3.0).await;
+        assert_eq!(newcomer.handle().status().partitions.len(), expected, "{by_load} {max}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn by_load_the_others_take_what_a_small_worker_has_no_room_for() {
+    let configs = vec![limited(2, true), limited(6, true), partitions(12).with_load_balancing()];
+    let fleet = Fleet::start(Viewing::of(&Server::new()), configs, 1.0).await;
+    assert_eq!(watch(&fleet, &[2, 6, 12], 600).await, [2, 5, 5]);
+    assert_eq!((fleet.workload.take_moves(), fleet.warnings()), (0, vec![]));
+    fleet.workers[2].stop();
+    assert_eq!(watch(&fleet, &[2, 6, 12], 10).await, [2, 6, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn full_workers_even_out_a_hot_spot_by_exchanging_partitions() {
+    let fleet = Fleet::of_three(Viewing::of(&Server::new()), limited(4, true)).await;
+    fleet.workload.heat(&fleet.workers[0].status().partitions[..3]);
+    assert_eq!(watch(&fleet, &[4; 3], 400).await, [4; 3]);
+    assert!(fleet.workers.iter().all(|worker| fleet.workload.hot_count(worker) == 1));
+    assert_eq!(fleet.workload.take_moves(), 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn failing_work_moves_only_as_far_as_the_others_have_room() {
+    let fleet = Fleet::of_three(Viewing::of(&Server::new()), limited(5, true)).await;
+    fleet.workload.fail_on(&[0]);
+    assert_eq!(watch(&fleet, &[5; 3], 100).await, [2, 5, 5]);
+    fleet.workload.fail_on(&[]);
+    assert_eq!(watch(&fleet, &[5; 3], 900).await, [4; 3]);
+}
