@@ -385,6 +385,8 @@ impl Worker {
         let partitions = match self.planned {
             _ if self.is_stopped() || self.steering.is_leaving() => 0,
             Some(_) => self.placer.without_room(),
+            // After a cold start, the other workers usually join before this one is full.
+            None if self.without_room == 0 && !self.machine.refuses_share() => 0,
             None => self.machine.beyond_limits(),
         };
         if partitions > 0 {

@@ -45,7 +45,8 @@ impl Machine {
         }
     }
 
-    pub(super) fn refuses_share(&self) -> bool {
+    /// Returns whether the worker is full, although its share by count may be larger.
+    pub(in crate::partitions) fn refuses_share(&self) -> bool {
         self.beyond_limits() > 0 && self.room() == 0
     }
 }
