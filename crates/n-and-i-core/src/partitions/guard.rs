@@ -62,7 +62,7 @@ use crate::worker_id::WorkerId;
 use membership::{Membership, Verdict};
 
 pub(crate) use locator::shows_guards;
-pub use locator::{Locator, Place};
+pub use locator::{Location, Locator};
 pub use step::{Blocked, Progress, Step};
 
 /// The state machine that keeps one worker from owning anything while the old group can.

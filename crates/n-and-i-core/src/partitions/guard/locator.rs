@@ -4,7 +4,7 @@ use crate::partitions::{Terms, View, ViewReply, ViewVersion};
 
 /// One of the two registries of a move.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Place {
+pub enum Location {
     /// The registry and name that the group moves from.
     Old,
     /// The registry and name that the group moves to.
@@ -34,7 +34,12 @@ impl Locator {
     ///
     /// `terms` are those of the new group. `is_waiting` says whether the reader is a worker that
     /// [may not own](super::Guard::may_own) anything yet. It is false for a gateway.
-    pub fn locate(&mut self, terms: Terms, reply: Option<&ViewReply>, is_waiting: bool) -> Place {
+    pub fn locate(
+        &mut self,
+        terms: Terms,
+        reply: Option<&ViewReply>,
+        is_waiting: bool,
+    ) -> Location {
         let occupant = match reply {
             Some(ViewReply::View(view)) => {
                 self.latest.insert((view.version, Occupant::of(view, terms))).1
@@ -42,15 +47,15 @@ impl Locator {
             Some(ViewReply::Version(version)) => match self.latest {
                 Some((known, occupant)) if known == *version => occupant,
                 // An unknown version makes the reader ask for the view.
-                _ => return Place::Old,
+                _ => return Location::Old,
             },
             _ => Occupant::Nobody,
         };
         match occupant {
-            Occupant::OldGroup => Place::Old,
+            Occupant::OldGroup => Location::Old,
             // The old group may share by pairs or be unreachable. No owner is better than a wrong one.
-            Occupant::Nobody if is_waiting => Place::Old,
-            Occupant::Guards | Occupant::Nobody => Place::New,
+            Occupant::Nobody if is_waiting => Location::Old,
+            Occupant::Guards | Occupant::Nobody => Location::New,
         }
     }
 }

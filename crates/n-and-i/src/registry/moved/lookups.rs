@@ -4,7 +4,7 @@ use std::future::pending;
 use std::pin::pin;
 
 use futures_util::future::{Either, select};
-use n_and_i_core::partitions::guard::Place;
+use n_and_i_core::partitions::guard::Location;
 use n_and_i_core::partitions::worker::MAX_WAIT;
 use n_and_i_core::partitions::{ViewReply, ViewRequest};
 
@@ -31,8 +31,8 @@ impl<R: Registry, O: Registry> Moved<R, O> {
             is_waiting,
         );
         match place {
-            Place::Old => reply,
-            Place::New => self.new.view(group, request).await,
+            Location::Old => reply,
+            Location::New => self.new.view(group, request).await,
         }
     }
 
