@@ -2,10 +2,10 @@
 
 use n_and_i::partitions::{ViewReply, ViewRequest};
 use n_and_i::{Registry, WorkerId};
-use n_and_i_tokio::{DrainError, WorkerState};
+use n_and_i_tokio::{DrainError, Handle, WorkerState};
 
 use crate::fleet::{Fleet, read_view};
-use crate::world::{Server, Viewing, join, pairs, partitions};
+use crate::world::{Server, Viewing, join, pairs, partitions, pass};
 
 #[tokio::test(start_paused = true)]
 async fn a_drain_moves_only_that_workers_partitions_until_it_resumes() {
@@ -125,4 +125,19 @@ async fn a_balanced_group_keeps_a_drain_while_it_moves_to_another_registry() {
     assert_eq!(fleet.counts_after(10.0).await, [4, 4, 4]);
     // The old workers log that they refuse the new ones.
     assert!(fleet.warnings().iter().all(|message| message == "workers refused"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_is_not_taken_for_the_last_while_the_others_reclaim_their_partitions() {
+    let server = Server::new();
+    let fleet = Fleet::of_three(Viewing::of(&server), partitions(12)).await;
+    server.restart();
+    let is_back_alone = |worker: &&Handle| worker.status().members == Some(1);
+    while !fleet.workers.iter().any(|worker| is_back_alone(&worker)) {
+        pass(0.001).await;
+    }
+    fleet.workers.iter().find(is_back_alone).unwrap().drain().unwrap();
+    let mut counts = fleet.counts_after(30.0).await;
+    counts.sort_unstable();
+    assert_eq!(counts, [0, 6, 6]);
 }

@@ -1,5 +1,9 @@
 //! Workers that have room for only so many partitions.
 
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
 use n_and_i::placement::Summary;
 use n_and_i_test_support::partition_counts;
 use n_and_i_tokio::{Config, Partitions};
@@ -91,4 +95,40 @@ async fn failing_work_moves_only_as_far_as_the_others_have_room() {
     assert_eq!(watch(&fleet, &[5; 3], 100).await, [2, 5, 5]);
     fleet.workload.fail_on(&[]);
     assert_eq!(watch(&fleet, &[5; 3], 900).await, [4; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn tasks_that_clean_up_after_an_outage_count_too() {
+    let server = Server::new();
+    let (own, other) = (Viewing::of(&server), Viewing::of(&server));
+    let start = |registry: &Viewing| {
+        let (peers, state) = (join(registry.clone(), limited(6, false)), Arc::new(()));
+        let (handle, weak) = (peers.handle(), Arc::downgrade(&state));
+        tokio::spawn(async move {
+            let work = peers.run_each(async |partition| {
+                let _state = Arc::clone(&state);
+                while partition.live().await {
+                    partition.pause(Duration::from_secs(1)).await;
+                }
+                pass(5.0).await;
+                Ok::<_, Infallible>(())
+            });
+            work.await
+        });
+        (handle, move || weak.strong_count() - 1)
+    };
+    let ((cut_off, tasks), (neighbour, _)) = (start(&own), start(&other));
+    pass(60.0).await;
+    let before = cut_off.status().partitions;
+    tokio::join!(own.link.cut_for(60.0), async {
+        let _successor = start(&other);
+        pass(30.0).await;
+        neighbour.stop();
+    });
+    for _ in 0..200 {
+        pass(0.1).await;
+        assert!(tasks() <= 6, "{} tasks", tasks());
+    }
+    assert!(cut_off.status().partitions.iter().all(|partition| !before.contains(partition)));
+    assert_eq!(tasks(), 6);
 }

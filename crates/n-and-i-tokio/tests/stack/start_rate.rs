@@ -107,6 +107,33 @@ async fn a_queued_task_can_be_removed_and_delays_no_stop() {
     assert_eq!(backend.lock().unwrap().attempts.len(), attempts);
 }
 
+#[tokio::test(start_paused = true)]
+async fn tasks_start_although_every_timer_is_late() {
+    let (backend, _) = start(64, Some(1)).await;
+    for _ in 0..200 {
+        // The clock jumps before any timer fires, as if another task blocked the thread.
+        tokio::time::advance(Duration::from_millis(499)).await;
+    }
+    assert!((95..=101).contains(&running_and_refused(&backend).0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_whose_value_keeps_changing_gets_its_turn() {
+    let began = Instant::now();
+    let source = TaskSource::new(async move |_| {
+        let value = |key| if key == 50 { began.elapsed().as_secs() } else { 0 };
+        Ok::<_, Infallible>((0..100).map(|key| (key, value(key))).collect::<Vec<_>>())
+    });
+    let (sender, started) = std::sync::mpsc::channel();
+    let peers = join(Server::new().link(), partitions(1));
+    tokio::spawn(peers.run_tasks(source.with_max_start_rate(1).unwrap(), async move |task| {
+        sender.send(*task.key()).unwrap();
+        Err("all tasks keep failing")
+    }));
+    pass(70.0).await;
+    assert!(started.try_iter().any(|key: i32| key == 50));
+}
+
 #[test]
 fn a_rate_of_zero_is_refused() {
     let source = TaskSource::new(async |_| Ok::<_, Infallible>([(1, ())]));

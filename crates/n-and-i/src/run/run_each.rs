@@ -80,13 +80,17 @@ impl Peers<Partitions> {
         let budget = Budget::default();
         let (mut started, mut tasks) = (BTreeSet::new(), FuturesUnordered::new());
         let (mut to_start, mut first_error) = (VecDeque::from(hub.partitions()), None);
+        let limit = hub.with_worker(|worker| worker.machine().max_partitions()).flatten();
+        let limit = limit.map_or(usize::MAX, |max| max.get() as usize);
         let (hub, budget) = (&*hub, &budget);
         poll_fn(move |cx| {
             budget.refill();
             loop {
+                // A task that has waited in `live` cleans up after the lease has made room for another partition.
+                let room = limit.saturating_sub(started.len());
                 let new = std::iter::from_fn(|| to_start.pop_front())
                     .filter(|&number| started.insert(number));
-                for number in new.take(Budget::POLLS) {
+                for number in new.take(room.min(Budget::POLLS)) {
                     tasks.push(run_budgeted(hub, budget, number, work.clone()));
                 }
                 while let Poll::Ready(Some((number, error))) = tasks.poll_next_unpin(cx) {
@@ -105,7 +109,7 @@ impl Peers<Partitions> {
                 assert!(!self.has_panicked(), "the driver of this worker panicked");
                 return Poll::Ready(first_error.take().map_or(Ok(()), Err));
             }
-            if !to_start.is_empty() {
+            if !to_start.is_empty() && started.len() < limit {
                 cx.waker().wake_by_ref();
             }
             Poll::Pending

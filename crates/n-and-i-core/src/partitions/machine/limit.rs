@@ -14,6 +14,11 @@ impl Machine {
         Self { max_partitions: Some(max), ..self }
     }
 
+    /// Returns the worker's [limit](Self::with_max_partitions).
+    pub const fn max_partitions(&self) -> Option<NonZeroU32> {
+        self.max_partitions
+    }
+
     /// Returns how many more partitions the worker can take.
     pub(super) fn room(&self) -> u32 {
         self.max_partitions.map_or(u32::MAX, |max| max.get().saturating_sub(self.holdings.count()))

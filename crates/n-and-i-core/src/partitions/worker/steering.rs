@@ -57,8 +57,8 @@ pub(super) struct Steering {
     is_stopping: bool,
     /// The stamp of the latest command from outside. Each is obeyed once, so the process can override it.
     obeyed: u64,
-    /// The group's size at the latest renewal.
-    members: u32,
+    /// Whether the latest renewal showed no other member. A recovering table does not know all members yet.
+    is_alone: bool,
     last_worker: LastWorkerCheck,
 }
 
@@ -102,7 +102,7 @@ impl Steering {
         } else if is_forced {
             self.wish = Wish::Drain;
         } else if !self.wants_drain() {
-            if self.members == 1 && machine.lease().is_some() {
+            if self.is_alone && machine.lease().is_some() {
                 return Err(DrainError::LastWorker);
             }
             self.wish = Wish::DrainUnlessLast;
@@ -130,7 +130,7 @@ impl Steering {
         renewed: &Renewed,
         interval: Duration,
     ) -> Option<DrainStep> {
-        self.members = renewed.members;
+        self.is_alone = renewed.members == 1 && !renewed.is_filling;
         let was_last = self.last_worker.handle_renewal(now, renewed, interval);
         let is_cancelled = was_last && self.wish == Wish::DrainUnlessLast;
         if is_cancelled {

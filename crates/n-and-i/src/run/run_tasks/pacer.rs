@@ -1,5 +1,6 @@
 //! Spaces the starts of a worker's tasks, as a pure state machine.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
@@ -8,32 +9,57 @@ use n_and_i_core::Instant;
 /// How far starts may catch up after a late timer. It also bounds a burst, at a tenth of the rate.
 const SLACK: Duration = Duration::from_millis(100);
 
-/// Hands out turns. Each partition holds at most one, so the partitions start their tasks in rotation.
-pub(super) struct Pacer {
+/// A queue of the partitions that want to start a task. Each has at most one place, so they start tasks in rotation.
+///
+/// Only the first waits for a time. The others leave a `W`, with which the caller wakes them when they are first.
+pub(super) struct Pacer<W> {
     spacing: Duration,
-    next: Instant,
+    next_start: Instant,
+    issued: u64,
+    queue: BTreeMap<Ticket, Option<W>>,
 }
 
-/// The time from which one task may start.
-#[derive(Clone, Copy)]
-pub(super) struct Turn(pub(super) Instant);
+/// A place in the queue.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Ticket(u64);
 
-impl Pacer {
+#[derive(PartialEq, Debug)]
+pub(super) enum Turn {
+    /// Start one task, and leave the queue.
+    Now,
+    At(Instant),
+    AfterOthers,
+}
+
+impl<W> Pacer<W> {
     pub(super) fn new(per_second: NonZeroU32) -> Self {
-        Self { spacing: Duration::from_secs(1) / per_second.get(), next: Instant::ORIGIN }
+        let spacing = Duration::from_secs(1) / per_second.get();
+        Self { spacing, next_start: Instant::ORIGIN, issued: 0, queue: BTreeMap::new() }
     }
 
-    /// Returns the `held` turn, or else the next free one. A turn that was missed is replaced, so that the turns of all
-    /// partitions do not come at once after a stall.
-    pub(super) fn turn(&mut self, now: Instant, held: Option<Turn>) -> Turn {
-        let earliest = Instant::from_elapsed(
-            now.saturating_duration_since(Instant::ORIGIN).saturating_sub(SLACK),
-        );
-        held.filter(|turn| turn.0 >= earliest).unwrap_or_else(|| {
-            let turn = self.next.max(earliest);
-            self.next = turn.saturating_add(self.spacing);
-            Turn(turn)
-        })
+    pub(super) fn join(&mut self) -> Ticket {
+        self.issued += 1;
+        self.queue.insert(Ticket(self.issued), None);
+        Ticket(self.issued)
+    }
+
+    pub(super) fn poll_turn(&mut self, now: Instant, ticket: Ticket, waker: W) -> Turn {
+        if self.queue.keys().next() != Some(&ticket) {
+            self.queue.insert(ticket, Some(waker));
+            return Turn::AfterOthers;
+        } else if now < self.next_start {
+            return Turn::At(self.next_start);
+        }
+        let elapsed = now.saturating_duration_since(Instant::ORIGIN);
+        let earliest = Instant::from_elapsed(elapsed.saturating_sub(SLACK));
+        self.next_start = self.next_start.max(earliest).saturating_add(self.spacing);
+        Turn::Now
+    }
+
+    /// Returns the waker of the partition that is first now, if it still waits for others.
+    pub(super) fn leave(&mut self, ticket: Ticket) -> Option<W> {
+        self.queue.remove(&ticket);
+        self.queue.values_mut().next()?.take()
     }
 }
 
@@ -42,11 +68,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn turns_that_were_missed_in_a_stall_are_spaced_again() {
-        let at = |seconds| Instant::from_elapsed(Duration::from_secs(seconds));
+    fn a_stall_allows_only_a_small_burst_and_costs_nobody_their_place() {
+        let at = |millis| Instant::from_elapsed(Duration::from_millis(millis));
         let mut pacer = Pacer::new(NonZeroU32::new(100).unwrap());
-        let held: Vec<_> = (0..251).map(|_| pacer.turn(at(10), None)).collect();
-        let due = held.into_iter().filter(|turn| pacer.turn(at(20), Some(*turn)).0 <= at(20));
-        assert_eq!(due.count(), 11);
+        let tickets: Vec<_> = (0..251).map(|_| pacer.join()).collect();
+        assert_eq!(pacer.poll_turn(at(10_000), tickets[11], "twelfth"), Turn::AfterOthers);
+        for (index, &ticket) in tickets[..11].iter().enumerate() {
+            assert_eq!(pacer.poll_turn(at(20_000), ticket, ""), Turn::Now);
+            assert_eq!(pacer.leave(ticket), (index == 10).then_some("twelfth"));
+        }
+        assert_eq!(pacer.poll_turn(at(20_000), tickets[11], ""), Turn::At(at(20_010)));
+        assert_eq!(pacer.poll_turn(at(90_000), tickets[11], ""), Turn::Now);
     }
 }

@@ -128,8 +128,12 @@ impl<K: Ord + Clone, V: PartialEq> Roster<K, V> {
         let listed = self.entries.values_mut().map(|entry| &mut entry.listed);
         let outdated: Vec<_> =
             listed.filter_map(|task| task.take_if(|task| !list.contains(task))).collect();
-        for task in outdated {
-            self.stop(now, &task.0);
+        for (key, _) in outdated.iter().map(Arc::as_ref) {
+            // A queued task keeps its place when its value changes, or it might never start.
+            let state = self.entries.get(key).map(|entry| entry.state);
+            if !(matches!(state, Some(State::Queued { .. })) && list.tasks.contains_key(key)) {
+                self.stop(now, key);
+            }
         }
         for task in list.tasks {
             match self.entries.get_mut(&task.0) {

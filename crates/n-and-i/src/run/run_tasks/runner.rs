@@ -6,14 +6,14 @@ use std::future::poll_fn;
 use std::num::NonZeroU32;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 
 use futures_core::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use n_and_i_core::Instant;
 
-use super::pacer::{Pacer, Turn};
+use super::pacer::{Pacer, Ticket, Turn};
 use super::roster::{Output, Roster};
 use super::run::run;
 use super::subscriptions::{Delivery, Receipt, Subscription};
@@ -30,7 +30,7 @@ pub(super) struct Shared<E> {
     hub: Arc<Hub>,
     /// Runners charge it after their turn, so that a busy partition cannot starve another.
     pub(super) budget: Budget,
-    pacer: Option<Mutex<Pacer>>,
+    pacer: Option<Mutex<Pacer<Waker>>>,
     shutdown_error: Mutex<Option<E>>,
 }
 
@@ -42,6 +42,16 @@ impl<E> Shared<E> {
 
     pub(super) fn take_error(&self) -> Option<E> {
         self.error().take()
+    }
+
+    fn pacer(&self) -> Option<MutexGuard<'_, Pacer<Waker>>> {
+        Some(self.pacer.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn leave_queue(&self, ticket: Option<Ticket>) {
+        if let Some(next) = ticket.and_then(|ticket| self.pacer()?.leave(ticket)) {
+            next.wake();
+        }
     }
 
     fn error(&self) -> MutexGuard<'_, Option<E>> {
@@ -57,7 +67,7 @@ pub(super) struct Runner<'a, K, V, E> {
     /// Held until the roster's outputs for the latest list are carried out.
     receipt: Option<Receipt>,
     roster: Roster<K, V>,
-    turn: Option<Turn>,
+    ticket: Option<Ticket>,
     timer: Option<(Instant, BoxFuture<'static, ()>)>,
     leases: BTreeMap<K, Arc<TaskLease>>,
     failing_tasks: BTreeMap<K, Streak>,
@@ -84,7 +94,7 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
             partition: Arc::new(partition),
             subscription: Some(subscription),
             receipt: None,
-            turn: None,
+            ticket: None,
             timer: None,
             leases: BTreeMap::new(),
             failing_tasks: BTreeMap::new(),
@@ -156,7 +166,7 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
     }
 
     fn poll_timer(&mut self, cx: &mut Context<'_>) {
-        while let Some(due) = self.poll_timeout() {
+        while let Some(due) = self.poll_timeout(cx) {
             self.timer.take_if(|(time, _)| *time != due);
             let sleep = || (due, self.partition.time().clone().sleep_until(due).boxed());
             if self.timer.get_or_insert_with(sleep).1.poll_unpin(cx).is_pending() {
@@ -168,18 +178,26 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
     }
 
     /// Uses the turns that are due, and returns the next deadline.
-    fn poll_timeout(&mut self) -> Option<Instant> {
-        let mut held = self.turn.take();
-        while let Some(pacer) = self.shared.pacer.as_ref().filter(|_| self.roster.wants_turn()) {
-            let now = self.now();
-            let turn = pacer.lock().unwrap_or_else(PoisonError::into_inner).turn(now, held.take());
-            if turn.0 > now {
-                self.turn = Some(turn);
-                break;
+    fn poll_timeout(&mut self, cx: &Context<'_>) -> Option<Instant> {
+        let turn = self.poll_turns(cx);
+        self.roster.poll_timeout().into_iter().chain(turn).min()
+    }
+
+    /// Returns the time of the partition's next turn, if it is first in the queue.
+    fn poll_turns(&mut self, cx: &Context<'_>) -> Option<Instant> {
+        while self.roster.wants_turn() {
+            let (now, mut pacer) = (self.now(), self.shared.pacer()?);
+            let ticket = *self.ticket.get_or_insert_with(|| pacer.join());
+            match pacer.poll_turn(now, ticket, cx.waker().clone()) {
+                Turn::Now => drop(pacer),
+                Turn::At(time) => return Some(time),
+                Turn::AfterOthers => return None,
             }
             self.roster.handle_turn(now);
+            self.shared.leave_queue(self.ticket.take());
         }
-        self.roster.poll_timeout().into_iter().chain(self.turn.map(|turn| turn.0)).min()
+        self.shared.leave_queue(self.ticket.take());
+        None
     }
 
     /// Carries out a limited number of outputs, and asks for another poll if there were any.
@@ -282,5 +300,11 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
 
     fn now(&self) -> Instant {
         self.partition.time().now()
+    }
+}
+
+impl<K, V, E> Drop for Runner<'_, K, V, E> {
+    fn drop(&mut self) {
+        self.shared.leave_queue(self.ticket);
     }
 }

@@ -16,8 +16,8 @@ pub(super) struct Reports<'a> {
     profile: Profile,
     sampler: Sampler,
     meter: Option<PlacementMeter>,
-    /// Whether the group lacks room for some partitions.
-    lacks_room: bool,
+    /// How many partitions the group has no room for.
+    without_room: u32,
 }
 
 impl<'a> Reports<'a> {
@@ -31,7 +31,7 @@ impl<'a> Reports<'a> {
         if profile.max_partitions.is_some() {
             metrics::without_room(&hub.group, 0);
         }
-        Self { hub, profile, sampler: Sampler::default(), meter, lacks_room: false }
+        Self { hub, profile, sampler: Sampler::default(), meter, without_room: 0 }
     }
 
     /// Passes the recorded loads and failures to the core, if a sample is due.
@@ -46,6 +46,10 @@ impl<'a> Reports<'a> {
     }
 
     pub(super) fn measure(&mut self) {
+        if self.without_room > 0 {
+            // Another worker of this process may have reset the gauge.
+            metrics::without_room(&self.hub.group, self.without_room);
+        }
         if let Some(meter) = &mut self.meter
             && let Some(readings) =
                 self.hub.with_worker(|worker| PlacementMeter::read(worker.placer()))
@@ -63,7 +67,7 @@ impl<'a> Reports<'a> {
             Diagnostic::Drain(DrainStep::Resumed) => reporter.drain("resumed"),
             Diagnostic::Drain(DrainStep::Cancelled) => reporter.drain_cancelled(),
             Diagnostic::NoRoom { partitions } => {
-                self.lacks_room = partitions > 0;
+                self.without_room = partitions;
                 metrics::without_room(&self.hub.group, partitions);
                 reporter.no_room(partitions, self.profile.max_partitions.map(u32::from));
             }
@@ -95,7 +99,7 @@ impl<'a> Reports<'a> {
 
 impl Drop for Reports<'_> {
     fn drop(&mut self) {
-        if self.lacks_room {
+        if self.without_room > 0 {
             metrics::without_room(&self.hub.group, 0);
         }
     }
