@@ -3,6 +3,7 @@
 //! An sqlx pool does not fit: it pings on every release, and finds silent connections one timeout at a time.
 
 mod abandoned;
+mod replacement;
 
 use std::future::pending;
 use std::pin::Pin;
@@ -15,11 +16,15 @@ use async_lock::{Semaphore, SemaphoreGuard};
 use futures_lite::future::or;
 use sqlx::pool::CloseEvent;
 use sqlx::postgres::PgRow;
-use sqlx::{Error, PgConnection, PgPool};
+use sqlx::{Error, PgConnection};
 
+use crate::TARGET;
 use crate::dialer::Dialer;
+use crate::error::text;
+use crate::template::Template;
 use crate::timeout::within;
 use abandoned::{Abandoned, InFlight};
+use replacement::{Attempt, Replacement};
 
 /// How long an unused spare connection stays open.
 const SPARE_TIMEOUT: Duration = Duration::from_mins(1);
@@ -28,7 +33,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// One connection for each concurrent request, up to a limit.
 pub(crate) struct Connections {
-    template: PgPool,
+    template: Template,
     dialer: Dialer,
     limit: usize,
     permits: Semaphore,
@@ -59,6 +64,7 @@ struct Unused {
     /// The most recently used connection comes last.
     idle: Vec<Idle>,
     abandoned: Abandoned,
+    replacement: Replacement,
 }
 
 impl Unused {
@@ -76,17 +82,18 @@ struct Idle {
 }
 
 impl Connections {
-    pub(crate) fn like(template: &PgPool, limit: u32) -> Self {
+    pub(crate) fn like(template: &Template, limit: u32) -> Self {
         let limit = limit as usize;
-        let (unused, mut closing) = (Arc::<SharedUnused>::default(), template.close_event());
+        let (unused, mut closing) = (Arc::<SharedUnused>::default(), template.pool.close_event());
         let _ = Pin::new(&mut closing).poll(&mut Context::from_waker(&Waker::from(unused.clone())));
         let (template, permits) = (template.clone(), Semaphore::new(limit));
-        Self { template, dialer: Dialer::default(), limit, permits, unused, _closing: closing }
+        let dialer = Dialer::new(template.clone());
+        Self { template, dialer, limit, permits, unused, _closing: closing }
     }
 
     /// Takes an idle connection or opens one, within `limit`.
     pub(crate) async fn check_out(&self, limit: Duration) -> sqlx::Result<Checkout<'_>> {
-        if self.template.is_closed() {
+        if self.template.pool.is_closed() {
             return Err(Error::PoolClosed);
         }
         self.dialer.close_expired();
@@ -102,11 +109,50 @@ impl Connections {
             .map_err(|timeout| self.dialer.explain(timeout))?
     }
 
+    /// Works on replacing connections that have outlived the pool's `max_lifetime`, for an eighth of `interval` at most.
+    pub(crate) async fn replace_expired(&self, interval: Duration) {
+        let Some(mut attempt) = self.replacement() else { return };
+        match within(interval / 8, "connection", &mut attempt).await {
+            _ if self.template.pool.is_closed() => {}
+            Err(_) => self.unused.lock().replacement.pause(attempt),
+            Ok(Ok(connection)) => {
+                let mut unused = self.unused.lock();
+                unused.replacement = Replacement::default();
+                unused.idle.retain(|idle| idle.opened.elapsed() < self.lifetime());
+                unused.idle.push(Idle { connection, opened: Instant::now(), used: Instant::now() });
+            }
+            Ok(Err(error)) => {
+                let (address, error) = (self.template.address(), text(&self.dialer.explain(error)));
+                tracing::warn!(target: TARGET, address, error, "PostgreSQL connection cannot be replaced");
+            }
+        }
+    }
+
+    /// Returns the attempt to drive if all idle connections have expired. Otherwise closes the expired ones.
+    fn replacement(&self) -> Option<Attempt> {
+        let is_young = |idle: &Idle| idle.opened.elapsed() < self.lifetime();
+        let mut unused = self.unused.lock();
+        unused.collect_late_replies();
+        if unused.idle.iter().any(is_young) {
+            unused.idle.retain(is_young);
+            unused.replacement = Replacement::default();
+            return None;
+        }
+        if unused.idle.is_empty() {
+            return None;
+        }
+        unused.replacement.resume(&self.dialer, self.lifetime())
+    }
+
+    fn lifetime(&self) -> Duration {
+        self.template.pool.options().get_max_lifetime().unwrap_or(Duration::MAX)
+    }
+
     /// Returns a connection, when it was opened, and whether it is reused.
     async fn reuse_or_open(&self) -> sqlx::Result<(PgConnection, Instant, bool)> {
         let reused = |idle: Idle| Ok((idle.connection, idle.opened, true));
         loop {
-            if self.template.is_closed() {
+            if self.template.pool.is_closed() {
                 return Err(Error::PoolClosed);
             }
             if let Some(idle) = self.take_idle() {
@@ -118,7 +164,7 @@ impl Connections {
             Timer::after(POLL_INTERVAL).await;
         }
         // An abandoned request may hold the server's last slot, so that the handshake cannot succeed.
-        let open = async { Ok((self.dialer.dial(&self.template).await?, Instant::now(), false)) };
+        let open = async { Ok((self.dialer.dial().await?, Instant::now(), false)) };
         or(open, async { reused(self.late_reply().await) }).await
     }
 
@@ -135,7 +181,12 @@ impl Connections {
 
     /// Closes the connections that have been unused for a minute, even the last one.
     pub(crate) fn close_unused(&self) {
-        self.unused.lock().idle.retain(|idle| idle.used.elapsed() < SPARE_TIMEOUT);
+        let mut unused = self.unused.lock();
+        let had_idle = !unused.idle.is_empty();
+        unused.idle.retain(|idle| idle.used.elapsed() < SPARE_TIMEOUT);
+        if had_idle && unused.idle.is_empty() {
+            unused.replacement = Replacement::default();
+        }
     }
 
     /// Closes all idle connections, so that the next request resolves the server's name again.
@@ -144,11 +195,9 @@ impl Connections {
     }
 
     fn take_idle(&self) -> Option<Idle> {
-        let lifetime = self.template.options().get_max_lifetime().unwrap_or(Duration::MAX);
         let mut unused = self.unused.lock();
         unused.collect_late_replies();
         let idle = &mut unused.idle;
-        idle.retain(|it| it.opened.elapsed() < lifetime);
         let latest = idle.pop();
         idle.retain(|spare| spare.used.elapsed() < SPARE_TIMEOUT);
         latest
@@ -187,7 +236,7 @@ impl Checkout<'_> {
             unused.collect_late_replies();
             unused.abandoned.close_before(since);
         }
-        if !guard.owner.template.is_closed() {
+        if !guard.owner.template.pool.is_closed() {
             unused.idle.push(Idle { connection, opened, used: Instant::now() });
         }
     }
@@ -206,7 +255,7 @@ impl Drop for Guard<'_> {
         let mut unused = self.owner.unused.lock();
         unused.idle.retain(|idle| idle.used > since);
         // A future that has panicked must not be polled again.
-        let may_keep = !self.owner.template.is_closed() && !std::thread::panicking();
+        let may_keep = !self.owner.template.pool.is_closed() && !std::thread::panicking();
         if let Some(request) = self.in_flight.take().filter(|_| may_keep) {
             unused.abandoned.push(request);
         }

@@ -7,10 +7,13 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use async_lock::Mutex;
 use futures_lite::future::{Boxed, or};
+use sqlx::postgres::PgConnectOptions;
 use sqlx::{ConnectOptions, Connection, Error, PgConnection, PgPool};
 
 use crate::error::is_too_many_connections;
+use crate::template::Template;
 use crate::timeout::STEP;
+use crate::tls;
 
 /// How long a handshake may take before a second connection looks for the cause.
 const DIAGNOSE_AFTER: Duration = Duration::from_millis(500);
@@ -19,8 +22,8 @@ const DIAGNOSE_AFTER: Duration = Duration::from_millis(500);
 ///
 /// A slow server and a silent one look alike. So the next caller races the kept handshake, which wins on a slow server,
 /// against a new one, which wins after the silence.
-#[derive(Default)]
 pub(crate) struct Dialer {
+    template: Template,
     kept: Mutex<Option<Handshake>>,
     refusal: Refusal,
 }
@@ -34,8 +37,21 @@ struct Handshake {
 }
 
 impl Dialer {
-    pub(crate) async fn dial(&self, template: &PgPool) -> sqlx::Result<PgConnection> {
-        let connection: Boxed<_> = Box::pin(open(template.clone(), self.refusal.clone()));
+    pub(crate) fn new(template: Template) -> Self {
+        Self { template, kept: Mutex::default(), refusal: Refusal::default() }
+    }
+
+    /// Returns a handshake with current credentials, which the dialer does not keep.
+    pub(crate) fn open(&self) -> Boxed<sqlx::Result<PgConnection>> {
+        let (template, refusal) = (self.template.clone(), self.refusal.clone());
+        Box::pin(async move {
+            let connect = |options| open(&template.pool, options, &refusal);
+            tls::with_fallback(template.options().await?, connect).await
+        })
+    }
+
+    pub(crate) async fn dial(&self) -> sqlx::Result<PgConnection> {
+        let connection = self.open();
         let Some(mut slot) = self.kept.try_lock() else { return connection.await };
         let opened = if let Some(kept) = slot.as_mut().filter(|it| it.started.elapsed() < STEP) {
             or(&mut kept.connection, connection).await
@@ -61,10 +77,13 @@ impl Dialer {
 }
 
 /// Connects through a temporary copy of the pool, which is the only way to run its `after_connect`.
-async fn open(template: PgPool, refusal: Refusal) -> sqlx::Result<PgConnection> {
-    let options = template.connect_options();
-    let copy = template.options().clone().min_connections(0).acquire_timeout(STEP);
-    let copy = copy.max_lifetime(None).idle_timeout(None).connect_lazy_with((*options).clone());
+async fn open(
+    pool: &PgPool,
+    options: PgConnectOptions,
+    refusal: &Refusal,
+) -> sqlx::Result<PgConnection> {
+    let copy = pool.options().clone().min_connections(0).acquire_timeout(STEP);
+    let copy = copy.max_lifetime(None).idle_timeout(None).connect_lazy_with(options.clone());
     // A pool retries a refused connection and never reports the cause.
     let diagnosis = async {
         Timer::after(DIAGNOSE_AFTER).await;

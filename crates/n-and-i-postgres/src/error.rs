@@ -79,7 +79,7 @@ impl ConnectError {
 }
 
 /// Formats the error without sqlx's internal details.
-fn text(error: &Error) -> String {
+pub(crate) fn text(error: &Error) -> String {
     match error {
         Error::Database(error) => error.message().to_owned(),
         Error::PoolTimedOut => "the server is silent, or the pool's after_connect fails".to_owned(),
@@ -88,7 +88,7 @@ fn text(error: &Error) -> String {
 }
 
 /// The SQLSTATE, if the server has answered.
-fn code(error: &Error) -> String {
+pub(crate) fn code(error: &Error) -> String {
     let code = error.as_database_error().and_then(|error| Some(error.code()?.into_owned()));
     code.unwrap_or_default()
 }
@@ -97,6 +97,7 @@ const NO_PERMISSION: &str = "42501";
 const NO_FUNCTION: &str = "42883";
 const READ_ONLY: &str = "25006";
 const UNSUPPORTED: &str = "0A000";
+const INTERNAL: &str = "XX000";
 const GRANTS: &str = ". GRANT USAGE ON SCHEMA n_and_i TO worker; \
     GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA n_and_i TO worker; \
     GRANT EXECUTE ON ALL ROUTINES IN SCHEMA n_and_i TO worker; -- with the workers' role for worker";
@@ -126,9 +127,23 @@ fn has_class(error: &Error, classes: &[&str]) -> bool {
 /// Whether the server is a replica or fenced.
 fn is_read_only(error: &Error) -> bool {
     // A replica's planner refuses unlogged tables as unsupported. Unlike the message, the routine is never translated.
-    let routine = || error.as_database_error()?.try_downcast_ref::<PgDatabaseError>()?.routine();
     let code = code(error);
-    code == READ_ONLY || code == UNSUPPORTED && routine() == Some("get_relation_info")
+    code == READ_ONLY || code == UNSUPPORTED && routine(error) == Some("get_relation_info")
+}
+
+/// The function in PostgreSQL's source that raised the error.
+fn routine(error: &Error) -> Option<&str> {
+    error.as_database_error()?.try_downcast_ref::<PgDatabaseError>()?.routine()
+}
+
+/// Whether Neon's proxy or Supavisor raised the error. Unlike PostgreSQL's own internal errors, theirs name no routine.
+fn is_from_proxy(error: &Error) -> bool {
+    code(error) == INTERNAL && routine(error).is_none()
+}
+
+/// Whether a proxy cannot serve the connection for now.
+fn is_proxy_outage(error: &Error) -> bool {
+    is_from_proxy(error) && !is_misconfigured(error)
 }
 
 /// Whether credentials, database name or TLS settings are wrong.
@@ -144,12 +159,38 @@ fn is_misconfigured(error: &Error) -> bool {
         "SSL required",
         "unsupported startup parameter",
     ];
+    // So do Supavisor and Neon's proxy. These are in lower case.
+    const PROXY_REFUSALS: [&str; 17] = [
+        "authentication failed",
+        "does not exist",
+        // Supavisor.
+        "user not found",
+        "tenant not found",
+        "tenant/user",
+        "no tenant identifier",
+        "invalid format",
+        "allow_list",
+        "ssl connection is required",
+        // Neon.
+        "endpoint id is not specified",
+        "endpoint could not be found",
+        "endpoint is disabled",
+        "endpoint has been disabled",
+        "connection is insecure",
+        "not allowed",
+        "unsupported authentication method",
+        "quota",
+    ];
     match error {
         Error::Configuration(_) | Error::Tls(_) | Error::PoolClosed => true,
         // This is how rustls reports a rejected certificate.
         Error::Io(error) => error.kind() == ErrorKind::InvalidData,
         Error::Database(reply) if code(error) == "08P01" => {
             POOLER_REFUSALS.iter().any(|refusal| reply.message().contains(refusal))
+        }
+        Error::Database(reply) if is_from_proxy(error) => {
+            let message = reply.message().to_lowercase();
+            PROXY_REFUSALS.iter().any(|refusal| message.contains(refusal))
         }
         _ => has_class(error, &["28", "3D"]),
     }
@@ -159,6 +200,7 @@ fn is_transient(error: &Error) -> bool {
     match error {
         _ if is_misconfigured(error) => false,
         Error::Io(_) | Error::PoolTimedOut => true,
+        _ if is_proxy_outage(error) => true,
         // sqlx drops the SQLSTATE of such a message, which may be a translation of "starting up".
         Error::Protocol(message) => message.contains("non-UTF-8"),
         // Connection failure, rollback, lack of resources, lock timeout, shutdown or startup.
@@ -170,6 +212,7 @@ fn is_transient(error: &Error) -> bool {
 pub(crate) fn is_disconnect(error: &Error) -> bool {
     matches!(error, Error::Io(error) if error.kind() != ErrorKind::TimedOut)
         || has_class(error, &["08", "57P"])
+        || is_proxy_outage(error)
 }
 
 /// Whether only the statement failed: bad data, a rollback, a limit or a timeout on the server.
@@ -262,7 +305,8 @@ pub(crate) fn after_sending(error: Error) -> RegistrationError {
         };
     }
     // The server shuts down, or a pooler has lost it.
-    if code.is_empty() || code.starts_with("57P") || code.starts_with("08") {
+    if code.is_empty() || code.starts_with("57P") || code.starts_with("08") || is_from_proxy(&error)
+    {
         RegistrationError::Unknown(error.into())
     } else {
         RegistrationError::NotExecuted(error.into())

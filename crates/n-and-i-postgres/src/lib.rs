@@ -29,13 +29,19 @@ mod limits;
 mod registry;
 mod request;
 mod schema;
+mod template;
 mod timeout;
+mod tls;
 mod transaction;
 mod url;
 mod view;
 
-pub use crate::url::{UrlError, parse_url};
+pub use crate::url::{UrlError, parse_url, server_address};
 pub use error::ConnectError;
 pub use registry::PostgresRegistry;
 /// The sqlx version that this crate uses. A pool that you pass in must come from the same version.
 pub use sqlx;
+pub use tls::open_connection;
+
+/// The target of every event of n-and-i.
+const TARGET: &str = "n_and_i";

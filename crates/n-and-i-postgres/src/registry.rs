@@ -6,20 +6,28 @@ mod send;
 mod setup;
 mod views;
 
+use std::convert::Infallible;
 use std::fmt;
+use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use n_and_i::partitions::{ViewReply, ViewRequest};
-use n_and_i::{Group, Registered, RegistrationError, Registry, Request, partitions, wire};
+use n_and_i::{
+    BoxError, Group, Registered, RegistrationError, Registry, Request, partitions, wire,
+};
 use sqlx::PgPool;
+use sqlx::postgres::PgConnectOptions;
 
 use crate::connections::Connections;
 use crate::error::ConnectError;
+use crate::template::Template;
 use crate::timeout::{STEP, within};
-use crate::{limits, request, schema};
+use crate::{TARGET, limits, request, schema};
+
+pub(crate) use setup::probe;
 
 /// A [`Registry`] in a PostgreSQL database, for groups that share by partitions.
 ///
@@ -57,7 +65,8 @@ impl PostgresRegistry {
     ///
     /// All workers of a group must use the same database. The pool is only a template: each new connection uses
     /// its current connect options, `after_connect` and `max_lifetime`, but none of its slots. Requests fail once the pool
-    /// is closed.
+    /// is closed. Certificate and key files are read again for each connection. sqlx reads the password file only when it
+    /// builds the options, so use `connect_url` or [`connect_with`](Self::connect_with) if the password changes.
     ///
     /// Retries and logs a warning while the server is unreachable, read-only or starting. Wrap the call in a
     /// timeout to bound the wait. Create the pool with `connect_lazy`, because `PgPool::connect` fails while
@@ -67,10 +76,44 @@ impl PostgresRegistry {
     /// If the server returns a permanent error, or if an incompatible version of this crate uses the
     /// database. The error includes the remedy.
     pub async fn connect(pool: &PgPool) -> Result<Self, ConnectError> {
+        Self::connect_with(pool, |options| ready(Ok::<_, Infallible>(options))).await
+    }
+
+    /// Connects like [`connect`](Self::connect), and calls `prepare` before each new connection. Use it for passwords
+    /// that expire, such as IAM tokens.
+    ///
+    /// `prepare` gets the pool's current options, and returns those for one connection. They must lead to the same database.
+    /// It should finish well within an interval, and may be cancelled. Its errors are logged and retried, so they must not
+    /// contain secrets. The pool's own connections are not affected.
+    ///
+    /// ```no_run
+    /// # use n_and_i_postgres::{ConnectError, PostgresRegistry};
+    /// # async fn fetch_token() -> std::io::Result<String> { Ok(String::new()) }
+    /// # async fn example(pool: sqlx::PgPool) -> Result<(), ConnectError> {
+    /// let registry = PostgresRegistry::connect_with(&pool, |options| async move {
+    ///     fetch_token().await.map(|token| options.password(&token))
+    /// })
+    /// .await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As for `connect`.
+    pub async fn connect_with<F, O, E>(pool: &PgPool, prepare: F) -> Result<Self, ConnectError>
+    where
+        F: Fn(PgConnectOptions) -> O + Send + Sync + 'static,
+        O: Future<Output = Result<PgConnectOptions, E>> + Send + 'static,
+        E: Into<BoxError>,
+    {
+        let template = Template::new(pool, prepare);
         let shared = Shared {
             // At least two, so that one blocked request does not stall other groups.
-            connections: Connections::like(pool, pool.options().get_max_connections().clamp(2, 8)),
-            view_connections: Connections::like(pool, 1),
+            connections: Connections::like(
+                &template,
+                pool.options().get_max_connections().clamp(2, 8),
+            ),
+            view_connections: Connections::like(&template, 1),
             recheck: wire::Recheck::default(),
             has_notes: true.into(),
             is_strict: false.into(),
@@ -86,8 +129,7 @@ impl PostgresRegistry {
             };
             let may_be_slow = error.is_timeout() && started.elapsed() < SLOW_START;
             if !may_be_slow && last_warning.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
-                let options = pool.connect_options();
-                let address = format!("{}:{}", options.get_host(), options.get_port());
+                let address = template.address();
                 tracing::warn!(target: TARGET, address, %error, "waiting for PostgreSQL");
                 last_warning = Some(Instant::now());
             }
@@ -116,8 +158,6 @@ impl PostgresRegistry {
 }
 
 const KIND: &str = "postgres";
-/// The target of every event of n-and-i.
-const TARGET: &str = "n_and_i";
 /// How often `connect` starts a new attempt.
 const RETRY: Duration = Duration::from_secs(1);
 /// How long the first connection may take without a warning.

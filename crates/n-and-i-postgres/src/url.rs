@@ -2,9 +2,11 @@
 
 mod parameters;
 
+use std::path::Path;
+
 use sqlx::ConnectOptions;
 use sqlx::postgres::PgConnectOptions;
-use url::Url;
+use url::{ParseError, Url};
 
 use parameters::Parameters;
 
@@ -12,7 +14,8 @@ use parameters::Parameters;
 impl crate::PostgresRegistry {
     /// Connects like [`connect`](Self::connect), for a service that has no pool of this sqlx version.
     ///
-    /// Needs the feature `tokio` or `smol`, and `rustls` for TLS. [`parse_url`] describes the URL.
+    /// Needs the feature `tokio` or `smol`, and `rustls` for TLS. [`parse_url`] describes the URL. The password file
+    /// and the certificate and key files are read again for each new connection.
     ///
     /// # Errors
     /// [`ConnectError::Url`](crate::ConnectError::Url) if the URL is unusable, otherwise as `connect`.
@@ -20,7 +23,13 @@ impl crate::PostgresRegistry {
     /// # Panics
     /// sqlx panics outside a Tokio runtime if `tokio` is the only runtime feature.
     pub async fn connect_url(url: &str) -> Result<Self, crate::ConnectError> {
-        Self::connect(&sqlx::PgPool::connect_lazy_with(parse_url(url)?)).await
+        let pool = sqlx::PgPool::connect_lazy_with(parse_url(url)?);
+        let url = url.to_owned();
+        // Keep the host: sqlx's default depends on which sockets exist at the moment.
+        let reread = move |first: PgConnectOptions| {
+            std::future::ready(parse_url(&url).map(|options| options.host(first.get_host())))
+        };
+        Self::connect_with(&pool, reread).await
     }
 }
 
@@ -29,6 +38,7 @@ impl crate::PostgresRegistry {
 /// Unlike sqlx's parser, this honours or refuses every parameter that asks for security. `ssl=true` requires TLS,
 /// `sslrootcert` verifies the server's certificate, and `channel_binding=require` is refused. `docs/postgres.md` has
 /// the full table. Parts that the URL omits come from the `PG*` variables and the password file, as in sqlx.
+/// `postgres://user:password@/database?host=/directory` names a Unix socket.
 ///
 /// # Errors
 /// If the URL is malformed, names an unreadable file, or asks for something that sqlx cannot provide.
@@ -41,6 +51,17 @@ pub fn parse_url(url: &str) -> Result<PgConnectOptions, UrlError> {
     url.query_pairs_mut().clear().extend_pairs(parameters.for_sqlx());
     // The parameters are valid by now, so only percent-decoding can fail.
     parameters.enforce_tls(PgConnectOptions::from_url(&url).map_err(|_| UrlError::Encoding)?)
+}
+
+/// Returns where `options` lead, for messages: `host:port`, or the path of a Unix socket.
+pub fn server_address(options: &PgConnectOptions) -> String {
+    let (host, port) = (options.get_host(), options.get_port());
+    let directory = match options.get_socket() {
+        Some(directory) => directory,
+        None if host.starts_with('/') => Path::new(host),
+        None => return format!("{host}:{port}"),
+    };
+    directory.join(format!(".s.PGSQL.{port}")).display().to_string()
 }
 
 /// Why a URL is unusable. Nothing was sent. No variant holds a value from the URL, because it could be a password.
@@ -86,10 +107,23 @@ fn parse_syntax(text: &str) -> Result<Url, UrlError> {
         return Err(UrlError::Encoding);
     }
     let has_hosts = authority.rsplit('@').next().is_some_and(|hosts| hosts.contains(','));
-    match Url::parse(text) {
+    let parsed = match Url::parse(text) {
+        Err(ParseError::EmptyHost) => parse_without_host(authority, tail),
+        parsed => parsed,
+    };
+    match parsed {
         Ok(url) if url.path().contains('@') => Err(UrlError::Unescaped),
         Err(_) if tail.contains('@') => Err(UrlError::Unescaped),
         _ if has_hosts => Err(UrlError::MultipleHosts),
         parsed => parsed.map_err(|error| UrlError::Syntax(error.to_string())),
     }
+}
+
+/// Accepts a user or a port without a host, as libpq does, if the parameter `host` supplies one.
+fn parse_without_host(authority: &str, tail: &str) -> Result<Url, ParseError> {
+    let (user, port) = authority.split_at(authority.rfind('@').map_or(0, |at| at + 1));
+    // sqlx looks this name up in the password file if the parameter names a socket.
+    let url = Url::parse(&format!("postgres://{user}localhost{port}{tail}"))?;
+    let has_host = url.query_pairs().any(|(name, value)| name == "host" && !value.is_empty());
+    if has_host { Ok(url) } else { Err(ParseError::EmptyHost) }
 }

@@ -6,6 +6,7 @@ pub mod any_runtime;
 pub mod changing_tasks;
 mod cluster;
 mod example;
+mod failing_pooler;
 #[cfg(feature = "tokio")]
 mod group;
 mod log;
@@ -30,6 +31,7 @@ mod wait;
 pub use advice::advice_request;
 pub use cluster::{RedisCluster, SlotMigration};
 pub use example::example;
+pub use failing_pooler::{FailsAt, failing_pooler};
 #[cfg(feature = "tokio")]
 pub use group::Group;
 pub use log::{Event, Log};

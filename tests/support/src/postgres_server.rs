@@ -1,9 +1,9 @@
 //! A PostgreSQL server of the test's own.
 
 use std::env;
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
 use std::mem::swap;
-use std::os::unix::fs::chown;
+use std::os::unix::fs::{PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -48,6 +48,22 @@ impl PostgresServer {
     /// Starts a server with new data and more settings, such as `["max_connections=9"]`.
     pub fn start_with(options: &[&str]) -> Self {
         Self::start_on(options, create_data)
+    }
+
+    /// Like [`start_with`](Self::start_with), with these names and contents of files in the data directory, such as
+    /// `pg_hba.conf` or `server.crt`.
+    pub fn start_with_files(options: &[&str], files: &[(&str, &str)]) -> Self {
+        Self::start_on(options, |data| {
+            create_data(data);
+            for (name, text) in files {
+                let path = data.join(name);
+                fs::write(&path, text).expect("a file");
+                fs::set_permissions(&path, Permissions::from_mode(0o600)).expect("our own file");
+                if getuid().is_root() {
+                    chown(&path, Some(NOBODY), None).expect("root may do that");
+                }
+            }
+        })
     }
 
     /// Restarts this server with a replica, which can [take over](Self::fail_over).
@@ -172,7 +188,8 @@ impl PostgresServer {
         up
     }
 
-    fn data(&self) -> PathBuf {
+    /// The data directory.
+    pub fn data(&self) -> PathBuf {
         self.directory.path().join("data")
     }
 

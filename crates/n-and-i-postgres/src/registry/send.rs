@@ -29,6 +29,7 @@ impl PostgresRegistry {
         group: &Group,
         request: &Request,
     ) -> Result<String, RegistrationError> {
+        self.shared.connections.replace_expired(group.interval()).await;
         let (mut checkout, reply) = self.call(self.check_out(group).await?, group, request).await;
         match reply {
             Err(lost) if checkout.is_reused && error::is_disconnect(&lost) => {

@@ -62,7 +62,7 @@ async fn upgrade(connection: &mut PgConnection) -> Result<(), ConnectError> {
 }
 
 /// Runs a worker's request and rolls it back.
-pub(super) async fn probe(connection: &mut PgConnection) -> sqlx::Result<()> {
+pub(crate) async fn probe(connection: &mut PgConnection) -> sqlx::Result<()> {
     const REQUEST: &str =
         "SELECT n_and_i.renew_1('', 1, 1, '00000000-0000-0000-0000-000000000000', 1, '', 0, 0)";
     sqlx::raw_sql(AssertSqlSafe(dry_run(REQUEST))).execute(connection).await.map(drop)

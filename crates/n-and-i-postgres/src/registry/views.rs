@@ -38,6 +38,7 @@ impl PostgresRegistry {
         group: &Group,
         request: &ViewRequest,
     ) -> Result<ViewReply, RegistrationError> {
+        self.shared.view_connections.replace_expired(group.interval()).await;
         let reply = self.send_view(group, request).await?;
         if !self.shared.recheck.is_due(boot_time(), group, request, &reply) {
             return Ok(reply);
@@ -69,6 +70,7 @@ impl PostgresRegistry {
     }
 
     pub(super) async fn list_groups(&self, prefix: &str) -> Result<Vec<String>, RegistrationError> {
+        self.shared.view_connections.replace_expired(STEP).await;
         let tags = self
             .query(&format!("{REQUIRE_PRIMARY}SELECT name || ':' FROM n_and_i.groups_1"))
             .await?;

@@ -1,15 +1,14 @@
 //! The registry's own connections: how many, how they are configured, and when they are replaced.
 
 mod abandoned;
+mod replacement;
 
-use std::io::{Read, Write};
-use std::net::TcpListener;
 use std::time::Duration;
 
 use n_and_i::partitions::{Answer, Request, Says};
 use n_and_i::{Config, RegistrationError, Registry as _, WorkerId};
 use n_and_i_postgres::PostgresRegistry;
-use n_and_i_test_support::{FaultProxy, Log, eventually_async};
+use n_and_i_test_support::{FailsAt, FaultProxy, Log, eventually_async, failing_pooler};
 use sqlx::PgPool;
 use sqlx::postgres::PgPoolOptions;
 use tokio::task::JoinSet;
@@ -45,7 +44,10 @@ impl Client {
     }
 
     async fn with_interval(pool: &PgPool, interval: Duration) -> Self {
-        let registry = PostgresRegistry::connect(pool).await.unwrap();
+        Self::of(PostgresRegistry::connect(pool).await.unwrap(), interval).await
+    }
+
+    async fn of(registry: PostgresRegistry, interval: Duration) -> Self {
         let mut client =
             Self { registry, request: Request::new(WorkerId::from_u128(1), Says::Stays), interval };
         client.renew().await.unwrap();
@@ -146,19 +148,44 @@ async fn restored_functions_of_a_release_are_upgraded_again() {
 #[tokio::test]
 async fn a_startup_message_in_latin_1_is_retried() {
     let (database, proxy, pool) = proxied(1).await;
-    let starting = TcpListener::bind(("127.0.0.1", 0)).unwrap();
-    proxy.redirect(starting.local_addr().unwrap().port());
-    let port = database.server.port();
-    let server = std::thread::spawn(move || {
-        let (mut client, _) = starting.accept().unwrap();
-        assert_ne!(client.read(&mut [0; 1024]).unwrap(), 0);
-        let fields = b"SFATAL\0C57P03\0Mle syst\xe8me se lance\0\0";
-        let header = [b'E', 0, 0, 0, u8::try_from(fields.len() + 4).unwrap()];
-        client.write_all(&[&header[..], fields].concat()).unwrap();
-        proxy.redirect(port);
+    proxy.redirect(failing_pooler(FailsAt::Login, "57P03", b"le syst\xe8me se lance"));
+    connects_after_a_warning(&database, &proxy, &pool).await;
+}
+
+/// Asserts that `connect` waits, and that it succeeds once the proxy leads to the database.
+async fn connects_after_a_warning(database: &Database, proxy: &FaultProxy, pool: &PgPool) {
+    let log = Log::default();
+    let connect = async { PostgresRegistry::connect(pool).await.unwrap() };
+    tokio::join!(connect.with_subscriber(log.clone()), async {
+        eventually_async("a warning", || log.find("waiting for PostgreSQL")).await;
+        proxy.redirect(database.server.port());
     });
-    PostgresRegistry::connect(&pool).await.unwrap();
-    server.join().unwrap();
+}
+
+#[tokio::test]
+async fn an_outage_of_a_hosted_proxy_is_transient_and_its_refusal_is_not() {
+    let (database, proxy, pool) = proxied(1).await;
+    for refusal in [
+        "Tenant or user not found",
+        "(ENOTFOUND) tenant/user postgres.abc not found",
+        "SSL connection is required",
+        "password authentication failed for user 'worker'",
+        "The endpoint has been disabled. Enable it using the API and retry.",
+    ] {
+        proxy.redirect(failing_pooler(FailsAt::Login, "XX000", refusal));
+        let ended = timeout(Duration::from_mins(1), PostgresRegistry::connect(&pool)).await;
+        assert!(ended.expect(refusal).unwrap_err().to_string().contains(refusal));
+    }
+    let lost = failing_pooler(FailsAt::Query, "XX000", "DbHandler exited");
+    proxy.redirect(lost);
+    connects_after_a_warning(&database, &proxy, &pool).await;
+
+    // A proxy that has lost its server cannot know whether the request ran.
+    let mut client = Client::connect(&pool).await;
+    proxy.redirect(lost);
+    database.end_sessions().await;
+    while client.renew().await.is_ok() {}
+    assert!(matches!(client.renew().await, Err(RegistrationError::Unknown(_))));
 }
 
 #[tokio::test]

@@ -1,11 +1,10 @@
 //! Connecting by URL: TLS on real servers, and the causes of unusable URLs.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::{PermissionsExt, chown};
+use std::fs;
 use std::time::Duration;
 
-use n_and_i::Config;
-use n_and_i_postgres::{ConnectError, PostgresRegistry, parse_url};
+use n_and_i::{Config, Registry};
+use n_and_i_postgres::{ConnectError, PostgresRegistry, parse_url, server_address};
 use n_and_i_test_support::PostgresServer;
 use tempfile::TempDir;
 use tokio::time::timeout;
@@ -17,25 +16,16 @@ const LIMIT: Duration = Duration::from_mins(1);
 /// Starts a server that accepts only TLS. The directory has its `server.pem` and an unrelated `other.pem`.
 fn tls_only_server() -> (PostgresServer, TempDir) {
     let directory = tempfile::tempdir().unwrap();
-    fs::set_permissions(&directory, Permissions::from_mode(0o755)).unwrap();
-    let write = |name: &str, text: &str| {
-        let path = directory.path().join(name);
-        fs::write(&path, text).unwrap();
-        fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
-        if rustix::process::getuid().is_root() {
-            chown(&path, Some(65_534), None).unwrap(); // The server runs as `nobody`.
-        }
-        path.display().to_string()
-    };
     let certify = || rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     let own = certify();
-    write("other.pem", &certify().cert.pem());
-    let server = PostgresServer::start_with(&[
-        "ssl=on",
-        &format!("ssl_cert_file={}", write("server.pem", &own.cert.pem())),
-        &format!("ssl_key_file={}", write("key.pem", &own.signing_key.serialize_pem())),
-        &format!("hba_file={}", write("hba.conf", "hostssl all all 127.0.0.1/32 trust\n")),
-    ]);
+    fs::write(directory.path().join("server.pem"), own.cert.pem()).unwrap();
+    fs::write(directory.path().join("other.pem"), certify().cert.pem()).unwrap();
+    let files = [
+        ("server.crt", &*own.cert.pem()),
+        ("server.key", &own.signing_key.serialize_pem()),
+        ("pg_hba.conf", "hostssl all all 127.0.0.1/32 trust\n"),
+    ];
+    let server = PostgresServer::start_with_files(&["ssl=on"], &files);
     (server, directory)
 }
 
@@ -66,6 +56,25 @@ async fn a_worker_gets_its_lease_over_tls() {
     let peers = n_and_i_tokio::discover(registry, config).unwrap();
     let owned = peers.run(async |lease| Err(lease.partitions().len()));
     assert_eq!(timeout(LIMIT, owned).await.unwrap(), Err(3));
+}
+
+#[tokio::test]
+async fn each_connection_reads_the_certificate_files() {
+    let (server, directory) = tls_only_server();
+    let root = directory.path().join("root.pem");
+    let trust = |name| fs::copy(directory.path().join(name), &root).unwrap();
+    trust("server.pem");
+    let url = format!("{}?sslrootcert={}", server.url("postgres"), root.display());
+    let by_pool =
+        PostgresRegistry::connect(&sqlx::PgPool::connect_lazy_with(parse_url(&url).unwrap())).await;
+    for registry in [by_pool.unwrap(), connect(&url).await.unwrap()] {
+        // Listing opens a connection of its own.
+        trust("other.pem");
+        let error = registry.groups("").await.unwrap_err();
+        assert!(format!("{error:?}").contains("Certificate"), "{error:?}");
+        trust("server.pem");
+        registry.groups("").await.unwrap();
+    }
 }
 
 #[tokio::test]
@@ -145,8 +154,25 @@ fn a_malformed_url_gets_its_cause_without_the_password() {
         ("me:hunter2@localhost/d%00b", "NUL"),
         ("me:hunter2@localhost:99999/db", "invalid port"),
         ("me:hunter2@/db", "empty host"),
+        ("me:hunter2@/db?host=", "empty host"),
+        ("me:x@/hunter2@/db?host=/run", "%2F"),
     ] {
         assert_refused(&format!("postgres://{rest}"), cause);
+    }
+}
+
+#[test]
+fn the_host_may_come_from_a_parameter() {
+    for (rest, address) in [
+        ("me:a%2Fb@/db?host=/cloudsql/a:b:c", "/cloudsql/a:b:c/.s.PGSQL.5433"),
+        ("me@/db?host=db.internal", "db.internal:5433"),
+    ] {
+        let port_first = rest.replace("@/", "@:5433/");
+        for url in [format!("postgres://{rest}&port=5433"), format!("postgresql://{port_first}")] {
+            let options = parse_url(&url).unwrap();
+            assert_eq!(server_address(&options), address);
+            assert_eq!((options.get_username(), options.get_database()), ("me", Some("db")));
+        }
     }
 }
 

@@ -1,0 +1,48 @@
+//! The source of each new connection's settings.
+
+use std::io;
+use std::sync::Arc;
+
+use futures_lite::future::Boxed;
+use n_and_i::BoxError;
+use sqlx::PgPool;
+use sqlx::postgres::PgConnectOptions;
+
+type Prepare = dyn Fn(PgConnectOptions) -> Boxed<Result<PgConnectOptions, BoxError>> + Send + Sync;
+
+/// The service's pool, and the callback that updates its options for each connection.
+#[derive(Clone)]
+pub(crate) struct Template {
+    pub(crate) pool: PgPool,
+    prepare: Arc<Prepare>,
+}
+
+impl Template {
+    pub(crate) fn new<F, O, E>(pool: &PgPool, prepare: F) -> Self
+    where
+        F: Fn(PgConnectOptions) -> O + Send + Sync + 'static,
+        O: Future<Output = Result<PgConnectOptions, E>> + Send + 'static,
+        E: Into<BoxError>,
+    {
+        let prepare: Arc<Prepare> = Arc::new(move |options| {
+            let prepared = prepare(options);
+            Box::pin(async move { prepared.await.map_err(Into::into) })
+        });
+        Self { pool: pool.clone(), prepare }
+    }
+
+    /// Returns the options for one new connection. A failed callback is a transient error.
+    pub(crate) async fn options(&self) -> sqlx::Result<PgConnectOptions> {
+        let prepared = (self.prepare)((*self.pool.connect_options()).clone()).await;
+        let options = prepared.map_err(|error| {
+            io::Error::other(format!("the connect options could not be prepared: {error}"))
+        })?;
+        // sqlx caches certificates and keys until a TLS option is set.
+        let mode = options.get_ssl_mode();
+        Ok(options.ssl_mode(mode))
+    }
+
+    pub(crate) fn address(&self) -> String {
+        crate::server_address(&self.pool.connect_options())
+    }
+}
