@@ -1,11 +1,13 @@
 //! Creates Redis and PostgreSQL clients from URLs.
 
+mod nodes;
 mod postgres;
 
 use std::time::Duration;
 
 use redis::Client;
 
+pub(crate) use crate::connection::nodes::{Nodes, redis_registry};
 pub(crate) use crate::connection::postgres::{Database, code};
 
 const FORMS: &str = "\

@@ -1,20 +1,25 @@
 //! PostgreSQL connections.
 
 use std::fmt;
+use std::future::ready;
 
-use n_and_i_postgres::{ConnectError, PostgresRegistry, parse_url};
+use n_and_i_postgres::{
+    ConnectError, PostgresRegistry, UrlError, open_connection, parse_url, server_address,
+};
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
-use sqlx::{ConnectOptions, Error, PgConnection, PgPool};
+use sqlx::{Error, PgConnection};
 use tokio::time::timeout;
 
 use super::SERVER_TIMEOUT;
 
 pub(super) const FORMS: &str = "  postgres://user:password@host:5432/database
-  postgres://user@host/database?sslmode=verify-full    (TLS)";
+  postgres://user@host/database?sslmode=verify-full    (TLS)
+  postgres://user:password@/database?host=/directory   (Unix socket)";
 
 /// The address and credentials of a database.
 #[derive(Clone)]
 pub(crate) struct Database {
+    url: String,
     options: PgConnectOptions,
 }
 
@@ -29,14 +34,14 @@ impl Database {
     /// # Errors
     /// A message with the cause and examples. It does not repeat the URL, which may hold a password.
     pub(crate) fn at(url: &str, source: &str) -> Result<Self, String> {
-        parse_url(url).map(|options| Self { options }).map_err(|cause| {
+        parse_url(url).map(|options| Self { url: url.to_owned(), options }).map_err(|cause| {
             format!("{source} is no valid URL of PostgreSQL ({cause}), must be like\n{FORMS}")
         })
     }
 
-    /// Host and port.
+    /// Host and port, or the path of a socket.
     pub(crate) fn address(&self) -> String {
-        format!("{}:{}", self.options.get_host(), self.options.get_port())
+        server_address(&self.options)
     }
 
     pub(super) fn is_same(&self, other: &Self) -> bool {
@@ -46,23 +51,25 @@ impl Database {
         self.address() == other.address() && database(&self.options) == database(&other.options)
     }
 
-    /// Returns a pool that connects lazily.
-    pub(crate) fn pool(&self, connections: u32) -> PgPool {
-        PgPoolOptions::new()
-            .max_connections(connections)
-            .acquire_timeout(SERVER_TIMEOUT)
-            .connect_lazy_with(self.options.clone())
+    /// Parses the URL again, which reads the password file.
+    fn current_options(&self) -> Result<PgConnectOptions, UrlError> {
+        // Keep the host: sqlx's default depends on which sockets exist at the moment.
+        Ok(parse_url(&self.url)?.host(self.options.get_host()))
     }
 
     /// Opens one connection. Unlike a pool, this reports why the server is unreachable.
     pub(crate) async fn connect(&self) -> Result<PgConnection, Error> {
-        let connected = timeout(SERVER_TIMEOUT, self.options.connect()).await;
+        let options = self.current_options().map_err(|error| Error::Configuration(error.into()))?;
+        let connected = timeout(SERVER_TIMEOUT, open_connection(&options)).await;
         connected.unwrap_or_else(|_| Err(Error::Io(std::io::ErrorKind::TimedOut.into())))
     }
 
     /// Creates a registry for this many workers. Waits for an unavailable server and creates missing tables.
     pub(crate) async fn registry(&self, workers: u32) -> Result<PostgresRegistry, ConnectError> {
-        PostgresRegistry::connect(&self.pool(workers)).await
+        let pool =
+            PgPoolOptions::new().max_connections(workers).connect_lazy_with(self.options.clone());
+        let database = self.clone();
+        PostgresRegistry::connect_with(&pool, move |_| ready(database.current_options())).await
     }
 }
 
@@ -91,6 +98,16 @@ mod tests {
             "postgres://user@%2Frun%2Fpostgresql/feeds",
         ] {
             assert!(Database::at(url, "postgres").is_ok(), "{url}");
+        }
+    }
+
+    #[test]
+    fn a_socket_is_identified_by_its_path() {
+        let at = |rest: &str| Database::at(&format!("postgres://{rest}"), "postgres").unwrap();
+        let database = at("me:secret@/db?host=/a");
+        assert!(database.is_same(&at("me@%2Fa/db")) && database.is_same(&at("/db?host=/a/")));
+        for other in ["me@/db?host=/b", "me@:1/db?host=/a", "me@localhost/db"] {
+            assert!(!database.is_same(&at(other)), "{other}");
         }
     }
 

@@ -5,6 +5,8 @@ mod child;
 #[cfg(unix)]
 mod completions;
 #[cfg(unix)]
+mod connection;
+#[cfg(unix)]
 mod database;
 mod demo;
 #[cfg(unix)]

@@ -120,6 +120,9 @@ impl PostgresSource {
         }
         let address = self.database.address();
         let remedy = match code(error).get(..2) {
+            _ if matches!(error, Error::Tls(_)) => {
+                "see that sslmode and the certificates are right"
+            }
             Some("28") => "see that the user and the password are right",
             Some("3D") => "create the database, or see that its name is right",
             Some("42") => "GRANT CONNECT ON DATABASE to this user",

@@ -14,6 +14,7 @@ use redis::{RedisResult, ServerErrorKind, cmd};
 use self::table::Table;
 use super::trial::{Protocol, Trial, is_server_error, permissions};
 use super::{SERVER_TIMEOUT, server};
+use crate::connection::Nodes;
 use crate::inspect::analyzer::{Analyzer, NO_LOSS_DETECTION};
 use crate::inspect::finding::Finding;
 use crate::inspect::group::State;
@@ -27,7 +28,7 @@ const BOUNDED_SCAN: usize = 20;
 /// A Redis client and its cached connection.
 #[derive(Debug)]
 pub(in crate::inspect) struct RedisSource {
-    client: Client,
+    nodes: Nodes,
     connection: Option<MultiplexedConnection>,
     trial: Option<Trial>,
 }
@@ -47,11 +48,17 @@ type RawSnapshot = (
 
 impl RedisSource {
     pub(super) fn new(client: Client) -> Self {
-        Self { client, connection: None, trial: None }
+        Self { nodes: Nodes::new(client), connection: None, trial: None }
     }
 
     pub(super) async fn snapshot(&mut self, analyzer: &mut Analyzer, report: &mut Report) {
-        if let Err(error) = self.fetch(analyzer, report).await {
+        let is_reused = self.connection.is_some();
+        let mut fetched = self.fetch(analyzer, report).await;
+        if is_reused && fetched.as_ref().is_err_and(|error| error.redirect_node().is_some()) {
+            // The slot has moved, and a new connection follows it.
+            fetched = self.fetch(analyzer, report).await;
+        }
+        if let Err(error) = fetched {
             report.findings.push(self.unanswered(analyzer, &error));
         }
     }
@@ -64,7 +71,9 @@ impl RedisSource {
 
     /// Connects, and returns the tags of all groups on this server.
     pub(super) async fn all_tags(&mut self) -> Result<Vec<String>, Finding> {
-        let connection = self.take_connection().await.map_err(|error| self.unreachable(&error))?;
+        let opened =
+            self.nodes.seed.get_multiplexed_async_connection_with_config(&timeouts()).await;
+        let connection = opened.map_err(|error| self.unreachable(&error))?;
         match scan(self.connection.insert(connection), usize::MAX).await {
             Err(error) if is_server_error(&error) => Err(Finding::new(
                 format!("Redis refuses to list the groups: {error}"),
@@ -74,21 +83,14 @@ impl RedisSource {
         }
     }
 
-    async fn take_connection(&mut self) -> RedisResult<MultiplexedConnection> {
-        if let Some(connection) = self.connection.take() {
-            return Ok(connection);
-        }
-        let config = AsyncConnectionConfig::new()
-            .set_connection_timeout(Some(SERVER_TIMEOUT))
-            .set_response_timeout(Some(SERVER_TIMEOUT));
-        self.client.get_multiplexed_async_connection_with_config(&config).await
-    }
-
     async fn fetch(&mut self, analyzer: &mut Analyzer, report: &mut Report) -> RedisResult<()> {
-        // An error drops the connection, so the next snapshot reconnects.
-        let mut connection = self.take_connection().await?;
-        let notes = &mut report.unchecked;
         let key = scripts::guard_key(analyzer.config.group());
+        // An error drops the connection, so the next snapshot reconnects.
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => Box::pin(self.nodes.connect(&key, &timeouts())).await?,
+        };
+        let notes = &mut report.unchecked;
         let script = ["EVAL", include_str!("redis.lua"), "1", &key];
         let raw: Option<RawSnapshot> = optional(&mut connection, &script, notes).await?;
         let table = match raw {
@@ -142,8 +144,8 @@ impl RedisSource {
     fn unanswered(&self, analyzer: &Analyzer, error: &RedisError) -> Finding {
         use ServerErrorKind::{NoPerm, ResponseError};
         if let Some((node, _)) = error.redirect_node() {
-            let problem = format!("this node of a cluster does not keep the group, {node} does");
-            return Finding::new(problem, format!("use --redis redis://{node}"));
+            let problem = format!("the group's slot is moving to the cluster node {node}");
+            return Finding::new(problem, "let the migration or failover finish");
         }
         if let ErrorKind::Server(NoPerm | ResponseError) = error.kind() {
             let remedy = permissions(analyzer.config.group(), analyzer.partitions.is_some());
@@ -153,7 +155,7 @@ impl RedisSource {
     }
 
     fn unreachable(&self, error: &RedisError) -> Finding {
-        let address = self.client.get_connection_info().addr();
+        let address = self.nodes.address();
         let remedy = match error.kind() {
             ErrorKind::AuthenticationFailed => "see that the user and the password are right",
             _ => {
@@ -162,6 +164,12 @@ impl RedisSource {
         };
         Finding::new(format!("Redis at {address} cannot be asked: {error}"), remedy)
     }
+}
+
+fn timeouts() -> AsyncConnectionConfig {
+    AsyncConnectionConfig::new()
+        .set_connection_timeout(Some(SERVER_TIMEOUT))
+        .set_response_timeout(Some(SERVER_TIMEOUT))
 }
 
 /// Returns the group tags that at most `rounds` calls of `SCAN` find.

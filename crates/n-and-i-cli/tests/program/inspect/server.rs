@@ -92,14 +92,10 @@ fn a_server_that_does_not_answer_is_wrong() {
 }
 
 #[test]
-fn a_node_of_a_cluster_names_the_one_to_ask() {
+fn any_node_of_a_cluster_leads_to_the_one_with_the_group() {
     let cluster = RedisCluster::with_replicas(3);
     let home = cluster.primary(cluster.slot("{x}:guard")).expect("a node serves it");
-    let url = cluster.node(home).url();
     let seen = report(&cluster.node((home + 1) % 3).url(), &[]);
-    has_problems(&seen, &["this node of a cluster does not keep the group"]);
-    assert_eq!(seen["findings"][0]["remedy"], format!("use --redis {url}"));
-    let seen = report(&url, &[]);
     assert_eq!(seen["server"]["mode"], "cluster");
     has_problems(&seen, &["no min-replicas-to-write"]);
     assert!(cluster.calls("incr") > 0 && cluster.calls("hset") > 0, "it did as workers do");

@@ -1,0 +1,34 @@
+//! Reaching the store through routine events: rotated passwords, proxy outages and changes of a cluster.
+
+mod cluster;
+mod postgres;
+
+use n_and_i_test_support::eventually;
+
+use crate::child::{Program, program};
+
+/// Builds a worker of the group x that prints `working` whenever its program starts.
+fn worker(place: &[&str]) -> std::process::Command {
+    let group = ["exec", "-v", "--name=x", "--interval=1s", "--partitions=4", "--address=a:80"];
+    let work = ["--", "bash", "-c", "echo working; exec sleep 600"];
+    program(&[&group[..], place, &work].concat())
+}
+
+/// Runs a command on the group x. Returns its exit code and all output.
+fn run(command: &str, more: &[&str]) -> (Option<i32>, String) {
+    let mut program = Program::start(&[&[command, "--name=x"], more].concat());
+    (program.end().code(), [program.stdout(), program.stderr()].concat().join("\n"))
+}
+
+/// Waits until `inspect` names the worker as an owner.
+fn wait_for_owner(place: &[&str]) {
+    eventually("the worker owns a task", || {
+        let (_, output) = run("inspect", &[place, &["--owner-of=1"]].concat());
+        (output.contains("at a:80") && !output.contains("SILENT")).then_some(())
+    });
+}
+
+/// Waits until the worker's program has started more than `count` times.
+fn wait_for_restart(worker: &Program, count: usize) {
+    eventually("the program starts again", || (worker.stdout().len() > count).then_some(()));
+}

@@ -1,0 +1,118 @@
+//! Passwords, proxies, sockets and certificates of PostgreSQL.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{PermissionsExt, symlink};
+
+use n_and_i_test_support::{FailsAt, FaultProxy, PostgresServer, failing_pooler};
+use rustix::process::Signal;
+
+use super::{run, wait_for_owner, wait_for_restart, worker};
+use crate::child::Program;
+
+const VERSION_1: &str = include_str!("version-1.pem");
+
+fn execute(server: &PostgresServer, sql: &str) {
+    let status = server.client("psql", "postgres").args(["-Xc", sql]).status().unwrap();
+    assert!(status.success(), "{sql}");
+}
+
+#[test]
+fn a_worker_reads_the_password_file_again_and_logs_no_password() {
+    let rules = "host all postgres 127.0.0.1/32 trust\nhost all all 127.0.0.1/32 scram-sha-256";
+    let server = PostgresServer::start_with_files(&[], &[("pg_hba.conf", rules)]);
+    execute(&server, "CREATE ROLE worker LOGIN SUPERUSER PASSWORD 'hunter1'");
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::set_permissions(&file, Permissions::from_mode(0o600)).unwrap();
+    fs::write(&file, "*:*:*:worker:hunter1").unwrap();
+    let url = server.url("postgres").replace("postgres@", "worker@");
+    let mut command = worker(&["--postgres", &url]);
+    let worker = Program::run(command.env("PGPASSFILE", file.path()).env_remove("PGPASSWORD"));
+    worker.wait_for("working");
+
+    execute(&server, "ALTER ROLE worker PASSWORD 'hunter2'");
+    execute(
+        &server,
+        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'worker'",
+    );
+    worker.wait_for_error("password authentication failed");
+    worker.wait_for_error("program asked to end");
+    let starts = worker.stdout().len();
+    fs::write(&file, "*:*:*:worker:hunter2").unwrap();
+    wait_for_restart(&worker, starts);
+    assert!(!worker.stderr().join("\n").contains("hunter"), "{:?}", worker.stderr());
+
+    // sqlx quotes a malformed line in a warning.
+    fs::write(&file, "*:*:*:hunter2\n*:hunter2\nhunter2\n*:*:*:worker:hunter2").unwrap();
+    let mut command = crate::child::program(&["inspect", "--name=x", "--postgres", &url]);
+    let output = command.env("PGPASSFILE", file.path()).env("RUST_LOG", "trace").output().unwrap();
+    let log = String::from_utf8_lossy(&output.stderr);
+    assert!(log.contains("sqlx") && !log.contains("hunter"), "{log}");
+}
+
+#[test]
+fn a_worker_waits_out_an_outage_of_a_proxy_but_not_its_refusal() {
+    let server = PostgresServer::shared();
+    let proxy =
+        FaultProxy::start(failing_pooler(FailsAt::Login, "XX000", "Tenant or user not found"));
+    let database = crate::database::Database::new();
+    let url =
+        database.url().replace(&format!(":{}/", server.port()), &format!(":{}/", proxy.port()));
+    let mut refused = Program::run(&mut worker(&["--postgres", &url]));
+    assert_eq!(refused.end().code(), Some(1));
+    refused.wait_for_error("Tenant or user not found");
+
+    proxy.redirect(failing_pooler(FailsAt::Login, "XX000", "Couldn't connect to compute node"));
+    let waiting = Program::run(&mut worker(&["--postgres", &url]));
+    let warning = waiting.wait_for_error("compute node");
+    assert!(warning.contains("waiting for PostgreSQL"), "{warning}");
+    proxy.redirect(server.port());
+    waiting.wait_for("working");
+}
+
+#[test]
+fn a_group_moves_between_two_sockets() {
+    let places = [(); 2].map(|()| {
+        let server = PostgresServer::start_with(&["unix_socket_directories=."]);
+        // Both sockets get the default port's name, so that only their directories differ.
+        let directory = tempfile::tempdir().unwrap();
+        let socket = server.data().join(format!(".s.PGSQL.{}", server.port()));
+        symlink(socket, directory.path().join(".s.PGSQL.5432")).unwrap();
+        (server, directory)
+    });
+    let [from, to] = places.each_ref().map(|(_, directory)| {
+        format!(
+            "postgres://postgres:secret@/postgres?port=5432&host={}",
+            directory.path().display()
+        )
+    });
+    let old = Program::run(&mut worker(&["--postgres", &from]));
+    old.wait_for("working");
+    let new = Program::run(&mut worker(&["--postgres", &to, "--moved-from", &from]));
+    new.wait_for_error("waits for the old group to end");
+    assert_eq!(new.stdout(), [""; 0]);
+    old.signal(Signal::TERM);
+    new.wait_for("working");
+}
+
+#[test]
+fn a_version_1_certificate_is_avoided_if_tls_is_optional_and_explained_otherwise() {
+    let rules = "host postgres all 127.0.0.1/32 trust\nhostssl all all 127.0.0.1/32 trust";
+    let files = [("server.crt", VERSION_1), ("server.key", VERSION_1), ("pg_hba.conf", rules)];
+    let server = PostgresServer::start_with_files(&["ssl=on"], &files);
+    let url = server.url("postgres");
+    let plain = Program::run(&mut worker(&["--postgres", &url]));
+    plain.wait_for_error("PostgreSQL connection is not encrypted");
+    wait_for_owner(&["--postgres", &url]);
+
+    for url in
+        [format!("{url}?sslmode=require"), format!("{url}?ssl=true"), server.url("template1")]
+    {
+        for (command, more) in
+            [("exec", &["--interval=1s", "--partitions=4", "--", "true"][..]), ("inspect", &[])]
+        {
+            let (code, output) = run(command, &[&["--postgres", &url], more].concat());
+            let is_explained = output.contains("X.509 version 1") && output.contains("-extfile");
+            assert!(code == Some(1) && is_explained, "{url}: {output}");
+        }
+    }
+}
