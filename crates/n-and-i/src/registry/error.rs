@@ -2,6 +2,7 @@
 
 use std::error::Error;
 
+use n_and_i_core::partitions::guard::Blocked;
 use n_and_i_core::{Failure, InvalidReply, ServerTime};
 
 use crate::config::Terms;
@@ -83,6 +84,20 @@ impl From<InvalidReply> for RegistrationError {
 }
 
 impl RegistrationError {
+    /// Returns whether a registry has answered, and refuses this worker only until other workers are gone.
+    pub(crate) fn waits_for_other_workers(&self) -> bool {
+        match self {
+            Self::Mismatch { .. } | Self::Older => true,
+            Self::NotExecuted(cause) => {
+                matches!(
+                    cause.downcast_ref(),
+                    Some(Blocked::OldGroupRuns | Blocked::OldGroupIsBack)
+                )
+            }
+            _ => false,
+        }
+    }
+
     /// Classifies the error for the pairs machine.
     pub fn failure(&self) -> Failure {
         match self {

@@ -59,6 +59,8 @@ pub(crate) struct State {
     pub(crate) renewal: Option<(Instant, Option<u32>)>,
     /// The error of the latest request, if it failed.
     pub(crate) error: Option<Arc<RegistrationError>>,
+    /// Whether the registry has ever answered. Never reset.
+    pub(crate) is_ready: bool,
     pub(crate) stopped_at: Option<Instant>,
 }
 
@@ -136,10 +138,16 @@ impl Hub {
     pub(crate) fn set_renewed(&self, members: Option<u32>) {
         let (now, mut state) = (self.time.now(), self.lock());
         state.renewal = Some((now, members.filter(|members| *members > 0)));
+        state.is_ready = true;
         // The error's destructor is foreign code.
         let replaced = state.error.take();
         drop(state);
         drop(replaced);
+    }
+
+    /// Records an answer of the registry that is no renewal.
+    pub(crate) fn set_ready(&self) {
+        self.lock().is_ready = true;
     }
 
     pub(crate) fn set_stopped(&self, now: Instant) {
@@ -149,6 +157,9 @@ impl Hub {
 
     /// Records a failed request.
     pub(crate) fn set_error(&self, error: Arc<RegistrationError>) {
+        if error.waits_for_other_workers() {
+            self.set_ready();
+        }
         let replaced = self.lock().error.replace(error);
         drop(replaced);
     }

@@ -16,6 +16,12 @@ use crate::telemetry::events::printable;
 pub struct Status {
     /// The worker's current state.
     pub state: WorkerState,
+    /// Whether the worker has reached its registry at least once. Use it for a readiness probe.
+    ///
+    /// It stays true through outages. It is also true for a standby, and for a worker that waits for a group with other
+    /// parameters, or in an [old place](crate::Registry::moved_from), to end.
+    #[doc(alias = "readiness")]
+    pub is_ready: bool,
     /// The partitions of its live lease, in ascending order. Empty with pairs.
     pub partitions: Vec<i32>,
     /// The group's size at the latest renewal, if known.
@@ -38,6 +44,7 @@ impl Status {
         let drain = shared.worker.as_ref().filter(|worker| worker.wants_drain());
         let drain = drain
             .map(|it| if it.is_drained() { WorkerState::Drained } else { WorkerState::Draining });
+        let is_ready = shared.is_ready;
         drop(shared);
         let lease = lease.filter(Lease::is_live);
         let since_renewal = renewal.map(|(at, _)| now.saturating_duration_since(at));
@@ -56,6 +63,7 @@ impl Status {
         };
         Self {
             state,
+            is_ready,
             partitions: lease
                 .and_then(|lease| lease.tasks().partitions.clone())
                 .unwrap_or_default(),
