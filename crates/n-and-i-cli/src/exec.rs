@@ -13,7 +13,9 @@
 mod alarm;
 mod backoff;
 mod crashes;
+mod credentials;
 mod each;
+mod files;
 mod keeper;
 mod limits;
 mod lines;
@@ -22,6 +24,8 @@ mod load;
 mod place;
 mod processes;
 mod program;
+mod readiness;
+mod standard_input;
 mod supervisor;
 mod worker;
 
@@ -37,9 +41,11 @@ use n_and_i::{Config, Lease, Partitions};
 use rustix::process::Signal;
 
 use crate::escape;
+use crate::exec::files::Files;
 use crate::exec::link::ROLE;
 pub(crate) use crate::exec::place::{OldPlace, Place};
 use crate::exec::program::End;
+pub(crate) use crate::exec::readiness::Readiness;
 
 /// The roles of the internal processes.
 const WORKER: &str = "worker";
@@ -58,6 +64,7 @@ pub(crate) struct Exec {
     pub(crate) group: Group,
     pub(crate) balances_load: bool,
     pub(crate) place: Place,
+    pub(crate) readiness: Readiness,
     pub(crate) stop: Signal,
     pub(crate) restart: Restart,
     /// The program and its arguments.
@@ -72,7 +79,14 @@ pub(crate) enum Group {
     /// Partitions, with one program per partition.
     Each(Config<Partitions>),
     /// Partitions, with one program that reads their changes as JSON lines.
-    Lines(Config<Partitions>),
+    Lines(Config<Partitions>, Transport),
+}
+
+/// What carries the JSON lines.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Transport {
+    Socket,
+    StandardStreams,
 }
 
 impl Group {
@@ -80,7 +94,9 @@ impl Group {
     pub(crate) fn group(&self) -> &n_and_i::Group {
         match self {
             Self::Pairs(config) => config.group(),
-            Self::Partitions(config) | Self::Each(config) | Self::Lines(config) => config.group(),
+            Self::Partitions(config) | Self::Each(config) | Self::Lines(config, _) => {
+                config.group()
+            }
         }
     }
 }
@@ -96,16 +112,31 @@ pub(crate) enum Restart {
 pub(crate) async fn run(exec: Exec) -> io::Result<ExitCode> {
     let role = std::env::var_os(ROLE);
     let Some(role) = role else {
+        let files = Files::prepare(&exec)?;
         if let Some((code, why)) = missing(&exec.words[0]) {
             return Ok(refuse(&exec.words[0], why, code));
         }
         limits::warn(&exec.group);
-        return supervisor::run(exec.restart).await;
+        return supervisor::run(exec.restart, &files).await;
     };
+    if let Group::Each(config) = &exec.group
+        && role == KEEPER
+    {
+        return keeper::run(&exec, config).await;
+    }
+    let files = Files::inherit(&exec);
+    tokio::select! {
+        biased;
+        result = run_worker(&exec, &files) => result,
+        Err(error) = exec.readiness.watch(&exec.place) => Err(error),
+    }
+}
+
+async fn run_worker(exec: &Exec, files: &Files) -> io::Result<ExitCode> {
     match exec.group.clone() {
         Group::Pairs(config) => {
             worker::run(
-                &exec,
+                exec,
                 config,
                 |_| &[],
                 |lease| {
@@ -118,7 +149,7 @@ pub(crate) async fn run(exec: Exec) -> io::Result<ExitCode> {
             let count = config.group().partitions().unwrap_or_default().to_string();
             let release_after = config.group().time_to_finish() + TIME_TO_KILL;
             let config = config.with_time_to_finish(release_after);
-            worker::run(&exec, config, Lease::partitions, move |lease| {
+            worker::run(exec, config, Lease::partitions, move |lease| {
                 let owned: Vec<_> = lease.partitions().iter().map(i32::to_string).collect();
                 vec![
                     ("N_AND_I_PARTITIONS", owned.join(",")),
@@ -127,9 +158,8 @@ pub(crate) async fn run(exec: Exec) -> io::Result<ExitCode> {
             })
             .await
         }
-        Group::Each(config) if role == KEEPER => keeper::run(&exec, &config).await,
-        Group::Each(config) => each::run(&exec, config).await,
-        Group::Lines(config) => lines::run(&exec, config).await,
+        Group::Each(config) => each::run(exec, config).await,
+        Group::Lines(config, _) => lines::run(exec, config, files.socket.clone()).await,
     }
 }
 

@@ -117,6 +117,9 @@ impl Write for Output {
         let text = escape::line(text.trim_end_matches('\n')) + "\n";
         match &mut *held() {
             Some(lines) => lines.push_str(&text),
+            #[cfg(unix)]
+            None => crate::blocking::Blocking(io::stderr()).write_all(text.as_bytes())?,
+            #[cfg(not(unix))]
             None => io::stderr().write_all(text.as_bytes())?,
         }
         Ok(line.len())

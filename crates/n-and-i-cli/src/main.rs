@@ -3,6 +3,8 @@
 //! server, `drain` and `resume` take a worker out of service and back.
 
 mod arguments;
+#[cfg(unix)]
+mod blocking;
 mod connection;
 mod demo;
 mod drain;

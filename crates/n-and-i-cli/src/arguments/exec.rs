@@ -1,6 +1,7 @@
 //! The arguments of `exec`.
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueHint};
@@ -12,7 +13,7 @@ use crate::arguments::{
     one_of, usage_error,
 };
 use crate::connection::Store;
-use crate::exec::{Exec, Group, MOVED_FROM_URL, OldPlace, Place, Restart};
+use crate::exec::{Exec, Group, MOVED_FROM_URL, OldPlace, Place, Readiness, Restart, Transport};
 
 /// Run a program as a worker, passing its assignment in environment variables
 ///
@@ -25,6 +26,7 @@ use crate::exec::{Exec, Group, MOVED_FROM_URL, OldPlace, Place, Restart};
 /// the program is killed immediately.
 #[derive(Debug, Args)]
 #[command(after_long_help = ENVIRONMENT)]
+#[expect(clippy::struct_excessive_bools, reason = "they are the flags of the command")]
 pub(super) struct ExecArguments {
     /// The group's name
     #[arg(long, value_hint = ValueHint::Other)]
@@ -54,12 +56,23 @@ pub(super) struct ExecArguments {
     /// monitor, and a lone worker runs all of them. Use few partitions, such as 16.
     #[arg(long)]
     each: bool,
-    /// With --partitions, keep one program running, and send it gained and lost partitions as JSON lines
+    /// With --partitions, keep one program running, and send it gained and lost partitions over a Unix socket
     ///
-    /// The program reads the lines from standard input, and acknowledges each lost partition on standard output. It
-    /// is killed if an acknowledgement misses its deadline.
+    /// The program connects to the socket when it is able to work, and only then does the worker join
+    /// the group. The program acknowledges each lost partition, and is killed if an acknowledgement misses its deadline.
+    #[arg(long, requires = "partitions", conflicts_with_all = ["each", "json_lines"])]
+    socket: bool,
+    /// Like --socket, but over the program's standard input and output
+    ///
+    /// The worker joins at once, whether or not the program is able to work. Prefer --socket.
     #[arg(long, requires = "partitions", conflicts_with = "each")]
     json_lines: bool,
+    /// Create this file once the worker has reached its store, for a readiness probe
+    ///
+    /// With --socket, the program must have connected too. The file stays through outages. It is removed at the start
+    /// and at the exit.
+    #[arg(long, value_name = "PATH", value_hint = ValueHint::FilePath)]
+    ready_file: Option<PathBuf>,
     /// With --partitions, the program's grace period when partitions move; defaults to 20s
     ///
     /// Other workers wait up to this long. The grace period is shorter if the server is unreachable.
@@ -127,15 +140,17 @@ Environment of the program:
 
 The program's output is passed through, and its standard input is empty.
 
-With --json-lines, only N_AND_I_PARTITION_COUNT is set, and the program
+With --socket, only N_AND_I_PARTITION_COUNT and N_AND_I_SOCKET are set, and standard input is passed
+through too. The program connects to the path in N_AND_I_SOCKET, and there it
   reads   {\"type\":\"gained\",\"partition\":3,\"token\":42}
   reads   {\"type\":\"lost\",\"partition\":3,\"token\":42,\"id\":17,\"drain_seconds\":9.5}
   writes  {\"type\":\"released\",\"partition\":3,\"id\":17}
   writes  {\"type\":\"load\",\"partition\":3,\"amount\":1500}
-Output lines that do not start with { are passed through.
+With --json-lines, it uses standard input and output instead. Its other output lines are passed through.
 
 Exit codes:
   After SIGINT or SIGTERM, or with --restart never, the program's exit code (128 + N for signal N).
+  With --socket, also if the program exits before it has ever connected.
   With --each, the highest code after SIGINT or SIGTERM. Otherwise:
   0    stopped while no program was running
   1    the run failed
@@ -149,7 +164,7 @@ Examples:
     sh -c 'exec ./read-feeds --shard \"$N_AND_I_I/$N_AND_I_N\"'
   n-and-i exec --name feed-reader --interval 5s --partitions 251 -- ./read-feeds
   n-and-i exec --name feed-reader --interval 5s --each --partitions 16 -- ./read-feeds
-  n-and-i exec --name feed-reader --interval 5s --json-lines --partitions 251 -- ./read-feeds
+  n-and-i exec --name feed-reader --interval 5s --socket --partitions 251 -- ./read-feeds
   n-and-i exec --name feed-reader --interval 5s --partitions 251 \\
     --postgres postgres://worker@db.internal/feeds -- ./read-feeds
   n-and-i exec --name feed-reader --interval 5s --redis redis://new.internal \\
@@ -169,7 +184,8 @@ impl ExecArguments {
         let old = self.moved.check(&store, group.group())?;
         let place = Place { store, old };
         let ((_, stop), restart) = (self.stop_signal, self.restart);
-        Ok(Exec { group, balances_load, place, stop, restart, words: self.program })
+        let readiness = Readiness::new(self.ready_file);
+        Ok(Exec { group, balances_load, place, readiness, stop, restart, words: self.program })
     }
 
     fn balances_load(&self) -> bool {
@@ -199,8 +215,10 @@ impl ExecArguments {
         let config = config.with_time_to_finish(at_most);
         Ok(if self.each {
             Group::Each(config)
+        } else if self.socket {
+            Group::Lines(config, Transport::Socket)
         } else if self.json_lines {
-            Group::Lines(config)
+            Group::Lines(config, Transport::StandardStreams)
         } else {
             Group::Partitions(config)
         })

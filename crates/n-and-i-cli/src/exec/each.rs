@@ -38,6 +38,7 @@ pub(super) async fn run(exec: &Exec, config: Config<Partitions>) -> io::Result<E
     let Some(peers) = exec.place.join(config, &mut orders).await? else {
         return Ok(ExitCode::SUCCESS);
     };
+    exec.readiness.follow(peers.handle());
     let keepers = Keepers {
         exec,
         poll_interval,

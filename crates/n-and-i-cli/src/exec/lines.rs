@@ -1,63 +1,120 @@
-//! The worker process for `--json-lines`: one long-running program serves all partitions.
+//! The worker process for `--socket` and `--json-lines`: one long-running program serves all partitions.
 //!
 //! Each partition task hands its partition to the [machine], and returns when the machine releases it. The [runner]
 //! connects the machine to the program.
+//!
+//! With a socket, the worker joins once the program has connected. With pipes, the program starts once the worker has
+//! joined.
 
+mod absence;
 mod machine;
 mod messages;
-mod pipes;
+mod output;
 mod runner;
 mod shared;
+mod socket;
+mod streams;
 
 use std::io;
+use std::path::PathBuf;
 use std::pin::pin;
 use std::process::ExitCode;
 
-use n_and_i::{Config, Partitions, boot_time};
+use n_and_i::{Config, Partitions};
+use tokio::sync::Notify;
+use tokio::time::sleep;
 
 use crate::exec::link::{Notices, parent_socket};
 use crate::exec::processes::Processes;
 use crate::exec::worker::forward_stop_requests;
-use crate::exec::{Exec, TIME_TO_KILL, conclude};
+use crate::exec::{Exec, TIME_TO_KILL, conclude, standard_input};
+use crate::logging::NOTICE;
+use absence::drain_while_away;
 use runner::Runner;
 use shared::Shared;
+use socket::Socket;
 
-/// Runs the program until a shutdown or its final exit.
-pub(super) async fn run(exec: &Exec, config: Config<Partitions>) -> io::Result<ExitCode> {
-    let mut socket = parent_socket()?;
-    let (mut orders, notices) = socket.split();
-    let processes = Processes::adopt()?;
-    // The machine enforces the time to finish. If this thread hangs, the supervisor's deadline is up to a lease later.
-    // The library's own timeout must come after both.
-    let margin = 2 * config.group().interval() + TIME_TO_KILL;
-    let release_after = config.group().time_to_finish().saturating_add(margin);
-    let config = config.with_time_to_finish(release_after);
-    let Some(peers) = exec.place.join_quietly(config, &mut orders).await? else {
-        return Ok(ExitCode::SUCCESS);
+/// Runs the program until a shutdown or its final exit. Without the path of a socket, it uses pipes.
+pub(super) async fn run(
+    exec: &Exec,
+    config: Config<Partitions>,
+    path: Option<PathBuf>,
+) -> io::Result<ExitCode> {
+    let mut parent = parent_socket()?;
+    let socket = match path {
+        Some(path) => Some(Socket { path, stdin: standard_input::receive(&parent)? }),
+        None => None,
     };
-    let handle = peers.handle();
-    let shared = Shared::new(exec.group.group(), &handle);
-    let mut runner = Runner::new(exec, &shared, Notices::new(notices), processes);
-    let stop = || {
-        shared.update(|machine| machine.handle_stop(boot_time()));
-        handle.stop();
-    };
+    let (orders, notices) = parent.split();
+    let shared = Shared::new(exec.group.group());
+    let has_socket = socket.is_some();
+    let mut runner = Runner::new(exec, &shared, Notices::new(notices), Processes::adopt()?, socket);
     // Dropping the tasks releases their partitions, so they must outlive the program.
-    let mut tasks = pin!(peers.run_each(|partition| shared.hold(partition)));
-    let program = async {
-        let end = runner.run().await;
-        // A second request would cut the shutdown short.
-        if !shared.machine().is_stopping() {
-            stop();
+    let mut tasks = pin!(async {
+        let result = hold_partitions(exec, config, &shared, has_socket).await;
+        if result.is_err() {
+            shared.ensure_stopping();
         }
-        end.map_or(ExitCode::SUCCESS, |end| conclude(exec, &end))
+        result
+    });
+    let signalled = Notify::new();
+    let stop = || {
+        shared.stop();
+        signalled.notify_one();
+    };
+    let work = async {
+        let program = async {
+            let end = runner.run().await;
+            shared.ensure_stopping();
+            end.map_or(ExitCode::SUCCESS, |end| conclude(exec, &end))
+        };
+        let (code, joined) = tokio::join!(program, &mut tasks);
+        // A stalled reader of our output must not block a shutdown for ever.
+        let flush_timeout = async {
+            signalled.notified().await;
+            sleep(exec.group.group().time_to_finish()).await;
+        };
+        tokio::select! {
+            () = runner.flush() => {}
+            () = flush_timeout => {}
+        }
+        joined.map(|()| code)
     };
     tokio::select! {
         biased;
         () = forward_stop_requests(orders, stop) => {}
-        (code, _) = async { tokio::join!(program, &mut tasks) } => return Ok(code),
+        result = work => return result,
     }
     // The supervisor is gone.
     runner.processes.kill_all().await;
     Ok(ExitCode::FAILURE)
+}
+
+/// Joins the group, and runs the partition tasks until the worker has stopped. Fails if it cannot join.
+async fn hold_partitions(
+    exec: &Exec,
+    config: Config<Partitions>,
+    shared: &Shared,
+    has_socket: bool,
+) -> io::Result<()> {
+    let group = exec.group.group();
+    // The machine enforces the time to finish. If this thread hangs, the supervisor's deadline is up to a lease later.
+    // The library's own timeout must come after both.
+    let margin = 2 * group.interval() + TIME_TO_KILL;
+    let config = config.with_time_to_finish(group.time_to_finish().saturating_add(margin));
+    let join = async {
+        if has_socket {
+            tracing::info!(target: NOTICE, group = group.name(), "worker joins when the program has connected to N_AND_I_SOCKET");
+            shared.wait_until(|stage| stage.is_connected).await;
+        }
+        exec.place.discover(config).await
+    };
+    let Some(peers) = shared.unless_stopping(join).await.transpose()? else { return Ok(()) };
+    let handle = peers.handle();
+    shared.join(group, &handle);
+    exec.readiness.follow(handle.clone());
+    tokio::select! {
+        _ = peers.run_each(|partition| shared.hold(partition)) => Ok(()),
+        never = drain_while_away(shared, &handle, group.interval()), if has_socket => match never {},
+    }
 }

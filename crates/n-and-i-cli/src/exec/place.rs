@@ -35,15 +35,6 @@ impl Place {
         orders: &mut (impl AsyncRead + Unpin),
     ) -> io::Result<Option<Peers<S>>> {
         self.explain_the_wait(config.group());
-        self.join_quietly(config, orders).await
-    }
-
-    /// Like [`join`](Self::join), for a program that starts without waiting for tasks.
-    pub(super) async fn join_quietly<S>(
-        &self,
-        config: Config<S>,
-        orders: &mut (impl AsyncRead + Unpin),
-    ) -> io::Result<Option<Peers<S>>> {
         tokio::select! {
             biased;
             _ = orders.read_u8() => Ok(None),
@@ -60,7 +51,8 @@ impl Place {
         }
     }
 
-    async fn discover<S>(&self, config: Config<S>) -> io::Result<Peers<S>> {
+    /// Joins the group. Waits while PostgreSQL is unreachable.
+    pub(super) async fn discover<S>(&self, config: Config<S>) -> io::Result<Peers<S>> {
         match &self.store {
             Store::Redis(client) => {
                 self.discover_in(RedisRegistry::from_client(client.clone()), config).await

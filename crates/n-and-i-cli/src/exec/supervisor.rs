@@ -11,9 +11,10 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 
 use crate::exec::alarm::alarm;
+use crate::exec::files::{Files, SOCKET};
 use crate::exec::link::{NEVER, Notice, below};
 use crate::exec::processes::{KILL_RETRY_DELAY, Processes};
-use crate::exec::{Restart, WORKER, exit_code};
+use crate::exec::{Restart, WORKER, exit_code, standard_input};
 use crate::signals::Signals;
 
 /// How long after the program's deadline the worker may take to notice that the program is gone.
@@ -24,12 +25,12 @@ const READ_TIMEOUT: Duration = Duration::from_millis(1);
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 /// Restarts the worker until it exits normally.
-pub(super) async fn run(restart: Restart) -> io::Result<ExitCode> {
+pub(super) async fn run(restart: Restart, files: &Files) -> io::Result<ExitCode> {
     let mut signals = Signals::listen()?;
     let mut processes = Processes::adopt()?;
     let mut is_stopping = false;
     loop {
-        let status = supervise(&mut processes, &mut signals, &mut is_stopping).await?;
+        let status = supervise(files, &mut processes, &mut signals, &mut is_stopping).await?;
         if status.code().is_some() || is_stopping || restart == Restart::Never {
             return Ok(exit_code(status).into());
         }
@@ -40,11 +41,16 @@ pub(super) async fn run(restart: Restart) -> io::Result<ExitCode> {
 
 /// Runs a worker until its process tree is gone.
 async fn supervise(
+    files: &Files,
     processes: &mut Processes,
     signals: &mut Signals,
     is_stopping: &mut bool,
 ) -> io::Result<ExitStatus> {
-    let (command, socket) = below(WORKER)?;
+    let (mut command, socket) = below(WORKER)?;
+    if let Some(path) = &files.socket {
+        command.command_mut().env(SOCKET, path);
+        standard_input::send(&socket)?;
+    }
     let (notices, orders) = socket.into_split();
     let mut notices = BufReader::new(notices).lines();
     let worker = processes.start(command)?;

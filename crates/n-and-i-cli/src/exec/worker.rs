@@ -29,6 +29,7 @@ pub(super) async fn run<S>(
         return Ok(ExitCode::SUCCESS);
     };
     let handle = peers.handle();
+    exec.readiness.follow(handle.clone());
     let load_file = LoadFile::open(exec, handle.clone())?;
     let owned = |lease: &_| [owned(lease), vec![(LOAD_FILE, load_file.path.clone())]].concat();
     let stop = || {

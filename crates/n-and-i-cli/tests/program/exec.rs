@@ -16,6 +16,7 @@ mod lines;
 mod moves;
 mod old_location;
 mod postgres;
+mod readiness;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -333,6 +334,15 @@ fn wrong_arguments_say_what_would_be_right() {
         (&["--restart", "always", "--", "true"], "on-exit, never"),
         (&["true"], "--"),
         (&["--time-to-finish=1s", "--", "true"], "--partitions"),
+        (&["--socket", "--", "true"], "--partitions"),
+        (
+            &["--partitions=2", "--socket", "--each", "--", "true"],
+            "'--socket' cannot be used with '--each'",
+        ),
+        (
+            &["--partitions=2", "--socket", "--json-lines", "--", "true"],
+            "'--socket' cannot be used with '--json-lines'",
+        ),
         (&["--each", "--", "true"], "write --each --partitions 16"),
     ] {
         let output = program(&words("redis://127.0.0.1", "1s", more)).output().unwrap();

@@ -82,6 +82,7 @@ struct Held<G> {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Phase {
+    Connecting,
     Connected,
     Disconnected,
     InputClosed { signal_at: Instant },
@@ -96,7 +97,7 @@ impl<G> Run<G> {
             due: BTreeSet::new(),
             unsent: BTreeSet::new(),
             exit_by: NEVER,
-            phase: Phase::Connected,
+            phase: Phase::Connecting,
         }
     }
 
@@ -181,9 +182,18 @@ impl<G: Grant> Machine<G> {
         }
     }
 
-    /// Begins to end a program that has closed a pipe. It may still be working, so this releases nothing.
+    /// Lets the program receive lines. Returns `false` if it is too late, because the program is being stopped.
+    pub(super) fn handle_connect(&mut self) -> bool {
+        let is_expected = self.run.phase == Phase::Connecting;
+        if is_expected {
+            self.run.phase = Phase::Connected;
+        }
+        is_expected
+    }
+
+    /// Begins to end a program that has closed a stream. It may still be working, so this releases nothing.
     pub(super) fn handle_disconnect(&mut self, now: Instant) {
-        if self.run.phase == Phase::Connected {
+        if matches!(self.run.phase, Phase::Connecting | Phase::Connected) {
             self.run.phase = Phase::Disconnected;
             self.expect_exit(now);
         }
@@ -238,7 +248,12 @@ impl<G: Grant> Machine<G> {
         let is_finished = self.is_stopping && self.run.held.is_empty();
         match self.run.phase {
             _ if left.is_zero() => Some(Action::Kill),
-            Phase::Connected if !is_finished => None,
+            Phase::Connecting | Phase::Connected if !is_finished => None,
+            // There is no input to close.
+            Phase::Connecting => {
+                self.run.phase = Phase::Signalled;
+                Some(Action::SendStopSignal)
+            }
             Phase::Connected | Phase::Disconnected => {
                 // The delay lets a program that is exiting anyway keep its exit code.
                 let signal_at = now.saturating_add(SIGNAL_DELAY.min(left / 2));

@@ -1,16 +1,18 @@
 //! Runs and restarts the program, and carries out the machine's decisions.
 
 use std::io;
-use std::process::ExitStatus;
+use std::process::{ExitStatus, Stdio};
 
 use n_and_i::boot_time;
+use tokio::net::UnixStream;
 use tokio::task::yield_now;
 use tokio::time::{self, sleep};
 
 use super::machine::{Action, Rejection};
 use super::messages::Message;
-use super::pipes::{Input, Output};
 use super::shared::Shared;
+use super::socket::{Listener, Socket};
+use super::streams::{Input, Output, split_socket};
 use crate::exec::alarm::alarm;
 use crate::exec::backoff::Backoff;
 use crate::exec::crashes::RunEvent;
@@ -24,6 +26,20 @@ pub(super) struct Runner<'a> {
     shared: &'a Shared,
     notices: Notices<'a>,
     pub(super) processes: Processes,
+    /// `None` with `--json-lines`.
+    socket: Option<Socket>,
+    /// Whether any run of the program has connected.
+    has_connected: bool,
+    /// The output of the latest run, if its last prints wait for the reader of our output.
+    unfinished: Option<Output>,
+}
+
+/// The streams of one run of the program.
+#[derive(Default)]
+struct Streams {
+    listener: Listener,
+    input: Input,
+    output: Output,
 }
 
 impl<'a> Runner<'a> {
@@ -32,21 +48,21 @@ impl<'a> Runner<'a> {
         shared: &'a Shared,
         notices: Notices<'a>,
         processes: Processes,
+        socket: Option<Socket>,
     ) -> Self {
-        Self { exec, shared, notices, processes }
+        Self { exec, shared, notices, processes, socket, has_connected: false, unfinished: None }
     }
 
     /// Runs the program until its final exit. Returns `None` after a shutdown between two runs.
     pub(super) async fn run(&mut self) -> Option<End> {
         let mut backoff = Backoff::new();
+        if self.socket.is_none() {
+            self.shared.unless_stopping(self.shared.wait_until(|stage| stage.has_joined)).await?;
+        }
         loop {
-            tokio::select! {
-                biased;
-                () = self.shared.stopping() => return None,
-                () = backoff.wait() => {}
-            }
+            self.shared.unless_stopping(backoff.wait()).await?;
             let started = time::Instant::now();
-            self.shared.crashes.borrow_mut().record(RunEvent::Started);
+            self.shared.record_run(RunEvent::Started);
             let exit = match self.run_once().await {
                 Ok(exit) => exit,
                 Err(error) => return Some(refused(&error)),
@@ -55,62 +71,111 @@ impl<'a> Runner<'a> {
             if self.shared.machine().is_stopping() || self.exec.restart == Restart::Never {
                 return Some(End { code: exit_code(exit), refusal: None });
             }
-            self.shared.crashes.borrow_mut().record(RunEvent::exited(exit, started.elapsed()));
+            if !self.has_connected {
+                tracing::error!(%exit, "program ended before it connected to N_AND_I_SOCKET");
+                return Some(End { code: exit_code(exit), refusal: None });
+            }
+            self.shared.record_run(RunEvent::exited(exit, started.elapsed()));
             let delay = backoff.schedule(started.elapsed());
             tracing::warn!(%exit, ?delay, "program ended, to be started again");
         }
     }
 
+    /// Waits until the reader of our output has taken the last prints.
+    pub(super) async fn flush(&mut self) {
+        if let Some(output) = &mut self.unfinished {
+            while output.finish().await {}
+        }
+    }
+
     /// Runs the program until its process tree is gone. Fails if it cannot be spawned.
     async fn run_once(&mut self) -> io::Result<ExitStatus> {
-        let ((mut input, stdin), (mut output, stdout)) = (Input::open()?, Output::open()?);
+        let (mut streams, stdin, stdout) = self.open_streams()?;
         let count = self.exec.group.group().partitions().unwrap_or_default().to_string();
         let command = command(self.exec, &[("N_AND_I_PARTITION_COUNT", count)], stdin, stdout)?;
         self.processes.group = Some(self.processes.start(command)?);
         tracing::info!("program started");
 
-        let is_overdue = self.serve(&mut input, &mut output).await;
+        let is_overdue = self.serve(&mut streams).await;
         let partition = self.shared.machine().first_unacknowledged();
         self.processes.kill_all().await;
         self.processes.group = None;
         self.shared.machine().handle_death();
+        self.shared.set_connected(false);
         self.report_deadline();
         if is_overdue {
             tracing::warn!(partition, "program killed, it did not acknowledge or exit in time");
         }
-        output.finish().await;
+        self.unfinished = streams.output.finish().await.then_some(streams.output);
         Ok(self.processes.status.expect("the program was a child of this process"))
     }
 
+    /// Returns the worker's streams, and the program's standard input and output.
+    fn open_streams(&mut self) -> io::Result<(Streams, Stdio, Stdio)> {
+        if let Some(socket) = &self.socket {
+            let streams = Streams { listener: socket.listen()?, ..Streams::default() };
+            return Ok((streams, socket.stdin()?, Stdio::inherit()));
+        }
+        let (input, stdin) = Input::pipe()?;
+        let (output, stdout) = Output::pipe()?;
+        self.connect();
+        Ok((Streams { listener: Listener::default(), input, output }, stdin, stdout))
+    }
+
+    /// Returns `false` if the program is already being stopped.
+    fn connect(&mut self) -> bool {
+        let is_connected = self.shared.machine().handle_connect();
+        self.shared.set_connected(is_connected);
+        self.has_connected |= is_connected;
+        is_connected
+    }
+
+    fn accept(&mut self, connection: UnixStream, streams: &mut Streams) {
+        match split_socket(connection) {
+            Ok(halves) => {
+                (streams.input, streams.output) = halves;
+                tracing::info!("program connected");
+                if !self.connect() {
+                    streams.input.close();
+                }
+            }
+            Err(error) => {
+                tracing::error!(%error, "cannot use the program's connection");
+                self.shared.machine().handle_disconnect(boot_time());
+            }
+        }
+    }
+
     /// Exchanges lines until the program exits or misses its deadline. Returns whether it missed the deadline.
-    async fn serve(&mut self, input: &mut Input, output: &mut Output) -> bool {
+    async fn serve(&mut self, streams: &mut Streams) -> bool {
         loop {
             let action = self.shared.machine().poll_action(boot_time());
             match action {
                 // Checked first, because the supervisor may have killed the program already.
                 Some(Action::Kill) => return true,
                 _ if self.processes.status.is_some() => return false,
-                Some(Action::CloseInput) => input.close(),
+                Some(Action::CloseInput) => streams.input.close(),
                 Some(Action::SendStopSignal) => self.send_stop_signal(),
-                None => self.exchange(input, output).await,
+                None => self.exchange(streams).await,
             }
         }
     }
 
     /// Waits for one read, write, change or timeout.
-    async fn exchange(&mut self, input: &mut Input, output: &mut Output) {
+    async fn exchange(&mut self, streams: &mut Streams) {
         let shared = self.shared;
-        input.refill(|| shared.machine().poll_event(boot_time()));
+        streams.input.refill(|| shared.machine().poll_event(boot_time()));
         // The supervisor must know the deadline before the program knows the partition.
         self.report_deadline();
         let timeout = shared.machine().poll_timeout();
         tokio::select! {
             biased;
             () = self.processes.child_ended() => {}
-            written = input.write() => if written.is_err() {
+            connection = streams.listener.connection() => self.accept(connection, streams),
+            written = streams.input.write() => if written.is_err() {
                 shared.machine().handle_disconnect(boot_time());
             },
-            messages = output.read() => match messages {
+            messages = streams.output.read() => match messages {
                 Some(messages) => messages.into_iter().for_each(|message| self.apply(message)),
                 None => shared.machine().handle_disconnect(boot_time()),
             },
@@ -127,9 +192,7 @@ impl<'a> Runner<'a> {
     fn apply(&self, message: Message) {
         match message {
             Message::Released { partition, id } => self.release(partition, id),
-            Message::Load { partition, amount } => {
-                self.shared.loads.borrow_mut().record(partition, amount);
-            }
+            Message::Load { partition, amount } => self.shared.record_load(partition, amount),
         }
     }
 
@@ -149,6 +212,8 @@ impl<'a> Runner<'a> {
         self.processes.signal_program(self.exec.stop);
         if self.shared.machine().is_stopping() {
             tracing::info!("program asked to end");
+        } else if self.socket.is_some() {
+            tracing::warn!("program asked to end, it closed its connection");
         } else {
             tracing::warn!("program asked to end, it closed its standard input or output");
         }

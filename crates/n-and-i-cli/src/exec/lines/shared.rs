@@ -1,34 +1,51 @@
 //! Connects the library's partition tasks to the machine.
 
-use std::cell::{RefCell, RefMut};
+use std::cell::{OnceCell, RefCell, RefMut};
 use std::convert::Infallible;
 use std::time::Duration;
 
 use n_and_i::{Group, Handle, Instant, Partition, boot_time};
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, oneshot, watch};
 
 use super::machine::{Grant, Machine};
 use crate::exec::alarm::{earlier, kill_margin};
-use crate::exec::crashes::Crashes;
+use crate::exec::crashes::{Crashes, RunEvent};
 use crate::exec::load::LoadReports;
 
 /// The machine, shared by the partition tasks and the runner.
 pub(super) struct Shared {
     machine: RefCell<Machine<Leased>>,
-    pub(super) crashes: RefCell<Crashes>,
-    pub(super) loads: RefCell<LoadReports>,
+    /// Set when the worker joins.
+    member: OnceCell<Member>,
+    stage: watch::Sender<Stage>,
     /// Wakes the runner.
     pub(super) changed: Notify,
     kill_margin: Duration,
 }
 
+/// What exists only once the worker has joined.
+struct Member {
+    handle: Handle,
+    crashes: RefCell<Crashes>,
+    loads: RefCell<LoadReports>,
+}
+
+/// The milestones that the worker and the runner wait for.
+#[derive(Default)]
+pub(super) struct Stage {
+    pub(super) has_joined: bool,
+    /// Whether the current run of the program has connected.
+    pub(super) is_connected: bool,
+    is_stopping: bool,
+}
+
 impl Shared {
-    pub(super) fn new(group: &Group, handle: &Handle) -> Self {
+    pub(super) fn new(group: &Group) -> Self {
         let drain_window = group.interval() / 4;
         Self {
             machine: RefCell::new(Machine::new(group.time_to_finish())),
-            crashes: RefCell::new(Crashes::new(handle.clone())),
-            loads: RefCell::new(LoadReports::new(handle.clone(), group.partitions().unwrap_or(0))),
+            member: OnceCell::new(),
+            stage: watch::Sender::default(),
             changed: Notify::new(),
             kill_margin: kill_margin(drain_window),
         }
@@ -44,10 +61,62 @@ impl Shared {
         self.changed.notify_one();
     }
 
-    /// Completes once a shutdown is requested. Only the runner may wait here.
-    pub(super) async fn stopping(&self) {
-        while !self.machine().is_stopping() {
-            self.changed.notified().await;
+    pub(super) fn join(&self, group: &Group, handle: &Handle) {
+        self.member.get_or_init(|| Member {
+            handle: handle.clone(),
+            crashes: RefCell::new(Crashes::new(handle.clone())),
+            loads: RefCell::new(LoadReports::new(handle.clone(), group.partitions().unwrap_or(0))),
+        });
+        self.stage.send_modify(|stage| stage.has_joined = true);
+    }
+
+    pub(super) fn set_connected(&self, is_connected: bool) {
+        self.stage.send_modify(|stage| stage.is_connected = is_connected);
+    }
+
+    /// Requests a shutdown. A second call speeds it up.
+    pub(super) fn stop(&self) {
+        self.update(|machine| machine.handle_stop(boot_time()));
+        self.stage.send_modify(|stage| stage.is_stopping = true);
+        if let Some(member) = self.member.get() {
+            member.handle.stop();
+        }
+    }
+
+    /// Requests a shutdown without speeding up one that has begun.
+    pub(super) fn ensure_stopping(&self) {
+        if !self.machine().is_stopping() {
+            self.stop();
+        }
+    }
+
+    pub(super) async fn wait_until(&self, condition: impl Fn(&Stage) -> bool) {
+        // It cannot fail while `self` has the sender.
+        let _ = self.stage.subscribe().wait_for(condition).await;
+    }
+
+    /// Runs `work`, unless a shutdown is requested first.
+    pub(super) async fn unless_stopping<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            () = self.wait_until(|stage| stage.is_stopping) => None,
+            result = work => Some(result),
+        }
+    }
+
+    pub(super) fn record_run(&self, event: RunEvent) {
+        self.with_crashes(|crashes| crashes.record(event));
+    }
+
+    pub(super) fn record_load(&self, partition: i32, amount: f64) {
+        if let Some(member) = self.member.get() {
+            member.loads.borrow_mut().record(partition, amount);
+        }
+    }
+
+    fn with_crashes(&self, access: impl FnOnce(&mut Crashes)) {
+        if let Some(member) = self.member.get() {
+            access(&mut member.crashes.borrow_mut());
         }
     }
 
@@ -58,7 +127,7 @@ impl Shared {
         let grant = Leased { partition, kill_margin: self.kill_margin, _release: release };
         let _guard = ExpiryGuard { shared: self, number };
         self.update(|machine| machine.handle_grant(number, grant));
-        self.crashes.borrow_mut().add(number);
+        self.with_crashes(|crashes| crashes.add(number));
         ended.await;
         self.update(|machine| machine.handle_revocation(boot_time(), number));
         let Err(_dropped) = released.await;
@@ -74,7 +143,7 @@ struct ExpiryGuard<'a> {
 
 impl Drop for ExpiryGuard<'_> {
     fn drop(&mut self) {
-        self.shared.crashes.borrow_mut().remove(self.number);
+        self.shared.with_crashes(|crashes| crashes.remove(self.number));
         self.shared.update(|machine| machine.handle_expiry(self.number));
     }
 }

@@ -1,7 +1,11 @@
-//! `--json-lines`, with programs that break the protocol.
+//! `--json-lines` and `--socket`, with programs that break the protocol.
 
 mod example;
+mod rollout;
+mod socket;
 
+use std::fs;
+use std::process::Command;
 use std::time::Duration;
 
 use n_and_i_test_support::{RedisServer, eventually, retry_after_stall};
@@ -9,7 +13,7 @@ use rustix::process::{Signal, kill_process};
 
 use crate::child::Program;
 use crate::exec::faults::{STUBBORN, processes, wait_until_gone, worker};
-use crate::exec::{send, start_shell};
+use crate::exec::{send, shell, start_shell};
 
 /// Prints its input, and acknowledges every loss at once.
 const ACKNOWLEDGES: &str = "exec sed -un 'h; s/^/got /p; g; s/lost/released/p'";
@@ -31,14 +35,14 @@ fn stop_first_run(worker: &mut Program) -> Result<(), String> {
 
 #[test]
 fn a_program_survives_its_bad_lines_and_an_outage() {
-    let bad = r#"read -r; printf '{\xff\e[2J\n'; printf '{%0200000d\n' 0
+    let bad = r#"read -r; printf '{released\e[2J\n'; printf '{released%0200000d\n' 0
         echo '{"type":"released","partition":0,"id":1}'
         echo '{"type":"released","partition":-9,"id":1}'"#;
     retry_after_stall("the program is not restarted", Duration::from_secs(2), |interval| {
         let (server, script) = (RedisServer::start(), format!("{bad}; {ACKNOWLEDGES}"));
         let options = ["--json-lines", "--partitions=2", "-v"];
         let mut worker = start_shell(&server, &format!("{interval:?}"), &options, &script);
-        worker.wait_for_error(r"malformed message ignored line={\xff\x1b[2J error=invalid utf-8");
+        worker.wait_for_error(r"malformed message ignored line={released\x1b[2J error=key must be");
         worker.wait_for_error("000... error=must end with a newline within 65536 bytes");
         worker.wait_for_error("ignored partition=0 id=1 error=\"the partition is not lost");
         worker.wait_for_error("acknowledgement ignored partition=-9 id=1");
@@ -122,6 +126,80 @@ fn without_restarts_exec_passes_on_the_last_prints_and_the_exit_code() {
     let mut worker = start(&server, &["--restart=never"], "read -r; seq 9999; printf end; exit 7");
     assert_eq!(worker.end().code(), Some(7), "{:?}", worker.stderr());
     assert_eq!(worker.stdout()[9998..], ["9999", "end"]);
+}
+
+#[test]
+fn acknowledgements_that_python_threads_interleave_are_understood() {
+    // The barrier forces what `print` allows: both texts come before both newlines.
+    let script = r#"exec python3 -u -c '
+import sys, threading
+both = threading.Barrier(2)
+def release(line):
+    print(line.strip().replace("lost", "released"), end="")
+    both.wait()
+    print()
+for line in sys.stdin:
+    if "lost" in line:
+        threading.Thread(target=release, args=[line]).start()
+    else:
+        print("gained")'"#;
+    retry_after_stall("the program is not killed", Duration::from_secs(1), |interval| {
+        let server = RedisServer::start();
+        let options = ["--json-lines", "--partitions=2", "--time-to-finish=5s", "-v"];
+        let mut worker = start_shell(&server, &format!("{interval:?}"), &options, script);
+        eventually("both are gained", || (count(&worker.stdout(), "gained") >= 2).then_some(()));
+        stop_first_run(&mut worker)
+    });
+}
+
+#[test]
+fn json_logs_of_node_reach_a_slow_reader_of_a_non_blocking_pipe() {
+    let (server, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());
+    // Using standard error makes Node set `O_NONBLOCK` on the pipe that it shares with `exec`. The logs fill that pipe,
+    // and the rest fits the program's own.
+    let logs = r#"console.error("started");
+        for (let n = 0; n < 1000; n++) console.log(JSON.stringify({ type: "log", n, msg: "x".repeat(60) }));
+        setTimeout(() => require("fs").writeFileSync("done", ""), 500);"#;
+    fs::write(directory.path().join("logs.js"), logs).unwrap();
+    let options = ["--json-lines", "--partitions=2", "--restart=never"];
+    let exec = shell(&server, "1s", &options, "exec node logs.js");
+    // The reader begins later than a dead program's prints may delay the worker.
+    let pipeline = r#""$@" 2>&1 | { until [ -e done ]; do sleep 0.05; done; sleep 6; cat; }"#;
+    let mut command = Command::new("sh");
+    command.args(["-c", pipeline, "sh"]).arg(exec.get_program()).args(exec.get_args());
+    let mut pipeline = Program::run(command.current_dir(&directory));
+    pipeline.end();
+    assert_eq!(count(&pipeline.stdout(), r#"{"type":"log","n":"#), 1000);
+}
+
+#[test]
+fn the_documented_systemd_unit_counts_a_stop_as_success_in_every_mode() {
+    let page = include_str!("../../../../../docs/deploying.md");
+    let listed = page.lines().find_map(|line| line.strip_prefix("SuccessExitStatus="));
+    let codes = listed.unwrap_or_default().split_whitespace().map(|code| code.parse().unwrap());
+    let successes: Vec<i32> = codes.chain([0]).collect();
+    // No program handles SIGTERM, or exits at the end of its input.
+    let sleeps = "echo got; exec sleep 600";
+    let pipes = format!("({ACKNOWLEDGES}); exec sleep 600");
+    let socket = format!("{} | sed -u 's/^/got /'; exec sleep 600", example::PYTHON);
+    let workers = [
+        (&[][..], sleeps),
+        (&["--partitions=2"], sleeps),
+        (&["--partitions=2", "--each"], sleeps),
+        (&["--partitions=2", "--json-lines"], &pipes),
+        (&["--partitions=2", "--socket"], &socket),
+        (&["--partitions=2", "--socket"], sleeps),
+    ]
+    .map(|(mode, script)| {
+        let server = RedisServer::start();
+        (start_shell(&server, "2s", mode, script), mode, server)
+    });
+    for (mut worker, mode, _server) in workers {
+        worker.wait_for("got");
+        worker.signal(Signal::TERM);
+        let code = worker.end().code().unwrap();
+        assert!(successes.contains(&code), "{mode:?}: {code}: {:?}", worker.stderr());
+    }
 }
 
 #[test]

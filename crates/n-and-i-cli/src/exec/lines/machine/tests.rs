@@ -149,6 +149,7 @@ impl World {
             90..125 => self.read(),
             125..155 => self.finish(partition),
             155..165 => self.anticipate(partition),
+            165..175 => drop(self.machine.handle_connect()),
             _ => self.deliver(random.random_range(0..4)),
         }
         if self.machine.poll_action(self.now) == Some(Action::Kill) {
@@ -170,6 +171,7 @@ impl World {
 
     /// Lets the program catch up.
     fn settle(&mut self) {
+        self.machine.handle_connect();
         for partition in (0..PARTITIONS).cycle().take(32) {
             self.send();
             self.read();
@@ -202,6 +204,22 @@ fn partitions_stay_exclusive_in_random_histories() {
         assert_eq!((world.leases.len(), world.machine.deadline()), (0, NEVER));
     }
     assert!(chosen.is_some() || kills.min(acknowledgements) > 500, "{kills} {acknowledgements}");
+}
+
+#[test]
+fn a_program_that_has_not_connected_holds_nothing_and_is_signalled_at_once() {
+    let mut world = World::new();
+    world.grant(0);
+    assert_eq!(world.machine.poll_event(world.now), None);
+    assert_eq!(world.machine.poll_action(world.now), None);
+    world.revoke(0);
+    world.check();
+    assert!(world.leases.is_empty());
+    world.machine.handle_stop(world.now);
+    assert_eq!(world.machine.poll_action(world.now), Some(Action::SendStopSignal));
+    assert!(!world.machine.handle_connect());
+    world.pass(6_000);
+    assert_eq!(world.machine.poll_action(world.now), Some(Action::Kill));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The Python example, as a group of real processes.
+//! The examples in Python and Node, as groups of real processes.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,54 +7,106 @@ use std::process::Command;
 use std::time::Duration;
 
 use n_and_i_test_support::{RedisServer, eventually, retry_after_stall, unique_name};
+use tempfile::NamedTempFile;
 
 use super::stop_first_run;
 use crate::child::Program;
 use crate::database::Database;
 
-const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/python/device_poller.py");
+/// Shell commands that run the examples.
+pub(super) const PYTHON: &str =
+    concat!("python3 \"", env!("CARGO_MANIFEST_DIR"), "/../examples/python/device_poller.py\"");
+const NODE: &str =
+    concat!("node \"", env!("CARGO_MANIFEST_DIR"), "/../examples/node/device-poller.mjs\"");
+const PYTHON_WITH_PIPES: &str = concat!(
+    "python3 \"",
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../tests/released/exec/device_poller.py\""
+);
 
-/// Returns how often each partition was started. Asserts that no owner stopped after its successor started.
-fn starts(log: &Path) -> [usize; 4] {
-    let (mut starts, mut tokens) = ([0; 4], BTreeMap::new());
-    let log = fs::read_to_string(log).unwrap();
-    for line in log.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n')) {
-        let words: Vec<_> = line.split(' ').collect();
-        if let [what, "partition", partition, "token", token] = words[..] {
-            let (partition, token): (usize, i64) =
-                (partition.parse().unwrap(), token.parse().unwrap());
-            assert!(tokens.insert(partition, token) <= Some(token), "{line} overlaps:\n{log}");
-            starts[partition] += usize::from(what == "start");
-        }
-    }
-    starts
+/// Returns a script that is slow to start: it runs the program once the file exists.
+pub(super) fn after_file(gate: &Path, program: &str) -> String {
+    format!("until [ -e {} ]; do sleep 0.05; done; exec {program}", gate.display())
 }
 
-fn join_and_leave(store: [&str; 2]) {
+/// A group with four partitions. All programs append to one file, which orders their lines.
+pub(super) struct Pollers {
+    pub(super) store: [String; 2],
+    name: String,
+    interval: Duration,
+    log: NamedTempFile,
+}
+
+impl Pollers {
+    pub(super) fn new(store: [&str; 2], interval: Duration) -> Self {
+        let log = NamedTempFile::new().unwrap();
+        Self { store: store.map(str::to_owned), name: unique_name("poller"), interval, log }
+    }
+
+    pub(super) fn start(&self, options: &[&str], program: &str) -> Program {
+        let mut command = Command::new("sh");
+        command.args(["-c", &format!(r#"exec "$@" -- {program} >>"$0""#)]).arg(self.log.path());
+        command.args([env!("CARGO_BIN_EXE_n-and-i"), "exec", "-v", "--name", &self.name]);
+        command.args(["--interval", &format!("{:?}", self.interval), "--partitions=4"]);
+        // Without a buffer, Python writes a line in two parts, and another program could come between them.
+        Program::run(command.args(&self.store).args(options).env_remove("PYTHONUNBUFFERED"))
+    }
+
+    pub(super) fn log(&self) -> String {
+        fs::read_to_string(&self.log).unwrap()
+    }
+
+    /// Returns how often each partition was started. Asserts that no owner stopped after its successor started.
+    pub(super) fn starts(&self) -> [usize; 4] {
+        let (mut starts, mut tokens) = ([0; 4], BTreeMap::new());
+        let log = self.log();
+        for line in log.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n')) {
+            let words: Vec<_> = line.split(' ').collect();
+            if let [what, "partition", partition, "token", token] = words[..] {
+                let (partition, token): (usize, i64) =
+                    (partition.parse().unwrap(), token.parse().unwrap());
+                assert!(tokens.insert(partition, token) <= Some(token), "{line} overlaps:\n{log}");
+                starts[partition] += usize::from(what == "start");
+            }
+        }
+        starts
+    }
+
+    /// Waits for at least these starts.
+    pub(super) fn wait_for_starts(&self, least: [usize; 4]) -> [usize; 4] {
+        let is_reached = |found: &[usize; 4]| found.iter().zip(&least).all(|(a, b)| a >= b);
+        eventually("tasks start", || Some(self.starts()).filter(is_reached))
+    }
+
+    /// Waits for these starts, and fails if there are more.
+    pub(super) fn expect_starts(&self, expected: [usize; 4]) -> Result<(), String> {
+        let found = self.wait_for_starts(expected);
+        if found == expected { Ok(()) } else { Err(format!("{found:?}, not {expected:?}")) }
+    }
+
+    /// Waits until every device has been polled again.
+    pub(super) fn wait_for_polls(&self) {
+        let before = self.log().len();
+        eventually("all devices are polled", || {
+            self.starts();
+            let news = self.log().split_off(before);
+            (0..100).all(|device| news.contains(&format!("poll device {device}\n"))).then_some(())
+        });
+    }
+}
+
+fn join_and_leave(store: [&str; 2], mode: &str, program: &str) {
     retry_after_stall("only moved partitions restart", Duration::from_secs(2), |interval| {
-        let (log, name) = (tempfile::NamedTempFile::new().unwrap(), unique_name("poller"));
-        let start = || {
-            // All workers append to one file, which orders their lines.
-            let mut command = Command::new("sh");
-            command.args(["-c", r#"exec "$@" >>"$0""#]).arg(log.path());
-            command.args([env!("CARGO_BIN_EXE_n-and-i"), "exec", "-v", "--name", &name]);
-            command.args(store).args(["--interval", &format!("{interval:?}"), "--partitions=4"]);
-            Program::run(command.args(["--json-lines", "--", "python3", EXAMPLE]))
-        };
-        let expect = |expected: [usize; 4]| {
-            let is_reached = |found: &[usize; 4]| found.iter().zip(&expected).all(|(a, b)| a >= b);
-            let found = eventually("tasks start", || Some(starts(log.path())).filter(is_reached));
-            if found == expected { Ok(()) } else { Err(format!("{found:?}, not {expected:?}")) }
-        };
-        let mut first = start();
-        expect([1, 1, 1, 1])?;
-        let mut second = start();
-        expect([2, 1, 2, 1])?;
+        let pollers = Pollers::new(store, interval);
+        let mut first = pollers.start(&[mode], program);
+        pollers.expect_starts([1, 1, 1, 1])?;
+        let mut second = pollers.start(&[mode], program);
+        pollers.expect_starts([2, 1, 2, 1])?;
         stop_first_run(&mut first)?;
-        expect([2, 2, 2, 2])?;
+        pollers.expect_starts([2, 2, 2, 2])?;
         stop_first_run(&mut second)?;
-        expect([2, 2, 2, 2])?;
-        let log = fs::read_to_string(&log).unwrap();
+        pollers.expect_starts([2, 2, 2, 2])?;
+        let log = pollers.log();
         assert_eq!(log.matches("stop partition").count(), 8, "{log}");
         assert!((0..100).all(|device| log.contains(&format!("poll device {device}\n"))), "{log}");
         Ok(())
@@ -62,11 +114,16 @@ fn join_and_leave(store: [&str; 2]) {
 }
 
 #[test]
-fn a_join_restarts_nobody_on_redis() {
-    join_and_leave(["--redis", &RedisServer::start().url()]);
+fn a_join_restarts_nobody_with_pipes() {
+    join_and_leave(["--redis", &RedisServer::start().url()], "--json-lines", PYTHON_WITH_PIPES);
 }
 
 #[test]
-fn a_join_restarts_nobody_on_postgres() {
-    join_and_leave(["--postgres", &Database::new().url()]);
+fn a_join_restarts_nobody_with_node_on_redis() {
+    join_and_leave(["--redis", &RedisServer::start().url()], "--socket", NODE);
+}
+
+#[test]
+fn a_join_restarts_nobody_with_python_on_postgres() {
+    join_and_leave(["--postgres", &Database::new().url()], "--socket", PYTHON);
 }

@@ -1,0 +1,69 @@
+//! Checks the credentials for Redis at startup. PostgreSQL's are checked when the worker connects.
+
+use std::io;
+use std::time::Duration;
+
+use redis::{AsyncConnectionConfig, Client, RedisConnectionInfo, RedisError, RedisResult};
+use tokio::time::sleep;
+
+use crate::connection::{SERVER_TIMEOUT, Store};
+use crate::exec::Place;
+
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Completes when each Redis of the group has accepted the credentials, and fails if one refuses them.
+pub(super) async fn check_credentials(place: &Place) -> io::Result<()> {
+    let old = async {
+        let Some(old) = &place.old else { return Ok(()) };
+        check(&old.store, "the URL of --moved-from").await
+    };
+    tokio::try_join!(check(&place.store, "the URL"), old).map(drop)
+}
+
+async fn check(store: &Store, source: &str) -> io::Result<()> {
+    let Store::Redis(client) = store else { return Ok(()) };
+    while let Err(error) = authenticate(client).await {
+        if is_refusal(&error) {
+            let address = client.get_connection_info().addr();
+            return Err(io::Error::other(format!(
+                "Redis at {address} refuses the credentials ({error}): check the user and the password in {source}"
+            )));
+        }
+        // The worker logs an outage itself.
+        sleep(RETRY_DELAY).await;
+    }
+    Ok(())
+}
+
+/// Sends `AUTH` as an ordinary command. The client's own handshake reports every error reply as a wrong password,
+/// even a transient one such as too many clients.
+async fn authenticate(client: &Client) -> RedisResult<()> {
+    let info = client.get_connection_info();
+    let anonymous = RedisConnectionInfo::default().set_skip_set_lib_name();
+    let anonymous = Client::open(info.clone().set_redis_settings(anonymous))?;
+    let config = AsyncConnectionConfig::new()
+        .set_connection_timeout(Some(SERVER_TIMEOUT))
+        .set_response_timeout(Some(SERVER_TIMEOUT));
+    let mut connection = anonymous.get_multiplexed_async_connection_with_config(&config).await?;
+    let settings = info.redis_settings();
+    let result = match settings.password() {
+        Some(password) => {
+            let mut auth = redis::cmd("AUTH");
+            auth.arg(settings.username()).arg(password).exec_async(&mut connection).await
+        }
+        None => redis::cmd("PING").exec_async(&mut connection).await,
+    };
+    // A worker needs no permission for `PING`.
+    result.or_else(|error| if error.code() == Some("NOPERM") { Ok(()) } else { Err(error) })
+}
+
+fn is_refusal(error: &RedisError) -> bool {
+    // A server without a password answers `ERR AUTH <password> called without any password configured`.
+    let is_about_password =
+        |detail: &str| detail.starts_with("AUTH") || detail.starts_with("invalid password");
+    match error.code() {
+        Some("WRONGPASS" | "NOAUTH") => true,
+        Some("ERR") => error.detail().is_some_and(is_about_password),
+        _ => false,
+    }
+}

@@ -1,0 +1,36 @@
+//! Moves the partitions to other workers while a restarted program has not connected.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use n_and_i::{Handle, WorkerState};
+use tokio::time::timeout;
+
+use super::shared::Shared;
+
+/// Drains the worker whenever its program has been away for `grace`, and resumes it when the program is back.
+///
+/// A drain keeps the worker's identity and failure history, which leaving and joining again would lose.
+pub(super) async fn drain_while_away(
+    shared: &Shared,
+    handle: &Handle,
+    grace: Duration,
+) -> Infallible {
+    loop {
+        shared.wait_until(|stage| !stage.is_connected).await;
+        let mut has_drained = false;
+        // The group's last worker cannot drain, so retry: another worker may join.
+        while timeout(grace, shared.wait_until(|stage| stage.is_connected)).await.is_err() {
+            // An operator's drain must outlast the restart.
+            let is_in_service =
+                matches!(handle.status().state, WorkerState::Active | WorkerState::Idle);
+            if is_in_service && handle.drain().is_ok() {
+                tracing::warn!("worker drains until its program has connected again");
+                has_drained = true;
+            }
+        }
+        if has_drained {
+            handle.resume();
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! The Unix socket of `--socket`. Each run of the program may connect once.
+
+use std::fs;
+use std::future::pending;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::time::Duration;
+
+use tokio::io::AsyncWriteExt;
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+/// The delay after a failed `accept`, as for lack of file descriptors.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// What each run of the program starts with.
+pub(super) struct Socket {
+    pub(super) path: PathBuf,
+    /// The standard input of `exec`, unless it is a terminal.
+    pub(super) stdin: Option<OwnedFd>,
+}
+
+impl Socket {
+    pub(super) fn stdin(&self) -> io::Result<Stdio> {
+        self.stdin.as_ref().map_or(Ok(Stdio::null()), |stdin| Ok(stdin.try_clone()?.into()))
+    }
+
+    /// Binds the path again, so that no connection of an earlier run waits in the backlog.
+    pub(super) fn listen(&self) -> io::Result<Listener> {
+        // If the old socket stays, `bind` reports it.
+        let _ = fs::remove_file(&self.path);
+        let path = self.path.display().to_string();
+        let listener = UnixListener::bind(&self.path)
+            .map_err(|error| io::Error::other(format!("cannot listen on \"{path}\": {error}")))?;
+        let (sender, first) = oneshot::channel();
+        let mut task = JoinSet::new();
+        task.spawn(async move {
+            // Sending fails only after the program's death.
+            let _ = sender.send(accept(&listener).await);
+            loop {
+                refuse(accept(&listener).await, &path).await;
+            }
+        });
+        Ok(Listener { first: Some(first), _task: task })
+    }
+}
+
+/// Accepts the first connection, and refuses all others until it is dropped. The default one accepts none.
+#[derive(Default)]
+pub(super) struct Listener {
+    first: Option<oneshot::Receiver<UnixStream>>,
+    _task: JoinSet<()>,
+}
+
+impl Listener {
+    /// Returns the program's connection, and then never completes. Cancel safe.
+    pub(super) async fn connection(&mut self) -> UnixStream {
+        if let Some(first) = &mut self.first {
+            let connection = first.await;
+            self.first = None;
+            if let Ok(connection) = connection {
+                return connection;
+            }
+        }
+        pending().await
+    }
+}
+
+async fn accept(listener: &UnixListener) -> UnixStream {
+    loop {
+        match listener.accept().await {
+            Ok((connection, _)) => return connection,
+            Err(error) => tracing::error!(%error, "cannot accept a connection"),
+        }
+        sleep(RETRY_DELAY).await;
+    }
+}
+
+async fn refuse(mut connection: UnixStream, path: &str) {
+    let error = format!("{path} takes one connection for each run of the program: share the first");
+    let pid = connection.peer_cred().ok().and_then(|peer| peer.pid());
+    tracing::error!(pid, error, "second connection refused");
+    let line = format!("{}\n", serde_json::json!({ "type": "error", "message": error }));
+    // One line fits the socket's buffer. The peer may be gone already.
+    let _ = connection.write_all(line.as_bytes()).await;
+}

@@ -1,0 +1,151 @@
+//! `--ready-file`, and the check of the credentials at the start.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use n_and_i_test_support::{Port, RedisServer, eventually, retry_after_stall};
+use rustix::process::Signal;
+
+use super::{start_shell, words};
+use crate::child::Program;
+
+const WORKS: [&str; 4] = ["--", "sh", "-c", "echo started; exec sleep 600"];
+
+fn start(url: &str, interval: &str, more: &[&str], ready: &Path) -> Program {
+    let options = [more, &["--ready-file", ready.to_str().unwrap()], &WORKS].concat();
+    Program::start(&words(url, interval, &options))
+}
+
+fn wait_until_ready(ready: &Path) {
+    eventually("the worker is ready", || ready.exists().then_some(()));
+}
+
+#[test]
+fn a_worker_is_ready_from_its_first_contact_until_it_exits() {
+    let (mut server, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());
+    server.kill();
+    let modes =
+        [&[][..], &["--partitions=2", "--prefix=a"], &["--partitions=2", "--each", "--prefix=b"]];
+    let workers = modes.map(|mode| {
+        let ready = directory.path().join(mode.len().to_string());
+        fs::write(&ready, "").unwrap();
+        let worker = start(&server.url(), "1s", mode, &ready);
+        worker.wait_for_error("Connection refused");
+        assert!(!ready.exists());
+        (worker, ready)
+    });
+    server.restart();
+    for (worker, ready) in &workers {
+        wait_until_ready(ready);
+        worker.wait_for("started");
+    }
+    server.kill();
+    for (mut worker, ready) in workers {
+        worker.wait_for_error("lease expired");
+        assert!(ready.exists());
+        worker.signal(Signal::TERM);
+        worker.end();
+        assert!(!ready.exists());
+    }
+}
+
+#[test]
+fn a_worker_that_waits_for_the_old_ones_to_go_is_ready() {
+    let (directory, closed) = (tempfile::tempdir().unwrap(), Port::claim());
+    let [by_pairs, by_partitions, empty] = [(); 3].map(|()| RedisServer::start());
+    let old = [(&by_pairs, &[][..]), (&by_partitions, &["--partitions=2"])]
+        .map(|(server, mode)| start_shell(server, "2s", mode, WORKS[3]));
+    for worker in &old {
+        worker.wait_for("started");
+    }
+
+    // Only the old store answers this worker.
+    let moved = ["--partitions=2", "--moved-from", &by_partitions.url()];
+    let renamed = ["exec", "-v", "--name=y", "--interval=2s", "--moved-from-name=x"];
+    let never = directory.path().join("never");
+    let place = format!("--redis=redis://127.0.0.1:{}", closed.number());
+    let file = ["--ready-file", never.to_str().unwrap(), &place];
+    let lost = Program::start(&[&renamed[..], &moved, &file, &WORKS].concat());
+    lost.wait_for_error("waits for the old group to end");
+
+    for (case, (server, interval, options)) in [
+        (&by_pairs, "1h", &[][..]),
+        (&by_pairs, "2s", &["--partitions=2"]),
+        (&by_partitions, "2s", &[]),
+        (&by_partitions, "2s", &["--partitions=3"]),
+        (&by_partitions, "3s", &["--partitions=2"]),
+        (&empty, "2s", &moved),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let ready = directory.path().join(case.to_string());
+        let _new = start(&server.url(), interval, options, &ready);
+        wait_until_ready(&ready);
+    }
+    assert!(!never.exists());
+}
+
+#[test]
+fn a_standby_of_pairs_is_ready_before_it_registers() {
+    retry_after_stall("the standby period lasts", Duration::from_secs(2), |interval| {
+        let (server, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());
+        let interval = format!("{interval:?}");
+        let old = start_shell(&server, &interval, &[], WORKS[3]);
+        old.wait_for("started");
+        let new = start(&server.url(), &interval, &["-vvv"], &directory.path().join("ready"));
+        new.wait_for_error("worker is ready");
+        let log = new.stderr().join("\n");
+        let (before, _) = log.split_once("worker is ready").unwrap();
+        if before.contains("registration completed") { Err(log) } else { Ok(()) }
+    });
+}
+
+#[test]
+fn wrong_credentials_end_exec_at_the_start() {
+    let (open, locked) = (RedisServer::start(), RedisServer::start());
+    locked.command::<()>(&["CONFIG", "SET", "requirepass", "right"]);
+    let wrong = |server: &RedisServer| server.url().replace("//", "//:hunter2@");
+    for (url, options) in [
+        (wrong(&locked), &[][..]),
+        (wrong(&locked), &["--partitions=2", "--each"]),
+        (wrong(&locked), &["--partitions=2", "--socket"]),
+        (locked.url(), &["--partitions=2", "--json-lines"]),
+        (wrong(&open), &["--partitions=2"]),
+        (open.url(), &["--moved-from", &wrong(&locked)]),
+    ] {
+        let mut worker = Program::start(&words(&url, "1s", &[options, &WORKS].concat()));
+        assert_eq!(worker.end().code(), Some(1), "{url} {options:?}");
+        worker.wait_for_error("refuses the credentials");
+        assert!(!worker.stderr().concat().contains("hunter2"), "{:?}", worker.stderr());
+    }
+}
+
+#[test]
+fn a_server_with_too_many_clients_is_waited_for() {
+    let (server, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());
+    let mut only = server.client().get_connection().unwrap();
+    let mut set = |name, value| redis::cmd("CONFIG").arg(&["SET", name, value]).exec(&mut only);
+    set("requirepass", "right").unwrap();
+    set("maxclients", "1").unwrap();
+    let ready = directory.path().join("ready");
+    let worker = start(&server.url().replace("//", "//:right@"), "1s", &["--partitions=2"], &ready);
+    worker.wait_for_error("registration failed");
+    set("maxclients", "100").unwrap();
+    wait_until_ready(&ready);
+}
+
+#[test]
+fn a_ready_file_that_cannot_be_created_is_an_error_at_the_start() {
+    let (server, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());
+    fs::create_dir(directory.path().join("directory")).unwrap();
+    for name in ["missing/ready", "directory", "ready/"] {
+        let path = directory.path().join(name);
+        let mut worker = start(&server.url(), "1s", &[], &path);
+        assert_eq!(worker.end().code(), Some(1));
+        let error = worker.wait_for_error("must be a file in a writable directory");
+        assert!(error.contains(path.to_str().unwrap()), "{error}");
+    }
+    assert_eq!(server.command::<usize>(&["DBSIZE"]), 0);
+}
