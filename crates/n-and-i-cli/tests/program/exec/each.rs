@@ -281,13 +281,16 @@ fn no_partition_is_ever_two_programs_whatever_happens_to_their_workers() {
     settle("the other has all");
     let third = start("exit");
     eventually("it has some", || (children(worker(&third)).len() == 2).then_some(()));
-    send(worker(&second), Signal::STOP);
+    let frozen = worker(&second);
+    send(frozen, Signal::STOP);
     settle("the third has all, or both again");
     server.suspend();
     eventually("no program runs", || children(worker(&third)).is_empty().then_some(()));
     server.resume();
     eventually("the second has some again", || {
-        (children(worker(&second)).len() == 2).then_some(())
+        // The frozen worker still has its two dead keepers as children.
+        let current = worker(&second);
+        (current != frozen && children(current).len() == 2).then_some(())
     });
     settle("they share them");
     second.signal(Signal::TERM);
