@@ -2,10 +2,12 @@
 
 mod support;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use fred::error::Error;
 use fred::prelude::ClientLike;
+use fred::types::config::{CredentialProvider, Server};
 use n_and_i::{RegistrationError, ServerTime};
 use n_and_i_fred::FredRegistry;
 use n_and_i_test_support::{FaultProxy, RedisServer, eventually_async};
@@ -224,4 +226,45 @@ async fn a_client_without_a_policy_is_refused() {
     let client = fred::clients::Client::default();
     let error = FredRegistry::new(client).unwrap_err();
     assert_eq!(error, n_and_i_fred::ClientError::NoReconnectPolicy);
+}
+
+#[derive(Debug)]
+struct Password(Mutex<&'static str>);
+
+#[async_trait::async_trait]
+impl CredentialProvider for Password {
+    async fn fetch(&self, _: Option<&Server>) -> Result<(Option<String>, Option<String>), Error> {
+        Ok((Some("worker".to_owned()), Some((*self.0.lock().unwrap()).to_owned())))
+    }
+}
+
+#[tokio::test]
+async fn a_credential_provider_supplies_a_rotated_password() {
+    let server = RedisServer::start();
+    let set = |password| {
+        server.command::<()>(&[
+            "ACL",
+            "SETUSER",
+            "worker",
+            "on",
+            "resetpass",
+            password,
+            "~*",
+            "+@all",
+        ]);
+    };
+    set(">first");
+    let password = Arc::new(Password(Mutex::new("first")));
+    let mut builder = builder(server.port());
+    builder.with_config(|config| config.credential_provider = Some(password.clone()));
+    let (_client, registry) = connected(&builder).await;
+
+    set(">second");
+    server.command::<u64>(&["CLIENT", "KILL", "USER", "worker"]);
+    eventually_async("Redis has refused the old password", || {
+        server.command::<String>(&["INFO", "errorstats"]).contains("WRONGPASS").then_some(())
+    })
+    .await;
+    *password.0.lock().unwrap() = "second";
+    recovers(&registry, &group(MINUTE)).await;
 }
