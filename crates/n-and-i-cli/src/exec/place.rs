@@ -4,11 +4,10 @@ use std::io;
 
 use n_and_i::{Config, ConfigError, Group, Moved, Partitions, Peers, RegistrationError, Registry};
 use n_and_i_postgres::PostgresRegistry;
-use n_and_i_redis::RedisRegistry;
 use n_and_i_tokio::discover;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use crate::connection::{Database, Store};
+use crate::connection::{Database, Store, redis_registry};
 use crate::logging::NOTICE;
 
 /// The group's location.
@@ -55,7 +54,7 @@ impl Place {
     pub(super) async fn discover<S>(&self, config: Config<S>) -> io::Result<Peers<S>> {
         match &self.store {
             Store::Redis(client) => {
-                self.discover_in(RedisRegistry::from_client(client.clone()), config).await
+                self.discover_in(redis_registry(client, config.group()), config).await
             }
             Store::Postgres(database) => {
                 let registry = postgres(database, config.group()).await?;
@@ -74,7 +73,7 @@ impl Place {
         };
         match &old.store {
             Store::Redis(client) => {
-                let from = RedisRegistry::from_client(client.clone());
+                let from = redis_registry(client, old.config.group());
                 discover(old.named(registry.moved_from(from))?, config)
             }
             Store::Postgres(database) => {
