@@ -66,7 +66,8 @@ pub(crate) struct Metric {
 pub(crate) fn recorded() -> BTreeMap<String, Metric> {
     let recorder = DebuggingRecorder::new();
     let config = Config::new("docs", Duration::from_secs(30)).unwrap();
-    let config = config.with_partitions(4).unwrap().with_load_balancing();
+    let config =
+        config.with_partitions(4).unwrap().with_load_balancing().with_max_partitions(999).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let _entered = runtime.enter();
     let _peers = with_local_recorder(&recorder, || {
