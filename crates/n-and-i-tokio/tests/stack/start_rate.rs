@@ -113,8 +113,10 @@ async fn tasks_start_although_every_timer_is_late() {
     for _ in 0..200 {
         // The clock jumps before any timer fires, as if another task blocked the thread.
         tokio::time::advance(Duration::from_millis(499)).await;
+        pass(0.001).await;
     }
-    assert!((95..=101).contains(&running_and_refused(&backend).0));
+    let (running, _) = running_and_refused(&backend);
+    assert!((95..=101).contains(&running), "{running} tasks run");
 }
 
 #[tokio::test(start_paused = true)]
