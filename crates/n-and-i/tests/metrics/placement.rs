@@ -65,9 +65,10 @@ fn the_partitions_that_nobody_has_room_for_show_until_the_worker_ends() {
     let total = f64::from(config.group().partitions().unwrap());
     let (_peers, driver) = discover(registry, time.clone(), config);
     let mut driver = Driver::of(&time, driver);
-    let read = || numbers.gauges("n_and_i_partitions_without_room").into_values().sum::<f64>();
+    let read =
+        || numbers.gauges("n_and_i_partitions_without_room").into_values().collect::<Vec<_>>();
     numbers.during(|| driver.run(Duration::from_secs(60)));
-    assert_eq!([read()], [total - 1.0]);
+    assert_eq!(read(), [total - 1.0]);
     numbers.during(|| drop(driver));
-    assert_eq!([read()], [0.0]);
+    assert_eq!(read(), [0.0]);
 }
