@@ -1,5 +1,6 @@
 //! Handles X.509 version 1 certificates, which rustls refuses even if it need not verify them.
 
+use std::env;
 use std::sync::Once;
 
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
@@ -38,7 +39,9 @@ where
         opened => return opened,
     };
     // The handshake fails with an I/O error. `Error::Tls` concerns the client's own files.
-    if !matches!((error, options.get_ssl_mode()), (Error::Io(_), PgSslMode::Prefer)) {
+    if !matches!((error, options.get_ssl_mode()), (Error::Io(_), PgSslMode::Prefer))
+        || environment_asks_for_tls()
+    {
         return Err(Error::Tls(format!("{CAUSE}: {REMEDY}").into()));
     }
     let address = server_address(&options);
@@ -54,6 +57,12 @@ where
         }
         Err(plain) => Err(plain),
     }
+}
+
+/// Returns whether a variable shows that the user expects TLS, although sqlx has left the mode at `prefer`.
+fn environment_asks_for_tls() -> bool {
+    let differs = |name, harmless| env::var_os(name).is_some_and(|value| value != harmless);
+    differs("PGREQUIRESSL", "0") || differs("PGSSLROOTCERT", "") || differs("PGSSLMODE", "prefer")
 }
 
 /// Matches the text, because this crate does not choose the TLS library and cannot name its types.

@@ -53,8 +53,12 @@ async fn authenticate(client: &Client) -> RedisResult<()> {
         }
         None => redis::cmd("PING").exec_async(&mut connection).await,
     };
-    // A worker needs no permission for `PING`.
-    result.or_else(|error| if error.code() == Some("NOPERM") { Ok(()) } else { Err(error) })
+    // A worker does not need `PING`, which may be forbidden or renamed.
+    let is_unavailable = |error: &RedisError| {
+        error.code() == Some("NOPERM")
+            || error.detail().is_some_and(|it| it.starts_with("unknown command"))
+    };
+    result.or_else(|error| if is_unavailable(&error) { Ok(()) } else { Err(error) })
 }
 
 fn is_refusal(error: &RedisError) -> bool {

@@ -1,6 +1,6 @@
 //! The worker's first contact with its store, which creates the ready file, or ends `exec` if the password is wrong.
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::convert::Infallible;
 use std::fs::File;
 use std::future::pending;
@@ -23,11 +23,17 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 pub(crate) struct Readiness {
     pub(super) file: Option<PathBuf>,
     worker: OnceCell<Handle>,
+    is_program_away: Cell<bool>,
 }
 
 impl Readiness {
     pub(crate) fn new(file: Option<PathBuf>) -> Self {
-        Self { file, worker: OnceCell::new() }
+        Self { file, worker: OnceCell::new(), is_program_away: Cell::new(false) }
+    }
+
+    /// Keeps the file from being created while the program is not connected.
+    pub(super) fn set_program_away(&self, is_away: bool) {
+        self.is_program_away.set(is_away);
     }
 
     /// Follows the status of a worker that has just joined. A process joins only once.
@@ -50,18 +56,18 @@ impl Readiness {
             }
         }
         if let Some(path) = &self.file {
-            self.wait_until(|status| status.is_ready).await;
+            self.wait_until(|status| status.is_ready && !self.is_program_away.get()).await;
             create(path).await;
         }
         pending().await
     }
 
-    fn is(&self, condition: fn(Status) -> bool) -> bool {
+    fn is(&self, condition: impl Fn(Status) -> bool) -> bool {
         self.worker.get().map(Handle::status).is_some_and(condition)
     }
 
-    async fn wait_until(&self, condition: fn(Status) -> bool) {
-        while !self.is(condition) {
+    async fn wait_until(&self, condition: impl Fn(Status) -> bool) {
+        while !self.is(&condition) {
             sleep(POLL_INTERVAL).await;
         }
     }

@@ -39,6 +39,8 @@ struct Move {
     clock: WorkerClock,
     /// When to forget a worker that has no driver, unless it makes another request.
     keep_until: Instant,
+    /// Whether the new registry has accepted a registration of this worker.
+    has_registered: bool,
 }
 
 impl<R, O> Moved<R, O> {
@@ -103,7 +105,12 @@ impl<R, O> Moved<R, O> {
         }
         let start = || {
             let guard = Guard::new(worker, group.terms().into(), now);
-            Arc::new(Mutex::new(Move { guard, clock: group.clock.clone(), keep_until: now }))
+            Arc::new(Mutex::new(Move {
+                guard,
+                clock: group.clock.clone(),
+                keep_until: now,
+                has_registered: false,
+            }))
         };
         let progress = workers.entry(worker).or_insert_with(start);
         // Only hand-made requests use one id on several terms.
@@ -232,8 +239,19 @@ async fn era_of(
 impl<R: Registry, O: Registry> Registry for Moved<R, O> {
     async fn register(&self, request: Request<'_>) -> Result<Registered, RegistrationError> {
         let (group, worker) = (request.group(), request.worker());
-        self.check(group, worker, &self.move_of(worker, group), &mut Check::registration()).await?;
-        self.new.register(request).await
+        let progress = self.move_of(worker, group);
+        let waiting = match self.check(group, worker, &progress, &mut Check::registration()).await {
+            Ok(_) => None,
+            // A waiting worker counts as ready, so it must first show that the new registry works. To the other workers,
+            // a registration whose reply is dropped looks like one of a crashed worker.
+            Err(error) if error.waits_for_other_workers() && !lock(&progress).has_registered => {
+                Some(error)
+            }
+            Err(error) => return Err(error),
+        };
+        let registered = self.new.register(request).await?;
+        lock(&progress).has_registered = true;
+        waiting.map_or(Ok(registered), Err)
     }
 
     fn kind(&self) -> &'static str {

@@ -30,8 +30,8 @@ pub(super) struct Runner<'a> {
     socket: Option<Socket>,
     /// Whether any run of the program has connected.
     has_connected: bool,
-    /// The output of the latest run, if its last prints wait for the reader of our output.
-    unfinished: Option<Output>,
+    /// The outputs of the runs whose last prints wait for the reader of our output.
+    unfinished: Vec<Output>,
 }
 
 /// The streams of one run of the program.
@@ -50,7 +50,15 @@ impl<'a> Runner<'a> {
         processes: Processes,
         socket: Option<Socket>,
     ) -> Self {
-        Self { exec, shared, notices, processes, socket, has_connected: false, unfinished: None }
+        Self {
+            exec,
+            shared,
+            notices,
+            processes,
+            socket,
+            has_connected: false,
+            unfinished: Vec::new(),
+        }
     }
 
     /// Runs the program until its final exit. Returns `None` after a shutdown between two runs.
@@ -83,7 +91,7 @@ impl<'a> Runner<'a> {
 
     /// Waits until the reader of our output has taken the last prints.
     pub(super) async fn flush(&mut self) {
-        if let Some(output) = &mut self.unfinished {
+        for output in &mut self.unfinished {
             while output.finish().await {}
         }
     }
@@ -101,12 +109,13 @@ impl<'a> Runner<'a> {
         self.processes.kill_all().await;
         self.processes.group = None;
         self.shared.machine().handle_death();
-        self.shared.set_connected(false);
+        self.set_connected(false);
         self.report_deadline();
         if is_overdue {
             tracing::warn!(partition, "program killed, it did not acknowledge or exit in time");
         }
-        self.unfinished = streams.output.finish().await.then_some(streams.output);
+        self.unfinished.retain(|output| !output.has_ended());
+        self.unfinished.extend(streams.output.finish().await.then_some(streams.output));
         Ok(self.processes.status.expect("the program was a child of this process"))
     }
 
@@ -125,9 +134,14 @@ impl<'a> Runner<'a> {
     /// Returns `false` if the program is already being stopped.
     fn connect(&mut self) -> bool {
         let is_connected = self.shared.machine().handle_connect();
-        self.shared.set_connected(is_connected);
-        self.has_connected |= is_connected;
+        self.set_connected(is_connected);
         is_connected
+    }
+
+    fn set_connected(&mut self, is_connected: bool) {
+        self.shared.set_connected(is_connected);
+        self.exec.readiness.set_program_away(self.socket.is_some() && !is_connected);
+        self.has_connected |= is_connected;
     }
 
     fn accept(&mut self, connection: UnixStream, streams: &mut Streams) {

@@ -1,10 +1,11 @@
 //! The Unix socket of `--socket`. Each run of the program may connect once.
 
-use std::fs;
+use std::fs::{self, DirBuilder};
 use std::future::pending;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::path::PathBuf;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -33,8 +34,11 @@ impl Socket {
     pub(super) fn listen(&self) -> io::Result<Listener> {
         // If the old socket stays, `bind` reports it.
         let _ = fs::remove_file(&self.path);
+        // A cleaner of temporary files may have removed the directory. Usually it exists, and this fails.
+        let _ = self.path.parent().map(|parent| DirBuilder::new().mode(0o700).create(parent));
         let path = self.path.display().to_string();
-        let listener = UnixListener::bind(&self.path)
+        let listener = check_private(&self.path)
+            .and_then(|()| UnixListener::bind(&self.path))
             .map_err(|error| io::Error::other(format!("cannot listen on \"{path}\": {error}")))?;
         let (sender, first) = oneshot::channel();
         let mut task = JoinSet::new();
@@ -46,6 +50,16 @@ impl Socket {
             }
         });
         Ok(Listener { first: Some(first), _task: task })
+    }
+}
+
+/// Fails if another user has recreated the socket's directory.
+fn check_private(socket: &Path) -> io::Result<()> {
+    let directory = fs::symlink_metadata(socket.parent().unwrap_or(socket))?;
+    if directory.is_dir() && directory.uid() == rustix::process::geteuid().as_raw() {
+        Ok(())
+    } else {
+        Err(io::Error::other("its directory was replaced, and must belong to this user"))
     }
 }
 

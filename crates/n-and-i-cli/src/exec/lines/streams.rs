@@ -130,6 +130,10 @@ impl Output {
         Some(batch)
     }
 
+    pub(super) fn has_ended(&self) -> bool {
+        self.messages.as_ref().is_none_or(mpsc::Receiver::is_closed)
+    }
+
     /// Waits a while for the last prints of a dead program, and discards its messages. Returns whether prints still
     /// wait for the reader of our output.
     pub(super) async fn finish(&mut self) -> bool {

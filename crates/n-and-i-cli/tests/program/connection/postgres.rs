@@ -103,6 +103,9 @@ fn a_version_1_certificate_is_avoided_if_tls_is_optional_and_explained_otherwise
     let plain = Program::run(&mut worker(&["--postgres", &url]));
     plain.wait_for_error("PostgreSQL connection is not encrypted");
     wait_for_owner(&["--postgres", &url]);
+    let strict = Program::run(worker(&["--postgres", &url]).env("PGREQUIRESSL", "1"));
+    strict.wait_for_error("X.509 version 1");
+    assert!(!strict.stderr().concat().contains("not encrypted"));
 
     for url in
         [format!("{url}?sslmode=require"), format!("{url}?ssl=true"), server.url("template1")]

@@ -173,6 +173,23 @@ fn json_logs_of_node_reach_a_slow_reader_of_a_non_blocking_pipe() {
 }
 
 #[test]
+fn the_last_prints_of_a_crash_reach_a_slow_reader_after_a_restart() {
+    let (server, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());
+    // The prints fill both pipes. The second run prints nothing, and shuts `exec` down.
+    let script = "[ -e ran ] || { touch ran; seq 20000; exit 1; }
+        read -r _ _ _ supervisor _ < /proc/$PPID/stat; kill $supervisor; touch done
+        exec sed -un s/lost/released/p";
+    let exec =
+        shell(&server, "1s", &["--json-lines", "--partitions=2", "--time-to-finish=1m"], script);
+    let pipeline = r#""$@" | { until [ -e done ]; do sleep 0.05; done; sleep 2; cat; }"#;
+    let mut command = Command::new("sh");
+    command.args(["-c", pipeline, "sh"]).arg(exec.get_program()).args(exec.get_args());
+    let mut pipeline = Program::run(command.current_dir(&directory));
+    pipeline.end();
+    assert_eq!(pipeline.stdout().len(), 20_000);
+}
+
+#[test]
 fn the_documented_systemd_unit_counts_a_stop_as_success_in_every_mode() {
     let page = include_str!("../../../../../docs/deploying.md");
     let listed = page.lines().find_map(|line| line.strip_prefix("SuccessExitStatus="));

@@ -88,6 +88,39 @@ fn a_worker_that_waits_for_the_old_ones_to_go_is_ready() {
 }
 
 #[test]
+fn a_worker_that_waits_for_a_move_is_ready_only_if_the_new_store_accepts_writes() {
+    let ([old, new], directory) =
+        ([(); 2].map(|()| RedisServer::start()), tempfile::tempdir().unwrap());
+    let running = start_shell(&old, "1s", &[], WORKS[3]);
+    running.wait_for("started");
+    new.command::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
+    let ready = directory.path().join("ready");
+    let moved = start(&new.url(), "1s", &["--moved-from", &old.url()], &ready);
+    eventually("the new store has refused several registrations", || {
+        (moved.stderr().iter().filter(|line| line.contains("OOM")).count() > 2).then_some(())
+    });
+    assert!(!ready.exists());
+    new.command::<()>(&["CONFIG", "SET", "maxmemory", "0"]);
+    wait_until_ready(&ready);
+}
+
+#[test]
+fn a_worker_is_not_ready_while_its_program_is_away() {
+    let (mut server, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());
+    server.kill();
+    let (ready, ran) = (directory.path().join("ready"), directory.path().join("ran"));
+    let connect = r#"python3 -c 'import os, socket, time
+own = socket.socket(socket.AF_UNIX); own.connect(os.environ["N_AND_I_SOCKET"]); time.sleep(1)'"#;
+    let script = format!("[ -e {ran:?} ] && echo away && exec sleep 600; touch {ran:?}; {connect}");
+    let options = ["-vvv", "--socket", "--partitions=2", "--ready-file", ready.to_str().unwrap()];
+    let worker = start_shell(&server, "1s", &options, &script);
+    worker.wait_for("away");
+    server.restart();
+    worker.wait_for_error("tasks changed");
+    assert!(!ready.exists());
+}
+
+#[test]
 fn a_standby_of_pairs_is_ready_before_it_registers() {
     retry_after_stall("the standby period lasts", Duration::from_secs(2), |interval| {
         let (server, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());

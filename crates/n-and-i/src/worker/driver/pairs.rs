@@ -225,8 +225,11 @@ impl DriverState {
         reply: HandOffReply,
     ) {
         let Ok(place_of) = machine.handle_hand_off(now, attempt, reply) else { return };
-        // A standby does not register, and a rollout must go on while it waits.
-        publisher.hub.set_ready();
+        // A standby does not register, and a rollout must go on while it waits. Without a group to wait for, the registry
+        // has written nothing, and may yet refuse to.
+        if !matches!(reply.news, News::NoPlace { counts: None, .. }) {
+            publisher.hub.set_ready();
+        }
         if let Some(place_of) = place_of {
             self.id = NonZeroU128::new(place_of.as_u128());
             publisher.hand_off(HandOffRole::TookOver);

@@ -53,6 +53,19 @@ fn the_directory_is_private_and_is_removed_whichever_process_is_killed() {
 }
 
 #[test]
+fn a_removed_directory_is_recreated_for_the_next_run() {
+    let server = RedisServer::start();
+    let script = format!("{PRINT_PATH}; echo pid $$; exec {PYTHON}");
+    let worker = start_shell(&server, "1s", &SOCKET, &script);
+    worker.wait_for_error("program connected");
+    let directory = socket_path(&worker).parent().unwrap().to_owned();
+    fs::remove_dir_all(&directory).unwrap();
+    send(number(&worker.wait_for("pid ").replace("pid ", "")).unwrap(), Signal::KILL);
+    wait_for_reconnection(&worker);
+    assert_eq!(fs::metadata(&directory).unwrap().permissions().mode() & 0o777, 0o700);
+}
+
+#[test]
 fn a_child_that_reads_standard_input_gets_that_of_exec_and_hides_no_partition() {
     let server = RedisServer::start();
     let (reader, mut writer) = io::pipe().unwrap();
