@@ -16,13 +16,13 @@ def blocks(page, language):
     return re.findall(rf"```{language}\n(.*?)```", (docs / page).read_text(), re.DOTALL)
 
 
-deployment, autoscaler = map(yaml.safe_load, blocks("deploying.md", "yaml"))
+deployment, autoscaler = map(yaml.safe_load, blocks("operations/deploying.md", "yaml"))
 for manifest in deployment, autoscaler:
     kubernetes_validate.validate(manifest, "1.37", strict=True)
 scaled = {"apiVersion": deployment["apiVersion"], "kind": deployment["kind"], "name": deployment["metadata"]["name"]}
 assert autoscaler["spec"]["scaleTargetRef"] == scaled, scaled
 
-[mysql] = re.findall(r"^-- MySQL.*\n(.*?;)", (docs / "sharing.md").read_text(), re.MULTILINE)
+[mysql] = re.findall(r"^-- MySQL.*\n(.*?;)", (docs / "guides/partitions.md").read_text(), re.MULTILINE)
 with tempfile.TemporaryDirectory() as directory:
     statements = f"""
 CREATE DATABASE docs CHARACTER SET utf8mb4;

@@ -1,5 +1,5 @@
 """Compares what programs and their operators use with what the released version had, which is listed in
-tests/released/interfaces.txt: the public items of the published crates, metrics and events. Reads docs/monitoring.md,
+tests/released/interfaces.txt: the public items of the published crates, metrics and events. Reads docs/reference/events-and-metrics.md,
 and what `cargo doc --workspace --no-deps` has made.
 
     python3 .ci/interfaces.py            fails if something is missing or different; what is new is all right
@@ -100,7 +100,7 @@ def monitoring(page):
 
 
 def interfaces(checkout):
-    lines = set(monitoring((checkout / "docs/monitoring.md").read_text()))
+    lines = set(monitoring((checkout / "docs/reference/events-and-metrics.md").read_text()))
     for crate in (checkout / "crates").glob("n-and-i*/src/lib.rs"):
         crate = crate.parts[-3].replace("-", "_")
         pages = checkout / "target/doc" / crate

@@ -1,5 +1,5 @@
 //! A complete worker without async code: the `Worker` of n-and-i-core, plain threads and the blocking client of
-//! redis-rs. It runs long jobs, balances load, obeys `n-and-i drain` and publishes an address. `docs/embedding.md`
+//! redis-rs. It runs long jobs, balances load, obeys `n-and-i drain` and publishes an address. `docs/guides/embedding.md`
 //! explains it.
 //!
 //! Start it in several terminals, and press Enter in one of them to see it leave. `BY_COUNT=1` turns balancing off.

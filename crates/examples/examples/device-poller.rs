@@ -14,13 +14,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     tracing_subscriber::fmt::init();
     let url = env::var("REDIS_URL").unwrap_or("redis://127.0.0.1".into());
     let redis = RedisRegistry::connect(url).await?; // a wrong password ends the program here
-    let config = Config::new("device-poller", Duration::from_secs(5))?.with_partitions(251)?;
+    let config = Config::partitioned("device-poller", 251)?;
     let peers = discover(redis, config)?.with_graceful_shutdown(shutdown_signal());
     // This runs once for each partition that the worker gets.
     let work = peers.run_each(async move |partition| {
         let devices: Vec<i32> = (0..1000).filter(|&device| partition.owns(device)).collect();
         println!("connects to {devices:?}");
-        while partition.live().await {
+        while partition.is_live() {
             // Poll the devices here.
             partition.pause(Duration::from_secs(1)).await;
         }

@@ -19,7 +19,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     let db = PgPool::connect_lazy(&env::var("POSTGRES_URL")?)?;
     let registry = PostgresRegistry::connect(&db).await?; // waits for the server
-    let config = Config::new("feed-reader", Duration::from_secs(5))?.with_partitions(251)?;
+    let config = Config::partitioned("feed-reader", 251)?;
     let peers = discover(registry, config)?.with_graceful_shutdown(shutdown_signal());
     let work = peers.run(async move |lease| {
         println!("owns {} partitions", lease.partitions().len());

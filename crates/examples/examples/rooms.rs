@@ -1,4 +1,4 @@
-//! Chat rooms, each in the memory of one replica and written behind to PostgreSQL. `docs/forwarding.md` shows how to
+//! Chat rooms, each in the memory of one replica and written behind to PostgreSQL. `docs/guides/example-services.md` shows how to
 //! run it.
 //!
 //! A planned change loses no message. A crash loses those that were not saved yet: about one second's worth.

@@ -1,4 +1,4 @@
-//! An uptime monitor whose replicas share the checks. `docs/uptime-monitor.md` explains it.
+//! An uptime monitor whose replicas share the checks. `docs/guides/example-services.md` explains it.
 
 use std::{collections::HashMap, env, sync::Arc, sync::Mutex, time::Duration};
 
@@ -34,7 +34,7 @@ async fn main() -> Result<(), BoxError> {
     let (address, db) = (var("ADDRESS")?, sqlx::PgPool::connect_lazy(&var("POSTGRES_URL")?)?);
     let listener = TcpListener::bind(&address).await?;
     let redis = n_and_i_redis::RedisRegistry::connect(var("REDIS_URL")?).await?;
-    let config = Config::new("uptime-monitor", Duration::from_secs(5))?.with_partitions(251)?;
+    let config = Config::partitioned("uptime-monitor", 251)?;
     let peers = discover(redis, config.with_address(&address)?)?;
     let pool = db.clone();
     let monitors = TaskSource::new(async move |partitions: Vec<i32>| {
@@ -66,7 +66,7 @@ async fn main() -> Result<(), BoxError> {
 async fn check(app: &App, address: &str, task: Task<Uuid, String>) -> Result<(), BoxError> {
     scopeguard::defer! { app.latest.lock().unwrap().remove(task.key()); }
     let checker = format!("{address} {}", task.token());
-    while task.live().await {
+    while task.is_live() {
         let request = Request::get(task.value()).header("x-checked-by", &checker);
         let result = match timeout(TIMEOUT, app.http.request(request.body(String::new())?)).await {
             Ok(Ok(response)) => response.status().to_string(),

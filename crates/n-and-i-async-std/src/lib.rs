@@ -16,7 +16,7 @@
 //!     .run_each(async move |partition| {
 //!         // Runs once for each partition that this worker is granted.
 //!         let feeds: Vec<i32> = (0..100).filter(|&feed| partition.owns(feed)).collect();
-//!         while partition.live().await {
+//!         while partition.is_live() {
 //!             println!("polling {feeds:?}");
 //!             handle.stop(); // a service would do this on a shutdown signal
 //!             partition.pause(Duration::from_secs(1)).await;
@@ -44,13 +44,13 @@
 
 use std::time::Duration;
 
-use n_and_i::{Registry, Runtime};
+use n_and_i::Runtime;
 
 pub use n_and_i::{
-    Change, Config, ConfigError, DrainError, DrainWindow, Failure, FailureReport, Gateway, Handle,
-    Key, Lease, Load, LookupError, MemoryRegistry, Owner, Pairs, Partition, Partitions, Peer,
-    Peers, Permit, Reason, RegistrationError, ReloadError, Reloader, Shard, ShardError, Shards,
-    Status, Task, TaskSource, WorkerState,
+    BoxError, Change, Config, ConfigError, DrainError, DrainWindow, Failure, FailureReport,
+    Gateway, Handle, Key, Lease, Load, LookupError, MemoryRegistry, Moved, Owner, Pairs, Partition,
+    Partitions, Peer, Peers, Permit, Reason, RegistrationError, Registry, ReloadError, Reloader,
+    Shard, ShardError, Shards, Status, Task, TaskSource, WorkerState,
 };
 
 /// Joins a group and spawns the worker's driver on async-std's executor, which needs no set-up.

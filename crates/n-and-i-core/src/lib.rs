@@ -46,7 +46,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! `docs/embedding.md` in the repository explains a whole program on Redis, and how to test your own loop.
+//! `docs/guides/embedding.md` in the repository explains a whole program on Redis, and how to test your own loop.
 //!
 //! # Time and failures
 //!

@@ -9,16 +9,17 @@ macro_rules! link {
 }
 
 #[doc = link!("guard", "blob", "internals/layouts.md#the-guard")]
-#[doc = link!("intervals", "raw", "intervals.svg")]
-#[doc = link!("lease", "raw", "lease.svg")]
+#[doc = link!("intervals", "raw", "images/intervals.svg")]
+#[doc = link!("lease", "raw", "images/lease.svg")]
 #[doc = link!("verification", "blob", "internals/verification.md")]
 /// [partitions]: mod@partitions
 ///
 #[doc = include_str!("rules/pairs.md")]
 pub mod pairs {}
 
-#[doc = link!("partitions", "blob", "sharing.md#partitions")]
-#[doc = link!("time to finish", "blob", "sharing.md#tasks-that-take-long")]
+#[doc = link!("partitions", "blob", "guides/partitions.md#partitions")]
+#[doc = link!("spread", "blob", "guides/partitions.md#consecutive-ids")]
+#[doc = link!("time to finish", "blob", "guides/partitions.md#tasks-that-take-long")]
 /// [pairs]: mod@pairs
 ///
 #[doc = include_str!("rules/partitions.md")]

@@ -34,7 +34,7 @@
 //!
 //! A request is one round trip. [Running Redis][redis] lists the required ACL permissions.
 //!
-#![doc = concat!("[redis]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/HEAD/docs/redis.md")]
+#![doc = concat!("[redis]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/HEAD/docs/operations/redis.md")]
 //!
 //! # Features
 //!

@@ -16,7 +16,7 @@
 //! ```
 //!
 //! It supports groups that share by partitions. Each request is one round trip and one transaction without
-//! session state, so it works through PgBouncer in transaction mode. `docs/postgres.md` covers the load, the
+//! session state, so it works through PgBouncer in transaction mode. `docs/operations/postgres.md` covers the load, the
 //! required privileges, and when to prefer Redis.
 //!
 //! With a pool, your service's sqlx features choose the runtime and TLS. Without one, call `PostgresRegistry::connect_url`,

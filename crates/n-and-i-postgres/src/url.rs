@@ -36,7 +36,7 @@ impl crate::PostgresRegistry {
 /// Parses `postgres://user:password@host:5432/database?sslmode=verify-full` without connecting.
 ///
 /// Unlike sqlx's parser, this honours or refuses every parameter that asks for security. `ssl=true` requires TLS,
-/// `sslrootcert` verifies the server's certificate, and `channel_binding=require` is refused. `docs/postgres.md` has
+/// `sslrootcert` verifies the server's certificate, and `channel_binding=require` is refused. `docs/operations/postgres.md` has
 /// the full table. Parts that the URL omits come from the `PG*` variables and the password file, as in sqlx.
 /// `postgres://user:password@/database?host=/directory` names a Unix socket.
 ///

@@ -13,7 +13,7 @@
 //! A request is one round trip. [Running Redis][redis] lists the required ACL permissions, and has examples for
 //! Redis Cluster and Sentinel.
 //!
-#![doc = concat!("[redis]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/HEAD/docs/redis.md")]
+#![doc = concat!("[redis]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/HEAD/docs/operations/redis.md")]
 //!
 //! The worker logs and retries failed requests. It stops only if the client panics, as rustls does without a crypto
 //! provider.

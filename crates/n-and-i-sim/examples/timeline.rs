@@ -1,5 +1,5 @@
 //! Draws what each worker of a simulated group does over time:
-//! `cargo run -p n-and-i-sim --example timeline -- docs/one-of-each.svg`.
+//! `cargo run -p n-and-i-sim --example timeline -- docs/images/one-of-each.svg`.
 //!
 //! Above, each worker has a row of bars: the partitions that it owns, or why it owns none. Below is the
 //! share of the tasks that had an owner. For a picture of another group, change `scenario`.
@@ -166,7 +166,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 #[test]
 fn the_picture_of_the_documentation_is_up_to_date() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/one-of-each.svg");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/images/one-of-each.svg");
     let committed = std::fs::read_to_string(path).expect("the picture is there");
     assert!(
         committed == draw().expect("it can be drawn"),

@@ -21,7 +21,7 @@
 //!
 //! Rehearsals use the driver of `n-and-i`. To test your own loop around a
 //! [`Worker`](n_and_i::partitions::Worker), answer its requests with a [`Table`](n_and_i::partitions::Table) and
-//! [`Notes`](n_and_i::partitions::Notes) on a fake clock, as `docs/embedding.md` shows. For pairs, use
+//! [`Notes`](n_and_i::partitions::Notes) on a fake clock, as `docs/guides/embedding.md` shows. For pairs, use
 //! [`MemoryCounters`](n_and_i::MemoryCounters).
 //!
 //! For a test without faults, let several workers share a `MemoryRegistry`. With a 100 ms interval, the test takes

@@ -14,9 +14,9 @@
 //!         .run_each(async move |partition| {
 //!             // Runs once for each partition that this worker is granted.
 //!             let feeds: Vec<i32> = (0..100).filter(|&feed| partition.owns(feed)).collect();
-//!             while partition.live().await {
+//!             while partition.is_live() {
 //!                 println!("polling {feeds:?}");
-//!                 # handle.stop();
+//!                 # handle.shutdown();
 //!                 partition.pause(Duration::from_secs(1)).await;
 //!             }
 //!             Ok(())
@@ -25,32 +25,50 @@
 //! }
 //! ```
 //!
-//! This crate re-exports what a service needs of `n-and-i`. Workers run on current-thread and multi-thread
+//! # What to read first
+//!
+//! | item | use |
+//! |---|---|
+//! | [`Config::partitioned`] | names the group, and divides its tasks into partitions |
+//! | [`discover`] | joins the group |
+//! | [`Peers::with_graceful_shutdown`], [`shutdown_signal`] | hand the partitions over on SIGTERM. From your own code, call [`Handle::shutdown`] |
+//! | [`Peers::run_each`] | runs your work once for each partition that the worker gets |
+//! | [`Partition`] | [`owns`](Partition::owns), [`number`](Partition::number), [`is_live`](Partition::is_live) and [`pause`](Partition::pause) |
+//! | [`TestRegistry`] | tests all that in virtual time |
+//!
+//! The other items serve one guide each, and are re-exported from `n-and-i`.
+//!
+//! # Runtimes
+//!
+//! Workers run on current-thread and multi-thread
 //! runtimes. Enable the runtime's time driver, and its I/O driver for Redis.
 //!
 //! Tokio's timers stop during a system suspend, so a change may be delivered late after a resume. `is_live` is
-//! correct immediately. In a test that pauses Tokio's clock, use [`Tokio::with_tokio_clock`].
+//! correct immediately. In a test that pauses Tokio's clock, use [`TestRegistry`].
 //!
 //! # Hundreds of workers in one process
 //!
 //! With pairs, a worker's index depends on the order of registration. A multi-thread runtime may reorder hundreds
 //! of workers in every interval, so that they lose their leases. Use partitions or a current-thread runtime.
 
+mod test_registry;
+
 use std::future::pending;
 use std::panic::resume_unwind;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
-use n_and_i::{Instant, Registry, Runtime, boot_time};
+use n_and_i::{Instant, Runtime, boot_time};
 use tokio::runtime::Handle as TokioHandle;
 use tokio::task::JoinSet;
 
 pub use n_and_i::{
-    Change, Config, ConfigError, DrainError, DrainWindow, Failure, FailureReport, Gateway, Handle,
-    Key, Lease, Load, LookupError, MemoryRegistry, Owner, Pairs, Partition, Partitions, Peer,
-    Peers, Permit, Reason, RegistrationError, ReloadError, Reloader, Shard, ShardError, Shards,
-    Status, Task, TaskSource, WorkerState,
+    BoxError, Change, Config, ConfigError, DrainError, DrainWindow, Failure, FailureReport,
+    Gateway, Handle, Key, Lease, Load, LookupError, MemoryRegistry, Moved, Owner, Pairs, Partition,
+    Partitions, Peer, Peers, Permit, Reason, RegistrationError, Registry, ReloadError, Reloader,
+    Shard, ShardError, Shards, Status, Task, TaskSource, WorkerState,
 };
+pub use test_registry::TestRegistry;
 
 /// Joins a group and spawns the worker's driver on the current Tokio runtime.
 ///
@@ -217,26 +235,7 @@ impl Tokio {
 
     /// Uses Tokio's clock, which a test can pause and advance. It starts at zero and stops during a system suspend.
     ///
-    /// ```
-    /// use std::time::Duration;
-    /// use n_and_i::{Config, MemoryRegistry, Runtime, ServerTime};
-    /// use n_and_i_tokio::{Tokio, discover_on};
-    ///
-    /// #[tokio::main(flavor = "current_thread", start_paused = true)]
-    /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    ///     let tokio = Tokio::with_tokio_clock();
-    ///     let clock = tokio.clone();
-    ///     let registry = MemoryRegistry::with_clock(move || {
-    ///         ServerTime::from_micros(1_800_000_000_000_000 + clock.now().as_nanos() / 1_000)
-    ///     });
-    ///     let config = Config::new("hourly", Duration::from_secs(3600))?;
-    ///     let mut peers = discover_on(tokio, registry, config)?;
-    ///     peers.next().await; // idle: starting
-    ///     let change = peers.next().await; // three hours later, at once
-    ///     assert!(change.unwrap().lease().is_some());
-    ///     Ok(())
-    /// }
-    /// ```
+    /// The registry must follow the same clock, as [`TestRegistry`] does.
     pub fn with_tokio_clock() -> Self {
         Self { origin: Some(tokio::time::Instant::now()), handle: None }
     }

@@ -31,11 +31,11 @@ pub use terms::{Refused, Terms};
 /// use std::time::Duration;
 /// use n_and_i::Config;
 ///
-/// let interval = Duration::from_secs(5);
-/// let pairs = Config::new("feed-reader", interval)?; // lease.i(), lease.n(), lease.owns(task_id)
-/// let partitions = Config::new("feed-reader", interval)?.with_partitions(251)?; // lease.partitions()
+/// let config = Config::partitioned("feed-reader", 251)?; // what most services need
+/// let faster = Config::new("feed-reader", Duration::from_secs(1))?.with_partitions(251)?;
+/// let pairs = Config::new("feed-reader", Duration::from_secs(5))?; // `task_id % n == i`
 ///
-/// let error = Config::new("mail{sender", interval).unwrap_err();
+/// let error = Config::partitioned("mail{sender", 251).unwrap_err();
 /// assert_eq!(error.to_string(), r#"name is "mail{sender", must not contain "{" or "}""#);
 /// # Ok::<(), n_and_i::ConfigError>(())
 /// ```
@@ -46,14 +46,32 @@ pub struct Config<S = Pairs> {
 }
 
 impl Config {
+    /// Configures the group `name` with `count` partitions and the [recommended interval](Config::RECOMMENDED_INTERVAL).
+    ///
+    /// All workers of the group must use the same count. 251 suits up to about 25 workers. For another interval, use
+    /// [`Config::new`] and [`with_partitions`](Config::with_partitions).
+    ///
+    /// # Errors
+    /// If the name is empty or contains a brace, or the count is not from 1 to [`Config::MAX_PARTITIONS`].
+    pub fn partitioned(
+        name: impl AsRef<str>,
+        count: i32,
+    ) -> Result<Config<Partitions>, ConfigError> {
+        Self::new(name, Self::RECOMMENDED_INTERVAL)?.with_partitions(count)
+    }
+
+    /// Five seconds. With partitions, work then continues through an outage of 7 seconds, and a crashed worker's tasks
+    /// wait for 10 to 13 seconds. It never changes, because workers with another interval refuse each other.
+    pub const RECOMMENDED_INTERVAL: Duration = Duration::from_secs(5);
+
     /// Configures the group `name`. It shares tasks by [`Pairs`] unless you add
     /// [`with_partitions`](Config::with_partitions).
     ///
     /// - `name`: not empty, without `{` and `}`, which would break the Redis hash tag that
     ///   keeps a group's keys together.
     /// - `interval`: from 1 ms to [`Timing::MAX_INTERVAL`] in whole milliseconds, the same for
-    ///   every worker of the group. Each worker registers once per interval, and a change of
-    ///   membership takes two to four intervals. With 5 s that is 10 to 20 s.
+    ///   every worker of the group. With partitions, a worker renews its lease four times per interval, and a lease
+    ///   lasts two. With pairs, it registers once per interval, and a change of membership takes two to four.
     ///
     /// # Errors
     /// If the name or the interval is invalid.
@@ -180,8 +198,11 @@ impl Config<Partitions> {
 }
 
 impl<S> Config<S> {
-    /// Sets the gap: timing slack as a fraction of the interval, `0 < gap < 0.5`, kept to the
-    /// nearest millionth. It is 0.15 unless set.
+    /// Sets the gap of a group that shares by [`Pairs`]. It does nothing with partitions, except in the deprecated
+    /// protocol of a registry that [keeps no leases](crate::Registry::keeps_leases).
+    ///
+    /// The gap is timing slack as a fraction of the interval, `0 < gap < 0.5`, kept to the nearest millionth. It is 0.15
+    /// unless set.
     ///
     /// Registrations stay this far from the interval's boundaries, so the gap bounds the latency and clock
     /// drift that a group tolerates without losing leases. `gap · interval` should be well above the tail
@@ -278,6 +299,13 @@ mod tests {
         assert_eq!((group.tag(), group.timing().gap()), ("{grüße}:", 0.25));
         assert_eq!(group.terms().to_string(), "12 partitions at an interval of 1s");
         assert!(format!("{config:?}").contains("grüße"));
+    }
+
+    #[test]
+    fn a_partitioned_group_has_the_recommended_interval() {
+        let config = Config::partitioned("feeds", 251).unwrap();
+        assert_eq!(config.group().terms().to_string(), "251 partitions at an interval of 5s");
+        assert!(Config::partitioned("feeds", 0).is_err() && Config::partitioned("", 1).is_err());
     }
 
     #[test]

@@ -8,7 +8,7 @@
 //! use n_and_i::{Config, MemoryRegistry};
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! let config = Config::new("feed-reader", Duration::from_secs(5))?.with_partitions(251)?;
+//! let config = Config::partitioned("feed-reader", 251)?;
 //! // `discover` of an adapter crate such as n-and-i-tokio spawns the driver for you.
 //! # fn spawn<F: Future>(_: F) {}
 //! # struct R;
@@ -21,7 +21,7 @@
 //!
 //! peers
 //!     .run_each(async move |partition| {
-//!         while partition.live().await {
+//!         while partition.is_live() {
 //!             println!("SELECT ... WHERE id % 251 = {}", partition.number());
 //!             partition.pause(Duration::from_secs(1)).await;
 //!         }

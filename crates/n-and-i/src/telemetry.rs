@@ -1,4 +1,4 @@
-//! `tracing` events and metrics. `docs/monitoring.md` lists both.
+//! `tracing` events and metrics. `docs/reference/events-and-metrics.md` lists both.
 
 pub(crate) mod events;
 #[cfg(feature = "metrics")]

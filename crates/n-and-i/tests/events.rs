@@ -145,7 +145,7 @@ fn a_registration_that_hangs_is_reported_and_so_is_the_lease_that_it_costs() {
         "INFO tasks changed before=0 of 1 group=virtual owned=nothing reason=expired worker=w",
         "TRACE lease released group=virtual i=0 n=1 owned=0 of 1 token=1800000020000",
         "ERROR registration failed attempt=1 delay=0ns \
-         error=registration was given up: no answer within the interval group=virtual",
+         error=registration was given up: no answer within the interval (with pairs) or half of it (with partitions) group=virtual",
     ];
     assert_eq!(log.take(), expected);
 }
@@ -252,7 +252,7 @@ fn an_answer_that_comes_too_late_is_not_what_the_failure_is_put_down_to() {
     log.take();
     driver.run(INTERVAL / 2);
     let expected = ["ERROR registration failed attempt=1 delay=0ns \
-         error=registration was given up: no answer within the interval group=virtual"];
+         error=registration was given up: no answer within the interval (with pairs) or half of it (with partitions) group=virtual"];
     assert_eq!(log.take(), expected);
 }
 

@@ -220,7 +220,7 @@ fn why_a_worker_cannot_register_can_be_asked_for() {
     assert_eq!(error(), None);
     registry.plan([Fault::Hang, Fault::Hang, Fault::Hang]);
     driver.run(3 * INTERVAL);
-    let hung = "registration was given up: no answer within the interval";
+    let hung = "registration was given up: no answer within the interval (with pairs) or half of it (with partitions)";
     assert_eq!(error().as_deref(), Some(hung));
 }
 

@@ -26,9 +26,9 @@ fn dependencies_name_the_repository() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     for (page, times) in [
         ("README.md", 2),
-        ("docs/getting-started.md", 2),
-        ("docs/postgres.md", 2),
-        ("docs/command-line.md", 1),
+        ("docs/guides/getting-started.md", 2),
+        ("docs/operations/postgres.md", 2),
+        ("docs/reference/command-line.md", 1),
     ] {
         let text = read_to_string(root.join(page)).unwrap();
         let (right, count) = with_address(&text, ADDRESS);

@@ -165,7 +165,7 @@ fn rules_are_well_formed_and_about_what_there_is() {
 #[test]
 fn the_dashboard_is_about_what_there_is() {
     let checker = Checker(recorded());
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/dashboard.json");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/operations/dashboard.json");
     // JSON is YAML.
     let text_of_all = fs::read_to_string(path).unwrap();
     let documents = Yaml::load_from_str(&text_of_all).expect("JSON");

@@ -83,7 +83,7 @@ fn broken(page: &Path, link: &str) -> Option<String> {
 fn links_within_the_repository_lead_somewhere() {
     let mut found = Vec::new();
     pages(&root(), &mut found);
-    assert!(found.iter().any(|page| page.ends_with("docs/getting-started.md")), "{found:?}");
+    assert!(found.iter().any(|page| page.ends_with("docs/guides/getting-started.md")), "{found:?}");
     let mut wrong = Vec::new();
     for page in &found {
         for link in read(page).targets {
@@ -98,10 +98,10 @@ fn links_within_the_repository_lead_somewhere() {
 #[test]
 fn a_link_that_leads_nowhere_is_found() {
     let page = root().join("README.md");
-    assert_eq!(broken(&page, "docs/guarantees.md"), None);
+    assert_eq!(broken(&page, "docs/reference/guarantees.md"), None);
     assert!(broken(&page, "docs/no-such-page.md").is_some());
-    assert!(broken(&page, "docs/protocol.md#no-such-heading").is_some());
-    assert_eq!(broken(&page, "docs/protocol.md#the-rules"), None);
+    assert!(broken(&page, "docs/internals/pairs-protocol.md#no-such-heading").is_some());
+    assert_eq!(broken(&page, "docs/internals/pairs-protocol.md#the-rules"), None);
     assert_eq!(
         anchor("Credentials that change, and other factories"),
         "credentials-that-change-and-other-factories"

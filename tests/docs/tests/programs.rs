@@ -9,8 +9,8 @@ fn programs_are_those_of_the_examples() {
     for (page, example) in [
         ("README.md", "device-poller"),
         ("crates/n-and-i/README.md", "device-poller"),
-        ("docs/getting-started.md", "feed-reader"),
-        ("docs/postgres.md", "feed-reader-postgres"),
+        ("docs/guides/getting-started.md", "feed-reader"),
+        ("docs/operations/postgres.md", "feed-reader-postgres"),
     ] {
         let path = root.join(format!("crates/examples/examples/{example}.rs"));
         let source = read_to_string(path).unwrap();

@@ -8,7 +8,7 @@ use rusqlite::Connection;
 use sqlx::{AssertSqlSafe, Connection as _, PgConnection, Row};
 use uuid::Uuid;
 
-const PAGE: &str = include_str!("../../../docs/sharing.md");
+const PAGE: &str = include_str!("../../../docs/guides/partitions.md");
 
 /// What stands between two texts on the page.
 fn quoted(start: &str, end: &str) -> &'static str {
@@ -103,7 +103,7 @@ fn sqlite_finds_the_partitions_of_numbers() {
 
 #[tokio::test]
 async fn postgres_catches_up_each_missed_run_once() {
-    let guide = include_str!("../../../docs/tasks.md");
+    let guide = include_str!("../../../docs/guides/tasks.md");
     let [select, update] =
         ["DUE", "DONE"].map(|name| between(guide, &format!("{name}: &str = \""), "\""));
     let server = PostgresServer::start();

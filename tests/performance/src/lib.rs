@@ -1,4 +1,4 @@
-//! What the benchmarks in `benches` share. There is one for each part of `docs/internals/performance.md`.
+//! What the benchmarks in `benches` share. There is one for each part of `docs/reference/performance.md`.
 #![allow(clippy::missing_panics_doc, reason = "a benchmark wants to fail")]
 
 use n_and_i::partitions::{Answer, PartitionSet, Request, Says};

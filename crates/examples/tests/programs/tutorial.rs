@@ -1,4 +1,4 @@
-//! The commands of `docs/getting-started.md`, typed into a shell.
+//! The commands of `docs/guides/getting-started.md`, typed into a shell.
 
 use std::fs;
 use std::io::Write;
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use n_and_i_test_support::{RedisServer, eventually, example};
 use rustix::process::{Pid, Signal, kill_process_group};
 
-const PAGE: &str = include_str!("../../../../docs/getting-started.md");
+const PAGE: &str = include_str!("../../../../docs/guides/getting-started.md");
 
 /// A shell. What runs in it is killed when this is dropped.
 struct Shell(Child);

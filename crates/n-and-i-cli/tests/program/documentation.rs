@@ -11,9 +11,11 @@ use crate::child::{Program, program};
 
 const PAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs");
 
-/// The blocks of shell code on all pages.
+/// The blocks of shell code on all pages for users.
 fn blocks() -> Vec<String> {
-    let pages = fs::read_dir(PAGES).unwrap().map(|entry| entry.unwrap().path());
+    let folders = ["guides", "operations", "reference"].map(|name| format!("{PAGES}/{name}"));
+    let entries = folders.into_iter().flat_map(|folder| fs::read_dir(folder).unwrap());
+    let pages = entries.map(|entry| entry.unwrap().path());
     let pages = pages.filter(|path| path.extension().is_some_and(|it| it == "md"));
     let texts = pages.map(|path| fs::read_to_string(path).unwrap());
     let blocks = texts.flat_map(|text| {

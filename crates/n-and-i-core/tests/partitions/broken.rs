@@ -1,4 +1,4 @@
-//! Each rule of `docs/partitions.md` is left out once, and the checks notice.
+//! Each rule of `docs/internals/partitions-protocol.md` is left out once, and the checks notice.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! For how long a partition has no owner in a planned change. `docs/routing.md` has the figures that this prints.
+//! For how long a partition has no owner in a planned change. `docs/guides/routing.md` has the figures that this prints.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

@@ -18,6 +18,7 @@ mod routing;
 mod service;
 mod shapes;
 mod shards;
+mod shutdown;
 mod singleton;
 mod start_rate;
 mod tasks;

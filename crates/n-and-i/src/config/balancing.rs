@@ -75,8 +75,7 @@ impl Config<Partitions> {
     /// registry that cannot store plans, the group shares by count and logs why.
     ///
     /// ```
-    /// # use std::time::Duration;
-    /// let config = n_and_i::Config::new("feeds", Duration::from_secs(5))?.with_partitions(251)?.with_load_balancing();
+    /// let config = n_and_i::Config::partitioned("feeds", 251)?.with_load_balancing();
     /// # Ok::<(), n_and_i::ConfigError>(())
     /// ```
     #[must_use]
@@ -114,9 +113,8 @@ impl Config<Partitions> {
     /// count stay even, so give all workers the same limit, or turn on [load balancing](Config::with_load_balancing).
     ///
     /// ```
-    /// # use std::time::Duration;
     /// // Three workers can serve everything, so run four.
-    /// let config = n_and_i::Config::new("rooms", Duration::from_secs(5))?.with_partitions(24)?.with_max_partitions(9)?;
+    /// let config = n_and_i::Config::partitioned("rooms", 24)?.with_max_partitions(9)?;
     /// # Ok::<(), n_and_i::ConfigError>(())
     /// ```
     ///

@@ -31,8 +31,8 @@ pub use supervisor::Supervisor;
 /// *start* jobs while it [is live](Partition::is_live), and [finish](Partition::may_finish) in-flight jobs
 /// until the drain deadline.
 ///
-/// Give each concurrent loop and each background job its own clone. The clones tell the library who may be in the
-/// middle of a job.
+/// Most work needs four methods: [`owns`](Partition::owns) or [`number`](Partition::number) to select its tasks,
+/// [`is_live`](Partition::is_live) before each job, and [`pause`](Partition::pause) between jobs.
 #[doc(alias = "shard")]
 pub struct Partition {
     hold: Arc<Hold>,
@@ -119,7 +119,8 @@ impl Partition {
 
     /// Returns whether the lease is still valid. Check it before you start a job.
     ///
-    /// `false` is final, unless you wait with [`live`](Partition::live).
+    /// It stays true through an outage of the registry that the lease outlasts. `false` is final, unless you wait with
+    /// [`live`](Partition::live).
     pub fn is_live(&self) -> bool {
         self.hold.is_live()
     }
@@ -161,6 +162,9 @@ impl Partition {
         self.hold.shared.drain_window(self.hold.ask(|life| life.tenure()))
     }
 
+    /// Advanced: keeps the work's state through an outage that outlasts the lease. Most work needs only
+    /// [`is_live`](Partition::is_live).
+    ///
     /// Waits until the lease is valid, and returns `true`, usually at once. Returns `false` if the partition
     /// is lost, which is final for all clones. It yields only if it waits, so a loop with synchronous jobs must
     /// also [`pause`](Partition::pause).
@@ -170,7 +174,8 @@ impl Partition {
     /// such as a connection. If only this worker was cut off, another worker may have owned the partition
     /// meanwhile, so reload any shared state.
     ///
-    /// Finish your job before you wait. The work outlives its [drain window](Partition::drain_window) only if it does
+    /// Give each concurrent loop and each background job its own clone, which tells the library who may be in the middle
+    /// of a job. Finish your job before you wait. The work outlives its [drain window](Partition::drain_window) only if it does
     /// nothing but wait here: on every clone, and in every branch of a `join!` or `select!`. A parent that only hands out
     /// clones and awaits its tasks need not wait, and must run no job. Otherwise the work is dropped, and restarts when
     /// the partition is back. In a `FuturesUnordered`, a buffered stream or a large `join_all`, a loop counts as waiting

@@ -63,9 +63,9 @@ impl<K, V> Task<K, V> {
         self.lease.is_live()
     }
 
-    /// Returns [`is_live`](Task::is_live). Unlike [`Partition::live`], it does not wait for an outage to end.
+    /// Deprecated: use [`is_live`](Task::is_live), which returns the same.
     ///
-    /// It never yields, so a loop with synchronous jobs must also [`pause`](Task::pause).
+    /// Unlike [`Partition::live`], it does not wait for an outage to end, and it never yields.
     pub async fn live(&self) -> bool {
         lazy(|_| self.is_live()).await
     }

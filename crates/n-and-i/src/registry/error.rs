@@ -22,8 +22,10 @@ pub enum RegistrationError {
     /// The request may have been executed. A worker with pairs waits for the next interval before it retries.
     #[error("registration may have been counted or not: {}", causes(.0))]
     Unknown(BoxError),
-    /// The request timed out. It may have been executed.
-    #[error("registration was given up: no answer within the interval")]
+    /// The request timed out: after half an interval with partitions, and after one with pairs. It may have been executed.
+    #[error(
+        "registration was given up: no answer within the interval (with pairs) or half of it (with partitions)"
+    )]
     #[doc(alias = "timeout")]
     NoAnswer,
     /// An operator has to fix something, such as credentials, permissions or a key of the wrong type. Not

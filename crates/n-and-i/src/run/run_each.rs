@@ -36,8 +36,8 @@ impl Peers<Partitions> {
     ///   default. Otherwise it is cancelled, with the event `work dropped`.
     /// - **A task that returns early, fails or panics is restarted** with exponential backoff, from a second
     ///   up to a minute. Errors are logged as `work failed`.
-    /// - **If a registry outage outlasts the lease**, all tasks end, and restart after the outage. To keep a
-    ///   connection meanwhile, wait with [`Partition::live`].
+    /// - **If a registry outage outlasts the lease**, all tasks end, and restart after the outage. A shorter
+    ///   outage interrupts nothing.
     ///
     /// Each task gets a clone of `work`. Wrap state that cannot be cloned in an [`Arc`].
     ///

@@ -56,7 +56,7 @@ impl Peers<Partitions> {
     /// let monitors = n_and_i::TaskSource::new(select_monitors);
     /// peers
     ///     .run_tasks(monitors, async move |task| {
-    ///         while task.live().await {
+    ///         while task.is_live() {
     ///             check(task.value()).await?;
     ///             task.pause(Duration::from_secs(2)).await;
     ///         }

@@ -1,4 +1,4 @@
-//! A worker's metrics, recorded through the `metrics` facade. `docs/monitoring.md` defines them.
+//! A worker's metrics, recorded through the `metrics` facade. `docs/reference/events-and-metrics.md` defines them.
 //!
 //! All handles are registered when the worker is created, so every series starts at zero and recording does
 //! not allocate. Workers of one group in one process share their series, so gauges that count workers are

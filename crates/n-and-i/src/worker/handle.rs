@@ -21,11 +21,18 @@ pub struct Handle {
 }
 
 impl Handle {
-    /// Starts a graceful shutdown and returns at once. The stream ends when the worker has stopped.
+    /// Starts a graceful shutdown and returns at once. Calling it again, or during a shutdown, does nothing.
     ///
-    /// The worker hands its tasks over to a standby, if there is one, and may keep them for up to half an
-    /// interval to do so. A second call stops the worker immediately.
-    #[doc(alias = "shutdown")]
+    /// The worker finishes its running jobs and hands its tasks over. Then [`run_each`](crate::Peers::run_each) and the
+    /// other loops return.
+    pub fn shutdown(&self) {
+        self.hub.mailbox.request_shutdown();
+    }
+
+    /// Starts a graceful shutdown. A second call, or a call and a [signal](crate::Peers::with_graceful_shutdown), force the
+    /// stop: the worker then hands nothing over, and its tasks wait until the lease has expired.
+    ///
+    /// Prefer [`shutdown`](Handle::shutdown), which is safe to repeat.
     pub fn stop(&self) {
         self.hub.mailbox.request_stop(StopReason::Stopped);
     }

@@ -26,6 +26,8 @@ struct State {
     is_closed: bool,
     end: Option<StopReason>,
     command: Option<Command>,
+    /// Whether `stop`, a signal or a drop has made a request. A repeatable shutdown does not count.
+    has_stop_request: bool,
     signals: Vec<Signal>,
     /// Whether anything that the driver waits for may have changed.
     has_news: bool,
@@ -163,9 +165,18 @@ impl Mailbox {
     /// reason.
     pub(crate) fn request_stop(&self, end: StopReason) {
         let mut state = self.lock();
-        let is_first = state.command.is_none() && end == StopReason::Stopped;
+        let is_first =
+            !mem::replace(&mut state.has_stop_request, true) && end == StopReason::Stopped;
         state.command = Some(if is_first { Command::Leave } else { Command::Stop });
         state.end.get_or_insert(end);
+        wake(state.driver.take(), state);
+    }
+
+    /// Requests a graceful shutdown, unless the worker is already stopping.
+    pub(crate) fn request_shutdown(&self) {
+        let mut state = self.lock();
+        state.command.get_or_insert(Command::Leave);
+        state.end.get_or_insert(StopReason::Stopped);
         wake(state.driver.take(), state);
     }
 

@@ -21,7 +21,7 @@ use crate::worker::hub::{Hub, User};
 /// The first change usually reports that the worker is [starting](crate::Reason::Starting). A stable group
 /// produces no changes. A slow consumer receives only the latest change, and never delays a renewal.
 ///
-/// For a graceful shutdown, use [`Peers::with_graceful_shutdown`] or a [`Handle`]. A worker with a lease
+/// For a graceful shutdown, use [`Peers::with_graceful_shutdown`] or [`Handle::shutdown`]. A worker with a lease
 /// emits one last change before the stream ends. Dropping the stream stops the worker immediately.
 #[derive(Debug)]
 #[must_use = "dropping it ends the worker's membership"]
@@ -71,7 +71,7 @@ impl<S> Peers<S> {
         self.hub.mailbox.acknowledge();
     }
 
-    /// Starts a graceful shutdown, like [`Handle::stop`].
+    /// Starts a graceful shutdown, like [`Handle::stop`]. A second call forces the stop.
     pub fn stop(&self) {
         self.hub.mailbox.request_stop(StopReason::Stopped);
     }

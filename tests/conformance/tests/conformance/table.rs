@@ -13,7 +13,7 @@ const HEAD: &str = "\
 
 What becomes of registrations and of workers when a server fails, for every client on every runtime. Each cell of
 each table is a test that passes on Redis 7.0 and 8.8 and on Valkey 9.1. On Redis 6.2.6 too, all pass that do not need
-[a later 6.2](../redis.md#replicas-and-failover):
+[a later 6.2](../operations/redis.md#replicas-and-failover):
 
 ```sh
 cargo test -p n-and-i-conformance --test conformance  # with the redis-server that is installed

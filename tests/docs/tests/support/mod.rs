@@ -1,4 +1,4 @@
-//! `docs/monitoring.md` in parts, and what a worker really records.
+//! The pages on monitoring in parts, and what a worker really records.
 
 #![allow(dead_code, reason = "each test uses a part of it")]
 
@@ -16,10 +16,12 @@ pub(crate) fn workspace() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// The whole page.
-pub(crate) fn page() -> String {
-    let path = workspace().join("docs/monitoring.md");
-    std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+/// Both pages, as one text.
+pub(crate) fn page() -> &'static str {
+    concat!(
+        include_str!("../../../../docs/operations/monitoring.md"),
+        include_str!("../../../../docs/reference/events-and-metrics.md"),
+    )
 }
 
 /// What stands between this heading, with its `#`, and the next one.

@@ -1,7 +1,7 @@
 //! How large a group can be for every worker to own, by interval and delay, in the simulator.
 //!
 //! `cargo bench -p n-and-i-performance --bench groups` takes up to an hour, most of it for partitions. It
-//! also draws `docs/internals/group-size.svg`.
+//! also draws `docs/images/group-size.svg`.
 
 mod plot;
 
@@ -52,7 +52,7 @@ fn main() {
             }
         }
     }
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/internals/group-size.svg");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/images/group-size.svg");
     plot::draw(path, &cells).expect("the file can be written");
 }
 

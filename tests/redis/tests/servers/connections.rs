@@ -55,7 +55,7 @@ async fn with_user_password_and_database() {
 #[tokio::test]
 async fn as_a_user_who_has_only_the_keys_of_the_group() {
     let server = RedisServer::start();
-    // From docs/redis.md.
+    // From docs/operations/redis.md.
     let rules = "on >secret ~{reached}:* -@all +eval +evalsha +time +info +get +hget +hgetall +hset +hdel \
                  +pexpire +set +setrange +incr";
     let rules: Vec<&str> = rules.split(' ').collect();

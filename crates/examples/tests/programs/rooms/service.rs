@@ -7,7 +7,7 @@ use n_and_i_test_support::{Port, PostgresServer, Process, RedisServer, eventuall
 
 use crate::{create_database, http};
 
-const GUIDE: &str = include_str!("../../../../../docs/forwarding.md");
+const GUIDE: &str = include_str!("../../../../../docs/guides/example-services.md");
 const PARTITIONS: usize = 31;
 
 pub(super) struct Service {

@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::site::Site;
 use crate::{create_database, http};
 
-const GUIDE: &str = include_str!("../../../../../docs/uptime-monitor.md");
+const GUIDE: &str = include_str!("../../../../../docs/guides/example-services.md");
 
 pub(super) struct Service {
     pub(super) replicas: Vec<Replica>,

@@ -163,7 +163,7 @@ impl Refusal {
              Valkey that answers them"
                 .to_owned()
         } else {
-            "take a Redis or Valkey that runs scripts with all commands under their own names; docs/redis.md says \
+            "take a Redis or Valkey that runs scripts with all commands under their own names; docs/operations/redis.md says \
              which settings other servers need"
                 .to_owned()
         }
@@ -176,7 +176,7 @@ fn command_in(line: &str) -> Option<&str> {
     quoted.find(|word| word.starts_with(|c: char| c.is_ascii_uppercase()))
 }
 
-/// Returns the ACL advice. Keep it in sync with docs/redis.md.
+/// Returns the ACL advice. Keep it in sync with docs/operations/redis.md.
 pub(super) fn permissions(group: &Group, has_partitions: bool) -> String {
     let more = if has_partitions { "+hmget" } else { "+hgetall +set +setrange +incr" };
     format!(

@@ -191,7 +191,7 @@ fn the_last_prints_of_a_crash_reach_a_slow_reader_after_a_restart() {
 
 #[test]
 fn the_documented_systemd_unit_counts_a_stop_as_success_in_every_mode() {
-    let page = include_str!("../../../../../docs/deploying.md");
+    let page = include_str!("../../../../../docs/operations/deploying.md");
     let listed = page.lines().find_map(|line| line.strip_prefix("SuccessExitStatus="));
     let codes = listed.unwrap_or_default().split_whitespace().map(|code| code.parse().unwrap());
     let successes: Vec<i32> = codes.chain([0]).collect();

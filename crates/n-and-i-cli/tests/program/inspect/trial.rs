@@ -6,7 +6,7 @@ use super::service::Service;
 use super::{WAYS, has_problems, nothing_stays, report, settles, worker};
 use crate::child::Program;
 
-/// The ACLs for pairs and for partitions, as listed in docs/redis.md.
+/// The ACLs for pairs and for partitions, as listed in docs/operations/redis.md.
 const ALLOWED: [&str; 2] = [
     "+eval +evalsha +time +info +get +hget +hset +hdel +pexpire +hgetall +set +setrange +incr",
     "+eval +evalsha +time +info +get +hget +hset +hdel +pexpire +hmget",

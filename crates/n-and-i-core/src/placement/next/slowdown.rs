@@ -1,4 +1,4 @@
-//! Keeps a slow worker from looking idle. `docs/internals/placement.md` has the rules.
+//! Keeps a slow worker from looking idle. `docs/internals/placement-rules.md` has the rules.
 //!
 //! Work that records what it has done records less on a slow worker, and balancing would answer with more work. But
 //! demand falls partition by partition, or everywhere. So if nearly all loads of one worker fall together, the worker

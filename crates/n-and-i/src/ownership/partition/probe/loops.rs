@@ -65,7 +65,7 @@ impl Loops {
 ///
 /// Where the probe cannot see, the waker's address tells async tasks apart, and the address of the pinned call tells the
 /// loops of one task apart. Loops of one spawned task that box each call can get the same address, which
-/// `docs/guarantees.md` lists. A loop that uses several addresses only looks busier than it is.
+/// `docs/reference/guarantees.md` lists. A loop that uses several addresses only looks busier than it is.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Caller {
     /// Any loop that the partition's probe polls with its own waker.
