@@ -2,6 +2,7 @@
 
 mod number;
 mod score;
+mod totals;
 mod trace;
 
 use std::fs;
@@ -41,6 +42,10 @@ pub(crate) fn run(replay: &Replay) -> io::Result<ExitCode> {
             return Ok(ExitCode::from(2));
         }
     };
+    for total in totals::find(&trace) {
+        let message = escape::line(format!("{}: {total}", replay.file.display()));
+        writeln!(io::stderr(), "n-and-i: warning: {message}")?;
+    }
     let mut rows = Vec::new();
     for &partitions in &replay.partitions {
         for &workers in &replay.workers {

@@ -27,7 +27,7 @@ fn dependencies_name_the_repository() {
     for (page, times) in [
         ("README.md", 2),
         ("docs/guides/getting-started.md", 2),
-        ("docs/operations/postgres.md", 2),
+        ("docs/guides/getting-started-postgres.md", 2),
         ("docs/reference/command-line.md", 1),
     ] {
         let text = read_to_string(root.join(page)).unwrap();

@@ -108,22 +108,30 @@ fn a_link_that_leads_nowhere_is_found() {
     );
 }
 
+/// Returns the pages of the manual, other than its index.
+fn manual() -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    pages(&root().join("docs"), &mut found);
+    found.retain(|page| !page.ends_with("docs/README.md"));
+    found
+}
+
 #[test]
-fn every_page_can_be_found_from_the_readme() {
-    let mut found = vec![root().join("README.md")];
-    let mut next = 0;
-    while let Some(page) = found.get(next).cloned() {
-        next += 1;
-        for link in read(&page).targets {
-            let file = link.split('#').next().unwrap_or_default();
-            let Ok(target) = page.with_file_name("").join(file).canonicalize() else { continue };
-            if target.extension().is_some_and(|it| it == "md") && !found.contains(&target) {
-                found.push(target);
-            }
-        }
+fn the_index_lists_every_page() {
+    assert!(read(&root().join("README.md")).targets.contains(&"docs/README.md".to_owned()));
+    let docs = root().join("docs");
+    let listed: Vec<_> =
+        read(&docs.join("README.md")).targets.iter().map(|it| docs.join(it)).collect();
+    let missing: Vec<_> = manual().into_iter().filter(|page| !listed.contains(page)).collect();
+    assert!(missing.is_empty(), "docs/README.md lacks {missing:?}");
+}
+
+#[test]
+fn every_page_with_rust_is_a_doctest() {
+    let doctests = include_str!("../src/lib.rs");
+    for page in manual() {
+        let name = page.strip_prefix(root()).unwrap().to_str().unwrap();
+        let has_rust = fs::read_to_string(&page).unwrap().contains("```rust");
+        assert!(!has_rust || doctests.contains(name), "tests/docs/src/lib.rs lacks {name}");
     }
-    let mut guides = Vec::new();
-    pages(&root().join("docs"), &mut guides);
-    guides.retain(|guide| !found.contains(guide));
-    assert!(guides.is_empty(), "no links lead to {guides:?}");
 }

@@ -10,7 +10,7 @@ fn programs_are_those_of_the_examples() {
         ("README.md", "device-poller"),
         ("crates/n-and-i/README.md", "device-poller"),
         ("docs/guides/getting-started.md", "feed-reader"),
-        ("docs/operations/postgres.md", "feed-reader-postgres"),
+        ("docs/guides/getting-started-postgres.md", "feed-reader-postgres"),
     ] {
         let path = root.join(format!("crates/examples/examples/{example}.rs"));
         let source = read_to_string(path).unwrap();

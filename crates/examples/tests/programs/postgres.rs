@@ -9,7 +9,7 @@ use sqlx::Connection;
 
 use super::{said, share};
 
-const PAGE: &str = include_str!("../../../../docs/operations/postgres.md");
+const PAGE: &str = include_str!("../../../../docs/guides/getting-started-postgres.md");
 
 /// On a slow machine a minute may pass.
 const ONCE: &str = "

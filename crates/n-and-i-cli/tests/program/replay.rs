@@ -1,17 +1,23 @@
 //! `simulate --load`: scores, file formats and errors.
 
 use std::fs;
+use std::process::Output;
 
 use serde_json::Value;
 
 use crate::child::{json, program};
 
-/// Returns the result for four workers, or the error message.
-fn replay(file: impl AsRef<[u8]>) -> Result<Value, String> {
+/// Replays the file for four workers.
+fn run(file: impl AsRef<[u8]>) -> Output {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("load.csv"), file).unwrap();
     let mut command = program(&["simulate", "--load", "load.csv", "--workers", "4", "--json"]);
-    let output = command.current_dir(&directory).output().unwrap();
+    command.current_dir(&directory).output().unwrap()
+}
+
+/// Returns the result, or the error message.
+fn replay(file: impl AsRef<[u8]>) -> Result<Value, String> {
+    let output = run(file);
     match output.status.code() {
         Some(0) => Ok(json(&String::from_utf8_lossy(&output.stdout))),
         Some(2) => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
@@ -80,5 +86,21 @@ fn errors_name_the_row_and_the_column() {
     ] {
         let message = replay(file).unwrap_err();
         assert!(message.contains(expected), "{message}");
+    }
+}
+
+#[test]
+fn totals_are_warned_of_whatever_their_name() {
+    let warnings = |file: &str| {
+        let output = run(file);
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    };
+    let both = warnings("key,1,2,Sum\na,10,30,40\nb,5.3,1.3,6.7\nGesamt,15.3,31.3,46.7");
+    assert!(both.contains("the row \"Gesamt\" is the sum of the others"), "{both}");
+    assert!(both.contains("column 4 is the sum of the others"), "{both}");
+    for plain in ["key,1,2\na,1,2\nb,1,2\nidle,0,0", "key,1,2\na,9,1\nb,1,9\nTotal,5,5", &skewed(0)]
+    {
+        assert_eq!(warnings(plain), "", "{plain}");
     }
 }

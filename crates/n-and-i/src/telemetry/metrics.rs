@@ -78,7 +78,6 @@ fn describe() {
     describe_gauge!(WORKERS, Unit::Count, "Workers of this process that run.");
     describe_gauge!(OWNING, Unit::Count, "Workers of this process that own something.");
     describe_gauge!(OWNED, "Part of the group's tasks that workers of this process own, 0 to 1.");
-    describe_gauge!(WITHOUT_ROOM, Unit::Count, "Partitions that stay unowned because of limits.");
     describe_gauge!(INDEX, "Index that a worker of this process owns, NaN if none does.");
     describe_gauge!(
         GROUP_SIZE,
@@ -359,5 +358,6 @@ pub(crate) fn state_not_saved(config: &Group) {
 
 /// Records how many partitions of the whole group stay unowned because of limits.
 pub(crate) fn without_room(config: &Group, partitions: u32) {
+    describe_gauge!(WITHOUT_ROOM, Unit::Count, "Partitions that stay unowned because of limits.");
     gauge!(target: TARGET, WITHOUT_ROOM, "group" => config.name().to_owned()).set(partitions);
 }

@@ -2,7 +2,7 @@
 //!
 //! A [`Subject`] is a client on a runtime, a [`Row`] a fault with what is expected of whoever meets it.
 //! Each row is run by a subject of each column, once with [single calls](probe) and once with a [group of
-//! workers](workers), and each such run is a test of its own, named after both. `docs/internals/conformance.md`
+//! workers](workers), and each such run is a test of its own, named after both. `README.md`
 //! is made from the same expectations.
 
 mod endpoint;
@@ -55,8 +55,7 @@ fn main() {
     let partitions =
         move |interval| pairs(interval).with_partitions(PARTITIONS).expect("a good number");
     trials.extend(of_membership("partitions", partitions));
-    trials
-        .push(Trial::test("docs/internals/conformance.md says what is asserted", page_is_current));
+    trials.push(Trial::test("README.md says what is asserted", page_is_current));
     libtest_mimic::run(&arguments, trials).exit();
 }
 
@@ -131,7 +130,7 @@ fn of_membership<S: Sharing>(
 }
 
 fn page_is_current() -> Result<(), Failed> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/internals/conformance.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md");
     let page = table::page();
     if env::var_os("UPDATE_DOCS").is_some() {
         fs::write(&path, page)?;
@@ -140,7 +139,7 @@ fn page_is_current() -> Result<(), Failed> {
     if fs::read_to_string(&path).unwrap_or_default() == page {
         return Ok(());
     }
-    Err("docs/internals/conformance.md differs from what is asserted. To regenerate it: \
-         UPDATE_DOCS=1 cargo test -p n-and-i-conformance --test conformance -- docs/internals/conformance.md"
+    Err("README.md differs from what is asserted. To regenerate it: \
+         UPDATE_DOCS=1 cargo test -p n-and-i-conformance --test conformance -- README.md"
         .into())
 }

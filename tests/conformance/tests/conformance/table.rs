@@ -1,4 +1,4 @@
-//! `docs/internals/conformance.md`, made from what the tests assert.
+//! `README.md`, made from what the tests assert.
 
 use std::fmt::{self, Write};
 
@@ -13,7 +13,7 @@ const HEAD: &str = "\
 
 What becomes of registrations and of workers when a server fails, for every client on every runtime. Each cell of
 each table is a test that passes on Redis 7.0 and 8.8 and on Valkey 9.1. On Redis 6.2.6 too, all pass that do not need
-[a later 6.2](../operations/redis.md#replicas-and-failover):
+[a later 6.2](../../docs/operations/redis.md#replicas-and-failover):
 
 ```sh
 cargo test -p n-and-i-conformance --test conformance  # with the redis-server that is installed
@@ -26,7 +26,7 @@ turns, also from server to server: `TURN=1` moves them on by one.
 This page is made from the expectations in `tests/conformance/tests/conformance/rows`. After changing them:
 
 ```sh
-UPDATE_DOCS=1 cargo test -p n-and-i-conformance --test conformance -- docs/internals/conformance.md
+UPDATE_DOCS=1 cargo test -p n-and-i-conformance --test conformance -- README.md
 ```
 ";
 
