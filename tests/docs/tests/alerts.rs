@@ -1,4 +1,4 @@
-//! The rules on the page about monitoring, and the dashboard, are queries about metrics and labels that there are.
+//! The alerting rules and the dashboard are queries about metrics and labels that there are.
 
 mod support;
 
@@ -12,7 +12,7 @@ use promql_parser::label::{METRIC_NAME, MatchOp};
 use promql_parser::parser::{self, Expr, LabelModifier, VectorSelector};
 use promql_parser::util::parse_duration;
 use saphyr::{LoadableYamlNode, Yaml};
-use support::{Metric, histogram_of, page, quoted, recorded, section, table};
+use support::{Metric, histogram_of, page, quoted, recorded, table};
 
 /// The longest interval that the page's rules are for. Any fault may cost a group five of them.
 const INTERVAL: Duration = Duration::from_secs(30);
@@ -130,8 +130,7 @@ fn labels_in(template: &str) -> impl Iterator<Item = &str> {
 #[test]
 fn rules_are_well_formed_and_about_what_there_is() {
     let checker = Checker(recorded());
-    let alerts = section("## Alerts");
-    let yaml = alerts.split("```yaml\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
+    let yaml = include_str!("../../../docs/operations/alerts.yml");
     let documents = Yaml::load_from_str(yaml).expect("YAML");
     let groups = documents[0].as_mapping_get("groups").unwrap();
     let group = groups.as_sequence_get(0).unwrap();

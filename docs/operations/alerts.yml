@@ -1,0 +1,77 @@
+# Prometheus rules for groups with an interval of up to 30 seconds. monitoring.md says what to do when one fires.
+groups:
+  - name: n-and-i
+    rules:
+      - alert: NothingOwned
+        expr: sum by (group) (n_and_i_owning) == 0
+        for: 150s
+        labels: { severity: page }
+        annotations: { summary: "No worker of {{ $labels.group }} owns anything" }
+      - alert: PartNotOwned
+        expr: sum by (group) (n_and_i_owned_ratio) < 0.99
+        for: 5m
+        labels: { severity: warn }
+        annotations: { summary: "Only {{ $value }} of the tasks of {{ $labels.group }} have an owner" }
+      - alert: TwoGroups
+        expr: sum by (group) (n_and_i_owned_ratio) > 1.01
+        for: 150s
+        labels: { severity: page }
+        annotations: { summary: "Tasks of {{ $labels.group }} have two owners" }
+      - alert: UnknownWorkers
+        expr: max by (group) (n_and_i_group_size) > sum by (group) (n_and_i_workers)
+        for: 4m
+        labels: { severity: warn }
+        annotations: { summary: "{{ $labels.group }} has workers that are not scraped" }
+      - alert: RegistrationsRefused
+        expr: |
+          sum by (group, outcome) (increase(n_and_i_registrations_total{
+            outcome=~"configuration|mismatch|invalid-reply"}[150s])) > 0
+        for: 150s
+        labels: { severity: page }
+        annotations: { summary: "Registrations of {{ $labels.group }} fail: {{ $labels.outcome }}" }
+      - alert: RegistrationsFail
+        expr: |
+          sum by (group) (rate(n_and_i_registrations_total{
+            outcome=~"not-executed|unknown|given-up|too-late"}[10m]))
+            / sum by (group) (rate(n_and_i_registrations_total[10m])) > 0.05
+        labels: { severity: warn }
+        annotations: { summary: "{{ $value }} of the registrations of {{ $labels.group }} fail" }
+      - alert: GapTooSmall
+        expr: |
+          rate(n_and_i_lease_remaining_seconds_sum[10m])
+            / rate(n_and_i_lease_remaining_seconds_count[10m]) < 0.5 * n_and_i_gap_seconds
+        for: 5m
+        labels: { severity: warn }
+        annotations: { summary: "{{ $labels.instance }} renews its lease only {{ $value }} s before it ends" }
+      - alert: WorkersStarve
+        expr: |
+          sum by (group, instance) (rate(n_and_i_registrations_total[5m]))
+            < 0.3 * sum by (group, instance) (n_and_i_workers / n_and_i_interval_seconds)
+        for: 5m
+        labels: { severity: page }
+        annotations: { summary: "Workers on {{ $labels.instance }} are starved" }
+      - alert: ClockSteps
+        expr: sum by (group) (increase(n_and_i_clock_steps_total[1h])) > 0
+        labels: { severity: warn }
+        annotations: { summary: "The clock of the registry of {{ $labels.group }} stepped" }
+      - alert: WorkDropped
+        expr: sum by (group) (increase(n_and_i_work_dropped_total[1h])) > 0
+        labels: { severity: warn }
+        annotations: { summary: "Work of {{ $labels.group }} was dropped at its drain deadline" }
+      - alert: StateNotSaved
+        expr: sum by (group) (increase(n_and_i_state_not_saved_total[1h])) > 0
+        labels: { severity: page }
+        annotations: { summary: "Writes to {{ $labels.group }} may be lost" }
+      - alert: WorkFails
+        expr: sum by (group) (increase(n_and_i_work_failed_total[10m])) > 10
+        labels: { severity: warn }
+        annotations: { summary: "Work on partitions of {{ $labels.group }} keeps failing" }
+      - alert: WorkerSlow
+        expr: sum by (group) (n_and_i_slow_workers) > 0
+        for: 10m
+        labels: { severity: warn }
+        annotations: { summary: "A worker of {{ $labels.group }} has slowed down" }
+      - alert: WorkerPanicked
+        expr: sum by (group) (increase(n_and_i_stops_total{reason="panicked"}[1h])) > 0
+        labels: { severity: page }
+        annotations: { summary: "A registry panicked in {{ $labels.group }}" }
