@@ -53,10 +53,10 @@ fn run(seed: u64, checks_deadlines: bool) -> Result<u32, String> {
                     ));
                 }
                 Message::Reply(attempt, Ok(reply)) => {
-                    _ = machines[index].handle_reply(now, attempt, reply)
+                    _ = machines[index].handle_reply(now, attempt, reply);
                 }
                 Message::Reply(attempt, Err(failure)) => {
-                    _ = machines[index].handle_failure(now, attempt, failure)
+                    _ = machines[index].handle_failure(now, attempt, failure);
                 }
             }
         }

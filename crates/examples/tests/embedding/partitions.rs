@@ -54,10 +54,10 @@ fn run(seed: u64, checks_holds: bool) -> Result<u32, String> {
                     ));
                 }
                 Message::Answer(number, answer) => {
-                    workers[index].handle_answer(now, number, answer)
+                    workers[index].handle_answer(now, number, answer);
                 }
                 Message::ViewReply(number, reply) => {
-                    workers[index].handle_view_reply(now, number, reply)
+                    workers[index].handle_view_reply(now, number, reply);
                 }
             }
         }
@@ -68,10 +68,12 @@ fn run(seed: u64, checks_holds: bool) -> Result<u32, String> {
                 match output {
                     Output::Ask(request) => sent.push((index, Message::Lease(request))),
                     Output::AskView { number, request } => {
-                        sent.push((index, Message::View(number, request)))
+                        sent.push((index, Message::View(number, request)));
                     }
                     Output::Revoke(holds) => {
-                        holds.into_iter().for_each(|hold| _ = worker.end_hold(now, hold))
+                        for hold in holds {
+                            worker.end_hold(now, hold);
+                        }
                     }
                     _ => {}
                 }

@@ -26,8 +26,8 @@ struct State {
     is_closed: bool,
     end: Option<StopReason>,
     command: Option<Command>,
-    /// Whether `stop`, a signal or a drop has made a request. A repeatable shutdown does not count.
-    has_stop_request: bool,
+    /// How many requests `stop`, signals and a drop have made. A repeatable shutdown does not count.
+    stop_requests: u8,
     signals: Vec<Signal>,
     /// Whether anything that the driver waits for may have changed.
     has_news: bool,
@@ -165,8 +165,8 @@ impl Mailbox {
     /// reason.
     pub(crate) fn request_stop(&self, end: StopReason) {
         let mut state = self.lock();
-        let is_first =
-            !mem::replace(&mut state.has_stop_request, true) && end == StopReason::Stopped;
+        state.stop_requests = state.stop_requests.saturating_add(1);
+        let is_first = state.stop_requests == 1 && end == StopReason::Stopped;
         state.command = Some(if is_first { Command::Leave } else { Command::Stop });
         state.end.get_or_insert(end);
         wake(state.driver.take(), state);
