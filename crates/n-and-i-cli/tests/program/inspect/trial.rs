@@ -147,3 +147,18 @@ fn a_service_that_does_not_tell_when_writes_were_lost_is_wrong() {
     works_with_partitions(&service);
     nothing_stays(&server);
 }
+
+#[test]
+fn the_documented_permissions_suffice_to_find_an_owner() {
+    let page = include_str!("../../../../../docs/operations/redis.md");
+    let (_, sentence) = page.split_once("A gateway needs just ").unwrap();
+    let quoted: Vec<_> = sentence.split('`').collect();
+    let server = RedisServer::start();
+    let _owner = worker(&server.url(), WAYS[1].0);
+    settles(&server, 1);
+    let url = user(&server, &[quoted[1], quoted[5]].join(" "), "");
+    eventually("the owner is found", || {
+        let mut lookup = Program::start(&["inspect", "--name=x", "--owner-of=a", "--redis", &url]);
+        lookup.end().success().then_some(())
+    });
+}
