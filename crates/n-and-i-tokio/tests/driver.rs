@@ -1,7 +1,5 @@
 //! The driver on Tokio's paused clock: every deadline is met to the millisecond of its timers.
 
-mod support;
-
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -9,14 +7,20 @@ use std::time::Duration;
 
 use n_and_i::partitions::{Answer, Request, Table};
 use n_and_i::{
-    Group, Instant, Lease, Peers, Reason, RegistrationError, Registry, Runtime, ServerTime,
+    Config, Group, Instant, Lease, Peers, Reason, RegistrationError, Registry, Runtime, ServerTime,
 };
-use n_and_i_tokio::{Tokio, discover_on};
-use support::{Fault, Faulty, INTERVAL, config};
+use n_and_i_test_support::{Fault, Link, Server};
+use n_and_i_tokio::{TestRegistry, Tokio, discover_on};
 
-fn start() -> (Tokio, Faulty, Peers) {
+const INTERVAL: Duration = Duration::from_secs(10);
+
+fn config() -> Config {
+    Config::new("driver", INTERVAL).unwrap()
+}
+
+fn start() -> (Tokio, Link, Peers) {
     let tokio = Tokio::with_tokio_clock();
-    let registry = Faulty::new(&tokio);
+    let registry = Server::on(tokio.clone()).link();
     let peers = discover_on(tokio.clone(), registry.clone(), config()).unwrap();
     (tokio, registry, peers)
 }
@@ -44,11 +48,11 @@ async fn a_settled_worker_registers_once_per_interval_and_stays_quiet() {
     let (_tokio, registry, mut peers) = start();
     assert_eq!(peers.next().await.unwrap().reason(), Some(Reason::Starting));
     let lease = lease(&mut peers).await;
-    assert_eq!(registry.calls().len(), 3);
-    let before = registry.calls().len();
+    assert_eq!(registry.times().len(), 3);
+    let before = registry.times().len();
     let quiet = tokio::time::timeout(INTERVAL.mul_f64(100.5), peers.next()).await;
     assert!(quiet.is_err());
-    assert_eq!(registry.calls().len() - before, 100);
+    assert_eq!(registry.times().len() - before, 100);
     assert!(lease.is_live());
     assert!(lease.remaining() <= INTERVAL.mul_f64(1.15));
 }
@@ -57,8 +61,8 @@ async fn a_settled_worker_registers_once_per_interval_and_stays_quiet() {
 async fn failures_are_retried_with_back_off_and_never_reach_the_loop() {
     let (tokio, registry, mut peers) = start();
     let held = lease(&mut peers).await;
-    let last = *registry.calls().last().unwrap();
-    registry.plan([Fault::Refuse; 6]);
+    let last = *registry.times().last().unwrap();
+    registry.plan((0..6).map(|_| Fault::Refuse));
     let change = peers.next().await.unwrap();
     assert_eq!(change.reason(), Some(Reason::Expired));
     assert!(!held.is_live());
@@ -67,7 +71,7 @@ async fn failures_are_retried_with_back_off_and_never_reach_the_loop() {
     let again = lease(&mut peers).await;
     assert!(again.token() > held.token());
 
-    let calls = registry.calls();
+    let calls = registry.times();
     let failed = calls.iter().position(|&call| call > last).unwrap();
     let eighth = INTERVAL / 8;
     for (retry, wait) in [1, 2, 4, 8, 8, 8].into_iter().enumerate() {
@@ -80,13 +84,13 @@ async fn failures_are_retried_with_back_off_and_never_reach_the_loop() {
 async fn a_registration_that_hangs_is_dropped_after_an_interval() {
     let (_tokio, registry, mut peers) = start();
     lease(&mut peers).await;
-    let before = registry.calls().len();
+    let before = registry.times().len();
     registry.plan([Fault::Hang, Fault::Hang]);
     assert_eq!(peers.next().await.unwrap().reason(), Some(Reason::Expired));
     assert_eq!(registry.waiting(), 1);
     lease(&mut peers).await;
     assert_eq!(registry.waiting(), 0);
-    let calls = registry.calls();
+    let calls = registry.times();
     assert_at(calls[before + 1], calls[before].saturating_add(INTERVAL));
     assert_at(calls[before + 2], calls[before + 1].saturating_add(INTERVAL));
 }
@@ -103,9 +107,9 @@ async fn dropping_the_stream_ends_everything_at_once() {
     assert!(!held.is_live(), "over before the driver gets to run");
     tokio::time::sleep(Duration::from_millis(1)).await;
     assert_eq!(registry.waiting(), 0, "the registration is dropped too");
-    let calls = registry.calls().len();
+    let calls = registry.times().len();
     tokio::time::sleep(5 * INTERVAL).await;
-    assert_eq!(registry.calls().len(), calls);
+    assert_eq!(registry.times().len(), calls);
 }
 
 #[tokio::test(start_paused = true)]
@@ -113,7 +117,7 @@ async fn an_unread_change_is_replaced_and_never_repeats_what_was_read() {
     let (tokio, registry, mut peers) = start();
     let held = lease(&mut peers).await;
     // Lost and regained between two polls: one change, with a new lease.
-    registry.plan([Fault::Lose]);
+    registry.plan([Fault::LoseAnswer]);
     tokio::time::sleep(8 * INTERVAL).await;
     let change = peers.next().await.unwrap();
     let regained = change.lease().unwrap();
@@ -124,10 +128,10 @@ async fn an_unread_change_is_replaced_and_never_repeats_what_was_read() {
     assert_eq!(change.drain_window().unwrap().remaining(), Duration::ZERO);
 
     // Lost and read, then regained and lost between two polls: no change.
-    registry.plan([Fault::Lose]);
+    registry.plan([Fault::LoseAnswer]);
     assert_eq!(peers.next().await.unwrap().reason(), Some(Reason::Expired));
     tokio::time::sleep(4 * INTERVAL).await;
-    registry.plan([Fault::Lose, Fault::Lose, Fault::Lose]);
+    registry.plan([Fault::LoseAnswer, Fault::LoseAnswer, Fault::LoseAnswer]);
     tokio::time::sleep(2 * INTERVAL).await;
     let nothing = tokio::time::timeout(Duration::from_millis(1), peers.next()).await;
     assert!(nothing.is_err(), "{nothing:?}");
@@ -152,13 +156,11 @@ async fn a_lease_is_dead_at_its_end_before_anybody_was_told() {
 #[tokio::test(start_paused = true)]
 async fn ten_thousand_workers_settle_in_one_process() {
     const WORKERS: i64 = 10_000;
-    let tokio = Tokio::with_tokio_clock();
-    let registry = Faulty::new(&tokio);
+    let registry = TestRegistry::new();
     // Wide enough that two slots are further apart than Tokio's timers are coarse.
-    let config = n_and_i::Config::new("many", Duration::from_secs(60)).unwrap();
-    let mut group: Vec<_> = (0..WORKERS)
-        .map(|_| discover_on(tokio.clone(), registry.clone(), config.clone()).unwrap())
-        .collect();
+    let config = Config::new("many", Duration::from_secs(60)).unwrap();
+    let mut group: Vec<_> =
+        (0..WORKERS).map(|_| registry.discover(config.clone()).unwrap()).collect();
     let mut owned = Vec::new();
     for peers in &mut group {
         owned.push(lease(peers).await);

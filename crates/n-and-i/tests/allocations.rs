@@ -1,102 +1,52 @@
 //! A worker's memory budget: 4 KiB on joining, and no allocation in a stable group.
 
-use std::pin::{Pin, pin};
+use std::fmt::Debug;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use allocation_counter::{AllocationInfo, measure};
-use futures_lite::Stream;
 use futures_lite::future::{block_on, or};
-use n_and_i::{
-    Config, Instant, Lease, MemoryRegistry, Owner, Peers, Runtime, ServerTime, discover,
-};
+use n_and_i::{Config, Lease, MemoryRegistry, Owner, Peers, discover};
+use n_and_i_test_support::Server;
+use n_and_i_test_support::manual::{Driver, INTERVAL, Time, change};
 
-const INTERVAL: Duration = Duration::from_secs(10);
 /// The budget in bytes.
 const LIMIT: usize = 4_096;
 
-/// The driver, on the heap as a task would be.
-type Driver = Pin<Box<dyn Future<Output = ()> + Send>>;
-
-/// Time that passes when a test says so, for one worker, without an allocation for each timer.
-#[derive(Clone)]
-struct Virtual {
-    now: Arc<AtomicU64>,
-    /// When the worker is to be woken.
-    wake: Arc<AtomicU64>,
-}
-
-impl Virtual {
-    fn new() -> Self {
-        Self { now: Arc::default(), wake: Arc::default() }
-    }
-
-    /// Runs a driver for that long.
-    fn pass(&self, driver: &mut Driver, duration: Duration) {
-        let end = Runtime::now(self).saturating_add(duration).as_nanos();
-        loop {
-            let polled = driver.as_mut().poll(&mut Context::from_waker(Waker::noop()));
-            assert!(polled.is_pending(), "the worker goes on");
-            let wake = self.wake.load(Ordering::Relaxed);
-            self.now.store(wake.min(end), Ordering::Relaxed);
-            if wake > end {
-                return;
-            }
-        }
-    }
-}
-
-impl Runtime for Virtual {
-    fn now(&self) -> Instant {
-        Instant::from_nanos(self.now.load(Ordering::Relaxed))
-    }
-
-    fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + Send {
-        let wake = Runtime::now(self).saturating_add(duration).as_nanos();
-        self.wake.store(wake, Ordering::Relaxed);
-        let now = Arc::clone(&self.now);
-        std::future::poll_fn(move |_| {
-            if now.load(Ordering::Relaxed) >= wake { Poll::Ready(()) } else { Poll::Pending }
-        })
-    }
-}
-
 /// A registry, and how often it was asked: it reads its clock each time.
-fn registry(time: &Virtual) -> (MemoryRegistry, Arc<AtomicU64>) {
-    let (clock, calls) = (time.clone(), Arc::<AtomicU64>::default());
+fn registry(time: &Time) -> (MemoryRegistry, Arc<AtomicU64>) {
+    let (server, calls) = (Server::on(time.clone()), Arc::<AtomicU64>::default());
     let counted = Arc::clone(&calls);
     let registry = MemoryRegistry::with_clock(move || {
         counted.fetch_add(1, Ordering::Relaxed);
-        ServerTime::from_micros(1_800_000_000_000_000 + clock.now().as_nanos() / 1_000)
+        server.time()
     });
     (registry, calls)
 }
 
 /// A worker, alone in its group, that owns.
-fn settled<S>(
+fn settled<S: Debug>(
     registry: &MemoryRegistry,
-    time: &Virtual,
+    time: &Time,
     config: &Config<S>,
 ) -> (Peers<S>, Driver, Lease<S>) {
     let (mut peers, driver) = discover(registry.clone(), time.clone(), config.clone());
-    let mut driver: Driver = Box::pin(driver);
-    time.pass(&mut driver, 6 * INTERVAL);
-    let next = pin!(&mut peers).poll_next(&mut Context::from_waker(Waker::noop()));
-    let Poll::Ready(Some(change)) = next else { panic!("no change came") };
-    let lease = change.lease().expect("it owns");
+    let mut driver = Driver::of(time, driver);
+    driver.run(6 * INTERVAL);
+    let lease = change(&mut peers).lease().expect("it owns");
     (peers, driver, lease)
 }
 
 #[test]
 fn a_settled_worker_allocates_nothing() {
-    let time = Virtual::new();
+    let time = Time::default();
     let (registry, calls) = registry(&time);
     let config = Config::new("settled", INTERVAL).unwrap();
     let (_peers, mut driver, lease) = settled(&registry, &time, &config);
     let (before, remaining) = (calls.load(Ordering::Relaxed), lease.remaining());
-    let allocated = measure(|| time.pass(&mut driver, 100 * INTERVAL));
+    let allocated = measure(|| driver.run(100 * INTERVAL));
     assert_eq!(calls.load(Ordering::Relaxed) - before, 100);
     assert!(lease.is_live() && lease.remaining() == remaining);
     assert_eq!(allocated.count_total, 0, "{allocated:?}");
@@ -104,7 +54,7 @@ fn a_settled_worker_allocates_nothing() {
 
 #[test]
 fn a_worker_takes_no_more_than_its_limit() {
-    let time = Virtual::new();
+    let time = Time::default();
     let (registry, _) = registry(&time);
     // The registry remembers a worker that stands by, which is not to be measured.
     let config = Config::new("small", INTERVAL).unwrap().with_standby(Duration::ZERO);
@@ -121,7 +71,7 @@ fn a_worker_takes_no_more_than_its_limit() {
 
 #[test]
 fn a_cached_lookup_makes_no_request_and_no_allocation() {
-    let time = Virtual::new();
+    let time = Time::default();
     let (registry, calls) = registry(&time);
     let config = Config::new("lookups", INTERVAL).unwrap().with_partitions(251).unwrap();
     let (owner, _driver, _lease) = settled(&registry, &time, &config);
@@ -181,7 +131,7 @@ fn recording_allocates_nothing() {
     }
 
     let totals = Totals::default();
-    let time = Virtual::new();
+    let time = Time::default();
     let (registry, _) = registry(&time);
     let config = Config::new("recorded", INTERVAL).unwrap();
     let (_peers, mut driver, _lease) =
@@ -189,7 +139,7 @@ fn recording_allocates_nothing() {
     let recorded =
         || (totals.counts.load(Ordering::Relaxed), totals.samples.0.load(Ordering::Relaxed));
     let (counts, samples) = recorded();
-    let allocated = measure(|| time.pass(&mut driver, 100 * INTERVAL));
+    let allocated = measure(|| driver.run(100 * INTERVAL));
     // A registration is counted, its round trip measured and what remained of the lease.
     assert_eq!(recorded(), (counts + 100, samples + 200));
     assert_eq!(allocated.count_total, 0, "{allocated:?}");

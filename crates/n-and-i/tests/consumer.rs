@@ -1,7 +1,5 @@
 //! What the consumer gets, and what it can ask of it.
 
-mod support;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Poll, Wake, Waker};
@@ -10,8 +8,9 @@ use std::time::Duration;
 use futures_core::stream::FusedStream;
 use futures_lite::future::block_on;
 use n_and_i::{Instant, Peers, Reason, Registry, Request, Stamp};
-use support::{
-    DRAINED, Fault, INTERVAL, Workers, change, config, look, look_with, on_stall, start,
+use n_and_i_test_support::Fault;
+use n_and_i_test_support::manual::{
+    DRAINED, INTERVAL, Workers, change, config, look, look_with, on_stall, start,
 };
 
 #[test]

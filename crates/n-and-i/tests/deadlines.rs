@@ -1,11 +1,10 @@
 //! When the driver acts, and how often it asks for a timer.
 
-mod support;
-
 use std::time::Duration;
 
 use n_and_i::{Instant, ServerTime};
-use support::{Fault, INTERVAL, start};
+use n_and_i_test_support::Fault;
+use n_and_i_test_support::manual::{INTERVAL, start};
 
 fn at(seconds: f64) -> Instant {
     Instant::from_elapsed(Duration::from_secs_f64(seconds))
@@ -42,7 +41,7 @@ fn a_timer_that_ends_at_the_deadline_is_kept() {
 #[test]
 fn after_a_suspend_no_deadline_waits_for_the_timer_that_slept_too() {
     let (time, registry, mut driver, _peers) = start();
-    registry.plan([Fault::Delay(INTERVAL / 10), Fault::Refuse("refused".into())]);
+    registry.plan([Fault::Delay(INTERVAL / 10), Fault::Refuse]);
     driver.run(INTERVAL / 20);
     // The timer that the driver waits for has nine and a half seconds left, and keeps them.
     time.suspend(3 * INTERVAL);
@@ -70,8 +69,8 @@ fn a_timer_that_wakes_early_is_restarted() {
 
 #[test]
 fn every_request_has_a_stamp_of_its_own_and_the_time_when_it_is_given_up() {
-    let (time, registry, mut driver, _peers) = start();
-    let start = time.server().as_micros();
+    let (_time, registry, mut driver, _peers) = start();
+    let start = registry.server().time().as_micros();
     driver.run(3 * INTERVAL);
     let calls = registry.calls();
     // The server's time is not known before it first answered.

@@ -1,11 +1,7 @@
 //! What is logged, line by line.
 //!
-//! Kept apart from tests that log nothing: a thread without a subscriber may switch an event off
+//! Link apart from tests that log nothing: a thread without a subscriber may switch an event off
 //! for one that has the only subscriber.
-
-#[path = "support/log.rs"]
-mod log;
-mod support;
 
 use std::convert::Infallible;
 use std::error::Error;
@@ -14,17 +10,17 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use log::Log;
 use n_and_i::{Instant, MemoryRegistry, Registered, RegistrationError, Registry, Request, Runtime};
-use support::{
-    Driver, Fault, INTERVAL, Time, change, config, look, partitioned, start, start_with,
+use n_and_i_test_support::manual::{
+    Driver, INTERVAL, Time, change, config, look, partitioned, see_off, start, start_with,
 };
+use n_and_i_test_support::{Fault, Log};
 use tracing::subscriber::{DefaultGuard, set_default};
 
 const LEASED: Duration = Duration::from_secs(25);
 
 fn logging() -> (Log, DefaultGuard) {
-    let log = Log::default();
+    let log = Log::of_all_targets();
     let guard = set_default(log.clone());
     (log, guard)
 }
@@ -33,10 +29,10 @@ fn logging() -> (Log, DefaultGuard) {
 fn the_way_to_a_lease_and_to_the_end_is_logged_in_order() {
     let (log, _logging) = logging();
     let (_time, _registry, mut driver, mut peers) = start();
-    assert_eq!(log.take(), [""; 0], "before it is polled");
+    assert_eq!(log.take_lines(), [""; 0], "before it is polled");
     driver.run(LEASED);
     let expected = [
-        "INFO discover started gap=0.15 group=virtual interval=10s prefix=p: registry=planned",
+        "INFO discover started gap=0.15 group=virtual interval=10s prefix=p: registry=link",
         "TRACE registration completed group=virtual index=0 interval=180000000",
         "TRACE no pair implied group=virtual",
         "TRACE next registration scheduled delay=10s expires=Some(11.5s) group=virtual",
@@ -50,14 +46,14 @@ fn the_way_to_a_lease_and_to_the_end_is_logged_in_order() {
         "INFO tasks changed before=nothing group=virtual owned=0 of 1 reason=granted worker=w",
         "TRACE lease granted group=virtual i=0 n=1 owned=0 of 1 token=1800000020000",
     ];
-    assert_eq!(log.take(), expected);
+    assert_eq!(log.take_lines(), expected);
 
     change(&mut peers);
     let expected = [
         "TRACE lease handed to the loop group=virtual owned=0 of 1",
         "TRACE pair handed to the loop group=virtual i=0 n=1",
     ];
-    assert_eq!(log.take(), expected);
+    assert_eq!(log.take_lines(), expected);
 
     peers.stop();
     assert!(driver.poll());
@@ -69,7 +65,7 @@ fn the_way_to_a_lease_and_to_the_end_is_logged_in_order() {
         "INFO discover stopped group=virtual reason=stopped",
         "TRACE pair handed to the loop group=virtual",
     ];
-    assert_eq!(log.take(), expected);
+    assert_eq!(log.take_lines(), expected);
 }
 
 #[test]
@@ -78,7 +74,7 @@ fn a_newcomer_is_seen_as_a_pair_that_disagrees() {
     let (_time, registry, mut driver, _peers) = start();
     driver.run(LEASED);
     registry.visit(1);
-    log.take();
+    log.take_lines();
     driver.run(INTERVAL);
     let expected = [
         "TRACE registration completed group=virtual index=0 interval=180000003 replicas=2 skew=0",
@@ -87,7 +83,7 @@ fn a_newcomer_is_seen_as_a_pair_that_disagrees() {
         "INFO tasks changed before=0 of 1 group=virtual owned=nothing reason=rebalancing worker=w",
         "TRACE lease released group=virtual i=0 n=1 owned=0 of 1 token=1800000020000",
     ];
-    assert_eq!(log.take(), expected);
+    assert_eq!(log.take_lines(), expected);
 }
 
 #[test]
@@ -96,7 +92,7 @@ fn partitions_that_are_lost_are_logged_with_those_that_are_left() {
     let (_time, registry, mut driver, mut peers) = start_with(partitioned());
     driver.run(LEASED);
     registry.visit(1);
-    log.take();
+    log.take_lines();
     driver.run(INTERVAL);
     change(&mut peers);
     let expected = [
@@ -108,7 +104,7 @@ fn partitions_that_are_lost_are_logged_with_those_that_are_left() {
         "TRACE lease granted group=virtual owned=partitions 0-1 token=1800000030000",
         "TRACE lease handed to the loop group=virtual owned=partitions 0-1",
     ];
-    assert_eq!(log.take(), expected);
+    assert_eq!(log.take_lines(), expected);
 }
 
 #[test]
@@ -122,14 +118,14 @@ fn work_that_is_dropped_is_reported() {
     assert!(poll().is_pending());
     registry.plan([Fault::Hang]);
     driver.run(INTERVAL * 3 / 2);
-    log.take();
+    log.take_lines();
     assert_eq!(time.reading(), Instant::from_elapsed(4 * INTERVAL));
     assert!(poll().is_pending());
     let expected = [
         "TRACE pair handed to the loop group=virtual",
         "WARN work dropped group=virtual owned=0 of 1 token=1800000020000",
     ];
-    assert_eq!(log.take(), expected);
+    assert_eq!(log.take_lines(), expected);
 }
 
 #[test]
@@ -138,7 +134,7 @@ fn a_registration_that_hangs_is_reported_and_so_is_the_lease_that_it_costs() {
     let (_time, registry, mut driver, _peers) = start();
     driver.run(LEASED);
     registry.plan([Fault::Hang, Fault::Hang]);
-    log.take();
+    log.take_lines();
     driver.run(2 * INTERVAL);
     let expected = [
         "WARN lease expired after=11.5s group=virtual interval=180000002",
@@ -147,7 +143,7 @@ fn a_registration_that_hangs_is_reported_and_so_is_the_lease_that_it_costs() {
         "ERROR registration failed attempt=1 delay=0ns \
          error=registration was given up: no answer within the interval (with pairs) or half of it (with partitions) group=virtual",
     ];
-    assert_eq!(log.take(), expected);
+    assert_eq!(log.take_lines(), expected);
 }
 
 #[test]
@@ -169,7 +165,7 @@ fn a_registry_that_does_not_serve_partitions_is_reported() {
     let failed = "ERROR registration failed attempt=1 delay=1.25s error=registration is not \
                   possible as things are configured: the registry \"old\" does not serve partitions \
                   group=virtual";
-    assert_eq!(log.take()[1], failed);
+    assert_eq!(log.take_lines()[1], failed);
 }
 
 /// An error with a cause.
@@ -194,7 +190,8 @@ fn a_failure_is_reported_with_all_its_causes_but_none_twice() {
     let (_time, registry, mut driver, _peers) = start();
     let timeout = Layer("timed out", Some(Box::new(Layer("os error 110", None))));
     let error = Layer("no connection: timed out", Some(Box::new(timeout)));
-    registry.plan([Fault::Refuse(Box::new(error)), Fault::Refuse("again".into())]);
+    let refuse = |error| Fault::Fail(RegistrationError::NotExecuted(error));
+    registry.plan([refuse(Box::new(error)), refuse("again".into())]);
     driver.run(INTERVAL / 4);
     let expected = [
         "ERROR registration failed attempt=1 delay=1.25s \
@@ -204,7 +201,7 @@ fn a_failure_is_reported_with_all_its_causes_but_none_twice() {
          error=registration was not made: again group=virtual",
         "TRACE next registration scheduled delay=2.5s expires=None group=virtual",
     ];
-    assert_eq!(log.take()[1..], expected);
+    assert_eq!(log.take_lines()[1..], expected);
 }
 
 #[test]
@@ -219,16 +216,16 @@ fn an_answer_that_makes_no_sense_is_a_failure() {
          reply names interval 180000001, its server time lies in 180000000 group=virtual",
         "TRACE next registration scheduled delay=10s expires=None group=virtual",
     ];
-    assert_eq!(log.take()[1..], expected);
+    assert_eq!(log.take_lines()[1..], expected);
 }
 
 #[test]
 fn a_clock_that_steps_is_reported_with_the_distance() {
     let (log, _logging) = logging();
-    let (time, _registry, mut driver, _peers) = start();
+    let (_time, registry, mut driver, _peers) = start();
     driver.run(LEASED);
-    time.step_server(-3_000);
-    log.take();
+    registry.server().step_clock(-3_000);
+    log.take_lines();
     driver.run(INTERVAL);
     let expected = [
         "WARN server clock stepped by=-3000000 group=virtual",
@@ -239,7 +236,7 @@ fn a_clock_that_steps_is_reported_with_the_distance() {
         "INFO tasks changed before=0 of 1 group=virtual owned=nothing reason=clock-stepped worker=w",
         "TRACE lease released group=virtual i=0 n=1 owned=0 of 1 token=1800000020000",
     ];
-    assert_eq!(log.take()[..6], expected);
+    assert_eq!(log.take_lines()[..6], expected);
 }
 
 #[test]
@@ -249,11 +246,11 @@ fn an_answer_that_comes_too_late_is_not_what_the_failure_is_put_down_to() {
     registry.plan([Fault::RefuseLate(INTERVAL / 10), Fault::Hang]);
     driver.run(INTERVAL / 20);
     time.suspend(INTERVAL);
-    log.take();
+    log.take_lines();
     driver.run(INTERVAL / 2);
     let expected = ["ERROR registration failed attempt=1 delay=0ns \
          error=registration was given up: no answer within the interval (with pairs) or half of it (with partitions) group=virtual"];
-    assert_eq!(log.take(), expected);
+    assert_eq!(log.take_lines(), expected);
 }
 
 #[test]
@@ -270,7 +267,7 @@ fn the_first_reason_to_stop_is_logged() {
         assert!(driver.poll());
         drop(driver);
         let last = format!("INFO discover stopped group=virtual reason={reason}");
-        assert_eq!(log.take().pop(), Some(last), "{first}");
+        assert_eq!(log.take_lines().pop(), Some(last), "{first}");
     }
 }
 
@@ -280,7 +277,7 @@ fn a_registry_that_panics_is_an_error_and_ends_the_stream() {
     let (_time, registry, mut driver, mut peers) = start();
     registry.plan([Fault::Panic]);
     catch_unwind(AssertUnwindSafe(|| driver.poll())).unwrap_err();
-    assert_eq!(log.take()[1..], ["ERROR discover stopped group=virtual reason=panicked"]);
+    assert_eq!(log.take_lines()[1..], ["ERROR discover stopped group=virtual reason=panicked"]);
     change(&mut peers);
     assert!(matches!(look(&mut peers), Poll::Ready(None)));
 }
@@ -298,7 +295,7 @@ fn so_is_a_runtime_that_panics_before_the_driver_first_waits() {
     let (_peers, driver) = n_and_i::discover(MemoryRegistry::new(), Broken, config());
     let mut driver = Driver::of(&Time::default(), driver);
     catch_unwind(AssertUnwindSafe(|| driver.poll())).unwrap_err();
-    assert_eq!(log.take()[1..], ["ERROR discover stopped group=virtual reason=panicked"]);
+    assert_eq!(log.take_lines()[1..], ["ERROR discover stopped group=virtual reason=panicked"]);
 }
 
 #[test]
@@ -312,7 +309,7 @@ fn a_driver_that_is_dropped_by_a_panic_elsewhere_has_not_panicked() {
         }
         if does == "leave its place" {
             change(&mut peers);
-            registry.see_off(&mut driver, &mut peers);
+            see_off(&registry, &mut driver, &mut peers);
             registry.plan([Fault::Hang]);
             assert!(!driver.poll());
         }
@@ -321,7 +318,7 @@ fn a_driver_that_is_dropped_by_a_panic_elsewhere_has_not_panicked() {
             panic!("a bug elsewhere, as this test wants it")
         });
         catch_unwind(elsewhere).unwrap_err();
-        assert_eq!(log.take().pop(), (does != "nothing").then(|| stopped.clone()), "{does}");
+        assert_eq!(log.take_lines().pop(), (does != "nothing").then(|| stopped.clone()), "{does}");
         // Nor does the loop take it for one.
         let mut running = Box::pin(peers.run(async |_| Ok::<_, Infallible>(())));
         let outcome = running.as_mut().poll(&mut Context::from_waker(Waker::noop()));
@@ -335,5 +332,5 @@ fn a_driver_that_was_never_polled_did_not_start_and_does_not_stop() {
     let (_time, _registry, driver, mut peers) = start();
     drop(driver);
     assert!(matches!(look(&mut peers), Poll::Ready(None)));
-    assert_eq!(log.take(), [""; 0]);
+    assert_eq!(log.take_lines(), [""; 0]);
 }

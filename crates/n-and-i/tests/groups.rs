@@ -1,7 +1,5 @@
 //! Whole groups, whether they share by pairs or by partitions.
 
-mod support;
-
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::task::Poll;
@@ -12,32 +10,37 @@ use n_and_i::{
     Config, Group, HandOff, Lease, News, Pair, Partitions, Reason, Registry, Share, WorkerId,
     partitions_of,
 };
-use support::{
-    Driver, Fault, INTERVAL, Planned, Time, Workers, change, config, look, partitioned, start_with,
+use n_and_i_test_support::manual::{
+    Driver, INTERVAL, Time, Workers, change, config, look, partitioned, see_off, start_with,
 };
+use n_and_i_test_support::{Fault, Ledger, Server};
 
 /// Runs a group of three workers; a fourth joins, and one of them leaves. Returns for each tenth of
 /// an interval how many of twelve tasks have an owner.
 fn served<S: Debug>(config: Config<S>, owns: impl Fn(&Lease<S>, i32) -> bool) -> Vec<usize> {
     let mut workers = Workers::new(config);
-    let mut leases: Vec<Option<Lease<S>>> = Vec::new();
-    let step = |tenth: i32| {
+    let (ledger, mut leases) = (Ledger::default(), Vec::new());
+    let step = |tenth: usize| {
         if [0, 1, 2, 100].contains(&tenth) {
             workers.join();
-            leases.push(None);
+            // The time of its start identifies a worker.
+            leases.push((tenth, None));
         } else if tenth == 200 {
             drop((workers.drivers.remove(1), workers.peers.remove(1), leases.remove(1)));
         }
         workers.pass(INTERVAL / 10);
-        for (lease, peers) in leases.iter_mut().zip(&mut workers.peers) {
+        for ((_, lease), peers) in leases.iter_mut().zip(&mut workers.peers) {
             if let Poll::Ready(change) = look(peers) {
                 *lease = change.unwrap().lease();
             }
         }
-        let live: Vec<_> = leases.iter().flatten().filter(|lease| lease.is_live()).collect();
-        let owners = |task| live.iter().filter(|lease| owns(lease, task)).count();
-        let owners = (0..12).map(owners);
-        owners.inspect(|&count| assert!(count <= 1, "two owners at {tenth}")).sum()
+        let mut jobs = Vec::new();
+        for (worker, lease) in &leases {
+            let Some(lease) = lease.as_ref().filter(|lease| lease.is_live()) else { continue };
+            let owned = (0..12).filter(|&task| owns(lease, task));
+            jobs.extend(owned.map(|task| ledger.begin(*worker, task, lease.token())));
+        }
+        ledger.running().len()
     };
     (0..300).map(step).collect()
 }
@@ -79,7 +82,7 @@ fn part(i: u32, n: u32) -> String {
 
 /// So many workers that start together and share 256 partitions.
 fn settled(n: u32) -> Workers<Partitions> {
-    let mut group = Workers::counted(config().with_partitions(256).unwrap());
+    let mut group = Workers::legacy(config().with_partitions(256).unwrap());
     (0..n).for_each(|_| group.join());
     let expected: Vec<_> = (0..n).map(|i| ["idle (starting)".to_owned(), part(i, n)]).collect();
     assert_eq!(told(&mut group, 4), expected);
@@ -142,7 +145,7 @@ fn twenty_that_join_at_once_settle_within_four_intervals() {
 
 #[test]
 fn who_finds_no_partition_is_told_so_once() {
-    let mut group = Workers::counted(config().with_partitions(2).unwrap());
+    let mut group = Workers::legacy(config().with_partitions(2).unwrap());
     (0..3).for_each(|_| group.join());
     let starting = "idle (starting)";
     let expected = [[starting, "[0]"], [starting, "[1]"], [starting, "idle (no-partition)"]];
@@ -160,7 +163,7 @@ fn who_comes_with_other_terms_is_refused_and_told_both() {
     for group in &groups {
         for other in groups.iter().filter(|&other| other != group) {
             let time = Time::default();
-            let registry = Planned::new(&time);
+            let registry = Server::on(time.clone()).link().legacy();
             registry.visit_as(group, 1).unwrap();
             let error = registry.visit_as(other, 2).unwrap_err();
             let (theirs, own) = (group.terms(), other.terms());
@@ -242,17 +245,17 @@ fn what_may_have_been_counted_is_asked_for_again_at_once_in_a_partitioned_group(
 #[test]
 fn a_registry_and_a_runtime_can_be_shared_by_an_arc() {
     let time = Time::default();
-    let planned = Planned::new(&time);
-    let registry = Arc::new(planned.clone());
-    assert_eq!(registry.kind(), "planned");
+    let link = Server::on(time.clone()).link().legacy();
+    let registry = Arc::new(link.clone());
+    assert_eq!(registry.kind(), "link");
     let (mut peers, driver) = n_and_i::discover(registry, Arc::new(time.clone()), partitioned());
     let mut driver = Driver::of(&time, driver);
     driver.run(INTERVAL * 5 / 2);
     assert!(change(&mut peers).lease().unwrap().is_live());
-    planned.see_off(&mut driver, &mut peers);
+    see_off(&link, &mut driver, &mut peers);
     assert!(driver.poll());
     let (config, worker) = (partitioned(), WorkerId::from_u128(1));
-    let reply = block_on(planned.hand_off(config.group(), worker, HandOff::StandBy)).unwrap();
+    let reply = block_on(link.hand_off(config.group(), worker, HandOff::StandBy)).unwrap();
     assert!(matches!(reply.news, News::Place { .. }), "the place was left");
 }
 
@@ -261,7 +264,7 @@ fn a_worker_does_not_wait_for_long_until_its_place_is_left() {
     let (time, registry, mut driver, mut peers) = start_with(partitioned());
     driver.run(INTERVAL * 5 / 2);
     assert!(change(&mut peers).lease().is_some());
-    registry.see_off(&mut driver, &mut peers);
+    see_off(&registry, &mut driver, &mut peers);
     registry.plan([Fault::Hang]);
     driver.run(config().group().timing().gap_length().saturating_sub(Duration::from_nanos(1)));
     time.advance(Duration::from_nanos(1));

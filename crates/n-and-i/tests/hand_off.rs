@@ -1,7 +1,5 @@
 //! A worker that is told to stop hands its tasks over to one that starts.
 
-mod support;
-
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -11,7 +9,10 @@ use std::time::Duration;
 
 use futures_lite::future::block_on;
 use n_and_i::{Config, Peers, Reason, Registry, Request, Stamp, WorkerId};
-use support::{Driver, Fault, INTERVAL, Workers, change, config, look, partitioned, start_with};
+use n_and_i_test_support::Fault;
+use n_and_i_test_support::manual::{
+    Driver, INTERVAL, Workers, change, config, look, partitioned, see_off, start_with,
+};
 
 /// A settled group of three, with one that stands by. The second was told to stop.
 struct Update<S> {
@@ -153,7 +154,7 @@ fn a_successor_that_came_after_the_place_was_left_may_not_know_the_clock() {
         let _ = look(&mut update.leaver);
         update.pass(INTERVAL / 100);
     }
-    update.group.time.step_server(2_000);
+    update.group.registry.server().step_clock(2_000);
     update.group.join();
     update.pass(INTERVAL / 2);
     let successor = update.group.peers.last_mut().unwrap();
@@ -183,7 +184,9 @@ fn steps(stop_at: f64, [a, b, c]: [i64; 3]) {
     }
     group.pass(6 * INTERVAL);
     let phase = |group: &Workers<_>| {
-        u32::try_from(group.time.server().as_micros() / 1_000 % 10_000).map_or(0., f64::from) / 1e4
+        u32::try_from(group.registry.server().time().as_micros() / 1_000 % 10_000)
+            .map_or(0., f64::from)
+            / 1e4
     };
     let count = |group: &Workers<_>, id: u128| {
         let config = config();
@@ -207,14 +210,14 @@ fn steps(stop_at: f64, [a, b, c]: [i64; 3]) {
     leaver.stop();
     assert!(!driver.poll());
     assert_eq!(change(&mut leaver).reason(), Some(Reason::Stopped));
-    group.time.step_server(a);
+    group.registry.server().step_clock(a);
     group.join();
     let (mut peers, mut successor) = (group.peers.pop().unwrap(), group.drivers.pop().unwrap());
     successor.run(INTERVAL / 100);
     assert!(look(&mut leaver).is_pending() && driver.poll());
-    group.time.step_server(b);
+    group.registry.server().step_clock(b);
     successor.run(INTERVAL / 15);
-    group.time.step_server(c);
+    group.registry.server().step_clock(c);
     successor.run(INTERVAL / 14);
     for id in 2_000..2_020 {
         count(&group, id); // N + 1 counts 21 too
@@ -241,7 +244,7 @@ fn small_steps_of_the_clock_around_a_hand_off_do_no_harm() {
 
 #[test]
 fn a_worker_whose_lease_ends_before_it_leaves_ends_all_the_same() {
-    let mut group = Workers::counted(partitioned());
+    let mut group = Workers::legacy(partitioned());
     for _ in 0..4 {
         group.join();
         group.pass(INTERVAL / 10);
@@ -265,7 +268,7 @@ fn a_worker_that_is_stopped_twice_does_not_wait_for_the_registry() {
     let (_, registry, mut driver, mut peers) = start_with(partitioned());
     driver.run(4 * INTERVAL);
     change(&mut peers);
-    registry.see_off(&mut driver, &mut peers);
+    see_off(&registry, &mut driver, &mut peers);
     registry.plan([Fault::Hang]);
     assert!(!driver.poll(), "its last message hangs");
     peers.stop();

@@ -1,7 +1,5 @@
 //! The changes that a consumer receives during a rebalance in the legacy protocol.
 
-mod support;
-
 use std::ops::DerefMut;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -9,12 +7,13 @@ use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
 use n_and_i::{DrainWindow, Handle, Instant, Lease, Partitions, Peers};
-use support::{
-    DRAINED, Driver, Fault, INTERVAL, Planned, Time, change, look, partitioned, start_with,
+use n_and_i_test_support::manual::{
+    DRAINED, Driver, INTERVAL, Time, change, look, partitioned, start_with,
 };
+use n_and_i_test_support::{Fault, Link};
 
 /// A worker that is alone and owns everything, half an interval after its third registration.
-fn alone() -> (Time, Planned, Driver, Peers<Partitions>, Lease<Partitions>) {
+fn alone() -> (Time, Link, Driver, Peers<Partitions>, Lease<Partitions>) {
     let (time, registry, mut driver, mut peers) = start_with(partitioned());
     driver.run(INTERVAL * 5 / 2);
     let lease = change(&mut peers).lease().unwrap();
@@ -23,7 +22,7 @@ fn alone() -> (Time, Planned, Driver, Peers<Partitions>, Lease<Partitions>) {
 }
 
 /// So many others register in each of the next intervals, in which ours learns of those before.
-fn joined(registry: &Planned, driver: &mut Driver, others: &[u128]) {
+fn joined(registry: &Link, driver: &mut Driver, others: &[u128]) {
     for &others in others {
         registry.visit(others);
         driver.run(INTERVAL);
@@ -113,7 +112,7 @@ fn of_changes_that_were_not_read_the_first_loss_of_what_was_counts() {
 
 #[test]
 fn whoever_waits_for_the_end_of_a_lease_is_told_of_each_kind() {
-    type Happens<'a> = &'a dyn Fn(&Planned, &mut Driver);
+    type Happens<'a> = &'a dyn Fn(&Link, &mut Driver);
     let cases: [(&str, Happens<'_>); 3] = [
         ("rebalancing", &|registry, driver| joined(registry, driver, &[1])),
         ("expired", &|registry, driver| {

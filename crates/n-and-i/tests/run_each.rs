@@ -1,36 +1,17 @@
 //! `Peers::run_each` runs an independent task for each partition.
 
-mod support;
-
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
-use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use n_and_i::{Config, Handle, Partition, Partitions, discover};
-use support::{Driver, INTERVAL, Kept, Time, Workers, config};
-
-type Outcome = Result<(), &'static str>;
-type Work = Pin<Box<dyn Future<Output = Outcome>>>;
+use n_and_i::{Partition, Partitions};
+use n_and_i_test_support::manual::{INTERVAL, Outcome, Time, Workers, config};
 
 /// Workers that use `run_each`, and the log of their partition tasks.
 struct Group {
-    config: Config<Partitions>,
-    time: Time,
-    registry: Kept,
-    workers: Vec<Worker>,
+    workers: Workers<Partitions>,
     log: Log,
-}
-
-struct Worker {
-    /// None once it has ended.
-    driver: Option<Driver>,
-    run: Option<Work>,
-    outcome: Option<Outcome>,
-    handle: Handle,
 }
 
 /// What happened to which partition of which worker.
@@ -60,13 +41,11 @@ impl Drop for Guard {
 
 impl Group {
     fn new(partitions: i32) -> Self {
-        Self::with(config().with_partitions(partitions).unwrap(), |registry| registry)
+        Self::of(Workers::new(config().with_partitions(partitions).unwrap()))
     }
 
-    fn with(config: Config<Partitions>, registry: impl Fn(Kept) -> Kept) -> Self {
-        let group = Workers::new(config.clone());
-        let (time, registry) = (group.time.clone(), registry(group.registry.clone()));
-        Self { config, time, registry, workers: Vec::new(), log: Log::default() }
+    fn of(workers: Workers<Partitions>) -> Self {
+        Self { workers, log: Log::default() }
     }
 
     /// Adds a worker. Each partition task logs its start, runs `then`, and logs its end.
@@ -74,18 +53,17 @@ impl Group {
     where
         F: Future<Output = Outcome> + 'static,
     {
-        let (registry, time) = (self.registry.clone(), self.time.clone());
-        let (peers, driver) = discover(registry, time.clone(), self.config.clone());
-        let (number, log, handle) = (self.workers.len(), self.log.clone(), peers.handle());
-        let run = peers.run_each(async move |partition| {
-            log.note(number, partition.number(), "start");
-            let mut guard = Guard(log.clone(), number, partition.number(), false);
-            let outcome = then(time, partition).await;
-            guard.3 = true;
-            outcome
+        let (number, time) = (self.workers.loops.len(), self.workers.time.clone());
+        let log = self.log.clone();
+        self.workers.join_loop(|peers| {
+            peers.run_each(async move |partition| {
+                log.note(number, partition.number(), "start");
+                let mut guard = Guard(log.clone(), number, partition.number(), false);
+                let outcome = then(time, partition).await;
+                guard.3 = true;
+                outcome
+            })
         });
-        let driver = Some(Driver::of(&self.time, driver));
-        self.workers.push(Worker { driver, run: Some(Box::pin(run)), outcome: None, handle });
     }
 
     /// Returns a stable group of this size.
@@ -106,31 +84,8 @@ impl Group {
         group
     }
 
-    fn poll(&mut self) {
-        // Poll repeatedly, because the driver and the loop wake each other.
-        for _ in 0..3 {
-            for worker in &mut self.workers {
-                worker.driver.take_if(Driver::poll);
-                let mut cx = Context::from_waker(Waker::noop());
-                if let Some(run) = &mut worker.run
-                    && let Poll::Ready(outcome) = run.as_mut().poll(&mut cx)
-                {
-                    (worker.run, worker.outcome) = (None, Some(outcome));
-                }
-            }
-        }
-    }
-
     fn pass(&mut self, intervals: f64) {
-        self.time_passes(INTERVAL.mul_f64(intervals));
-    }
-
-    fn time_passes(&mut self, mut left: Duration) {
-        self.poll();
-        while !left.is_zero() {
-            left -= self.time.advance(left);
-            self.poll();
-        }
+        self.workers.pass(INTERVAL.mul_f64(intervals));
     }
 }
 
@@ -178,12 +133,12 @@ fn who_joins_gets_partitions_one_by_one_and_only_their_work_ends() {
 fn a_registry_that_is_away_or_empty_ends_no_work() {
     for (away, loses_data) in [(1.3, false), (0.7, true)] {
         let mut group = Group::settled(3, 12, stay);
-        group.registry.is_away.store(true, Ordering::Relaxed);
+        group.workers.registry.cut();
         group.pass(away);
         if loses_data {
-            group.registry.lose_data();
+            group.workers.registry.server().restart();
         }
-        group.registry.is_away.store(false, Ordering::Relaxed);
+        group.workers.registry.restore();
         group.pass(5.0);
         assert_eq!(group.log.take(), []);
     }
@@ -205,21 +160,21 @@ fn work_ends_with_the_lease_and_starts_again_unless_it_waits() {
         assert!(token > 0);
         Ok(())
     });
-    group.registry.is_away.store(true, Ordering::Relaxed);
+    group.workers.registry.cut();
     group.pass(3.0);
     assert_eq!(group.log.take(), [(0, 0, "end")]);
-    group.registry.is_away.store(false, Ordering::Relaxed);
+    group.workers.registry.restore();
     group.pass(1.0);
     assert_eq!(group.log.take(), [(0, 0, "start")]);
     // Another worker has all of it in the end.
-    group.registry.is_away.store(true, Ordering::Relaxed);
+    group.workers.registry.cut();
     group.pass(3.0);
-    group.registry.is_away.store(false, Ordering::Relaxed);
+    group.workers.registry.restore();
     assert_eq!(group.log.take(), [(0, 0, "end")]);
-    group.workers[0].handle.stop();
+    group.workers.loops[0].handle.stop();
     group.pass(1.0);
     assert_eq!(group.log.take(), [(0, 1, "end")]);
-    assert_eq!(group.workers[0].outcome, Some(Err("lost")));
+    assert_eq!(group.workers.loops[0].run.outcome(), Some(Err("lost")));
 }
 
 /// Only one worker is cut off from the registry.
@@ -238,10 +193,10 @@ fn work_that_waits_ends_when_others_have_its_partition() {
     group.join(stay);
     group.pass(2.0);
     // The first worker is frozen past its lease, and the second takes over.
-    let first = group.workers[0].driver.take();
+    let first = group.workers.loops[0].driver.take();
     group.pass(4.0);
     assert_eq!(group.log.take(), [(1, 0, "start")]);
-    group.workers[0].driver = first;
+    group.workers.loops[0].driver = first;
     group.pass(1.0);
     assert_eq!(group.log.take(), [(0, 0, "end")]);
 }
@@ -249,7 +204,7 @@ fn work_that_waits_ends_when_others_have_its_partition() {
 #[test]
 fn work_that_does_not_return_in_time_is_dropped_and_the_rest_goes_on() {
     let config = config().with_partitions(4).unwrap().with_time_to_finish(INTERVAL / 2);
-    let mut group = Group::with(config, |registry| registry);
+    let mut group = Group::of(Workers::new(config));
     group.join(async |_, partition: Partition| {
         partition.ended().await;
         std::future::pending().await
@@ -278,7 +233,7 @@ fn work_that_fails_is_started_again_after_longer_and_longer_pauses() {
         });
         let mut starts = Vec::new();
         for tenths in 0..2_000 {
-            group.time_passes(Duration::from_millis(100));
+            group.workers.pass(Duration::from_millis(100));
             for (_, partition, what) in group.log.take() {
                 assert!(partition == 0 || what == "start", "the other goes on");
                 if (partition, what) == (0, "start") {
@@ -289,9 +244,9 @@ fn work_that_fails_is_started_again_after_longer_and_longer_pauses() {
         let pauses: Vec<_> = starts.windows(2).map(|two| (two[1] - two[0]) / 10).collect();
         assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 60]);
         // It does not keep the worker from stopping.
-        group.workers[0].handle.stop();
+        group.workers.loops[0].handle.stop();
         group.pass(0.2);
-        assert_eq!(group.workers[0].outcome, Some(Ok(())));
+        assert_eq!(group.workers.loops[0].run.outcome(), Some(Ok(())));
     }
 }
 
@@ -304,34 +259,34 @@ fn a_worker_that_is_stopped_hands_over_each_partition_when_its_work_is_finished(
     });
     group.join(stay);
     group.pass(0.1);
-    group.workers[0].handle.stop();
+    group.workers.loops[0].handle.stop();
     for partition in 0..3 {
         group.pass(0.2);
         assert_eq!(group.log.take(), [(0, partition, "end"), (1, partition, "start")]);
-        assert!(group.workers[0].outcome.is_none() || partition == 2);
+        assert!(group.workers.loops[0].run.outcome().is_none() || partition == 2);
         group.pass(0.3);
     }
-    assert_eq!(group.workers[0].outcome, Some(Err("too late")));
-    assert!(group.workers[0].driver.is_none());
+    assert_eq!(group.workers.loops[0].run.outcome(), Some(Err("too late")));
+    assert!(group.workers.loops[0].driver.is_none());
 }
 
 #[test]
 fn who_drops_the_loop_ends_all_work() {
     let mut group = Group::settled(1, 2, stay);
-    group.workers[0].run = None;
+    group.workers.loops[0].run.cancel();
     assert_eq!(
         BTreeSet::from_iter(group.log.take()),
         [(0, 0, "dropped"), (0, 1, "dropped")].into()
     );
-    group.poll();
-    assert!(group.workers[0].driver.is_none());
+    group.pass(0.0);
+    assert!(group.workers.loops[0].driver.is_none());
 }
 
 /// Uses the legacy protocol.
 #[test]
 fn it_works_with_registries_that_only_keep_places() {
     let config = config().with_partitions(6).unwrap();
-    let mut group = Group::with(config, Kept::counting);
+    let mut group = Group::of(Workers::legacy(config));
     group.join(stay);
     group.join(stay);
     group.pass(6.0);
@@ -345,9 +300,9 @@ fn it_works_with_registries_that_only_keep_places() {
     };
     assert_eq!(lines.len(), 4, "{lines:?}");
     assert_eq!(moved(&|worker| worker < 2, "end"), moved(&|worker| worker == 2, "start"));
-    group.workers[0].handle.stop();
+    group.workers.loops[0].handle.stop();
     group.pass(2.0);
-    assert_eq!(group.workers[0].outcome, Some(Ok(())));
+    assert_eq!(group.workers.loops[0].run.outcome(), Some(Ok(())));
 }
 
 #[test]
@@ -362,7 +317,7 @@ fn a_partition_task_knows_how_long_it_has() {
         Ok(())
     });
     // It goes on until it runs out.
-    group.registry.is_away.store(true, Ordering::Relaxed);
+    group.workers.registry.cut();
     group.pass(3.0);
     assert_eq!(group.log.take().len(), 2);
 }

@@ -1,14 +1,13 @@
 //! Groups of real processes that are replaced, in every order and while other things go wrong: no task is
 //! ever worked on by two of them at a time. `SEED=n` repeats the choices of one run.
 
-use std::collections::BTreeMap;
 use std::process::Command;
 use std::time::Duration;
 use std::{env, thread};
 
 use n_and_i::boot_time;
 use n_and_i_test_support::{
-    Port, Process, RedisServer, eventually, retry_after_stall, unique_name,
+    Port, Process, Processes, RedisServer, eventually, retry_after_stall, unique_name,
 };
 use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
@@ -18,26 +17,12 @@ use rustix::process::Signal;
 const TASKS: usize = 60;
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// When some work began and ended, and on which tasks it was. They may be none.
-type Job = (u64, u64, Vec<usize>);
-
-/// The work that a worker has finished. Its other lines are events.
-fn jobs(worker: &Process) -> impl DoubleEndedIterator<Item = Job> {
-    worker.lines().into_iter().filter_map(|line| {
-        let mut words = line.strip_prefix("worked ")?.split_ascii_whitespace();
-        let [begin, end] = [(); 2].map(|()| words.next().unwrap().parse().unwrap());
-        Some((begin, end, words.map(|task| task.parse().unwrap()).collect()))
-    })
-}
-
 struct Group {
     server: RedisServer,
     name: String,
     partitions: &'static str,
     interval: Duration,
-    /// Those that are to stay, the oldest first.
-    present: Vec<Process>,
-    gone: Vec<Process>,
+    workers: Processes,
 }
 
 impl Group {
@@ -47,8 +32,7 @@ impl Group {
             name: unique_name("deployed"),
             partitions,
             interval,
-            present: Vec::new(),
-            gone: Vec::new(),
+            workers: Processes::default(),
         };
         (0..workers).for_each(|_| group.join());
         group.settle();
@@ -59,38 +43,23 @@ impl Group {
         let millis = self.interval.as_millis().to_string();
         let mut command = Command::new(env!("CARGO_BIN_EXE_task-worker"));
         command.args([&self.server.url(), &self.name, &millis, self.partitions]);
-        self.present.push(Process::start(&mut command));
-    }
-
-    /// The oldest is to leave.
-    fn retire(&mut self) -> &mut Process {
-        let worker = self.present.remove(0);
-        worker.signal(Signal::TERM);
-        self.gone.push(worker);
-        self.gone.last_mut().unwrap()
+        self.workers.start(&mut command);
     }
 
     fn retire_some(&mut self, count: usize) {
         for _ in 0..count {
-            self.retire();
-        }
-    }
-
-    fn await_end(&mut self) {
-        for worker in &mut self.gone {
-            worker.end();
+            self.workers.retire();
         }
     }
 
     /// Waits until every task is worked on, by all who are present.
     fn settle(&self) {
         eventually("all tasks have an owner", || {
-            let latest = self.present.iter().map(|worker| jobs(worker).next_back());
-            let latest: Vec<_> = latest.collect::<Option<_>>()?;
+            let latest = self.workers.latest_jobs()?;
             let now = boot_time().as_nanos();
             let mut tasks = Vec::new();
-            for (_, end, owned) in latest {
-                (now.saturating_sub(end) < 500_000_000).then_some(())?;
+            for (job, owned) in latest {
+                (now.saturating_sub(job.until) < 500_000_000).then_some(())?;
                 tasks.extend(owned);
             }
             tasks.sort_unstable();
@@ -101,27 +70,18 @@ impl Group {
     /// Checks all that was ever done. Returns the share of the time since `from` in which the tasks were worked
     /// on, on average.
     fn check(&self, from: u64) -> f64 {
-        let mut done: BTreeMap<usize, Vec<(u64, u64, usize)>> = BTreeMap::new();
-        for (worker, process) in self.gone.iter().chain(&self.present).enumerate() {
-            for (begin, end, tasks) in jobs(process) {
-                for task in tasks {
-                    done.entry(task).or_default().push((begin, end, worker));
-                }
-            }
-        }
+        let mut jobs = self.workers.checked_jobs();
+        jobs.sort_unstable_by_key(|(task, job)| (*task, job.from));
         let until = boot_time().as_nanos();
         let mut idle = 0;
-        for (task, jobs) in &mut done {
-            jobs.sort_unstable();
-            let (mut latest, mut since) = ((0, usize::MAX), from);
-            for &(begin, end, worker) in &*jobs {
-                let (end_before, before) = latest;
-                assert!(begin >= end_before || worker == before, "task {task}: {jobs:?}");
-                latest = latest.max((end, worker));
+        for jobs in jobs.chunk_by(|a, b| a.0 == b.0) {
+            let (mut before, mut since) = (None, from);
+            for (_, job) in jobs {
                 // Pauses between two jobs of one worker are its own.
-                let pause = begin.saturating_sub(since);
-                idle += if worker == before { 0 } else { pause };
-                since = since.max(end);
+                if before.replace(job.worker) != Some(job.worker) {
+                    idle += job.from.saturating_sub(since);
+                }
+                since = since.max(job.until);
             }
         }
         #[expect(clippy::cast_precision_loss, reason = "a share")]
@@ -148,16 +108,17 @@ fn a_rolling_update_hands_places_over() {
             let start = boot_time().as_nanos();
             for _ in 0..10 {
                 group.join();
-                let newest = group.present.last().unwrap();
+                let newest = group.workers.present.last().unwrap();
                 eventually("it is ready", || is_ready(newest).then_some(()));
                 thread::sleep(interval.mul_f64(ready));
-                group.retire();
+                group.workers.retire();
             }
-            group.await_end();
+            group.workers.await_end();
             group.settle();
             let share = group.check(start);
             println!("{partitions} partitions: {share:.4} of the work was done");
-            let took_over = group.present.iter().filter(|worker| worker.says("took-over")).count();
+            let took_over =
+                group.workers.present.iter().filter(|worker| worker.says("took-over")).count();
             if took_over < 5 {
                 return Err(format!("only {took_over} of 10 workers took a place over"));
             }
@@ -209,16 +170,16 @@ const EVENTS: [Event; 14] = [
 impl Group {
     fn suffer(&mut self, event: Event, random: &mut Xoshiro256PlusPlus) {
         let mut pause = |most: f64| thread::sleep(INTERVAL.mul_f64(random.random_range(0.0..most)));
-        let count = self.present.len();
+        let count = self.workers.present.len();
         match event {
             Event::NewFirst => {
                 self.join();
                 pause(1.0);
-                self.retire();
+                self.workers.retire();
             }
             Event::OldFirst => {
-                self.retire();
-                self.await_end();
+                self.workers.retire();
+                self.workers.await_end();
                 self.join();
             }
             Event::TwoAtOnce => {
@@ -234,30 +195,26 @@ impl Group {
             Event::ComeAndGo => {
                 self.join();
                 pause(0.5);
-                let newest = self.present.pop().unwrap();
-                newest.signal(Signal::TERM);
-                self.gone.push(newest);
-                self.await_end();
+                self.workers.end_newest(Signal::TERM);
+                self.workers.await_end();
             }
             Event::SuccessorDies => {
                 self.join();
                 pause(0.5);
-                self.retire();
-                let newest = self.present.pop().unwrap();
-                newest.signal(Signal::KILL);
-                self.gone.push(newest);
+                self.workers.retire();
+                self.workers.end_newest(Signal::KILL);
                 self.join();
             }
             Event::LeaverDies => {
                 self.join();
-                let leaver = self.retire();
+                let leaver = self.workers.retire();
                 pause(0.2);
                 leaver.signal(Signal::KILL);
             }
             Event::LeaverPauses => {
                 self.join();
                 pause(0.5);
-                let leaver = self.retire();
+                let leaver = self.workers.retire();
                 pause(0.1);
                 leaver.signal(Signal::STOP);
                 pause(3.0);
@@ -266,16 +223,16 @@ impl Group {
             Event::SuccessorPauses => {
                 self.join();
                 pause(0.5);
-                self.retire();
+                self.workers.retire();
                 pause(0.1);
-                self.present.last().unwrap().signal(Signal::STOP);
+                self.workers.present.last().unwrap().signal(Signal::STOP);
                 pause(3.0);
-                self.present.last().unwrap().signal(Signal::CONT);
+                self.workers.present.last().unwrap().signal(Signal::CONT);
             }
             Event::Flush | Event::Restart | Event::Promotion => {
                 self.join();
                 pause(0.5);
-                self.retire();
+                self.workers.retire();
                 pause(0.1);
                 match event {
                     Event::Flush => self.server.command::<()>(&["FLUSHALL"]),
@@ -309,7 +266,7 @@ fn no_task_has_two_workers_whatever_happens_to_a_deployment() {
             println!("{event:?}");
             group.suffer(event, random);
         }
-        group.await_end();
+        group.workers.await_end();
         group.settle();
         group.check(boot_time().as_nanos());
     }

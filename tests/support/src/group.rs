@@ -5,8 +5,8 @@ use std::ops::Deref;
 use n_and_i::{Change, Config, Lease, Pairs, Reason, Registry};
 use tokio::task::{AbortHandle, JoinSet};
 
+use crate::ledger::Sharing;
 use crate::members::Members;
-use crate::tasks::Sharing;
 use crate::wait::eventually_async;
 
 /// [`Members`] that a test on Tokio watches without blocking. They vanish with the group.

@@ -1,55 +1,70 @@
-//! What the tests of several crates share.
+//! The test kit of the driver, the adapters and the programs.
+//!
+//! The core, the simulator, the model checker and the contract have their own checks, so that one mistake here
+//! cannot blind them all.
+//!
+//! # What the kit has
+//!
+//! | to | use |
+//! |---|---|
+//! | check that no task has two owners, and that fencing tokens rise | [`Ledger`] |
+//! | cut off, delay, fail or record a worker's requests | [`Link`], to an in-memory [`Server`] that can restart |
+//! | poll a driver by hand, on a manual clock | [`manual`] |
+//! | run workers on Tokio's paused clock | [`paused`] |
+//! | run workers in real time, and check their leases | [`Members`], or [`Group`] on Tokio |
+//! | run workers as real processes | [`Processes`], or one [`Process`] |
+//! | start real servers | [`RedisServer`], [`RedisCluster`], [`SentinelSetup`], [`PostgresServer`], [`FaultProxy`] |
+//! | wait in real time | [`eventually`], [`retry_after_stall`] |
+//! | read `tracing` events | [`Log`] |
+//! | repeat a scenario on each registry or runtime | [`any_runtime!`], [`changing_tasks`], the `check_` functions |
+//!
+//! # Where a new test belongs
+//!
+//! Take the first row that can show the behaviour. Assert timing only in the first two, which run in virtual time.
+//!
+//! | the test is about | directory |
+//! |---|---|
+//! | the order of single polls, timers, events or metrics | `crates/n-and-i/tests` |
+//! | what the user's code sees in a group, under faults | `crates/n-and-i-tokio/tests/stack` |
+//! | one runtime or client library, or the program `n-and-i` | that crate's `tests` |
+//! | a script, a schema, or a real server's faults | `tests/redis`, `tests/postgres` |
+//! | what all clients must do alike | `tests/conformance` |
+//! | an example program | `crates/examples/tests` |
+//!
+//! Add a new fault to [`Link`], and report ownership to the [`Ledger`]. Write a registry in a test only if its
+//! implementation of the traits is the subject.
 #![allow(clippy::missing_panics_doc, clippy::missing_errors_doc, reason = "a test wants to fail")]
 
-mod advice;
-pub mod any_runtime;
-pub mod changing_tasks;
-mod cluster;
+mod checks;
 mod example;
-mod failing_pooler;
 #[cfg(feature = "tokio")]
 mod group;
+mod ledger;
+mod link;
 mod log;
+pub mod manual;
 mod members;
-mod placement;
-mod port;
-mod postgres_server;
-mod process;
-mod proxy;
-mod redis_server;
-mod retry;
-mod routing;
 #[cfg(feature = "tokio")]
-mod scene;
-mod sentinel;
-mod span;
+pub mod paused;
+mod process;
+mod processes;
+mod retry;
+mod servers;
 mod stall;
-mod switchover;
-mod tasks;
 mod wait;
 
-pub use advice::advice_request;
-pub use cluster::{RedisCluster, SlotMigration};
+pub use checks::*;
 pub use example::example;
-pub use failing_pooler::{FailsAt, failing_pooler};
 #[cfg(feature = "tokio")]
 pub use group::Group;
+pub use ledger::{Job, Ledger, Sharing, Span, Tasks, Tenure};
+pub use link::{Call, Clock, Fault, Link, Server};
 pub use log::{Event, Log};
 pub use members::Members;
-pub use placement::{Workload, check_placement, partition_counts};
-pub use port::Port;
-pub use postgres_server::PostgresServer;
 pub use process::Process;
-pub use proxy::FaultProxy;
-pub use redis_server::RedisServer;
+pub use processes::Processes;
 pub use retry::{retry_after_stall, retry_after_stall_async};
-pub use routing::check_routing;
-#[cfg(feature = "tokio")]
-pub use scene::Scene;
-pub use sentinel::SentinelSetup;
-pub use span::Span;
-pub use switchover::{check_redis_switchovers, check_switchover};
-pub use tasks::{Sharing, Tasks};
+pub use servers::*;
 #[cfg(feature = "tokio")]
 pub use wait::eventually_async;
 pub use wait::{eventually, unique_name};

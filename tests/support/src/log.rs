@@ -9,15 +9,19 @@ use tracing::span;
 use tracing::subscriber::NoSubscriber;
 use tracing::{Dispatch, Level, Metadata, Subscriber};
 
-/// A `tracing` subscriber that keeps every event.
+/// A `tracing` subscriber that keeps every event of this workspace's crates.
 #[derive(Clone, Debug)]
 pub struct Log {
     events: Arc<Mutex<Vec<Event>>>,
+    /// The prefix of the targets to keep.
+    targets: &'static str,
 }
 
 /// One event that was logged.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Event {
+    /// Its target.
+    pub target: &'static str,
     /// Its level.
     pub level: Level,
     /// Its message.
@@ -27,6 +31,23 @@ pub struct Event {
 }
 
 impl Log {
+    /// Returns a log that keeps the events of any target.
+    pub fn of_all_targets() -> Self {
+        Self { targets: "", ..Self::default() }
+    }
+
+    /// Removes the events so far, and returns each as `LEVEL message field=value`. All must be from the driver.
+    pub fn take_lines(&self) -> Vec<String> {
+        let events =
+            std::mem::take(&mut *self.events.lock().unwrap_or_else(PoisonError::into_inner));
+        let line = |Event { target, level, message, fields }| {
+            assert_eq!(target, "n_and_i");
+            let fields = fields.iter().map(|(name, value)| format!(" {name}={value}"));
+            fields.fold(format!("{level} {message}"), |line, field| line + &field)
+        };
+        events.into_iter().map(line).collect()
+    }
+
     /// The events so far.
     pub fn events(&self) -> Vec<Event> {
         self.events.lock().unwrap_or_else(PoisonError::into_inner).clone()
@@ -49,20 +70,21 @@ impl Default for Log {
         // it is enabled. A parallel test without a subscriber would disable the event for this log too.
         static SECOND: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(NoSubscriber::new()));
         LazyLock::force(&SECOND);
-        Self { events: Arc::default() }
+        Self { events: Arc::default(), targets: "n_and_i" }
     }
 }
 
 impl Subscriber for Log {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.target().starts_with("n_and_i")
+        metadata.target().starts_with(self.targets)
     }
 
     fn event(&self, event: &tracing::Event<'_>) {
         let mut fields = Fields::default();
         event.record(&mut fields);
         let message = fields.0.remove("message").unwrap_or_default();
-        let event = Event { level: *event.metadata().level(), message, fields: fields.0 };
+        let (target, level) = (event.metadata().target(), *event.metadata().level());
+        let event = Event { target, level, message, fields: fields.0 };
         self.events.lock().unwrap_or_else(PoisonError::into_inner).push(event);
     }
 

@@ -5,8 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use n_and_i::{Change, Config, Handle, Instant, Lease, Pairs, Peers, Reason, boot_time};
 
-use crate::span::{self, Span};
-use crate::tasks::{Sharing, Tasks};
+use crate::ledger::{Sharing, Span, Tasks};
 use crate::wait::eventually;
 
 /// Workers of one group, each with a consumer that takes every change at once. They are watched
@@ -144,7 +143,7 @@ impl<S: Sharing> Members<S> {
     /// Checks every two workers who owned the same task. The later got it with a greater token, and when
     /// the other could not even finish work on it any more.
     pub fn check(&self) {
-        span::check(&self.spans());
+        Span::check(&self.spans());
     }
 }
 

@@ -11,7 +11,9 @@ use n_and_i::partitions::{Note, Phase, View, ViewReply, ViewRequest, WorkerView}
 use n_and_i::placement::Summary;
 use n_and_i::{Config, Handle, Owner, Partition, Partitions, Registry, WorkerId, boot_time};
 use n_and_i_redis::RedisRegistry;
-use n_and_i_test_support::{Process, RedisServer, eventually, example, retry_after_stall};
+use n_and_i_test_support::{
+    Ledger, Process, RedisServer, Tenure, eventually, example, retry_after_stall,
+};
 use rustix::process::Signal;
 use tokio::runtime::Runtime;
 
@@ -48,12 +50,11 @@ fn jobs(process: &Process) -> Vec<Job> {
     lines.map(|line| Vec::try_into(words(line)).expect("three numbers")).collect()
 }
 
-fn assert_exclusive(mut jobs: Vec<Job>) {
-    jobs.sort_unstable();
-    for pair in jobs.windows(2) {
-        let [[partition, _, end], [other, begin, _]] = [pair[0], pair[1]];
-        assert!(partition != other || end <= begin, "{pair:?}");
-    }
+fn assert_exclusive(jobs: Vec<Job>) {
+    // Two jobs on a partition may not overlap even on one worker, so the worker does not matter.
+    let job =
+        |[partition, from, until]: Job| (partition, Tenure { worker: 0, token: None, from, until });
+    Ledger::of_jobs(jobs.into_iter().map(job)).check();
 }
 
 #[test]

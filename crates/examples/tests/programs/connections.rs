@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use n_and_i_test_support::{Process, RedisServer, eventually, retry_after_stall};
-use rustix::process::Signal;
+use n_and_i_test_support::{Process, Processes, RedisServer, eventually, retry_after_stall};
 
 use crate::{said, start};
 
@@ -41,17 +40,11 @@ fn kept_deadlines(processes: &[Process]) -> Result<(), String> {
 #[test]
 fn only_connections_to_devices_that_move_close() {
     retry_after_stall("devices keep their connections", Duration::from_secs(2), |interval| {
-        let (mut server, mut running, mut replaced) =
-            (RedisServer::start(), Vec::new(), Vec::new());
-        let result = restart_scale_and_update(&mut server, interval, &mut running, &mut replaced);
+        let (mut server, mut group) = (RedisServer::start(), Processes::default());
+        let result = restart_scale_and_update(&mut server, interval, &mut group);
         // The output is complete only when every process has exited.
-        for process in &running {
-            process.signal(Signal::TERM);
-        }
-        for process in &mut running {
-            assert!(process.end().success(), "it leaves in order");
-        }
-        let outputs: Vec<_> = running.iter().chain(&replaced).map(Process::lines).collect();
+        group.stop(group.present.len());
+        let outputs: Vec<_> = group.all().map(Process::lines).collect();
         history::assert_exclusive(&outputs);
         result
     });
@@ -61,11 +54,11 @@ fn only_connections_to_devices_that_move_close() {
 fn restart_scale_and_update(
     server: &mut RedisServer,
     interval: Duration,
-    processes: &mut Vec<Process>,
-    replaced: &mut Vec<Process>,
+    group: &mut Processes,
 ) -> Result<(), String> {
     let (url, arguments) = (server.url(), [interval.as_secs().to_string()]);
     let start = || start("connections", Path::new("."), &url, &arguments);
+    let processes = &mut group.present;
     processes.extend((0..5).map(|_| start()));
     settle(processes);
 
@@ -97,12 +90,10 @@ fn restart_scale_and_update(
         let is_ready =
             || ["standing-by", "took-over", "granted"].iter().any(|it| newcomer.says(it));
         eventually("it stands by or works", || is_ready().then_some(()));
-        let mut old = processes.remove(0);
-        old.signal(Signal::TERM);
-        assert!(old.end().success(), "it leaves in order");
-        replaced.push(old);
-        processes.push(newcomer);
+        group.stop(1);
+        group.present.push(newcomer);
     }
+    let processes = &group.present;
     settle(processes);
     eventually("every process polls", || {
         processes.iter().all(|process| process.says("polls ")).then_some(())
@@ -113,7 +104,7 @@ fn restart_scale_and_update(
     }
     assert_eq!(again.len(), DEVICES);
     kept_deadlines(processes)?;
-    kept_deadlines(replaced)?;
+    kept_deadlines(&group.gone)?;
     let twice = again.values().filter(|times| **times > 1).count();
     // A replacement whose standby period ends before its predecessor has drained joins as an additional worker.
     if twice > DEVICES / 20 {

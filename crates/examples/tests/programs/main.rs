@@ -5,6 +5,7 @@ mod blocking_thread;
 mod connections;
 mod http;
 mod postgres;
+mod replica;
 mod rooms;
 mod tutorial;
 mod uptime_monitor;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use n_and_i_test_support::Server;
+use n_and_i_test_support::paused::{join, partitions, pass};
 use n_and_i_tokio::TaskSource;
-
-use crate::world::{Server, join, partitions, pass};
 
 #[derive(Clone, Default)]
 pub(crate) struct Counter(Arc<AtomicU32>);

@@ -5,10 +5,10 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use n_and_i_test_support::Server;
+use n_and_i_test_support::paused::{join, partitions, pass};
 use n_and_i_tokio::{Config, Handle, Partitions};
 use tokio::time::Instant;
-
-use crate::world::{Server, Viewing, join, partitions, pass};
 
 const PARTITIONS: usize = 61;
 const TARGET: Duration = Duration::from_millis(400);
@@ -42,8 +42,7 @@ impl Group {
     }
 
     fn start(&mut self) {
-        let mut registry = Viewing::of(&self.server);
-        registry.link = registry.link.with_latency(0.001);
+        let registry = self.server.link().with_views().with_latency(0.001);
         let config = self.config.clone().with_address(self.workers.len().to_string()).unwrap();
         let (peers, pauses) = (join(registry, config), Arc::clone(&self.pauses));
         self.workers.push(peers.handle());

@@ -2,15 +2,16 @@
 
 use n_and_i::partitions::{ViewReply, ViewRequest};
 use n_and_i::{Registry, WorkerId};
+use n_and_i_test_support::paused::{join, pairs, partitions, pass};
+use n_and_i_test_support::{Link, Server};
 use n_and_i_tokio::{DrainError, Handle, WorkerState};
 
 use crate::fleet::{Fleet, read_view};
-use crate::world::{Server, Viewing, join, pairs, partitions, pass};
 
 #[tokio::test(start_paused = true)]
 async fn a_drain_moves_only_that_workers_partitions_until_it_resumes() {
     for config in [partitions(12), partitions(12).with_load_balancing()] {
-        let fleet = Fleet::of_three(Viewing::of(&Server::new()), config).await;
+        let fleet = Fleet::of_three(Server::new().link().with_views(), config).await;
         let worker = &fleet.workers[0];
         worker.drain().unwrap();
         assert_eq!(worker.status().state, WorkerState::Draining);
@@ -77,7 +78,7 @@ async fn pairs_cannot_drain() {
     assert_eq!(peers.handle().force_drain(), Err(DrainError::Unsupported));
 }
 
-async fn command(registry: &Viewing, worker: WorkerId, drain: bool) {
+async fn command(registry: &Link, worker: WorkerId, drain: bool) {
     let view = read_view(registry).await;
     let command =
         ViewRequest::Command { era: view.era, expected: view.command_stamp, worker, drain };
@@ -90,7 +91,7 @@ async fn command(registry: &Viewing, worker: WorkerId, drain: bool) {
 #[tokio::test(start_paused = true)]
 async fn a_command_from_outside_is_obeyed_once_and_survives_data_loss() {
     let server = Server::new();
-    let registry = Viewing::of(&server);
+    let registry = server.link().with_views();
     let configs =
         vec![partitions(12).with_address("first").unwrap(), partitions(12), partitions(12)];
     let fleet = Fleet::start(registry.clone(), configs, 1.0).await;
@@ -113,7 +114,7 @@ async fn a_command_from_outside_is_obeyed_once_and_survives_data_loss() {
 
 #[tokio::test(start_paused = true)]
 async fn a_balanced_group_keeps_a_drain_while_it_moves_to_another_registry() {
-    let (old, new) = (Server::new(), Viewing::of(&Server::new()));
+    let (old, new) = (Server::new(), Server::new().link().with_views());
     let before = Fleet::of_three(old.link(), partitions(12)).await;
     let moved = std::sync::Arc::new(new.moved_from(old.link()));
     let fleet = Fleet::of_three(moved, partitions(12).with_load_balancing()).await;
@@ -130,7 +131,7 @@ async fn a_balanced_group_keeps_a_drain_while_it_moves_to_another_registry() {
 #[tokio::test(start_paused = true)]
 async fn a_worker_is_not_taken_for_the_last_while_the_others_reclaim_their_partitions() {
     let server = Server::new();
-    let fleet = Fleet::of_three(Viewing::of(&server), partitions(12)).await;
+    let fleet = Fleet::of_three(server.link().with_views(), partitions(12)).await;
     server.restart();
     let is_back_alone = |worker: &&Handle| worker.status().members == Some(1);
     while !fleet.workers.iter().any(|worker| is_back_alone(&worker)) {

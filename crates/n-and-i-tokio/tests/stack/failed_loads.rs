@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use n_and_i::placement::Summary;
-use n_and_i_test_support::partition_counts;
+use n_and_i_test_support::paused::{partitions, pass};
+use n_and_i_test_support::{Link, Server, partition_counts};
 use n_and_i_tokio::{Config, Partitions, ReloadError};
 
 use crate::fleet::read_view;
 use crate::service::{Service, UNDECODABLE, Worker};
-use crate::world::{Server, Viewing, partitions, pass};
 
 const COUNT: i32 = 251;
 const TASKS: usize = 1_004;
@@ -18,7 +18,7 @@ const BAD_KEY: usize = 351;
 /// Four workers that share a table.
 struct Deployment {
     service: Service,
-    registry: Viewing,
+    registry: Link,
     config: Config<Partitions>,
     period: Option<Duration>,
     workers: Vec<Worker>,
@@ -35,7 +35,7 @@ impl Deployment {
     }
 
     async fn start(config: Config<Partitions>, period: Option<Duration>, tasks: usize) -> Self {
-        let (service, registry) = (Service::default(), Viewing::of(&Server::new()));
+        let (service, registry) = (Service::default(), Server::new().link().with_views());
         service.state().rows = (0..).map(|key| (key, "a")).take(tasks).collect();
         let mut this = Self { service, registry, config, period, workers: Vec::new() };
         // Workers whose periods are out of phase notice an outage one after another.
@@ -48,7 +48,7 @@ impl Deployment {
         this
     }
 
-    fn join(&self, worker: u32) -> Worker {
+    fn join(&self, worker: usize) -> Worker {
         self.service.join_with(self.registry.clone(), worker, self.config.clone(), self.period)
     }
 
@@ -108,7 +108,7 @@ async fn a_bad_row_moves_nothing_in_a_balanced_group() {
 
 #[tokio::test(start_paused = true)]
 async fn partitions_leave_a_worker_that_has_never_loaded_them() {
-    let (service, registry) = (Service::default(), Viewing::of(&Server::new()));
+    let (service, registry) = (Service::default(), Server::new().link().with_views());
     service.set(&[(0, "a"), (1, "a"), (2, "a"), (3, "a")]);
     service.state().loader = "fails on worker 0";
     for worker in 0..2 {

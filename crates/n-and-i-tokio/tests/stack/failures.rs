@@ -1,10 +1,11 @@
 //! The failing work in a worker's status.
 
+use n_and_i_test_support::Server;
+use n_and_i_test_support::paused::{join, partitions, pass};
 use n_and_i_tokio::{Handle, TaskSource};
 use tokio::time::Instant;
 
 use crate::service::Service;
-use crate::world::{Server, Viewing, join, partitions, pass};
 
 fn failing(handle: &Handle) -> Vec<String> {
     handle.status().failing.iter().map(ToString::to_string).collect()
@@ -67,7 +68,8 @@ async fn a_partition_is_listed_until_it_recovers_or_is_lost() {
 
 #[tokio::test(start_paused = true)]
 async fn a_duplicate_key_moves_no_partition() {
-    let (registry, (started, starts)) = (Viewing::of(&Server::new()), std::sync::mpsc::channel());
+    let (registry, (started, starts)) =
+        (Server::new().link().with_views(), std::sync::mpsc::channel());
     for started in [started.clone(), started] {
         let peers = join(registry.clone(), partitions(4).with_load_balancing());
         let source =

@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use n_and_i::Registry;
 use n_and_i::partitions::{View, ViewReply, ViewRequest};
-use n_and_i_test_support::{Log, Workload, partition_counts};
+use n_and_i_test_support::paused::{join, partitions, pass};
+use n_and_i_test_support::{Link, Log, Workload, partition_counts};
 use n_and_i_tokio::{Config, Handle, Partitions};
 use tracing::subscriber::DefaultGuard;
-
-use crate::world::{Viewing, join, partitions, pass};
 
 pub(crate) struct Fleet {
     pub(crate) workload: Workload,
@@ -65,7 +64,7 @@ impl Fleet {
     }
 }
 
-pub(crate) async fn read_view(registry: &Viewing) -> View {
+pub(crate) async fn read_view(registry: &Link) -> View {
     match registry.view(partitions(12).group(), ViewRequest::Read).await {
         Ok(ViewReply::View(view)) => View::clone(&view),
         other => panic!("{other:?}"),

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use n_and_i::partitions::{ViewReply, ViewRequest};
 use n_and_i::{Registry, WorkerState};
+use n_and_i_test_support::paused::{join, pairs, partitions, pass};
+use n_and_i_test_support::{Ledger, Server};
 use n_and_i_tokio::{Config, Handle, Partitions, Peers};
 
 use crate::moved::work;
-use crate::world::{Ledger, Server, Viewing, join, pairs, partitions, pass};
 
 fn at_interval(seconds: u64) -> Config<Partitions> {
     Config::new("feeds", Duration::from_secs(seconds)).unwrap().with_partitions(12).unwrap()
@@ -125,7 +126,7 @@ async fn does_not_take_the_name_when_the_store_restarts_empty() {
 #[tokio::test(start_paused = true)]
 async fn does_not_keep_a_resume_from_reaching_a_paused_successor() {
     let (server, ledger) = (Server::new(), Ledger::default());
-    let (registry, config) = (Viewing::of(&server), partitions(7));
+    let (registry, config) = (server.link().with_views(), partitions(7));
     let [_, successor] = superseded(server.link(), registry.clone(), &ledger).await;
     successor.force_drain().unwrap();
     pass(90.0).await;

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use n_and_i::placement::Summary;
-use n_and_i_test_support::partition_counts;
+use n_and_i_test_support::paused::{join, partitions, pass};
+use n_and_i_test_support::{Link, Server, partition_counts};
 use n_and_i_tokio::{Config, Partitions};
 
 use crate::fleet::{Fleet, read_view};
-use crate::world::{Server, Viewing, join, partitions, pass};
 
 fn limited(max: u32, by_load: bool) -> Config<Partitions> {
     let config = partitions(12).with_max_partitions(max).unwrap();
@@ -29,7 +29,7 @@ async fn watch(fleet: &Fleet, limits: &[usize], seconds: u32) -> Vec<usize> {
 async fn what_nobody_has_room_for_stays_unowned_without_churn_until_workers_return() {
     for by_load in [false, true] {
         let server = Server::new();
-        let registry = Viewing::of(&server);
+        let registry = server.link().with_views();
         let fleet = Fleet::start(registry.clone(), vec![limited(5, by_load); 4], 1.0).await;
         assert_eq!((fleet.counts_after(0.0).await, fleet.warnings()), (vec![3; 4], vec![]));
 
@@ -61,7 +61,7 @@ async fn what_nobody_has_room_for_stays_unowned_without_churn_until_workers_retu
 #[tokio::test(start_paused = true)]
 async fn a_new_worker_stands_by_only_while_the_others_have_room_for_everything() {
     for (by_load, max, expected) in [(false, 5, 4), (true, 5, 4), (false, 6, 0), (true, 6, 0)] {
-        let registry = Viewing::of(&Server::new());
+        let registry = Server::new().link().with_views();
         let _fleet = Fleet::start(registry.clone(), vec![limited(max, by_load); 2], 1.0).await;
         let newcomer = join(registry, limited(max, by_load));
         pass(3.0).await;
@@ -72,7 +72,7 @@ async fn a_new_worker_stands_by_only_while_the_others_have_room_for_everything()
 #[tokio::test(start_paused = true)]
 async fn by_load_the_others_take_what_a_small_worker_has_no_room_for() {
     let configs = vec![limited(2, true), limited(6, true), partitions(12).with_load_balancing()];
-    let fleet = Fleet::start(Viewing::of(&Server::new()), configs, 1.0).await;
+    let fleet = Fleet::start(Server::new().link().with_views(), configs, 1.0).await;
     assert_eq!(watch(&fleet, &[2, 6, 12], 600).await, [2, 5, 5]);
     assert_eq!((fleet.workload.take_moves(), fleet.warnings()), (0, vec![]));
     fleet.workers[2].stop();
@@ -81,7 +81,7 @@ async fn by_load_the_others_take_what_a_small_worker_has_no_room_for() {
 
 #[tokio::test(start_paused = true)]
 async fn full_workers_even_out_a_hot_spot_by_exchanging_partitions() {
-    let fleet = Fleet::of_three(Viewing::of(&Server::new()), limited(4, true)).await;
+    let fleet = Fleet::of_three(Server::new().link().with_views(), limited(4, true)).await;
     fleet.workload.heat(&fleet.workers[0].status().partitions[..3]);
     assert_eq!(watch(&fleet, &[4; 3], 400).await, [4; 3]);
     assert!(fleet.workers.iter().all(|worker| fleet.workload.hot_count(worker) == 1));
@@ -90,7 +90,7 @@ async fn full_workers_even_out_a_hot_spot_by_exchanging_partitions() {
 
 #[tokio::test(start_paused = true)]
 async fn failing_work_moves_only_as_far_as_the_others_have_room() {
-    let fleet = Fleet::of_three(Viewing::of(&Server::new()), limited(5, true)).await;
+    let fleet = Fleet::of_three(Server::new().link().with_views(), limited(5, true)).await;
     fleet.workload.fail_on(&[0]);
     assert_eq!(watch(&fleet, &[5; 3], 100).await, [2, 5, 5]);
     fleet.workload.fail_on(&[]);
@@ -100,8 +100,8 @@ async fn failing_work_moves_only_as_far_as_the_others_have_room() {
 #[tokio::test(start_paused = true)]
 async fn tasks_that_clean_up_after_an_outage_count_too() {
     let server = Server::new();
-    let (own, other) = (Viewing::of(&server), Viewing::of(&server));
-    let start = |registry: &Viewing| {
+    let (own, other) = (server.link().with_views(), server.link().with_views());
+    let start = |registry: &Link| {
         let (peers, state) = (join(registry.clone(), limited(6, false)), Arc::new(()));
         let (handle, weak) = (peers.handle(), Arc::downgrade(&state));
         tokio::spawn(async move {
@@ -120,7 +120,7 @@ async fn tasks_that_clean_up_after_an_outage_count_too() {
     let ((cut_off, tasks), (neighbour, _)) = (start(&own), start(&other));
     pass(60.0).await;
     let before = cut_off.status().partitions;
-    tokio::join!(own.link.cut_for(60.0), async {
+    tokio::join!(own.cut_for(60.0), async {
         let _successor = start(&other);
         pass(30.0).await;
         neighbour.stop();

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use n_and_i_test_support::Server;
+use n_and_i_test_support::paused::{partitions, pass};
 use n_and_i_tokio::{Key, ReloadError, TaskSource};
 
 use crate::service::Service;
-use crate::world::{Server, partitions, pass};
 
 #[tokio::test(start_paused = true)]
 async fn one_load_covers_a_large_grant() {

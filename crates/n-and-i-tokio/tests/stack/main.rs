@@ -23,4 +23,3 @@ mod singleton;
 mod start_rate;
 mod tasks;
 mod terms;
-mod world;

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use n_and_i::Registry;
 use n_and_i::partitions::ViewRequest;
-use n_and_i_tokio::{Config, Handle, Lease, MemoryRegistry, Peers};
+use n_and_i_test_support::paused::{join, pairs, partitions, pass};
+use n_and_i_test_support::{Ledger, Link, Server};
+use n_and_i_tokio::{Config, Handle, Lease, MemoryRegistry, Peers, Tokio};
 
 use crate::fleet::{Fleet, read_view};
-use crate::world::{Ledger, Link, Server, Viewing, join, pairs, partitions, pass};
 
 /// Runs jobs on those of twelve tasks that the worker owns.
-pub(crate) fn work<S: Send + 'static>(peers: Peers<S>, worker: u32, ledger: &Ledger) -> Handle {
+pub(crate) fn work<S: Send + 'static>(peers: Peers<S>, worker: usize, ledger: &Ledger) -> Handle {
     let (handle, ledger) = (peers.handle(), ledger.clone());
     tokio::spawn(peers.run(async move |lease: Lease<S>| {
         while lease.is_live() {
@@ -57,7 +58,7 @@ async fn to_another_registry() {
 #[tokio::test(start_paused = true)]
 async fn through_one_shared_wrapper_that_does_not_forward_may_own() {
     let (old, new) = (Server::new(), Server::new());
-    let wrapper = Link::to(Arc::new(new.link().moved_from(old.link())));
+    let wrapper = Link::to(Arc::new(new.link().moved_from(old.link())), Tokio::with_tokio_clock());
     moves(2.0, || join(old.link(), partitions(12)), || join(wrapper.clone(), partitions(12))).await;
 }
 
@@ -109,7 +110,8 @@ async fn an_empty_old_server_is_no_proof_that_the_old_group_has_ended() {
 #[tokio::test(start_paused = true)]
 async fn tokens_rise_through_a_rolling_move_even_to_a_slower_clock() {
     for ahead in [0, 3_600] {
-        let (old, new, ledger) = (Server::ahead_by(ahead), Server::new(), Ledger::default());
+        let (old, new, ledger) = (Server::new(), Server::new(), Ledger::default());
+        old.step_clock(1_000 * ahead);
         let before: Vec<_> =
             (0..10).map(|worker| work(join(old.link(), partitions(12)), worker, &ledger)).collect();
         pass(30.0).await;
@@ -154,14 +156,14 @@ async fn a_waiting_group_settles_and_still_takes_over_at_once() {
         let (old, server) = (Server::new(), Server::new());
         let before = work(join(old.link(), partitions(12)), 1, &Ledger::default());
         pass(20.0).await;
-        let new = Viewing::of(&server);
+        let new = server.link().with_views();
         let fleet = Fleet::of_three(Arc::new(new.clone().moved_from(old.link())), config).await;
         server.restart();
         pass(60.0).await;
         let version = read_view(&new).await.version;
-        new.take_sent();
+        new.take_views();
         assert_eq!(fleet.counts_after(60.0).await, [0; 3]);
-        let plans = new.take_sent().iter().filter(|it| **it == ViewRequest::Read).count();
+        let plans = new.take_views().iter().filter(|it| **it == ViewRequest::Read).count();
         assert!(plans <= 2, "{plans} plans in a minute");
         assert_eq!(read_view(&new).await.version, version);
         before.stop();

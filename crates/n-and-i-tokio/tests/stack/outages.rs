@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use n_and_i_test_support::paused::{join, partitions, pass};
+use n_and_i_test_support::{Ledger, Server};
 use n_and_i_tokio::{Partition, Partitions, Peers, spawned};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-
-use crate::world::{Ledger, Server, join, partitions, pass};
 
 /// How the two tasks of a partition share its handle.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -26,7 +26,7 @@ const SHARINGS: [Sharing; 4] =
 /// A worker with two tasks for each partition: one with short jobs, and one whose jobs take `job` seconds.
 #[derive(Clone)]
 struct Worker {
-    number: u32,
+    number: usize,
     job: f64,
     ledger: Ledger,
     starts: Arc<AtomicUsize>,
@@ -35,7 +35,7 @@ struct Worker {
 impl Worker {
     fn start(
         peers: Peers<Partitions>,
-        number: u32,
+        number: usize,
         sharing: Sharing,
         job: f64,
         ledger: &Ledger,

@@ -6,10 +6,11 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
+use n_and_i_test_support::Server;
+use n_and_i_test_support::paused::{join, partitions, pass};
 use n_and_i_tokio::{Partitions, Peers, TaskSource, spawned};
 
 use crate::cancellation::{Counter, removed_task};
-use crate::world::{Server, join, partitions, pass};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -4,11 +4,11 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use n_and_i::placement::Summary;
-use n_and_i_test_support::partition_counts;
+use n_and_i_test_support::paused::{join, partitions, pass};
+use n_and_i_test_support::{Link, Server, partition_counts};
 use n_and_i_tokio::{Config, Handle, Partitions, TaskSource};
 
 use crate::fleet::{Fleet, read_view};
-use crate::world::{Server, Viewing, join, partitions, pass};
 
 fn balanced() -> Config<Partitions> {
     partitions(12).with_load_balancing()
@@ -18,8 +18,8 @@ fn singleton() -> Config<Partitions> {
     Config::singleton("feeds", Duration::from_secs(5)).unwrap()
 }
 
-fn registry() -> Viewing {
-    Viewing::of(&Server::new())
+fn registry() -> Link {
+    Server::new().link().with_views()
 }
 
 #[tokio::test(start_paused = true)]
@@ -38,7 +38,7 @@ async fn a_hot_spot_is_evened_out_within_five_minutes_in_any_unit() {
 async fn weights_hold_and_nothing_moves_under_constant_load_or_after_data_loss() {
     let server = Server::new();
     let configs = [2, 1, 1].map(|weight| partitions(12).with_weight(weight).unwrap());
-    let fleet = Fleet::start(Viewing::of(&server), configs.into(), 1.0).await;
+    let fleet = Fleet::start(server.link().with_views(), configs.into(), 1.0).await;
     assert_eq!(fleet.counts_after(600.0).await, [6, 3, 3]);
     server.restart();
     assert_eq!(fleet.counts_after(300.0).await, [6, 3, 3]);
@@ -101,7 +101,7 @@ async fn a_failing_singleton_moves_unless_it_opts_out() {
 async fn a_group_that_shares_by_count_publishes_nothing_but_failures() {
     let registry = registry();
     let fleet = Fleet::of_three(registry.clone(), partitions(12)).await;
-    assert_eq!(registry.take_sent(), []);
+    assert_eq!(registry.take_views(), []);
     let worker = &fleet.workers[0];
     let report = worker.record_failure(worker.status().partitions[0], "refused");
     (0..2).for_each(|_| report.failed_again("refused"));
@@ -133,8 +133,7 @@ async fn without_a_view_a_singleton_runs_quietly() {
 
 #[tokio::test(start_paused = true)]
 async fn hanging_view_requests_delay_no_renewal() {
-    let mut registry = registry();
-    registry.latency = 1_000.0;
+    let registry = registry().with_view_latency(1_000.0);
     let fleet = Fleet::of_three(registry, balanced()).await;
     assert_eq!(fleet.counts_after(120.0).await, [4, 4, 4]);
     assert_eq!((fleet.log.count("lease expired"), fleet.workload.take_moves()), (0, 0));
@@ -142,19 +141,18 @@ async fn hanging_view_requests_delay_no_renewal() {
 
 #[tokio::test(start_paused = true)]
 async fn a_successor_plans_at_once_even_if_a_renewal_is_nearly_due() {
-    let mut registry = registry();
+    let registry = registry();
     let fleet = Fleet::of_three(registry.clone(), balanced()).await;
     fleet.workers.iter().for_each(Handle::stop);
     pass(2.0).await;
     // The successor renews 0.3125 s after it has joined.
-    registry.latency = 0.27;
-    let successor = join(registry, balanced());
+    let successor = join(registry.with_view_latency(0.27), balanced());
     pass(0.29).await;
     assert_eq!(successor.handle().status().partitions.len(), 4);
 }
 
 /// Partition 0 has nine tasks, and the other three have three each. The tasks in `failing` fail on worker 0.
-async fn run_tasks(registry: &Viewing, failing: std::ops::Range<i32>) -> Vec<Handle> {
+async fn run_tasks(registry: &Link, failing: std::ops::Range<i32>) -> Vec<Handle> {
     let start = |worker| {
         let peers = join(registry.clone(), partitions(4).with_load_balancing());
         let (handle, failing) = (peers.handle(), failing.clone());

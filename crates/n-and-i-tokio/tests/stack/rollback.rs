@@ -6,13 +6,14 @@ use std::sync::atomic::{AtomicBool, AtomicU32};
 
 use n_and_i::partitions::{Advice, Answer, Request, ViewReply, ViewRequest};
 use n_and_i::{Group, LeaseStore, RegistrationError, Registry, wire};
+use n_and_i_test_support::paused::{partitions, pass};
+use n_and_i_test_support::{Link, Server};
 
 use crate::fleet::Fleet;
-use crate::world::{Server, Viewing, partitions, pass};
 
 /// Once outdated, it behaves like `PostgresRegistry` on the schema of release 601fc46, and counts requests.
 struct Store {
-    inner: Viewing,
+    inner: Link,
     is_outdated: AtomicBool,
     requests: AtomicU32,
 }
@@ -53,7 +54,7 @@ impl LeaseStore for Store {
 
 #[tokio::test(start_paused = true)]
 async fn workers_do_not_fight_a_schema_that_ignores_their_plan() {
-    let inner = Viewing::of(&Server::new());
+    let inner = Server::new().link().with_views();
     let store = Arc::new(Store { inner, is_outdated: false.into(), requests: 0.into() });
     let fleet = Fleet::of_three(Arc::clone(&store), partitions(12).with_load_balancing()).await;
     store.is_outdated.store(true, Relaxed);
@@ -64,7 +65,7 @@ async fn workers_do_not_fight_a_schema_that_ignores_their_plan() {
 
 #[tokio::test(start_paused = true)]
 async fn full_workers_do_not_fight_a_schema_that_keeps_granting() {
-    let inner = Viewing::of(&Server::new());
+    let inner = Server::new().link().with_views();
     let store = Arc::new(Store { inner, is_outdated: true.into(), requests: 0.into() });
     let config = partitions(12).with_max_partitions(3).unwrap();
     let fleet = Fleet::of_three(Arc::clone(&store), config).await;

@@ -6,20 +6,27 @@ mod permits;
 mod staleness;
 
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use n_and_i::partitions::ViewRequest;
+use n_and_i_test_support::paused::{join, pairs, partitions, pass};
+use n_and_i_test_support::{Link, Server};
 use n_and_i_tokio::{
     Gateway, Handle, LookupError, Owner, Partitions, Peers, Permit, Tokio, WorkerState,
 };
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use crate::world::{Server, Viewing, join, pairs, partitions, pass};
+/// Starts workers and gateways on a link.
+trait Starts {
+    fn join(&self, address: &str) -> Peers<Partitions>;
+    fn gateway(&self, count: i32) -> Gateway;
+    /// Starts worker `a` with partitions 1 and 3, and worker `b` with 0 and 2.
+    async fn two_workers(&self) -> (Handle, Handle);
+}
 
-impl Viewing {
+impl Starts for Link {
     fn join(&self, address: &str) -> Peers<Partitions> {
         join(self.clone(), partitions(4).with_address(address).unwrap())
     }
@@ -31,7 +38,6 @@ impl Viewing {
         gateway
     }
 
-    /// Starts worker `a` with partitions 1 and 3, and worker `b` with 0 and 2.
     async fn two_workers(&self) -> (Handle, Handle) {
         let a = run_each(self.join("a"));
         pass(15.0).await;
@@ -78,17 +84,17 @@ async fn permit(handle: &Handle, id: i32) -> Permit {
 
 #[tokio::test(start_paused = true)]
 async fn only_lookups_read_the_view_and_a_settled_group_sends_nothing() {
-    let registry = Viewing::of(&Server::new());
+    let registry = Server::new().link().with_views();
     let (a, _) = registry.two_workers().await;
     assert!(matches!(
-        registry.take_sent()[..],
+        registry.take_views()[..],
         [ViewRequest::Publish { .. }, ViewRequest::Publish { .. }]
     ));
     for _ in 0..100 {
         assert_eq!(owners(&a).await, "b*b*");
         pass(1.0).await;
     }
-    assert_eq!(registry.take_sent(), [ViewRequest::Read]);
+    assert_eq!(registry.take_views(), [ViewRequest::Read]);
     run_each(join(registry, partitions(4)));
     pass(15.0).await;
     assert!(owners(&a).await.contains('?'));
@@ -96,7 +102,7 @@ async fn only_lookups_read_the_view_and_a_settled_group_sends_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn keys_map_as_in_the_group_even_if_a_gateway_has_another_count() {
-    let registry = Viewing::of(&Server::new());
+    let registry = Server::new().link().with_views();
     let gateway = registry.gateway(251);
     assert_eq!(gateway.owner_of("key").await.unwrap(), None);
     let (a, _) = registry.two_workers().await;
@@ -113,10 +119,10 @@ async fn keys_map_as_in_the_group_even_if_a_gateway_has_another_count() {
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_misses_share_rate_limited_requests() {
-    let registry = Viewing::of(&Server::new());
+    let registry = Server::new().link().with_views();
     let (a, _) = registry.two_workers().await;
     a.refresh_owners().await.unwrap();
-    registry.take_sent();
+    registry.take_views();
     let began = Instant::now();
     let retry = async |a: Handle| {
         for _ in 0..8 {
@@ -124,17 +130,17 @@ async fn concurrent_misses_share_rate_limited_requests() {
         }
     };
     (0..200).map(|_| retry(a.clone())).collect::<JoinSet<_>>().join_all().await;
-    assert_eq!(registry.take_sent(), vec![ViewRequest::Version; 8]);
+    assert_eq!(registry.take_views(), vec![ViewRequest::Version; 8]);
     assert!((1_250..1_300).contains(&began.elapsed().as_millis()));
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_cache_survives_an_outage_and_an_empty_restart() {
     let server = Server::new();
-    let registry = Viewing::of(&server);
+    let registry = server.link().with_views();
     let (a, b) = registry.two_workers().await;
     assert_eq!([owners(&a).await, owners(&b).await], ["b*b*", "*a*a"]);
-    let gateway = Viewing::of(&server).gateway(4);
+    let gateway = server.link().with_views().gateway(4);
     gateway.refresh_owners().await.unwrap();
     for outage in [0.0, 3.0] {
         server.restart();
@@ -146,18 +152,18 @@ async fn the_cache_survives_an_outage_and_an_empty_restart() {
                 assert_eq!(gateway.owner_of(&2).await.unwrap().unwrap().address(), Some("b"));
             }
         };
-        tokio::join!(registry.link.cut_for(outage), lookups);
+        tokio::join!(registry.cut_for(outage), lookups);
     }
     assert_eq!(registry.gateway(4).owner_of(&2).await.unwrap().unwrap().address(), Some("b"));
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_expired_lease_is_neither_local_nor_remote() {
-    let registry = Viewing::of(&Server::new());
+    let registry = Server::new().link().with_views();
     let (a, _) = registry.two_workers().await;
     let permit = permit(&a, 1).await;
     pass(0.1).await;
-    tokio::join!(registry.link.cut_for(11.0), async {
+    tokio::join!(registry.cut_for(11.0), async {
         permit.expired().await;
         assert_eq!(owners(&a).await, "b-b-");
         assert!(matches!(a.refresh_owners().await, Err(LookupError::Unavailable(_))));
@@ -169,7 +175,7 @@ async fn an_expired_lease_is_neither_local_nor_remote() {
 
 #[tokio::test(start_paused = true)]
 async fn a_hanging_view_delays_no_renewal_and_no_caller_for_long() {
-    let registry = Viewing { latency: 1e6, ..Viewing::of(&Server::new()) };
+    let registry = Server::new().link().with_view_latency(1e6);
     let (a, _) = registry.two_workers().await;
     for _ in 0..30 {
         let began = Instant::now();
@@ -183,7 +189,7 @@ async fn a_hanging_view_delays_no_renewal_and_no_caller_for_long() {
 #[tokio::test(start_paused = true)]
 async fn a_rebalance_waits_for_a_permit() {
     for consume in [run_each as fn(_) -> _, read_changes] {
-        let registry = Viewing::of(&Server::new());
+        let registry = Server::new().link().with_views();
         let a = consume(registry.join("a"));
         pass(15.0).await;
         let (held, b) = (permit(&a, 2).await, run_each(registry.join("b")));
@@ -199,7 +205,7 @@ async fn a_rebalance_waits_for_a_permit() {
 
 #[tokio::test(start_paused = true)]
 async fn a_shutdown_waits_for_a_permit_until_the_drain_timeout_and_lookups_outlast_it() {
-    let (a, b) = Viewing::of(&Server::new()).two_workers().await;
+    let (a, b) = Server::new().link().with_views().two_workers().await;
     let (held, token) = (permit(&a, 1).await, permit(&b, 2).await.token());
     a.stop();
     // The notice period comes before the drain timeout.
@@ -217,7 +223,7 @@ async fn a_shutdown_waits_for_a_permit_until_the_drain_timeout_and_lookups_outla
 
 #[tokio::test(start_paused = true)]
 async fn a_retry_loop_reaches_its_timeout_when_lookups_fail_for_good() {
-    let stopped = run_each(Viewing::of(&Server::new()).join("a"));
+    let stopped = run_each(Server::new().link().with_views().join("a"));
     stopped.stop();
     pass(31.0).await;
     let of_pairs = join(Server::new().link(), pairs("other"));
@@ -235,7 +241,7 @@ async fn a_retry_loop_reaches_its_timeout_when_lookups_fail_for_good() {
 
 #[tokio::test(start_paused = true)]
 async fn a_permit_keeps_its_token_when_the_task_ends() {
-    let (a, b) = Viewing::of(&Server::new()).two_workers().await;
+    let (a, b) = Server::new().link().with_views().two_workers().await;
     let first = permit(&a, 1).await.token();
     b.stop();
     pass(5.0).await;
@@ -249,7 +255,7 @@ async fn a_permit_keeps_its_token_when_the_task_ends() {
 
 #[tokio::test(start_paused = true)]
 async fn a_server_outlasts_its_worker_by_the_delay() {
-    let (a, _) = Viewing::of(&Server::new()).two_workers().await;
+    let (a, _) = Server::new().link().with_views().two_workers().await;
     let (held, signal) = (permit(&a, 1).await, tokio::spawn(a.after_stop(Duration::from_secs(5))));
     a.stop();
     pass(10.0).await;
@@ -266,18 +272,19 @@ async fn a_server_outlasts_its_worker_by_the_delay() {
 
 #[tokio::test(start_paused = true)]
 async fn drivers_end_with_their_last_handle() {
-    let registry = Viewing::of(&Server::new());
+    let registry = Server::new().link().with_views();
     let handles = (run_each(registry.join("a")), registry.gateway(4));
     pass(15.0).await;
     handles.0.stop();
     drop(handles);
     pass(0.1).await;
-    assert_eq!(Arc::strong_count(&registry.sent), 1);
+    assert_eq!(registry.clones(), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_driver_without_address_or_lookups_ends_with_its_worker() {
-    let (registry, config) = (Viewing::of(&Server::new()), partitions(4).with_load_balancing());
+    let (registry, config) =
+        (Server::new().link().with_views(), partitions(4).with_load_balancing());
     let (peers, driver) = n_and_i::discover(registry, Tokio::with_tokio_clock(), config);
     let (handle, driver) = (run_each(peers), tokio::spawn(driver));
     pass(15.0).await;

@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use n_and_i::Registry;
+use n_and_i_test_support::Ledger;
+use n_and_i_test_support::paused::{join, partitions, pass};
 use n_and_i_tokio::{Config, Handle, Partitions, Reloader, Task, TaskSource};
 use tokio::task::JoinHandle;
-
-use crate::world::{Ledger, join, partitions, pass};
 
 /// A key, and a word that says how the task behaves.
 type Row = (i32, &'static str);
@@ -52,7 +52,7 @@ impl Service {
         panic!("no task has started");
     }
 
-    pub(crate) fn join(&self, registry: impl Registry, worker: u32, count: i32) -> Worker {
+    pub(crate) fn join(&self, registry: impl Registry, worker: usize, count: i32) -> Worker {
         self.join_with(registry, worker, partitions(count), None)
     }
 
@@ -60,7 +60,7 @@ impl Service {
     pub(crate) fn join_with(
         &self,
         registry: impl Registry,
-        worker: u32,
+        worker: usize,
         config: Config<Partitions>,
         period: Option<Duration>,
     ) -> Worker {
@@ -101,7 +101,7 @@ impl Service {
 
     async fn load(
         &self,
-        worker: u32,
+        worker: usize,
         partitions: Vec<i32>,
         count: i32,
     ) -> Result<Vec<Row>, &'static str> {
@@ -126,7 +126,11 @@ impl Service {
         Ok(rows)
     }
 
-    async fn serve(&self, worker: u32, task: Task<i32, &'static str>) -> Result<(), &'static str> {
+    async fn serve(
+        &self,
+        worker: usize,
+        task: Task<i32, &'static str>,
+    ) -> Result<(), &'static str> {
         let _job = self.ledger.begin(worker, *task.key(), task.token());
         self.state().runs.push(task.clone());
         match *task.value() {

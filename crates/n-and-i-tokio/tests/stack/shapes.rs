@@ -10,10 +10,10 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use n_and_i::Registry;
-use n_and_i_tokio::{Config, Partition, Partitions, Peers, spawned};
+use n_and_i_test_support::paused::{join, pairs, partitions, pass};
+use n_and_i_test_support::{Ledger, Server};
+use n_and_i_tokio::{Config, Partition, Partitions, Peers, TestRegistry, spawned};
 use tokio::task::JoinSet;
-
-use crate::world::{Ledger, Server, join, pairs, partitions, pass};
 
 async fn idle(partition: &Partition) {
     while partition.live().await {
@@ -21,14 +21,14 @@ async fn idle(partition: &Partition) {
     }
 }
 
-async fn jobs(partition: &Partition, ledger: &Ledger, worker: u32, seconds: f64) {
+async fn jobs(partition: &Partition, ledger: &Ledger, worker: usize, seconds: f64) {
     while partition.live().await {
         let _job = ledger.begin(worker, 0, partition.token());
         pass(seconds).await;
     }
 }
 
-fn plain(peers: Peers<Partitions>, worker: u32, ledger: &Ledger) {
+fn plain(peers: Peers<Partitions>, worker: usize, ledger: &Ledger) {
     let ledger = ledger.clone();
     tokio::spawn(peers.run_each(async move |partition| {
         jobs(&partition, &ledger, worker, 0.5).await;
@@ -40,7 +40,7 @@ fn plain(peers: Peers<Partitions>, worker: u32, ledger: &Ledger) {
 async fn cut_off<F: Future<Output = ()> + Send + 'static>(
     has_rival: bool,
     work: fn(Partition, Ledger) -> F,
-) -> (usize, Vec<u32>) {
+) -> (usize, Vec<usize>) {
     let (server, ledger, starts) =
         (Server::new(), Ledger::default(), Arc::new(AtomicUsize::new(0)));
     let (link, own, count) = (server.link(), ledger.clone(), Arc::clone(&starts));
@@ -187,15 +187,11 @@ async fn two_intervals_wait_for_one_move() {
 
 #[tokio::test(start_paused = true)]
 async fn with_pairs_a_drain_window_closes_before_the_successor_begins() {
-    let clock = n_and_i_tokio::Tokio::with_tokio_clock();
-    let registry = n_and_i_tokio::MemoryRegistry::with_clock(move || {
-        let micros = n_and_i::Runtime::now(&clock).as_nanos() / 1_000;
-        n_and_i::ServerTime::from_micros(1_800_000_000_000_000 + micros)
-    });
-    let mut first = join(registry.clone(), pairs("a"));
+    let registry = TestRegistry::new();
+    let mut first = registry.discover(pairs("a")).unwrap();
     pass(31.0).await;
     let lease = first.next().await.unwrap().lease().unwrap();
-    let mut second = join(registry, pairs("a").with_standby(Duration::from_secs(60)));
+    let mut second = registry.discover(pairs("a").with_standby(Duration::from_secs(60))).unwrap();
     pass(5.0).await;
     first.handle().stop();
     tokio::spawn(async move { while first.next().await.is_some() {} });
@@ -229,21 +225,15 @@ async fn work_may_borrow_and_need_not_be_sync() {
 
 /// Returns for how many tenths of a second both workers own task 0, if the newcomer asks first after a clock step.
 async fn overlap_after_a_clock_step<O, N>(old: Config<O>, new: Config<N>) -> usize {
-    let (clock, step) = (n_and_i_tokio::Tokio::with_tokio_clock(), Arc::new(AtomicUsize::new(0)));
-    let ahead = Arc::clone(&step);
-    let registry = n_and_i_tokio::MemoryRegistry::with_clock(move || {
-        let micros = n_and_i::Runtime::now(&clock).as_nanos() / 1_000;
-        let epoch = 1_800_000_000 + ahead.load(Relaxed) as u64;
-        n_and_i::ServerTime::from_micros(epoch * 1_000_000 + micros)
-    });
-    let mut first = join(registry.clone(), old);
+    let server = Server::new();
+    let mut first = join(server.registry(), old);
     pass(200.0).await;
     let lease = first.next().await.unwrap().lease().unwrap();
     while lease.remaining() < Duration::from_secs(52) {
         pass(0.1).await;
     }
-    step.store(181, Relaxed);
-    let (mut second, mut tenths) = (join(registry, new), 0);
+    server.step_clock(181_000);
+    let (mut second, mut tenths) = (join(server.registry(), new), 0);
     let owns = async { while second.next().await.unwrap().lease().is_none() {} };
     if tokio::time::timeout(Duration::from_secs(100), owns).await.is_ok() {
         while lease.is_live() && tenths < 1_000 {

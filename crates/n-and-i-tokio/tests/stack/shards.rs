@@ -7,12 +7,11 @@ use std::panic::resume_unwind;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use n_and_i_test_support::Log;
+use n_and_i_test_support::paused::{join, pairs, partitions, pass};
+use n_and_i_test_support::{Link, Log, Server};
 use n_and_i_tokio::{Config, Handle, Partition, Shard, ShardError, Shards, spawned};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
-
-use crate::world::{Server, Viewing, join, pairs, partitions, pass};
 
 /// Keeps one counter per partition, and refuses writes with an outdated token.
 #[derive(Clone, Default)]
@@ -88,12 +87,12 @@ struct Replica {
 }
 
 impl Replica {
-    fn start(registry: &Viewing, storage: &Storage, count: i32) -> Self {
+    fn start(registry: &Link, storage: &Storage, count: i32) -> Self {
         Self::start_with(registry, storage, count, |shards| shards)
     }
 
     fn start_with(
-        registry: &Viewing,
+        registry: &Link,
         storage: &Storage,
         count: i32,
         configure: impl FnOnce(Shards<u64>) -> Shards<u64>,
@@ -109,7 +108,7 @@ impl Replica {
     }
 
     /// Returns the only worker of a group with one partition, which it has loaded.
-    async fn alone(registry: &Viewing, storage: &Storage) -> Self {
+    async fn alone(registry: &Link, storage: &Storage) -> Self {
         let replica = Self::start(registry, storage, 1);
         pass(15.0).await;
         replica
@@ -148,7 +147,7 @@ async fn write_until_stopped(replicas: Arc<Mutex<Vec<Shards<u64>>>>, partition: 
 
 #[tokio::test(start_paused = true)]
 async fn a_rolling_update_loses_no_write_although_the_storage_is_away() {
-    let (registry, storage) = (Viewing::of(&Server::new()), Storage::default());
+    let (registry, storage) = (Server::new().link().with_views(), Storage::default());
     let mut replicas: Vec<_> = (0..3).map(|_| Replica::start(&registry, &storage, 7)).collect();
     let reachable =
         Arc::new(Mutex::new(replicas.iter().map(|it| it.shards.clone()).collect::<Vec<_>>()));
@@ -178,14 +177,14 @@ async fn a_rolling_update_loses_no_write_although_the_storage_is_away() {
 
 #[tokio::test(start_paused = true)]
 async fn a_request_waits_for_the_load_but_not_for_ever() {
-    let (registry, storage) = (Viewing::of(&Server::new()), Storage::default());
+    let (registry, storage) = (Server::new().link().with_views(), Storage::default());
     storage.set(|it| (it.latency, it.rows) = (8.0, [(0, (0, 41))].into()));
     let replica = Replica::start(&registry, &storage, 1);
     assert_eq!(replica.shards.local(&0).await.unwrap_err(), ShardError::NotOwner { partition: 0 });
     pass(12.0).await;
     assert_eq!(increment(&replica.shard().await), Ok(42));
 
-    let (registry, storage) = (Viewing::of(&Server::new()), Storage::default());
+    let (registry, storage) = (Server::new().link().with_views(), Storage::default());
     storage.set(|it| it.is_away = true);
     let (replica, began) = (Replica::alone(&registry, &storage).await, Instant::now());
     assert_eq!(replica.shards.local(&0).await.unwrap_err(), ShardError::NotLoaded { partition: 0 });
@@ -201,7 +200,7 @@ async fn a_request_waits_for_the_load_but_not_for_ever() {
 
 #[tokio::test(start_paused = true)]
 async fn the_final_save_follows_the_last_guard() {
-    let (registry, storage) = (Viewing::of(&Server::new()), Storage::default());
+    let (registry, storage) = (Server::new().link().with_views(), Storage::default());
     let replica = Replica::alone(&registry, &storage).await;
     let shard = replica.shard().await;
     let (clone, token) = (shard.clone(), shard.token());
@@ -219,7 +218,7 @@ async fn the_final_save_follows_the_last_guard() {
 
 #[tokio::test(start_paused = true)]
 async fn a_hung_handler_leaves_time_for_the_save_and_cannot_write_behind_it() {
-    let (registry, storage) = (Viewing::of(&Server::new()), Storage::default());
+    let (registry, storage) = (Server::new().link().with_views(), Storage::default());
     let replica = Replica::alone(&registry, &storage).await;
     let hung = replica.shard().await;
     storage.set(|it| it.latency = 9.0);
@@ -244,7 +243,7 @@ async fn a_save_that_never_succeeds_fails_the_shutdown() {
         (hangs, "saving partition 0 timed out"),
         (panics, "saving partition 0 panicked"),
     ] {
-        let (registry, storage) = (Viewing::of(&Server::new()), Storage::default());
+        let (registry, storage) = (Server::new().link().with_views(), Storage::default());
         let (replica, began) = (Replica::alone(&registry, &storage).await, Instant::now());
         let log = Log::default();
         let _default = tracing::subscriber::set_default(log.clone());
@@ -257,7 +256,7 @@ async fn a_save_that_never_succeeds_fails_the_shutdown() {
 
 #[tokio::test(start_paused = true)]
 async fn periodic_saves_never_overlap_and_a_hung_one_is_cancelled() {
-    let (registry, storage) = (Viewing::of(&Server::new()), Storage::default());
+    let (registry, storage) = (Server::new().link().with_views(), Storage::default());
     let configure = |shards: Shards<u64>| shards.with_save_interval(Duration::from_secs(1));
     let replica = Replica::start_with(&registry, &storage, 1, configure);
     pass(15.0).await;
@@ -285,7 +284,7 @@ async fn a_save_that_hangs_or_panics_for_a_while_is_retried() {
     let hangs: fn(&mut Stored) = |it| it.latency = 1e6;
     let panics: fn(&mut Stored) = |it| it.panics = true;
     for fault in [hangs, panics] {
-        let (registry, storage) = (Viewing::of(&Server::new()), Storage::default());
+        let (registry, storage) = (Server::new().link().with_views(), Storage::default());
         let configure = |shards: Shards<u64>| shards.with_save_interval(Duration::from_secs(1));
         let replica = Replica::start_with(&registry, &storage, 1, configure);
         pass(15.0).await;
@@ -326,7 +325,7 @@ async fn guards_and_saves_get_the_drain_timeout_although_the_lease_is_shorter() 
 
 #[tokio::test(start_paused = true)]
 async fn load_balancing_does_not_move_state_that_cannot_be_saved() {
-    let (registry, storage) = (Viewing::of(&Server::new()), Storage::default());
+    let (registry, storage) = (Server::new().link().with_views(), Storage::default());
     let replicas = [(); 2].map(|()| {
         let peers = join(registry.clone(), partitions(8).with_load_balancing());
         let shards = Shards::new(peers.handle()).with_save_interval(Duration::from_secs(1));
@@ -353,11 +352,11 @@ async fn load_balancing_does_not_move_state_that_cannot_be_saved() {
 #[tokio::test(start_paused = true)]
 async fn an_outage_of_the_registry_saves_the_state_and_loads_it_again() {
     for outage in [8.9, 30.0] {
-        let (registry, storage) = (Viewing::of(&Server::new()), Storage::default());
+        let (registry, storage) = (Server::new().link().with_views(), Storage::default());
         let replica = Replica::alone(&registry, &storage).await;
         let old = replica.shard().await;
         increment(&old).unwrap();
-        registry.link.cut_for(outage).await;
+        registry.cut_for(outage).await;
         pass(15.0).await;
         assert_eq!(increment(&old), Err(ShardError::Expired { partition: 0 }));
         let new = replica.shard().await;
@@ -370,7 +369,7 @@ async fn an_outage_of_the_registry_saves_the_state_and_loads_it_again() {
 #[tokio::test(start_paused = true)]
 async fn state_is_unreachable_after_its_lease_even_before_its_task_runs_again() {
     let (server, storage) = (Server::new(), Storage::default());
-    let (link, other) = (server.link(), Viewing::of(&server));
+    let (link, other) = (server.link(), server.link().with_views());
     let peers = join(link.clone(), partitions(1));
     let shards = Shards::new(peers.handle());
     let mut work = Box::pin(peers.run_each(async |partition| {

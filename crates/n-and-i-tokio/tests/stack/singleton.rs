@@ -3,16 +3,16 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use n_and_i_test_support::paused::{join, partitions, pass};
+use n_and_i_test_support::{Ledger, Server};
 use n_and_i_tokio::Config;
 use tokio::time::Instant;
-
-use crate::world::{Ledger, Server, join, partitions, pass};
 
 #[tokio::test(start_paused = true)]
 async fn the_next_worker_catches_up_interrupted_and_missed_runs() {
     // A day has 100 seconds. `done` has the worker that completed each day's run.
     let (server, origin, done) = (Server::new(), Instant::now(), Arc::new(Mutex::new(Vec::new())));
-    let start = |worker: u32| {
+    let start = |worker: usize| {
         let peers =
             join(server.link(), Config::singleton("nightly", Duration::from_secs(5)).unwrap());
         let done = Arc::clone(&done);

@@ -1,14 +1,13 @@
 //! The limit on how fast `run_tasks` starts tasks.
 
-use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use n_and_i_test_support::paused::{join, partitions, pass};
+use n_and_i_test_support::{Job, Ledger, Server};
 use n_and_i_tokio::{Handle, TaskSource};
 use tokio::time::Instant;
-
-use crate::world::{Server, join, partitions, pass};
 
 /// A server from which each task restores its state. It refuses more than 110 attempts within a second.
 #[derive(Default)]
@@ -17,11 +16,11 @@ struct Backend {
     refused: usize,
     is_down: bool,
     listed: Vec<u32>,
-    running: BTreeSet<u32>,
+    ledger: Ledger<u32>,
 }
 
 impl Backend {
-    fn restore(&mut self, key: u32) -> Result<(), &'static str> {
+    fn restore(&mut self, key: u32, token: i64) -> Result<Job<u32>, &'static str> {
         self.attempts.push(Instant::now());
         let recent = self.attempts.iter().rev().take_while(|at| at.elapsed().as_secs() == 0);
         if recent.take(111).count() > 110 {
@@ -31,8 +30,7 @@ impl Backend {
         if self.is_down {
             return Err("down");
         }
-        assert!(self.running.insert(key), "two runs of {key}");
-        Ok(())
+        Ok(self.ledger.begin(0, key, token))
     }
 }
 
@@ -52,9 +50,8 @@ async fn start(count: i32, rate: Option<u32>) -> (Arc<Mutex<Backend>>, Handle) {
     let peers = join(Server::new().link(), partitions(count));
     let handle = peers.handle();
     tokio::spawn(peers.run_tasks(source, async move |task| {
-        own.lock().unwrap().restore(*task.key())?;
+        let _job = own.lock().unwrap().restore(*task.key(), task.token())?;
         task.ended().await;
-        own.lock().unwrap().running.remove(task.key());
         Ok::<_, &str>(())
     }));
     while handle.status().partitions.is_empty() {
@@ -65,7 +62,7 @@ async fn start(count: i32, rate: Option<u32>) -> (Arc<Mutex<Backend>>, Handle) {
 
 fn running_and_refused(backend: &Mutex<Backend>) -> (usize, usize) {
     let backend = backend.lock().unwrap();
-    (backend.running.len(), backend.refused)
+    (backend.ledger.running().len(), backend.refused)
 }
 
 #[tokio::test(start_paused = true)]
@@ -95,7 +92,7 @@ async fn a_queued_task_can_be_removed_and_delays_no_stop() {
     let (backend, handle) = start(7, Some(1)).await;
     backend.lock().unwrap().listed = vec![2_999];
     pass(18.0).await;
-    assert_eq!(backend.lock().unwrap().running, [2_999].into());
+    assert_eq!(backend.lock().unwrap().ledger.running(), [2_999]);
 
     backend.lock().unwrap().listed = (0..3_000).collect();
     pass(15.0).await;
@@ -105,6 +102,7 @@ async fn a_queued_task_can_be_removed_and_delays_no_stop() {
     assert!(began.elapsed() < Duration::from_millis(10));
     assert!(attempts <= 1 + 18 + 15, "at most one per second: {attempts}");
     assert_eq!(backend.lock().unwrap().attempts.len(), attempts);
+    backend.lock().unwrap().ledger.check();
 }
 
 #[tokio::test(start_paused = true)]

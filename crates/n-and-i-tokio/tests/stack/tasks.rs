@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use n_and_i_test_support::Server;
+use n_and_i_test_support::paused::{join, partitions, pass};
 use n_and_i_tokio::{ReloadError, TaskSource};
 
 use crate::service::Service;
-use crate::world::{Server, join, partitions, pass};
 
 #[tokio::test(start_paused = true)]
 async fn a_periodic_load_adds_changes_and_removes_tasks() {

@@ -5,9 +5,9 @@ use std::time::Duration;
 use n_and_i::partitions::{Answer, Machine, Output, Request, Terms};
 use n_and_i::scripts::Call;
 use n_and_i::{Group, Instant, LeaseStore, RegistrationError, Registry, Stamp, WorkerId};
+use n_and_i_test_support::Server;
+use n_and_i_test_support::paused::{pairs, partitions};
 use n_and_i_tokio::{Config, MemoryRegistry};
-
-use crate::world::{Server, pairs, partitions};
 
 const LONGER: Duration = Duration::from_secs(10);
 

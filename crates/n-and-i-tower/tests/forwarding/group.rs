@@ -5,27 +5,22 @@ use std::time::Duration;
 use http::request::Parts;
 use http::{Response, StatusCode};
 use http_body_util::BodyExt;
-use n_and_i::{BoxError, Config, MemoryRegistry, Runtime, ServerTime, Shards};
+use n_and_i::{BoxError, Config, Shards};
 use n_and_i_test_support::eventually_async;
-use n_and_i_tokio::{Tokio, discover_on};
+use n_and_i_tokio::TestRegistry;
 use n_and_i_tower::ForwardLayer;
 
 /// The state of the partition is its worker's address.
 pub(crate) type Worker = Shards<String>;
 
 pub(crate) struct Group {
-    registry: MemoryRegistry,
-    runtime: Tokio,
+    registry: TestRegistry,
 }
 
 impl Group {
     /// Creates an empty group on Tokio's clock.
     pub(crate) fn new() -> Self {
-        let runtime = Tokio::with_tokio_clock();
-        let clock = runtime.clone();
-        let now =
-            move || ServerTime::from_micros(1_800_000_000_000_000 + clock.now().as_nanos() / 1_000);
-        Self { registry: MemoryRegistry::with_clock(now), runtime }
+        Self { registry: TestRegistry::new() }
     }
 
     /// Returns an owner with this address, and the layer of a worker that never owns anything.
@@ -39,7 +34,7 @@ impl Group {
             Config::new("test", Duration::from_secs(1)).unwrap().with_partitions(1).unwrap();
         let config =
             if address.is_empty() { config } else { config.with_address(address).unwrap() };
-        let peers = discover_on(self.runtime.clone(), self.registry.clone(), config).unwrap();
+        let peers = self.registry.discover(config).unwrap();
         let worker = Worker::new(peers.handle());
         let (shards, address) = (worker.clone(), address.to_owned());
         tokio::spawn(peers.run_each(async move |partition| {

@@ -4,14 +4,21 @@ use std::sync::{Arc, Mutex};
 
 use n_and_i::partitions::{Answer, Request, Table};
 use n_and_i::{Group, LeaseStore, RegistrationError, Registry, discover};
+use n_and_i_test_support::Server;
+use n_and_i_test_support::manual::{Driver, INTERVAL, Time, change, config};
 
 use crate::partitioned;
-use crate::support::{Driver, INTERVAL, Time, change, config};
 
-#[derive(Default)]
 struct OneTable {
     table: Mutex<Option<Table>>,
-    time: Time,
+    /// For its clock only.
+    server: Server,
+}
+
+impl OneTable {
+    fn on(time: &Time) -> Self {
+        Self { table: Mutex::default(), server: Server::on(time.clone()) }
+    }
 }
 
 impl LeaseStore for OneTable {
@@ -27,7 +34,7 @@ impl LeaseStore for OneTable {
             &mut table,
             terms,
             &request,
-            self.time.server(),
+            self.server.time(),
             Some(0),
         )))
     }
@@ -35,10 +42,11 @@ impl LeaseStore for OneTable {
 
 #[test]
 fn a_shared_store_passes_the_partitions_of_a_crashed_worker_to_its_successor() {
-    let store = Arc::new(OneTable::default());
+    let time = Time::default();
+    let store = Arc::new(OneTable::on(&time));
     let [first, second] = [(); 2].map(|()| {
-        let (mut peers, driver) = discover(Arc::clone(&store), store.time.clone(), partitioned(4));
-        let mut driver = Driver::of(&store.time, driver);
+        let (mut peers, driver) = discover(Arc::clone(&store), time.clone(), partitioned(4));
+        let mut driver = Driver::of(&time, driver);
         driver.run(5 * INTERVAL);
         let lease = change(&mut peers).lease().unwrap();
         assert_eq!(lease.partitions(), [0, 1, 2, 3]);
@@ -50,7 +58,7 @@ fn a_shared_store_passes_the_partitions_of_a_crashed_worker_to_its_successor() {
 #[test]
 fn a_worker_with_pairs_ends_with_a_configuration_error() {
     let time = Time::default();
-    let (peers, driver) = discover(OneTable::default(), time.clone(), config());
+    let (peers, driver) = discover(OneTable::on(&time), time.clone(), config());
     assert!(Driver::of(&time, driver).poll());
     let error = peers.handle().last_error().unwrap().to_string();
     assert!(error.contains(r#""one-table" does not serve pairs"#), "{error}");
@@ -66,6 +74,7 @@ fn the_blanket_implementation_leaves_room_for_wrappers() {
         }
     }
 
-    let moved = OneTable::default().moved_from(OneTable::default());
+    let time = Time::default();
+    let moved = OneTable::on(&time).moved_from(OneTable::on(&time));
     assert_eq!(Arc::new(Box::new(Wrapper(moved))).kind(), "one-table");
 }

@@ -1,12 +1,11 @@
 //! Strict versions, in virtual time, of the timing claims that tests on real servers may retry after a stall.
 
 use std::fmt::Debug;
-use std::sync::atomic::Ordering;
 use std::task::Poll;
 
 use n_and_i::{Config, Reason};
+use n_and_i_test_support::manual::{INTERVAL, Workers, change, config, look};
 
-use crate::support::{INTERVAL, Workers, change, config, look};
 use crate::{partitioned, settled};
 
 /// Asserts that both workers own tasks again within `intervals` after a long outage, at whichever phase it ends.
@@ -15,13 +14,13 @@ fn recovers_within<S: Clone + Debug>(config: &Config<S>, loses_data: bool, inter
         let mut group = Workers::new(config.clone());
         (0..2).for_each(|_| group.join());
         group.pass(6 * INTERVAL);
-        group.registry.is_away.store(true, Ordering::Relaxed);
+        group.registry.cut();
         group.pass(6 * INTERVAL + phase * INTERVAL / 20);
         assert!(group.peers.iter_mut().all(|peers| change(peers).lease().is_none()));
         if loses_data {
-            group.registry.lose_data();
+            group.registry.server().restart();
         }
-        group.registry.is_away.store(false, Ordering::Relaxed);
+        group.registry.restore();
         group.pass(intervals * INTERVAL);
         for peers in &mut group.peers {
             let latest = change(peers);

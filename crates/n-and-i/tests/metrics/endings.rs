@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
 
 use n_and_i::Config;
+use n_and_i_test_support::Fault;
+use n_and_i_test_support::manual::{INTERVAL, change, config, partitioned, see_off};
 
-use crate::support::{Fault, INTERVAL, change, config, partitioned};
 use crate::{
     CHANGES, LEASED, OWNED, OWNING, REGISTRATIONS, STOPS, WORKERS, assert_gone, assert_is,
     recorded, start,
@@ -82,7 +83,7 @@ fn a_worker_that_leaves_its_place_owns_nothing_any_more() {
     driver.run(LEASED);
     assert_is(numbers.gauge(OWNING), 1.0);
     change(&mut peers);
-    registry.see_off(&mut driver, &mut peers);
+    see_off(&registry, &mut driver, &mut peers);
     registry.plan([Fault::Hang]);
     assert!(!driver.poll(), "it waits for the registry");
     assert_is(numbers.gauge(OWNING), 0.0);

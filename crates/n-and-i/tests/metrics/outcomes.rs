@@ -1,31 +1,11 @@
 //! How registrations end: each in one way.
 
-use std::sync::Mutex;
-
-use n_and_i::{
-    InvalidReply, Registered, RegistrationError, Registry, Request, ServerTime, Terms, discover,
-};
+use n_and_i::{InvalidReply, RegistrationError, ServerTime, Terms, discover};
+use n_and_i_test_support::manual::{Driver, INTERVAL, Time, config, partitioned};
+use n_and_i_test_support::{Fault, Server};
 
 use crate::numbers::Numbers;
-use crate::support::{Driver, Fault, INTERVAL, Time, config, partitioned};
 use crate::{REGISTRATIONS, ROUND_TRIP, STOPS, assert_gone, recorded, start};
-
-/// A registry that fails as it is told, once, and then never answers.
-struct Fails(Mutex<Option<RegistrationError>>);
-
-impl Registry for Fails {
-    async fn register(&self, _: Request<'_>) -> Result<Registered, RegistrationError> {
-        let error = self.0.lock().unwrap().take();
-        match error {
-            Some(error) => Err(error),
-            None => std::future::pending().await,
-        }
-    }
-
-    fn kind(&self) -> &'static str {
-        "fails"
-    }
-}
 
 #[test]
 fn every_kind_of_failure_has_its_outcome() {
@@ -41,10 +21,8 @@ fn every_kind_of_failure_has_its_outcome() {
         (InvalidReply::IndexOutOfRange.into(), "invalid-reply=1"),
     ];
     for (error, expected) in errors {
-        let (numbers, time) = (Numbers::new(), Time::default());
-        let fails = Fails(Mutex::new(Some(error)));
-        let (_peers, driver) = numbers.during(|| discover(fails, time.clone(), config()));
-        let mut driver = Driver::of(&time, driver);
+        let (numbers, _time, registry, mut driver, _peers) = start();
+        registry.plan([Fault::Fail(error), Fault::Hang]);
         assert!(!driver.poll());
         assert_eq!(numbers.counts(REGISTRATIONS), expected);
         assert_eq!(numbers.samples(ROUND_TRIP), [0.0; 0], "it was not counted");
@@ -64,8 +42,9 @@ fn an_unknown_outcome_is_one_also_where_it_can_be_repeated() {
 
 #[test]
 fn partitions_that_the_registry_does_not_serve_are_a_matter_of_configuration() {
-    let (numbers, time, never) = (Numbers::new(), Time::default(), Fails(Mutex::new(None)));
-    let (_peers, driver) = numbers.during(|| discover(never, time.clone(), partitioned()));
+    let (numbers, time) = (Numbers::new(), Time::default());
+    let registry = Server::on(time.clone()).link().pairs_only();
+    let (_peers, driver) = numbers.during(|| discover(registry, time.clone(), partitioned()));
     let mut driver = Driver::of(&time, driver);
     assert!(!driver.poll());
     drop(driver);

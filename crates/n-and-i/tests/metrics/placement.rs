@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use n_and_i::{Config, MemoryRegistry, discover};
+use n_and_i::{Config, discover};
+use n_and_i_test_support::Server;
+use n_and_i_test_support::manual::{Driver, Time, partitioned};
 
 use crate::numbers::Numbers;
-use crate::support::{Driver, Time, partitioned};
 
 #[test]
 fn the_load_and_the_hottest_partitions_show_until_the_worker_ends() {
     let (numbers, time) = (Numbers::new(), Time::default());
-    let clock = time.clone();
-    let registry = MemoryRegistry::with_clock(move || clock.server());
+    let registry = Server::on(time.clone()).registry();
     let (peers, driver) = discover(registry, time.clone(), partitioned().with_load_balancing());
     let mut driver = Driver::of(&time, driver);
     for _second in 0..900 {
@@ -32,8 +32,7 @@ fn the_load_and_the_hottest_partitions_show_until_the_worker_ends() {
 #[test]
 fn a_worker_that_has_slowed_down_is_counted_until_it_recovers() {
     let (numbers, time) = (Numbers::new(), Time::default());
-    let clock = time.clone();
-    let registry = MemoryRegistry::with_clock(move || clock.server());
+    let registry = Server::on(time.clone()).registry();
     let config =
         Config::new("virtual", Duration::from_secs(5)).unwrap().with_partitions(8).unwrap();
     let start = || discover(registry.clone(), time.clone(), config.clone().with_load_balancing());
@@ -59,8 +58,7 @@ fn a_worker_that_has_slowed_down_is_counted_until_it_recovers() {
 #[test]
 fn the_partitions_that_nobody_has_room_for_show_until_the_worker_ends() {
     let (numbers, time) = (Numbers::new(), Time::default());
-    let clock = time.clone();
-    let registry = MemoryRegistry::with_clock(move || clock.server());
+    let registry = Server::on(time.clone()).registry();
     let config = partitioned().with_max_partitions(1).unwrap();
     let total = f64::from(config.group().partitions().unwrap());
     let (_peers, driver) = discover(registry, time.clone(), config);

@@ -72,6 +72,6 @@ struct Poll {
 impl Drop for Poll {
     fn drop(&mut self) {
         let Self { device, token, from, until } = self;
-        println!("polled {device} {token} {} {}", from.as_nanos(), until.as_nanos());
+        println!("worked {} {} {token} {device}", from.as_nanos(), until.as_nanos());
     }
 }

@@ -1,6 +1,6 @@
 //! A worker that works on every task it owns, all the time, and says when.
 //!
-//! `task-worker URL NAME MILLIS PARTITIONS`: prints `worked BEGIN END TASK...` for each job that it has
+//! `task-worker URL NAME MILLIS PARTITIONS`: prints `worked BEGIN END TOKEN TASK...` for each job that it has
 //! finished, in nanoseconds of the clock that all processes share. There are 60 tasks, and it may own none of them.
 //! With 0 partitions the group shares by pairs. Events go to standard error. Ends on SIGTERM.
 
@@ -42,6 +42,6 @@ async fn work<S>(lease: &Lease<S>, owns: impl Fn(u64) -> bool) -> Result<(), Box
             return Ok(());
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
-        println!("worked {begin} {} {}", boot_time().as_nanos(), tasks.join(" "));
+        println!("worked {begin} {} {} {}", boot_time().as_nanos(), lease.token(), tasks.join(" "));
     }
 }

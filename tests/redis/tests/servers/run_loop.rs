@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use n_and_i::{Config, Handle, Instant, Lease, boot_time};
 use n_and_i_redis::RedisRegistry;
-use n_and_i_test_support::{RedisServer, Sharing, eventually_async};
+use n_and_i_test_support::{Ledger, RedisServer, Sharing, Tenure, eventually_async};
 use tokio::task::JoinHandle;
 
 const INTERVAL: Duration = Duration::from_millis(400);
@@ -164,7 +164,7 @@ async fn rolling_restart<S: Sharing>(config: &Config<S>, owns: Owns<S>) {
     for worker in workers {
         worker.stop().await;
     }
-    check(log.runs());
+    check(&log.runs());
 }
 
 /// Waits until every task has been started after this time and finished.
@@ -179,20 +179,15 @@ async fn all_finish(log: &TaskLog, since: Instant) {
     .await;
 }
 
-fn check(mut runs: Vec<Run>) {
-    runs.sort_by_key(|run| (run.task, run.start));
-    for two in runs.windows(2) {
-        let [before, after] = two else { unreachable!("windows of two") };
-        if before.task == after.task {
-            assert!(before.end <= after.start, "one task twice at a time: {before:?}, {after:?}");
-            let rises = before.token < after.token;
-            let same = before.token == after.token && before.worker == after.worker;
-            assert!(rises || same, "tokens do not rise: {before:?}, {after:?}");
-        }
-    }
+fn check(runs: &[Run]) {
+    let job = |run: &Run| {
+        let [from, until] = [run.start, run.end].map(Instant::as_nanos);
+        (run.task, Tenure { worker: run.worker, token: Some(run.token), from, until })
+    };
+    Ledger::of_jobs(runs.iter().map(job)).check();
     // A thread may be held up between asking for the time and doing what it had time for.
     let grace = INTERVAL.mul_f64(0.15);
-    for run in &runs {
+    for run in runs {
         assert!(run.end <= run.deadline.saturating_add(grace), "ran on after its window: {run:?}");
     }
 }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use n_and_i_test_support::{Ledger, Tenure};
+
 /// One connection to a device. Times are from the clock that all processes share.
 #[derive(Debug)]
 struct Connection {
@@ -21,21 +23,21 @@ pub(super) fn reports_a_missed_deadline(line: &str) -> bool {
 
 /// Panics if a process polled a device that another process was still serving. Takes the output of each process.
 pub(super) fn assert_exclusive(outputs: &[Vec<String>]) {
+    let mut jobs = Vec::new();
     for (device, connections) in parse(outputs) {
-        for earlier in &connections {
-            for later in connections.iter().filter(|other| other.process != earlier.process) {
-                let overlaps = later.polls.iter().any(|&poll| earlier.conflicts_with(poll));
-                assert!(!overlaps, "device {device} has two owners: {earlier:?} and {later:?}");
-            }
-        }
+        jobs.extend(connections.iter().flat_map(Connection::tenures).map(|it| (device, it)));
     }
+    Ledger::of_concurrent_jobs(jobs).check();
 }
 
 impl Connection {
-    /// Returns whether another process's poll came before this connection closed, or without a greater token.
-    fn conflicts_with(&self, (at, token): (u64, u64)) -> bool {
-        let is_in_use = !self.may_linger && self.closed.is_none_or(|closed| at < closed);
-        self.polls.iter().any(|&(own_at, own)| own_at <= at && (is_in_use || own >= token))
+    /// Returns a tenure for each poll. It lasts until the connection closes, unless the connection may linger.
+    fn tenures(&self) -> impl Iterator<Item = Tenure> {
+        let end = if self.may_linger { 0 } else { self.closed.unwrap_or(u64::MAX) };
+        self.polls.iter().map(move |&(from, token)| {
+            let token = Some(token.try_into().unwrap());
+            Tenure { worker: self.process, token, from, until: end.max(from + 1) }
+        })
     }
 }
 

@@ -3,9 +3,10 @@
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use n_and_i_test_support::{Port, PostgresServer, Process, RedisServer, eventually, example};
+use n_and_i_test_support::{Port, PostgresServer, RedisServer, example};
 
-use crate::{create_database, http};
+use crate::create_database;
+use crate::replica::{Replica, await_equal_shares};
 
 const GUIDE: &str = include_str!("../../../../../docs/guides/example-services.md");
 const PARTITIONS: usize = 31;
@@ -18,12 +19,7 @@ pub(super) struct Service {
     redis: RedisServer,
     database: String,
     interval: Duration,
-}
-
-pub(super) struct Replica {
-    pub(super) address: String,
-    pub(super) process: Process,
-    _port: Port,
+    ports: Vec<Port>,
 }
 
 impl Service {
@@ -37,6 +33,7 @@ impl Service {
             postgres,
             redis: RedisServer::start(),
             interval,
+            ports: Vec::new(),
         };
         (0..replicas).for_each(|_| service.add_replica());
         service.settle();
@@ -45,25 +42,16 @@ impl Service {
 
     /// Starts a replica, and waits until its health endpoint answers.
     pub(super) fn add_replica(&mut self) {
-        let port = Port::claim();
-        let address = format!("127.0.0.1:{}", port.number());
         let mut command = Command::new(example("rooms"));
-        command.env("ADDRESS", &address).env("REDIS_URL", self.redis.url()).env("NO_COLOR", "1");
+        command.env("REDIS_URL", self.redis.url());
         command.env("POSTGRES_URL", self.postgres.url(&self.database));
         command.env("INTERVAL_SECONDS", self.interval.as_secs().to_string());
-        let process = Process::start(command.env("IDLE_SECONDS", "1"));
-        eventually("the replica listens", || http::partitions(&address));
-        self.replicas.push(Replica { address, process, _port: port });
+        self.replicas.push(Replica::start(command.env("IDLE_SECONDS", "1"), &mut self.ports));
     }
 
     /// Waits until the replicas have equal shares.
     pub(super) fn settle(&self) {
-        eventually("the partitions are shared", || {
-            let is_fair = |owned: &usize| owned.abs_diff(PARTITIONS / self.replicas.len()) <= 1;
-            let shares =
-                self.replicas.iter().map(|it| http::partitions(&it.address).filter(is_fair));
-            (shares.sum::<Option<usize>>()? == PARTITIONS).then_some(())
-        });
+        await_equal_shares(&self.replicas, PARTITIONS);
     }
 
     /// Returns whether any replica has logged this.

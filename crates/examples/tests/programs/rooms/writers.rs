@@ -6,8 +6,8 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use super::service::Replica;
 use crate::http::{self, Reply};
+use crate::replica::Replica;
 
 const SPACING: Duration = Duration::from_millis(20);
 /// A prime, so that round robin sends each room's messages to every replica.

@@ -4,13 +4,15 @@ use std::process::Command;
 use std::sync::Arc;
 use std::{env, thread};
 
-use n_and_i_test_support::{Port, PostgresServer, Process, RedisServer, eventually, example};
+use n_and_i_test_support::{Port, PostgresServer, RedisServer, eventually, example};
 use uuid::Uuid;
 
 use super::site::Site;
+use crate::replica::{Replica, await_equal_shares};
 use crate::{create_database, http};
 
 const GUIDE: &str = include_str!("../../../../../docs/guides/example-services.md");
+const PARTITIONS: usize = 251;
 
 pub(super) struct Service {
     pub(super) replicas: Vec<Replica>,
@@ -19,13 +21,7 @@ pub(super) struct Service {
     pub(super) redis: RedisServer,
     postgres: Arc<PostgresServer>,
     database: String,
-    /// Ports outlive their replicas, so that a stale address never leads to another test's process.
     ports: Vec<Port>,
-}
-
-pub(super) struct Replica {
-    pub(super) address: String,
-    pub(super) process: Process,
 }
 
 impl Service {
@@ -45,7 +41,7 @@ impl Service {
             ports: Vec::new(),
         };
         (0..4).for_each(|_| service.add_replica());
-        service.share_partitions();
+        await_equal_shares(&service.replicas, PARTITIONS);
         service.create_monitors();
         service.settle();
         service
@@ -68,40 +64,20 @@ impl Service {
 
     /// Starts a replica, and waits until its health endpoint answers.
     pub(super) fn add_replica(&mut self) {
-        let port = Port::claim();
-        let address = format!("127.0.0.1:{}", port.number());
         let mut command = Command::new(example("uptime-monitor"));
-        command.env("ADDRESS", &address).env("REDIS_URL", self.redis.url()).env("NO_COLOR", "1");
+        command.env("REDIS_URL", self.redis.url());
         command.env("POSTGRES_URL", self.postgres.url(&self.database));
-        let replica = Replica { address, process: Process::start(&mut command) };
-        eventually("the replica listens", || replica.partitions());
-        self.replicas.push(replica);
-        self.ports.push(port);
+        self.replicas.push(Replica::start(&mut command, &mut self.ports));
     }
 
     /// Waits until the replicas have equal shares, and check all monitors.
     pub(super) fn settle(&self) {
-        self.share_partitions();
+        await_equal_shares(&self.replicas, PARTITIONS);
         eventually("running replicas check all monitors", || {
             let checkers = self.site.checkers();
             let count = |it: &Replica| checkers.values().filter(|by| **by == it.address).count();
             let counts: Vec<_> = self.replicas.iter().map(count).collect();
             (!counts.contains(&0) && self.monitors.len() == counts.iter().sum()).then_some(())
         });
-    }
-
-    fn share_partitions(&self) {
-        eventually("the partitions are shared", || {
-            let is_fair = |owned: &usize| owned.abs_diff(251 / self.replicas.len()) <= 1;
-            let shares = self.replicas.iter().map(|replica| replica.partitions().filter(is_fair));
-            (shares.sum::<Option<usize>>()? == 251).then_some(())
-        });
-    }
-}
-
-impl Replica {
-    /// Returns the number of partitions that the health endpoint reports.
-    fn partitions(&self) -> Option<usize> {
-        http::partitions(&self.address)
     }
 }

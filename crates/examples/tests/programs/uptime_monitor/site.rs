@@ -10,6 +10,7 @@ use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::get;
+use n_and_i_test_support::{Ledger, Tenure};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
 use uuid::Uuid;
@@ -69,12 +70,16 @@ impl Site {
 
     /// Asserts that checks by different replicas neither overlap nor alternate.
     pub(super) fn assert_exclusive(&self) {
+        let mut jobs = Vec::new();
         for (id, checks) in self.log.lock().unwrap().iter() {
-            for (old, new) in checks.iter().zip(&checks[1..]) {
-                let is_hand_off = old.began + LATENCY <= new.began && old.token < new.token;
-                assert!(old.replica == new.replica || is_hand_off, "{id}: {old:?}, then {new:?}");
+            let nanos = |at: Instant| u64::try_from((at - checks[0].began).as_nanos()).unwrap();
+            for check in checks {
+                let worker = check.replica.parse::<SocketAddr>().unwrap().port().into();
+                let [from, until] = [check.began, check.began + LATENCY].map(nanos);
+                jobs.push((*id, Tenure { worker, token: Some(check.token), from, until }));
             }
         }
+        Ledger::of_concurrent_jobs(jobs).check();
     }
 }
 

@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 
 use uuid::Uuid;
 
-use super::service::{Replica, Service};
+use super::service::Service;
 use super::site::Site;
 use crate::http::{self, Reply};
+use crate::replica::Replica;
 
 const SPACING: Duration = Duration::from_millis(20);
 

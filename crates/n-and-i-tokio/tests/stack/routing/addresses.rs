@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use n_and_i_test_support::Log;
+use n_and_i_test_support::paused::{join, partitions, pass};
+use n_and_i_test_support::{Link, Log, Server};
 use n_and_i_tokio::Handle;
 use tracing::subscriber::set_default;
 
-use super::{owners, run_each};
-use crate::world::{Server, Viewing, join, partitions, pass};
+use super::{Starts, owners, run_each};
 
 /// Starts a worker that joins at once and looks owners up.
-async fn member(registry: &Viewing, address: &str) -> Handle {
+async fn member(registry: &Link, address: &str) -> Handle {
     let config = partitions(4).with_address(address).unwrap().with_standby(Duration::ZERO);
     let handle = run_each(join(registry.clone(), config));
     owners(&handle).await;
@@ -21,7 +21,7 @@ async fn member(registry: &Viewing, address: &str) -> Handle {
 async fn a_wildcard_is_logged_once() {
     let log = Log::default();
     let _logging = set_default(log.clone());
-    let registry = Viewing::of(&Server::new());
+    let registry = Server::new().link().with_views();
     for address in ["http://[::]:80", "10.0.0.0:80"] {
         run_each(registry.join(address));
     }
@@ -34,7 +34,7 @@ async fn a_wildcard_is_logged_once() {
 async fn a_shared_address_is_logged_once_by_its_workers_and_by_a_gateway() {
     let log = Log::default();
     let _logging = set_default(log.clone());
-    let registry = Viewing::of(&Server::new());
+    let registry = Server::new().link().with_views();
     for address in ["service:80", "service:80", "other:80"] {
         member(&registry, address).await;
     }
@@ -54,7 +54,7 @@ async fn a_shared_address_is_logged_once_by_its_workers_and_by_a_gateway() {
 async fn a_restart_with_the_same_address_is_not_logged() {
     let log = Log::default();
     let _logging = set_default(log.clone());
-    let registry = Viewing::of(&Server::new());
+    let registry = Server::new().link().with_views();
     let gateway = registry.gateway(4);
     let mut worker = member(&registry, "a").await;
     pass(30.0).await;

@@ -2,10 +2,11 @@
 
 use n_and_i::Registry;
 use n_and_i::partitions::ViewRequest;
+use n_and_i_test_support::paused::{join, pairs, partitions, pass};
+use n_and_i_test_support::{Link, Server};
 use n_and_i_tokio::{Gateway, Handle, Owner, Tokio};
 
-use super::{owners, run_each};
-use crate::world::{Server, Viewing, join, pairs, partitions, pass};
+use super::{Starts, owners, run_each};
 
 fn worker(registry: impl Registry, count: i32, address: &str) -> Handle {
     run_each(join(registry, partitions(count).with_address(address).unwrap()))
@@ -29,7 +30,7 @@ async fn named_by(gateway: &Gateway) -> String {
 }
 
 /// Moves a group from 4 to 7 partitions, and rolls the move back.
-async fn follows_a_move<R: Registry>(old: &Viewing, moved: impl Fn() -> R) {
+async fn follows_a_move<R: Registry>(old: &Link, moved: impl Fn() -> R) {
     let (a, b) = old.two_workers().await;
     let (c, gateway) = (worker(moved(), 7, "c"), gateway(moved()));
     pass(30.0).await;
@@ -62,33 +63,33 @@ async fn follows_a_move<R: Registry>(old: &Viewing, moved: impl Fn() -> R) {
 
 #[tokio::test(start_paused = true)]
 async fn lookups_name_the_real_owners_throughout_a_move_and_its_rollback() {
-    let [old, new] = [(); 2].map(|()| Viewing::of(&Server::new()));
+    let [old, new] = [(); 2].map(|()| Server::new().link().with_views());
     follows_a_move(&old, || new.clone().moved_from(old.clone())).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn lookups_follow_a_move_from_two_places() {
-    let [old, between, new] = [(); 3].map(|()| Viewing::of(&Server::new()));
+    let [old, between, new] = [(); 3].map(|()| Server::new().link().with_views());
     follows_a_move(&old, || new.clone().moved_from(old.clone()).moved_from(between.clone())).await;
-    let [old, between, new] = [(); 3].map(|()| Viewing::of(&Server::new()));
+    let [old, between, new] = [(); 3].map(|()| Server::new().link().with_views());
     follows_a_move(&old, || new.clone().moved_from(between.clone().moved_from(old.clone()))).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn only_lookups_use_the_old_registry_and_they_read_it_once() {
-    let [old, new] = [(); 2].map(|()| Viewing::of(&Server::new()));
+    let [old, new] = [(); 2].map(|()| Server::new().link().with_views());
     old.two_workers().await;
-    old.take_sent();
+    old.take_views();
     let config = partitions(4).with_address("c").unwrap().with_load_balancing();
     let c = run_each(join(new.clone().moved_from(old.clone()), config));
     pass(60.0).await;
-    assert_eq!(old.take_sent(), []);
-    assert!(new.take_sent().contains(&ViewRequest::Read), "the worker has planned");
+    assert_eq!(old.take_views(), []);
+    assert!(new.take_views().contains(&ViewRequest::Read), "the worker has planned");
     for _ in 0..20 {
         assert_eq!(owners(&c).await, "baba");
         pass(1.0).await;
     }
-    let mut sent = old.take_sent();
+    let mut sent = old.take_views();
     sent.retain(|request| *request != ViewRequest::Version);
     assert_eq!(sent, [ViewRequest::Read]);
 }
@@ -100,7 +101,7 @@ async fn a_waiting_worker_names_nobody_if_the_old_group_shares_by_pairs() {
     let mut before = join(old.link(), pairs("feeds"));
     tokio::spawn(async move { while before.next().await.is_some() {} });
     pass(30.0).await;
-    let moved = || Viewing::of(&new).moved_from(Viewing::of(&old));
+    let moved = || new.link().with_views().moved_from(old.link().with_views());
     let waiting = [worker(moved(), 4, "c"), worker(moved(), 4, "d")];
     pass(30.0).await;
     assert_eq!(owners(&waiting[0]).await, "----");
@@ -108,10 +109,10 @@ async fn a_waiting_worker_names_nobody_if_the_old_group_shares_by_pairs() {
 
 #[tokio::test(start_paused = true)]
 async fn a_gateway_outlives_the_old_server() {
-    let [old, new] = [(); 2].map(|()| Viewing::of(&Server::new()));
+    let [old, new] = [(); 2].map(|()| Server::new().link().with_views());
     new.two_workers().await;
-    let silent = Viewing { latency: 1e6, ..old.clone() };
+    let silent = old.clone().with_view_latency(1e6);
     assert_eq!(named_by(&gateway(new.clone().moved_from(silent))).await, "baba");
     let gateway = gateway(new.moved_from(old.clone()));
-    assert_eq!(tokio::join!(biased; old.link.cut_for(5.0), named_by(&gateway)).1, "baba");
+    assert_eq!(tokio::join!(biased; old.cut_for(5.0), named_by(&gateway)).1, "baba");
 }

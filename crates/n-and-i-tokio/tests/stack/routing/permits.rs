@@ -2,10 +2,11 @@
 
 use std::convert::Infallible;
 
+use n_and_i_test_support::Server;
+use n_and_i_test_support::paused::{join, partitions, pass};
 use n_and_i_tokio::{Handle, Lease, Partitions, Peers};
 
-use super::{permit, read_changes, run_each};
-use crate::world::{Server, Viewing, join, partitions, pass};
+use super::{Starts, permit, read_changes, run_each};
 
 type Consumer = fn(Peers<Partitions>) -> Handle;
 
@@ -22,13 +23,13 @@ fn run(peers: Peers<Partitions>) -> Handle {
 async fn hold_through(consume: Consumer, event: fn(&Handle, &Server), moved: usize) {
     for config in [partitions(4), partitions(4).with_load_balancing()] {
         let server = Server::new();
-        let a = consume(join(Viewing::of(&server), config.clone()));
+        let a = consume(join(server.link().with_views(), config.clone()));
         pass(15.0).await;
         let mut held = Vec::new();
         for id in 0..4 {
             held.push(permit(&a, id).await);
         }
-        let b = run_each(join(Viewing::of(&server), config));
+        let b = run_each(join(server.link().with_views(), config));
         event(&a, &server);
         for tick in 0..400 {
             pass(0.1).await;
@@ -60,7 +61,7 @@ async fn a_partition_moves_only_after_its_permit_has_expired() {
 #[tokio::test(start_paused = true)]
 async fn without_time_to_finish_a_permit_learns_of_its_expiry_at_once() {
     let config = partitions(4).with_time_to_finish(std::time::Duration::ZERO);
-    let a = run_each(join(Viewing::of(&Server::new()), config));
+    let a = run_each(join(Server::new().link().with_views(), config));
     pass(15.0).await;
     let held = permit(&a, 0).await;
     let expired = tokio::spawn(async move { held.expired().await });
@@ -73,7 +74,7 @@ async fn without_time_to_finish_a_permit_learns_of_its_expiry_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_request_does_not_fence_off_the_draining_work_of_run() {
-    let registry = Viewing::of(&Server::new());
+    let registry = Server::new().link().with_views();
     let b = run_each(registry.join("b"));
     let (peers, (tokens, latest)) = (registry.join("a"), tokio::sync::watch::channel(0));
     let a = peers.handle();

@@ -1,14 +1,16 @@
 //! A gateway has no renewals, so it must notice by itself that what it knows is outdated.
 
 use n_and_i::partitions::ViewRequest;
+use n_and_i_test_support::paused::pass;
+use n_and_i_test_support::{Link, Server};
 use n_and_i_tokio::{Gateway, Handle};
 
-use super::run_each;
-use crate::world::{Server, Viewing, pass};
+use super::{Starts, run_each};
 
 /// Starts worker `a`, and a gateway on a link of its own that has seen it.
-async fn start(server: &Server) -> (Handle, Viewing, Gateway) {
-    let (a, registry) = (run_each(Viewing::of(server).join("a")), Viewing::of(server));
+async fn start(server: &Server) -> (Handle, Link, Gateway) {
+    let (a, registry) =
+        (run_each(server.link().with_views().join("a")), server.link().with_views());
     pass(15.0).await;
     let gateway = registry.gateway(4);
     assert_eq!(owner(&gateway).await, "a");
@@ -30,7 +32,7 @@ async fn keep_busy(gateway: &Gateway, seconds: u32) {
 async fn an_old_failure_is_no_outage() {
     let server = Server::new();
     let (a, registry, gateway) = start(&server).await;
-    tokio::join!(registry.link.cut_for(1.0), gateway.refresh_owners()).1.unwrap_err();
+    tokio::join!(registry.cut_for(1.0), gateway.refresh_owners()).1.unwrap_err();
     a.stop();
     run_each(registry.join("b"));
     pass(60.0).await;
@@ -75,9 +77,9 @@ async fn an_expired_group_is_not_read_over_and_over() {
     let (a, registry, gateway) = start(&Server::new()).await;
     a.stop();
     pass(60.0).await;
-    registry.take_sent();
+    registry.take_views();
     keep_busy(&gateway, 20).await;
-    let sent = registry.take_sent();
+    let sent = registry.take_views();
     assert_eq!(sent.iter().filter(|it| **it == ViewRequest::Read).count(), 1);
     assert!((64..=130).contains(&sent.len()), "{} requests in four intervals", sent.len());
 }
@@ -85,7 +87,7 @@ async fn an_expired_group_is_not_read_over_and_over() {
 #[tokio::test(start_paused = true)]
 async fn a_slow_view_loads_in_the_end() {
     let (_, registry, _) = start(&Server::new()).await;
-    let gateway = Viewing { latency: 6.0, ..registry }.gateway(4);
+    let gateway = registry.with_view_latency(6.0).gateway(4);
     keep_busy(&gateway, 20).await;
     assert_eq!(owner(&gateway).await, "a");
 }
@@ -93,10 +95,10 @@ async fn a_slow_view_loads_in_the_end() {
 #[tokio::test(start_paused = true)]
 async fn misses_read_an_unchanged_group_once_per_interval() {
     let (_a, registry, gateway) = start(&Server::new()).await;
-    registry.take_sent();
+    registry.take_views();
     for _ in 0..22 {
         pass(1.0).await;
         gateway.refresh_owners().await.unwrap();
     }
-    assert_eq!(registry.take_sent().iter().filter(|it| **it == ViewRequest::Read).count(), 4);
+    assert_eq!(registry.take_views().iter().filter(|it| **it == ViewRequest::Read).count(), 4);
 }

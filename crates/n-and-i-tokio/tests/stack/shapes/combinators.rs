@@ -3,10 +3,11 @@
 use futures_util::future::join_all;
 use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{FutureExt, StreamExt};
+use n_and_i_test_support::paused::{join, partitions, pass};
+use n_and_i_test_support::{Ledger, Server};
 use n_and_i_tokio::Partition;
 
 use super::{cut_off, idle, jobs};
-use crate::world::{Ledger, Server, join, partitions, pass};
 
 /// Above 30 futures, `join_all` gives each its own waker.
 const LOOPS: usize = 31;

@@ -1,12 +1,11 @@
 //! The examples in Python and Node, as groups of real processes.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use n_and_i_test_support::{RedisServer, eventually, retry_after_stall, unique_name};
+use n_and_i_test_support::{Ledger, RedisServer, eventually, retry_after_stall, unique_name};
 use tempfile::NamedTempFile;
 
 use super::stop_first_run;
@@ -58,14 +57,16 @@ impl Pollers {
 
     /// Returns how often each partition was started. Asserts that no owner stopped after its successor started.
     pub(super) fn starts(&self) -> [usize; 4] {
-        let (mut starts, mut tokens) = ([0; 4], BTreeMap::new());
+        let (mut starts, ledger) = ([0; 4], Ledger::default());
         let log = self.log();
         for line in log.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n')) {
             let words: Vec<_> = line.split(' ').collect();
             if let [what, "partition", partition, "token", token] = words[..] {
                 let (partition, token): (usize, i64) =
                     (partition.parse().unwrap(), token.parse().unwrap());
-                assert!(tokens.insert(partition, token) <= Some(token), "{line} overlaps:\n{log}");
+                // A line does not name its worker, so an overlap shows as a token that falls.
+                drop(ledger.begin(0, partition, token));
+                assert_eq!(ledger.violation(), None, "{line} overlaps:\n{log}");
                 starts[partition] += usize::from(what == "start");
             }
         }

@@ -1,65 +1,24 @@
 //! A worker whose work is run, polled by hand, and what the work did.
 
-use std::cell::RefCell;
 use std::pin::Pin;
-use std::rc::Rc;
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use n_and_i::{Config, Handle, Lease, Peers};
+use n_and_i::{Config, Lease, Peers};
+use n_and_i_test_support::manual::{
+    Driver, INTERVAL, Loop, Outcome, Time, config, look, on_stall, start_with,
+};
+use n_and_i_test_support::{Fault, Link};
 
-use super::time::{Time, on_stall};
-use super::{Driver, INTERVAL, Planned, config, look, start_with};
-
-/// What work and the loop return.
-pub(crate) type Outcome = Result<(), &'static str>;
 /// Some work.
 pub(crate) type Work = Pin<Box<dyn Future<Output = Outcome>>>;
 
 /// A driver, and a run loop in a task of its own.
 pub(crate) struct Worker {
     pub(crate) time: Time,
-    pub(crate) registry: Planned,
-    pub(crate) handle: Handle,
-    /// Whether the driver has ended.
-    pub(crate) ended: bool,
-    pub(crate) run: Run,
-    driver: Driver,
+    pub(crate) registry: Link,
+    pub(crate) task: Loop,
     log: Log,
-}
-
-/// The task of the run loop. Clones are the same.
-#[derive(Clone)]
-pub(crate) struct Run(Rc<RefCell<State>>);
-
-enum State {
-    Running(Pin<Box<dyn Future<Output = Outcome>>>),
-    Over(Option<Outcome>),
-}
-
-impl Run {
-    pub(crate) fn poll(&self) {
-        let mut state = self.0.borrow_mut();
-        if let State::Running(running) = &mut *state
-            && let Poll::Ready(outcome) =
-                running.as_mut().poll(&mut Context::from_waker(Waker::noop()))
-        {
-            *state = State::Over(Some(outcome));
-        }
-    }
-
-    pub(crate) fn cancel(&self) {
-        *self.0.borrow_mut() = State::Over(None);
-    }
-
-    /// None while it runs, or if it was cancelled.
-    pub(crate) fn outcome(&self) -> Option<Outcome> {
-        match &*self.0.borrow() {
-            State::Running(_) => None,
-            State::Over(outcome) => *outcome,
-        }
-    }
 }
 
 /// What the work did, with the time in intervals.
@@ -127,37 +86,32 @@ impl Worker {
                 outcome
             }
         });
-        let run = Run(Rc::new(RefCell::new(State::Running(Box::pin(running)))));
-        Self { time, registry, handle, ended: false, run, driver, log }
+        Self { time, registry, task: Loop::new(driver, handle, running), log }
     }
 
     /// Lets this much time pass, and everybody run whenever a timer is due on the way.
     pub(crate) fn pass(&mut self, intervals: f64) {
-        self.poll();
-        self.pass_with(intervals, Self::poll);
+        self.time.clone().pass(INTERVAL.mul_f64(intervals), || self.poll());
     }
 
     /// The same, but the driver does not run.
-    pub(crate) fn pass_without_driver(&mut self, intervals: f64) {
-        self.pass_with(intervals, |worker| worker.run.poll());
-    }
-
-    fn pass_with(&mut self, intervals: f64, mut poll: impl FnMut(&mut Self)) {
+    pub(crate) fn pass_without_driver(&self, intervals: f64) {
+        // Unlike `Time::pass`, this does not poll before the first timer.
         let mut left = INTERVAL.mul_f64(intervals);
         while !left.is_zero() {
             left -= self.time.advance(left);
-            poll(self);
+            self.task.run.poll();
         }
     }
 
     pub(crate) fn poll(&mut self) {
         // Each may have something for the other.
-        for _ in 0..2 {
-            if !self.ended {
-                self.ended = self.driver.poll();
-            }
-            self.run.poll();
-        }
+        self.task.poll();
+        self.task.poll();
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        self.task.driver.is_none()
     }
 
     /// So many others register in each of the next intervals.
@@ -171,8 +125,8 @@ impl Worker {
     /// The next time the driver has read its clock after an answer, everything stands still until
     /// then; and when it goes on, the run loop happens to come first.
     pub(crate) fn stall_until(&self, intervals: f64) {
-        self.registry.plan([super::Fault::Stall]);
-        let (time, run) = (self.time.clone(), self.run.clone());
+        self.registry.plan([Fault::Stall]);
+        let (time, run) = (self.time.clone(), self.task.run.clone());
         on_stall(move || {
             let until = n_and_i::Instant::from_elapsed(INTERVAL.mul_f64(intervals));
             time.suspend(until.saturating_duration_since(time.reading()));

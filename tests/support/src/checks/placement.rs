@@ -1,6 +1,5 @@
 //! Placement by load and draining, on any registry and runtime.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 use std::time::Duration;
@@ -8,7 +7,7 @@ use std::time::Duration;
 use futures_lite::future::block_on;
 use n_and_i::{Config, Handle, Partition, Partitions, Peers, WorkerState};
 
-use crate::{eventually, unique_name};
+use crate::{Ledger, eventually, unique_name};
 
 /// Work whose load and failures a test controls, and which checks that the turns of two owners never interleave.
 #[derive(Clone, Debug)]
@@ -16,22 +15,19 @@ pub struct Workload {
     pace: Duration,
     unit: f64,
     state: Arc<Mutex<State>>,
+    ledger: Ledger,
 }
 
 #[derive(Default, Debug)]
 struct State {
     hot: Vec<i32>,
     broken: Vec<usize>,
-    /// The token and the worker of each partition's latest turn.
-    owners: BTreeMap<i32, (i64, usize)>,
-    moves: u32,
-    has_overlap: bool,
 }
 
 impl Workload {
     /// Each partition records a load of `unit` once per `pace`.
     pub fn new(pace: Duration, unit: f64) -> Self {
-        Self { pace, unit, state: Arc::default() }
+        Self { pace, unit, state: Arc::default(), ledger: Ledger::default() }
     }
 
     /// Gives these partitions twenty times the load.
@@ -51,8 +47,7 @@ impl Workload {
 
     /// Returns how often a partition has changed its owner since the previous call. Fails after any overlap.
     pub fn take_moves(&self) -> u32 {
-        assert!(!self.lock().has_overlap, "a partition had two owners");
-        std::mem::take(&mut self.lock().moves)
+        self.ledger.take_moves()
     }
 
     /// Runs the work as this worker, until it stops.
@@ -67,15 +62,11 @@ impl Workload {
     }
 
     fn turn(&self, worker: usize, partition: &Partition) -> Result<bool, &'static str> {
-        let mut state = self.lock();
+        let state = self.lock();
         if !partition.is_live() {
             return Ok(false);
         }
-        let previous = state.owners.insert(partition.number(), (partition.token(), worker));
-        if let Some((token, _)) = previous.filter(|&(_, owner)| owner != worker) {
-            state.moves += 1;
-            state.has_overlap |= token >= partition.token();
-        }
+        let _job = self.ledger.begin(worker, partition.number(), partition.token());
         if state.broken.contains(&worker) {
             return Err("disk full");
         }

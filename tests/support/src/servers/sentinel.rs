@@ -6,8 +6,8 @@ use std::process::{Child, Command, Stdio};
 
 use tempfile::TempDir;
 
-use crate::port::Port;
-use crate::redis_server::{RedisServer, no_server, program, try_command};
+use super::port::Port;
+use super::redis_server::{RedisServer, no_server, program, try_command};
 use crate::wait::eventually;
 
 /// What the sentinels call the primary.

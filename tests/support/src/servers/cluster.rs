@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::redis_server::RedisServer;
+use super::redis_server::RedisServer;
 use crate::wait::{eventually, unique_name};
 
 const PRIMARIES: usize = 3;

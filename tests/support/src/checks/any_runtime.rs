@@ -11,12 +11,10 @@ use std::time::Duration;
 
 use event_listener::Event;
 use futures_lite::future::{block_on, or};
-use n_and_i::{
-    Config, Lease, MemoryRegistry, Peers, Reason, Registered, RegistrationError, Registry, Request,
-    boot_time,
-};
+use n_and_i::{Config, Lease, MemoryRegistry, Peers, Reason, Registry, boot_time};
 
-use crate::{Members, changing_tasks, eventually, unique_name};
+use crate::manual::Time;
+use crate::{Fault, Members, Server, changing_tasks, eventually, unique_name};
 
 const INTERVAL: Duration = Duration::from_millis(150);
 
@@ -142,7 +140,9 @@ pub fn a_consumer_that_panics_ends_its_own_worker_only<T: AnyRuntime>() {
 
 pub fn a_registry_that_panics_ends_its_own_worker_only<T: AnyRuntime>() {
     let mut sound = T::discover(MemoryRegistry::new(), config());
-    let mut broken = T::discover(Panicking, config());
+    let panicking = Server::on(Time::default()).link();
+    panicking.plan([Fault::Panic]);
+    let mut broken = T::discover(panicking, config());
     while block_on(broken.next()).is_some() {}
     lease(&mut sound);
 }
@@ -181,18 +181,4 @@ pub fn a_singleton_is_handed_over<T: AnyRuntime>() {
         |config| T::discover(registry.clone(), config),
         T::spawn,
     );
-}
-
-/// A registry with a bug.
-#[derive(Debug)]
-pub struct Panicking;
-
-impl Registry for Panicking {
-    async fn register(&self, _: Request<'_>) -> Result<Registered, RegistrationError> {
-        panic!("a bug in a registry, as this test wants it");
-    }
-
-    fn kind(&self) -> &'static str {
-        "panicking"
-    }
 }

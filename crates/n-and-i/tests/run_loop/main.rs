@@ -1,11 +1,14 @@
 //! `Peers::run`: work is started, drained and dropped with the leases.
 
-mod support;
+mod worker;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use n_and_i::{Lease, Partitions};
-use support::{Fault, INTERVAL, Time, Work, Worker, partitioned, until_told};
+use n_and_i_test_support::Fault;
+use n_and_i_test_support::manual::{INTERVAL, Time, config, partitioned};
+
+use crate::worker::{Work, Worker, until_told};
 
 #[test]
 fn work_goes_on_while_there_is_a_lease_and_is_drained_after_it() {
@@ -16,7 +19,7 @@ fn work_goes_on_while_there_is_a_lease_and_is_drained_after_it() {
     worker.registry.plan([Fault::Hang]);
     worker.pass(5.0);
     assert_eq!(worker.lines(), ["5.85 end 0 of 1", "8.50 start 0 of 1"]);
-    assert_eq!(worker.run.outcome(), None);
+    assert_eq!(worker.task.run.outcome(), None);
 }
 
 #[test]
@@ -26,7 +29,7 @@ fn work_that_does_not_return_in_time_is_dropped_at_the_deadline() {
     worker.join([1; 3]);
     // Told at 3.5; stage 2 was the last.
     assert_eq!(worker.lines(), ["2.50 start 0 of 1", "3.94 dropped 0 of 1", "4.33 start 0 of 2"]);
-    assert_eq!(worker.run.outcome(), None);
+    assert_eq!(worker.task.run.outcome(), None);
 }
 
 #[test]
@@ -83,8 +86,8 @@ fn an_error_ends_the_membership_and_comes_back() {
         let mut worker = Worker::start(then);
         worker.pass(2.75);
         worker.join([1]);
-        assert_eq!(worker.run.outcome(), Some(Err(error)));
-        assert!(worker.ended, "the driver has ended");
+        assert_eq!(worker.task.run.outcome(), Some(Err(error)));
+        assert!(worker.has_ended(), "the driver has ended");
         let begun = "2.50 start 0 of 1".to_owned();
         assert_eq!(worker.lines(), [begun, format!("{ended:.2} end 0 of 1")]);
     }
@@ -101,9 +104,9 @@ fn a_panic_ends_the_membership_and_goes_on_to_the_caller() {
     assert!(message.starts_with("a bug in somebody's work"));
     assert_eq!(worker.lines(), ["2.50 start 0 of 1", "2.60 dropped 0 of 1"]);
     // As unwinding does to whoever does not catch it.
-    worker.run.cancel();
+    worker.task.run.cancel();
     worker.poll();
-    assert!(worker.ended, "the driver has ended");
+    assert!(worker.has_ended(), "the driver has ended");
 }
 
 #[test]
@@ -114,7 +117,7 @@ fn work_that_has_nothing_left_to_do_ends_the_membership() {
     });
     worker.pass(2.75);
     assert_eq!(worker.lines(), ["2.50 start 0 of 1", "2.60 end 0 of 1"]);
-    assert_eq!((worker.run.outcome(), worker.ended), (Some(Ok(())), true));
+    assert_eq!((worker.task.run.outcome(), worker.has_ended()), (Some(Ok(())), true));
 }
 
 #[test]
@@ -122,18 +125,21 @@ fn a_worker_that_is_stopped_drains_and_returns() {
     for (drain, end) in [(0.5, "3.25 end 0 of 1"), (100.0, "3.94 dropped 0 of 1")] {
         let mut worker = Worker::start(until_told(drain));
         worker.pass(2.75);
-        worker.handle.stop();
+        worker.task.handle.stop();
         worker.pass(0.25);
-        assert!(worker.ended && worker.run.outcome().is_none(), "stopped, but not drained");
+        assert!(
+            worker.has_ended() && worker.task.run.outcome().is_none(),
+            "stopped, but not drained"
+        );
         worker.pass(1.5);
         assert_eq!(worker.lines(), ["2.50 start 0 of 1", end]);
-        assert_eq!(worker.run.outcome(), Some(Ok(())));
+        assert_eq!(worker.task.run.outcome(), Some(Ok(())));
     }
     let mut idle = Worker::start(until_told(0.0));
     idle.pass(1.0);
-    idle.handle.stop();
+    idle.task.handle.stop();
     idle.poll();
-    assert_eq!((idle.run.outcome(), idle.lines().len()), (Some(Ok(())), 0));
+    assert_eq!((idle.task.run.outcome(), idle.lines().len()), (Some(Ok(())), 0));
 }
 
 /// Whatever wakes the task after a suspend that outlasted the drain window, the work must not
@@ -151,7 +157,7 @@ fn after_a_suspend_work_is_dropped_without_being_polled() {
     worker.pass(2.75);
     worker.time.suspend(5 * INTERVAL);
     // Before the driver notices anything.
-    worker.run.poll();
+    worker.task.run.poll();
     assert_eq!(worker.lines(), ["2.50 start 0 of 1", "7.75 dropped 0 of 1"]);
     worker.pass(4.0);
     assert_eq!(worker.lines(), ["10.50 start 0 of 1"]);
@@ -161,10 +167,10 @@ fn after_a_suspend_work_is_dropped_without_being_polled() {
 fn whoever_drops_the_loop_ends_work_and_membership() {
     let mut worker = Worker::start(until_told(0.0));
     worker.pass(2.75);
-    worker.run.cancel();
+    worker.task.run.cancel();
     assert_eq!(worker.lines(), ["2.50 start 0 of 1", "2.75 dropped 0 of 1"]);
     worker.poll();
-    assert!(worker.ended, "the driver has ended");
+    assert!(worker.has_ended(), "the driver has ended");
 }
 
 /// The driver reads its clock and is stopped before it renews the lease by that reading. The loop,
@@ -195,13 +201,13 @@ fn work_that_saw_its_lease_end_is_started_again_if_the_lease_is_renewed_after_al
         worker.stall_until(until);
         worker.pass(5.0);
         assert_eq!(worker.lines(), lines, "{name}");
-        assert_eq!(worker.run.outcome(), None, "{name}");
+        assert_eq!(worker.task.run.outcome(), None, "{name}");
     }
 }
 
 #[test]
 fn a_lease_that_was_read_before_is_worked_on_too() {
-    let mut worker = Worker::start_with(support::config(), 2, until_told(0.0));
+    let mut worker = Worker::start_with(config(), 2, until_told(0.0));
     worker.pass(1.0);
     assert_eq!(worker.lines(), ["2.50 start 0 of 1"]);
 }

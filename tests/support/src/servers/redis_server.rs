@@ -9,7 +9,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::port::Port;
+use super::port::Port;
 use crate::wait::eventually;
 
 /// A running `redis-server` on a free port of the loopback interface with a directory of its

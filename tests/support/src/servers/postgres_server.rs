@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use rustix::process::{Pid, Signal, getuid, kill_process};
 use tempfile::TempDir;
 
-use crate::port::Port;
+use super::port::Port;
 use crate::wait::eventually;
 
 /// The user `nobody`. PostgreSQL refuses to run as root.

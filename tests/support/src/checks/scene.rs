@@ -7,7 +7,7 @@ use n_and_i::{Config, Registry, scripts};
 
 use crate::group::Group;
 use crate::log::{Event, Log};
-use crate::redis_server::RedisServer;
+use crate::servers::RedisServer;
 use crate::wait::{eventually, eventually_async};
 
 const INTERVAL: Duration = Duration::from_millis(300);

@@ -6,36 +6,34 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use n_and_i::{Instant, Runtime, ServerTime};
+use futures_lite::future::Boxed;
+use n_and_i::{Instant, Runtime};
+
+use crate::Clock;
 
 thread_local! {
     static STALLS: Cell<bool> = const { Cell::new(false) };
     static STALL: RefCell<Option<Box<dyn FnOnce()>>> = const { RefCell::new(None) };
 }
 
-/// What happens when the clock was next read after [`stall_at_next_reading`], before the reading is used.
-pub(crate) fn on_stall(stall: impl FnOnce() + 'static) {
+/// Sets what happens during a [`Fault::Stall`](crate::Fault::Stall): after the driver has read the clock, and before it
+/// uses the reading.
+pub fn on_stall(stall: impl FnOnce() + 'static) {
     STALL.set(Some(Box::new(stall)));
 }
 
-pub(crate) fn stall_at_next_reading() {
-    STALLS.set(true);
-}
-
-/// Clones share their time.
-#[derive(Clone, Default)]
-pub(crate) struct Time {
+/// The manual clock. Clones share their time. It reuses its timers, so a test can count a worker's allocations.
+#[derive(Clone, Default, Debug)]
+pub struct Time {
     state: Arc<Mutex<State>>,
 }
 
-#[derive(Default)]
+#[derive(Default, Debug)]
 struct State {
     /// What the timers have counted.
     timers: Duration,
     /// What the clock has counted besides.
     suspended: Duration,
-    /// By how many milliseconds the server's clock was set forward.
-    server_ahead: i64,
     /// When to wake up, as the timers count, and whom; none once the sleep is over.
     sleeps: Vec<Option<(Duration, Waker)>>,
     /// By how much the next sleep of the driver will be too short.
@@ -45,57 +43,67 @@ struct State {
 }
 
 impl Time {
-    pub(crate) fn reading(&self) -> Instant {
+    /// Returns the time, without a stall.
+    pub fn reading(&self) -> Instant {
         let state = self.lock();
         Instant::from_elapsed(state.timers + state.suspended)
     }
 
-    /// The server's clock runs with the worker's, from some real date on.
-    pub(crate) fn server(&self) -> ServerTime {
-        let micros = 1_800_000_000_000_000 + self.reading().as_nanos() / 1_000;
-        ServerTime::from_micros(micros.saturating_add_signed(1_000 * self.lock().server_ahead))
-    }
-
-    /// The server's clock is set forward, or back.
-    pub(crate) fn step_server(&self, millis: i64) {
-        self.lock().server_ahead += millis;
+    /// Lets time pass. Calls `poll` at the start, at each timer, and at the end.
+    pub fn pass(&self, mut duration: Duration, mut poll: impl FnMut()) {
+        poll();
+        while !duration.is_zero() {
+            duration -= self.advance(duration);
+            poll();
+        }
     }
 
     /// Moves on to the next wake-up, but at most by `limit`. Returns by how much.
-    pub(crate) fn advance(&self, limit: Duration) -> Duration {
+    pub fn advance(&self, limit: Duration) -> Duration {
         let mut state = self.lock();
         let sleeps = state.sleeps.iter().flatten();
         let left = sleeps.map(|(wake, _)| wake.saturating_sub(state.timers));
         let by = left.filter(|left| !left.is_zero()).fold(limit, Duration::min);
         state.timers += by;
-        let due = state.sleeps.iter().flatten().filter(|(wake, _)| *wake <= state.timers);
-        let wakers: Vec<_> = due.map(|(_, waker)| waker.clone()).collect();
+        let slots = state.sleeps.len();
         drop(state);
-        wakers.iter().for_each(Waker::wake_by_ref);
+        for slot in 0..slots {
+            let state = self.lock();
+            let due = state.sleeps[slot].clone().filter(|(wake, _)| *wake <= state.timers);
+            // A waker may read the clock.
+            drop(state);
+            if let Some((_, waker)) = due {
+                waker.wake();
+            }
+        }
         by
     }
 
     /// The computer sleeps: the clock goes on, the timers do not.
-    pub(crate) fn suspend(&self, duration: Duration) {
+    pub fn suspend(&self, duration: Duration) {
         self.lock().suspended += duration;
     }
 
     /// The driver's next sleep will be too short.
-    pub(crate) fn wake_early(&self, by: Duration) {
+    pub fn wake_early(&self, by: Duration) {
         self.lock().early = by;
     }
 
     /// How many sleeps the driver has started so far.
-    pub(crate) fn started(&self) -> usize {
+    pub fn started(&self) -> usize {
         self.lock().started
     }
 
     /// Sleeps for somebody else than the driver.
-    pub(crate) fn sleep_for(&self, duration: Duration) -> Sleep {
+    pub fn sleep_for(&self, duration: Duration) -> Sleep {
         let mut state = self.lock();
         let wake = state.timers + duration;
-        state.sleeps.push(Some((wake, Waker::noop().clone())));
-        Sleep { state: Arc::clone(&self.state), index: state.sleeps.len() - 1, wake }
+        let index = state.sleeps.iter().position(Option::is_none).unwrap_or_else(|| {
+            state.sleeps.push(None);
+            state.sleeps.len() - 1
+        });
+        state.sleeps[index] = Some((wake, Waker::noop().clone()));
+        Sleep { state: Arc::clone(&self.state), index, wake }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -124,7 +132,23 @@ impl Runtime for Time {
     }
 }
 
-pub(crate) struct Sleep {
+impl Clock for Time {
+    fn reading(&self) -> Instant {
+        self.reading()
+    }
+
+    fn delay(&self, duration: Duration) -> Boxed<()> {
+        Box::pin(self.sleep_for(duration))
+    }
+
+    fn stall_at_next_reading(&self) {
+        STALLS.set(true);
+    }
+}
+
+/// A timer of the manual clock.
+#[derive(Debug)]
+pub struct Sleep {
     state: Arc<Mutex<State>>,
     index: usize,
     wake: Duration,

@@ -1,17 +1,14 @@
 //! The partitions protocol through the driver: notifications and drain deadlines.
 
-#[path = "leases/store.rs"]
 mod store;
-mod support;
-#[path = "leases/timing.rs"]
 mod timing;
 
-use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
 use n_and_i::{Change, Config, Lease, Partitions, Reason};
-use support::{Driver, INTERVAL, Workers, change, config, look};
+use n_and_i_test_support::Ledger;
+use n_and_i_test_support::manual::{Driver, INTERVAL, Workers, change, config, look};
 
 fn partitioned(count: i32) -> Config<Partitions> {
     config().with_partitions(count).unwrap().with_time_to_finish(2 * INTERVAL)
@@ -51,12 +48,12 @@ fn changes(
 fn a_registry_that_is_away_or_empty_interrupts_nobody() {
     for (away, loses_data) in [(13, false), (7, true), (0, true)] {
         let (mut group, leases) = settled(3, 12);
-        group.registry.is_away.store(true, Ordering::Relaxed);
+        group.registry.cut();
         group.pass(away * INTERVAL / 10);
         if loses_data {
-            group.registry.lose_data();
+            group.registry.server().restart();
         }
-        group.registry.is_away.store(false, Ordering::Relaxed);
+        group.registry.restore();
         group.pass(5 * INTERVAL);
         assert!(leases.iter().all(Lease::is_live), "{away}, {loses_data}");
         assert!(group.peers.iter_mut().all(|peers| look(peers).is_pending()));
@@ -66,14 +63,14 @@ fn a_registry_that_is_away_or_empty_interrupts_nobody() {
 #[test]
 fn a_registry_that_is_away_for_longer_ends_the_leases_and_gives_them_back() {
     let (mut group, leases) = settled(3, 12);
-    group.registry.is_away.store(true, Ordering::Relaxed);
+    group.registry.cut();
     group.pass(3 * INTERVAL);
     assert!(!leases.iter().any(Lease::is_live));
     assert!(leases.iter().all(|lease| !lease.may_finish()));
     for peers in &mut group.peers {
         assert_eq!(change(peers).reason(), Some(Reason::Expired));
     }
-    group.registry.is_away.store(false, Ordering::Relaxed);
+    group.registry.restore();
     group.pass(INTERVAL);
     for (peers, before) in group.peers.iter_mut().zip(&leases) {
         let lease = change(peers).lease().unwrap();
@@ -214,14 +211,14 @@ fn no_partition_has_two_owners_if_data_are_lost_while_versions_change() {
     for late in 0..8 {
         let (mut group, leases) = settled(2, 4);
         group.pass(late * INTERVAL / 32);
-        group.registry.lose_data();
-        let (registry, time) = (group.registry.clone().counting(), group.time.clone());
+        group.registry.server().restart();
+        let (registry, time) = (group.registry.clone().legacy(), group.time.clone());
         let config = partitioned(4).with_standby(Duration::ZERO);
         let (peers, driver) = n_and_i::discover(registry, time, config);
         group.drivers.push(Driver::of(&group.time, driver));
         group.peers.push(peers);
         let mut seen: Vec<_> = leases.into_iter().map(Some).chain([None]).collect();
-        let mut owned_last = false;
+        let (ledger, mut owned_last) = (Ledger::default(), false);
         for _ in 0..1_000 {
             group.pass(INTERVAL / 100);
             for (lease, peers) in seen.iter_mut().zip(&mut group.peers) {
@@ -229,10 +226,13 @@ fn no_partition_has_two_owners_if_data_are_lost_while_versions_change() {
                     *lease = change.lease();
                 }
             }
-            for partition in 0..4 {
-                let owns = |lease: &&Lease<_>| lease.owns_partition(partition) && lease.is_live();
-                assert!(seen.iter().flatten().filter(owns).count() <= 1, "{late}: {seen:?}");
+            let mut jobs = Vec::new();
+            for (worker, lease) in seen.iter().enumerate() {
+                let Some(lease) = lease.as_ref().filter(|lease| lease.is_live()) else { continue };
+                let begin = |&partition| ledger.begin(worker, partition, lease.token());
+                jobs.extend(lease.partitions().iter().map(begin));
             }
+            assert_eq!(ledger.violation(), None, "{late}: {seen:?}");
             owned_last = seen[2].is_some();
         }
         assert!(owned_last, "the group is that of the counted worker");
@@ -245,12 +245,8 @@ fn workers_that_are_counted_and_workers_with_leases_refuse_each_other() {
     for leased_first in [false, true] {
         let mut group = Workers::new(partitioned(4));
         let join = |group: &mut Workers<_>, leased: bool| {
-            let config = partitioned(4);
-            let registry =
-                if leased { group.registry.clone() } else { group.registry.clone().counting() };
-            let (peers, driver) = n_and_i::discover(registry, group.time.clone(), config);
-            group.drivers.push(Driver::of(&group.time, driver));
-            group.peers.push(peers);
+            let registry = group.registry.clone();
+            group.join_through(if leased { registry } else { registry.legacy() });
         };
         join(&mut group, leased_first);
         group.pass(5 * INTERVAL);

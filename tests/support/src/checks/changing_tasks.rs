@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_lite::future::block_on;
 use n_and_i::{Config, Partitions, Peers, TaskSource};
 
-use crate::{eventually, unique_name};
+use crate::{Job, Ledger, eventually, unique_name};
 
 const INTERVAL: Duration = Duration::from_millis(400);
 
@@ -108,21 +108,21 @@ struct Board(Arc<Mutex<State>>);
 struct State {
     listed: BTreeMap<String, u32>,
     latest: BTreeMap<String, Run>,
-    violation: Option<String>,
+    ledger: Ledger<String>,
 }
 
 struct Run {
-    worker: u32,
+    worker: usize,
     version: u32,
-    token: i64,
     may_finish: Box<dyn Fn() -> bool + Send>,
+    _job: Job<String>,
 }
 
 impl Board {
     fn begin(
         &self,
         key: &str,
-        worker: u32,
+        worker: usize,
         version: u32,
         token: i64,
         may_finish: impl Fn() -> bool + Send + 'static,
@@ -132,20 +132,18 @@ impl Board {
         if !may_finish() {
             return;
         }
-        let run = Run { worker, version, token, may_finish: Box::new(may_finish) };
-        let Some(old) = state.latest.insert(key.to_owned(), run) else { return };
-        if (old.may_finish)() {
-            state.violation = Some(format!("two runs of {key}"));
-        } else if old.worker != worker && old.token >= token {
-            state.violation = Some(format!("the token of {key} did not rise"));
-        }
+        // The previous run counts as running for as long as it may finish.
+        let _previous = state.latest.remove(key).filter(|run| (run.may_finish)());
+        let job = state.ledger.begin(worker, key.to_owned(), token);
+        let run = Run { worker, version, may_finish: Box::new(may_finish), _job: job };
+        state.latest.insert(key.to_owned(), run);
     }
 
     /// Waits until exactly the listed tasks run, on exactly these workers.
-    fn wait_for(&self, expected: &[u32]) {
+    fn wait_for(&self, expected: &[usize]) {
         eventually("the listed tasks run", || {
             let state = self.lock();
-            assert_eq!(state.violation, None);
+            state.ledger.check();
             let runs = || state.latest.iter().filter(|(_, run)| (run.may_finish)());
             let workers: BTreeSet<_> = runs().map(|(_, run)| run.worker).collect();
             let tasks = runs().map(|(key, run)| (key, &run.version));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_lite::future::block_on;
 use n_and_i::{Config, Gateway, Partitions, Peers};
 
-use crate::routing::hold;
+use super::routing::hold;
 use crate::{FaultProxy, RedisServer, eventually, unique_name};
 
 /// Checks that a gateway finds the worker on a new server, although its connection to the old one stays open.

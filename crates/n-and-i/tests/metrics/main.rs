@@ -1,25 +1,22 @@
 //! What is recorded through `metrics`, number by number, on a clock that stands still in between.
 
-#[path = "metrics/endings.rs"]
 mod endings;
-#[path = "support/numbers.rs"]
 mod numbers;
-#[path = "metrics/outcomes.rs"]
 mod outcomes;
-#[path = "metrics/placement.rs"]
 mod placement;
-mod support;
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
 use metrics::Unit;
 use n_and_i::{Config, Peers, Reason};
+use n_and_i_test_support::manual::{
+    Driver, INTERVAL, Time, Workers, change, config, look, partitioned, start_with,
+};
+use n_and_i_test_support::{Fault, Link, Server};
 use numbers::Numbers;
-use support::{Driver, Fault, INTERVAL, Planned, Time, Workers, change, config, look, start_with};
 
 /// Long enough for a worker to own something.
 const LEASED: Duration = Duration::from_secs(25);
@@ -52,12 +49,12 @@ fn assert_gone(numbers: &Numbers) {
     assert!(numbers.gauge(INDEX).is_nan(), "{}", numbers.gauge(INDEX));
 }
 
-fn start() -> (Numbers, Time, Planned, Driver, Peers) {
+fn start() -> (Numbers, Time, Link, Driver, Peers) {
     recorded(config())
 }
 
 /// A worker that was not polled yet. Only making it happens under the recorder.
-fn recorded<S>(config: Config<S>) -> (Numbers, Time, Planned, Driver, Peers<S>) {
+fn recorded<S>(config: Config<S>) -> (Numbers, Time, Link, Driver, Peers<S>) {
     let numbers = Numbers::new();
     let (time, registry, driver, peers) = numbers.during(|| start_with(config));
     (numbers, time, registry, driver, peers)
@@ -209,14 +206,14 @@ fn a_lease_that_expires_leaves_the_gauges_and_comes_back() {
 
 #[test]
 fn a_clock_that_steps_is_counted_whether_anything_is_owned_or_not() {
-    let (numbers, time, _registry, mut driver, _peers) = start();
+    let (numbers, _time, registry, mut driver, _peers) = start();
     driver.run(LEASED);
-    time.step_server(-3_000);
+    registry.server().step_clock(-3_000);
     driver.run(INTERVAL);
     assert_eq!(numbers.counts(STEPS), "=1");
     assert_eq!(numbers.counts(CHANGES), "clock-stepped=1 granted=1 starting=1");
     assert_is(numbers.gauge(OWNING), 0.0);
-    time.step_server(60_000);
+    registry.server().step_clock(60_000);
     driver.run(2 * INTERVAL);
     assert_eq!(numbers.counts(STEPS), "=2");
     assert_eq!(numbers.counts(CHANGES), "clock-stepped=1 granted=1 starting=1");
@@ -285,7 +282,7 @@ fn a_partitioned_group_reports_its_size_until_the_leases_expire() {
     let round_trips = numbers.samples(ROUND_TRIP).len();
     assert_eq!(numbers.counts(REGISTRATIONS), format!("counted={round_trips}"));
 
-    group.registry.is_away.store(true, Ordering::Relaxed);
+    group.registry.cut();
     group.pass(3 * INTERVAL);
     assert_is(numbers.gauge(SIZE), 0.0);
 }
@@ -293,9 +290,8 @@ fn a_partitioned_group_reports_its_size_until_the_leases_expire() {
 #[test]
 fn state_that_is_never_saved_is_counted_once() {
     let (numbers, time) = (Numbers::new(), Time::default());
-    let clock = time.clone();
-    let registry = n_and_i::MemoryRegistry::with_clock(move || clock.server());
-    let (peers, driver) = n_and_i::discover(registry, time.clone(), support::partitioned());
+    let registry = Server::on(time.clone()).registry();
+    let (peers, driver) = n_and_i::discover(registry, time.clone(), partitioned());
     let (handle, shards) = (peers.handle(), n_and_i::Shards::new(peers.handle()));
     let work = async move {
         let work = peers.run_each(async |partition| {

@@ -1,0 +1,35 @@
+//! A process of an example service.
+
+use std::process::Command;
+
+use n_and_i_test_support::{Port, Process, eventually};
+
+use crate::http;
+
+pub(super) struct Replica {
+    pub(super) address: String,
+    pub(super) process: Process,
+}
+
+impl Replica {
+    /// Starts a replica, and waits until its health endpoint answers.
+    ///
+    /// Its port goes to `ports`, to outlive it: a stale address must never lead to another test's process.
+    pub(super) fn start(command: &mut Command, ports: &mut Vec<Port>) -> Self {
+        let port = Port::claim();
+        let address = format!("127.0.0.1:{}", port.number());
+        ports.push(port);
+        let process = Process::start(command.env("ADDRESS", &address).env("NO_COLOR", "1"));
+        eventually("the replica listens", || http::partitions(&address));
+        Self { address, process }
+    }
+}
+
+/// Waits until the replicas have equal shares of this many partitions.
+pub(super) fn await_equal_shares(replicas: &[Replica], partitions: usize) {
+    eventually("the partitions are shared", || {
+        let is_fair = |owned: &usize| owned.abs_diff(partitions / replicas.len()) <= 1;
+        let shares = replicas.iter().map(|it| http::partitions(&it.address).filter(is_fair));
+        (shares.sum::<Option<usize>>()? == partitions).then_some(())
+    });
+}

@@ -1,0 +1,17 @@
+//! Scenarios that several registries or runtimes must pass alike.
+
+mod advice;
+pub mod any_runtime;
+pub mod changing_tasks;
+mod placement;
+mod routing;
+#[cfg(feature = "tokio")]
+mod scene;
+mod switchover;
+
+pub use advice::advice_request;
+pub use placement::{Workload, check_placement, partition_counts};
+pub use routing::check_routing;
+#[cfg(feature = "tokio")]
+pub use scene::Scene;
+pub use switchover::{check_redis_switchovers, check_switchover};

@@ -1,0 +1,322 @@
+//! The faulty registry.
+
+mod server;
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::future::pending;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use futures_lite::future::block_on;
+use n_and_i::partitions::{self, Answer, ViewReply, ViewRequest};
+use n_and_i::{
+    Group, HandOff, HandOffReply, Instant, Left, MemoryRegistry, Registered, RegistrationError,
+    Registry, Request, ServerTime, Stamp, WorkerId,
+};
+
+pub use server::{Clock, Server};
+
+/// A connection to a registry that injects faults and records requests. Clones share their faults and records.
+///
+/// It forwards registrations and lease requests. Views and hand-offs are optional for a registry, so a test opts in
+/// to them. Like a careless wrapper, it never forwards `may_own`.
+#[derive(Clone)]
+pub struct Link<R = MemoryRegistry> {
+    server: Server<R>,
+    state: Arc<Mutex<State>>,
+    keeps_leases: bool,
+    keeps_places: bool,
+    lease_latency: Option<Duration>,
+    /// None if it serves no views.
+    view_latency: Option<Duration>,
+}
+
+#[derive(Default)]
+struct State {
+    is_cut: bool,
+    has_hand_offs: bool,
+    plan: VecDeque<Fault>,
+    calls: Vec<Call>,
+    views: Vec<ViewRequest>,
+    /// The group of the latest registration.
+    group: Option<Group>,
+    /// Each pending registration holds a clone.
+    waiting: Arc<()>,
+}
+
+/// A fault to inject into one registration.
+#[derive(Debug)]
+pub enum Fault {
+    /// Not counted, and refused as not executed.
+    Refuse,
+    /// Not counted, and refused after this time.
+    RefuseLate(Duration),
+    /// Not counted, and answered with this error.
+    Fail(RegistrationError),
+    /// Never answered. This fault also applies to a worker's last message, `release`.
+    Hang,
+    /// Counted, and answered after this time.
+    Delay(Duration),
+    /// Counted, but the answer is lost.
+    LoseAnswer,
+    /// Counted, but the answer names another interval.
+    WrongInterval,
+    /// Counted. The driver then stalls at its next reading of a manual clock: see [`on_stall`](crate::manual::on_stall).
+    Stall,
+    /// The registry panics.
+    Panic,
+}
+
+/// A recorded registration request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Call {
+    /// When it was made.
+    pub at: Instant,
+    /// Its stamp.
+    pub stamp: Stamp,
+    /// Its deadline on the server's clock.
+    pub not_after: Option<ServerTime>,
+}
+
+impl<R: Clone> Link<R> {
+    /// Wraps any registry. Delays run on `clock`.
+    pub fn to(registry: R, clock: impl Clock) -> Self {
+        Self::new(Server::of(registry, clock))
+    }
+
+    fn new(server: Server<R>) -> Self {
+        Self {
+            server,
+            state: Arc::default(),
+            keeps_leases: true,
+            keeps_places: true,
+            lease_latency: None,
+            view_latency: None,
+        }
+    }
+
+    /// Serves partitions through the legacy protocol.
+    #[must_use]
+    pub fn legacy(self) -> Self {
+        Self { keeps_leases: false, ..self }
+    }
+
+    /// Serves no partitions.
+    #[must_use]
+    pub fn pairs_only(self) -> Self {
+        Self { keeps_leases: false, keeps_places: false, ..self }
+    }
+
+    /// Forwards view requests, each after a millisecond.
+    #[must_use]
+    pub fn with_views(self) -> Self {
+        self.with_view_latency(0.001)
+    }
+
+    /// Forwards view requests, each after this time.
+    #[must_use]
+    pub fn with_view_latency(self, seconds: f64) -> Self {
+        Self { view_latency: Some(Duration::from_secs_f64(seconds)), ..self }
+    }
+
+    /// Delays each lease request.
+    #[must_use]
+    pub fn with_latency(self, seconds: f64) -> Self {
+        Self { lease_latency: Some(Duration::from_secs_f64(seconds)), ..self }
+    }
+
+    /// Forwards hand-offs from now on.
+    pub fn enable_hand_offs(&self) {
+        self.state().has_hand_offs = true;
+    }
+
+    /// Refuses all requests until [`restore`](Self::restore).
+    pub fn cut(&self) {
+        self.state().is_cut = true;
+    }
+
+    /// Ends a [`cut`](Self::cut).
+    pub fn restore(&self) {
+        self.state().is_cut = false;
+    }
+
+    /// Cuts the link, and returns when it is restored.
+    pub async fn cut_for(&self, seconds: f64) {
+        self.cut();
+        self.server.clock.delay(Duration::from_secs_f64(seconds)).await;
+        self.restore();
+    }
+
+    /// Queues one fault for each of the next registrations.
+    pub fn plan(&self, faults: impl IntoIterator<Item = Fault>) {
+        self.state().plan.extend(faults);
+    }
+
+    /// Returns the registrations so far.
+    pub fn calls(&self) -> Vec<Call> {
+        self.state().calls.clone()
+    }
+
+    /// Returns when the registrations so far were made.
+    pub fn times(&self) -> Vec<Instant> {
+        self.state().calls.iter().map(|call| call.at).collect()
+    }
+
+    /// Returns how many registrations were neither answered nor dropped.
+    pub fn waiting(&self) -> usize {
+        Arc::strong_count(&self.state().waiting) - 1
+    }
+
+    /// Returns the view requests since the previous call.
+    pub fn take_views(&self) -> Vec<ViewRequest> {
+        std::mem::take(&mut self.state().views)
+    }
+
+    /// Returns how many other clones of this link exist.
+    pub fn clones(&self) -> usize {
+        Arc::strong_count(&self.state) - 1
+    }
+
+    fn target(&self) -> Result<R, RegistrationError> {
+        if self.state().is_cut {
+            return Err(RegistrationError::NotExecuted("the link is cut".into()));
+        }
+        Ok(self.server.registry())
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap()
+    }
+}
+
+impl Link {
+    /// Returns the server at the other end.
+    pub fn server(&self) -> &Server {
+        &self.server
+    }
+
+    /// Registers this many other workers, with stable ids, in the group of the latest registration.
+    pub fn visit(&self, others: u128) {
+        let group = self.state().group.clone().expect("a worker has registered");
+        for other in 1..=others {
+            self.visit_as(&group, other).unwrap();
+        }
+    }
+
+    /// Registers another worker. The request meets no planned fault, and is not recorded.
+    pub fn visit_as(&self, group: &Group, other: u128) -> Result<Registered, RegistrationError> {
+        let stamp = Stamp::from_u128(self.server.clock.reading().as_nanos().into());
+        let request = Request::new(group, stamp, None).with_worker(WorkerId::from_u128(other));
+        block_on(self.target()?.register(request))
+    }
+}
+
+impl<R: Registry + Clone> Registry for Link<R> {
+    fn kind(&self) -> &'static str {
+        "link"
+    }
+
+    fn keeps_places(&self) -> bool {
+        self.keeps_places
+    }
+
+    fn keeps_leases(&self) -> bool {
+        self.keeps_leases
+    }
+
+    async fn register(&self, request: Request<'_>) -> Result<Registered, RegistrationError> {
+        let (fault, _waiting) = {
+            let mut state = self.state();
+            let at = self.server.clock.reading();
+            state.calls.push(Call { at, stamp: request.stamp(), not_after: request.not_after() });
+            state.group = Some(request.group().clone());
+            (state.plan.pop_front(), Arc::clone(&state.waiting))
+        };
+        let count = async { self.target()?.register(request).await };
+        let refused = || Err(RegistrationError::NotExecuted("refused".into()));
+        match fault {
+            None => count.await,
+            Some(Fault::Refuse) => refused(),
+            Some(Fault::RefuseLate(by)) => {
+                self.server.clock.delay(by).await;
+                refused()
+            }
+            Some(Fault::Fail(error)) => Err(error),
+            Some(Fault::Hang) => pending().await,
+            Some(Fault::Delay(by)) => {
+                let registered = count.await;
+                self.server.clock.delay(by).await;
+                registered
+            }
+            Some(Fault::LoseAnswer) => {
+                count.await?;
+                Err(RegistrationError::Unknown("lost".into()))
+            }
+            Some(Fault::WrongInterval) => {
+                let mut registered = count.await?;
+                registered.reply.interval += 1;
+                Ok(registered)
+            }
+            Some(Fault::Stall) => {
+                let registered = count.await;
+                self.server.clock.stall_at_next_reading();
+                registered
+            }
+            Some(Fault::Panic) => panic!("a bug in a registry, as this test wants it"),
+        }
+    }
+
+    async fn lease(
+        &self,
+        group: &Group,
+        request: partitions::Request,
+    ) -> Result<Answer, RegistrationError> {
+        if let Some(latency) = self.lease_latency {
+            self.server.clock.delay(latency).await;
+        }
+        self.target()?.lease(group, request).await
+    }
+
+    async fn view(
+        &self,
+        group: &Group,
+        request: ViewRequest,
+    ) -> Result<ViewReply, RegistrationError> {
+        let latency = self.view_latency.ok_or(RegistrationError::NoView { registry: "link" })?;
+        self.state().views.push(request.clone());
+        self.server.clock.delay(latency).await;
+        self.target()?.view(group, request).await
+    }
+
+    async fn hand_off(
+        &self,
+        group: &Group,
+        worker: WorkerId,
+        message: HandOff,
+    ) -> Result<HandOffReply, RegistrationError> {
+        if !self.state().has_hand_offs {
+            return Err(RegistrationError::NotExecuted("this link knows no hand-offs".into()));
+        }
+        self.target()?.hand_off(group, worker, message).await
+    }
+
+    async fn release(&self, group: &Group, worker: WorkerId, left: Left) {
+        if !self.state().has_hand_offs {
+            return;
+        }
+        let fault = self.state().plan.pop_front();
+        if matches!(fault, Some(Fault::Hang)) {
+            pending::<()>().await;
+        }
+        if let Ok(registry) = self.target() {
+            registry.release(group, worker, left).await;
+        }
+    }
+}
+
+impl<R> fmt::Debug for Link<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Link").finish_non_exhaustive()
+    }
+}

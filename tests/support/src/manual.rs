@@ -1,0 +1,78 @@
+//! Workers without an executor: a test polls their drivers by hand, on a clock that moves only when told.
+
+mod driver;
+mod time;
+mod workers;
+
+use std::fmt::Debug;
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use futures_lite::Stream;
+use n_and_i::{Change, Config, Instant, Partitions, Peers, Reason, discover};
+
+pub use driver::{Driver, Loop, Outcome, Run};
+pub use time::{Sleep, Time, on_stall};
+pub use workers::Workers;
+
+use crate::{Link, Server};
+
+/// The interval of [`config`].
+pub const INTERVAL: Duration = Duration::from_secs(10);
+
+/// The drain deadline of a grant at 2.5 intervals: 1.5 intervals later, minus the allowance for clock drift.
+pub const DRAINED: Instant = Instant::from_nanos(39_437_500_000);
+
+/// Returns a group with pairs.
+pub fn config() -> Config {
+    let config = Config::new("virtual", INTERVAL).unwrap().with_prefix("p:").unwrap();
+    config.with_worker_name("w").unwrap()
+}
+
+/// Returns the same group with four partitions.
+pub fn partitioned() -> Config<Partitions> {
+    config().with_partitions(4).unwrap()
+}
+
+/// Returns a worker with pairs that was not polled yet, alone with its registry.
+pub fn start() -> (Time, Link, Driver, Peers) {
+    start_with(config())
+}
+
+/// Like [`start`], in any group. Partitions use the legacy protocol, whose requests meet the planned faults.
+pub fn start_with<S>(config: Config<S>) -> (Time, Link, Driver, Peers<S>) {
+    let time = Time::default();
+    let registry = Server::on(time.clone()).link().legacy();
+    let (peers, driver) = discover(registry.clone(), time.clone(), config);
+    let driver = Driver::of(&time, driver);
+    (time, registry, driver, peers)
+}
+
+/// Enables hand-offs, and stops a lone worker whose consumer has nothing to finish. The next planned fault applies to
+/// the worker's last message.
+pub fn see_off<S: Debug>(registry: &Link, driver: &mut Driver, peers: &mut Peers<S>) {
+    registry.enable_hand_offs();
+    peers.stop();
+    assert!(!driver.poll());
+    assert_eq!(change(peers).reason(), Some(Reason::Stopped));
+    assert!(look(peers).is_pending());
+}
+
+/// Polls the stream once.
+pub fn look<S>(peers: &mut Peers<S>) -> Poll<Option<Change<S>>> {
+    look_with(Waker::noop(), peers)
+}
+
+/// Polls the stream once, with this waker.
+pub fn look_with<S>(waker: &Waker, peers: &mut Peers<S>) -> Poll<Option<Change<S>>> {
+    Pin::new(peers).poll_next(&mut Context::from_waker(waker))
+}
+
+/// Returns the change that must be ready now.
+pub fn change<S: Debug>(peers: &mut Peers<S>) -> Change<S> {
+    match look(peers) {
+        Poll::Ready(Some(change)) => change,
+        other => panic!("{other:?} is no change"),
+    }
+}

@@ -1,0 +1,17 @@
+//! Real servers on free loopback ports, and proxies that inject faults.
+
+mod cluster;
+mod failing_pooler;
+mod port;
+mod postgres_server;
+mod proxy;
+mod redis_server;
+mod sentinel;
+
+pub use cluster::{RedisCluster, SlotMigration};
+pub use failing_pooler::{FailsAt, failing_pooler};
+pub use port::Port;
+pub use postgres_server::PostgresServer;
+pub use proxy::FaultProxy;
+pub use redis_server::RedisServer;
+pub use sentinel::SentinelSetup;
