@@ -20,7 +20,7 @@ jobs:
   check:
     name: .ci/run ${{ matrix.parts }}
     runs-on: ubuntu-latest
-    timeout-minutes: 45
+    timeout-minutes: 50
     # The scripts install their servers when they run as root on Debian. The tests of `exec` need an init that reaps.
     container:
       image: rust:1.95-bookworm
@@ -28,6 +28,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
+        # Together these are plain `.ci/run`, and `newest`.
         # `releases`, `servers` and `newest` reuse the build and the PgBouncer of `tests`.
         parts: [tests releases servers newest, lints scripts, alone, oldest, outside, instructions]
     steps:
@@ -37,6 +38,7 @@ jobs:
           fetch-depth: 0
       - run: git config --global --add safe.directory '*'
       - run: rustup component add clippy rustfmt
+      # For cargo-nextest, other server versions, the oldest Rust and two linters.
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
