@@ -91,7 +91,7 @@ fn everything_together() {
         // The legacy protocol.
         total += holds_in(Some(256), &scenario.without_leases(), 24, "everything, counted");
     }
-    if std::env::var_os("SEED").is_none() {
+    if support::seeds(24).count() >= 24 {
         assert!(total > 1_150_000, "{total}");
     }
 }

@@ -15,6 +15,7 @@ pub(super) fn variable(name: &str) -> Option<u64> {
 }
 
 /// `WORKER_INTERVALS` sets the length and `FIRST_SEED` the start. `SEED` prints the trace of one run instead.
+/// `QUICK=1` makes the search too short to reach every fault and event, so it checks only the guarantees.
 #[test]
 fn generated_services_keep_the_guarantees() {
     if let Some(seed) = variable("SEED") {
@@ -23,7 +24,8 @@ fn generated_services_keep_the_guarantees() {
         assert_eq!(run.violation, None, "SEED={seed}");
         return;
     }
-    let length = variable("WORKER_INTERVALS").unwrap_or(250_000);
+    let is_quick = variable("QUICK") == Some(1);
+    let length = variable("WORKER_INTERVALS").unwrap_or(if is_quick { 10_000 } else { 250_000 });
     let (mut coverage, mut failures) = (Coverage::new(), Vec::new());
     let first = variable("FIRST_SEED").unwrap_or(1);
     let mut seed = first;
@@ -37,6 +39,9 @@ fn generated_services_keep_the_guarantees() {
     }
     println!("seeds {first}..{seed}: {coverage:?}");
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+    if is_quick {
+        return;
+    }
 
     let faults = Fault::ALL.iter().map(|fault| fault.as_str());
     let operations = OPERATIONS.iter().map(|(name, _)| *name);

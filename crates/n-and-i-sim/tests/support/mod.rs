@@ -2,9 +2,13 @@
 
 use std::ops::RangeInclusive;
 
-/// Returns `count` seeds. `SEED=n` selects one instead, and `SCALE=n` multiplies the count.
+/// `tests/run` sets `QUICK=1`, and builds the simulator without optimization.
+const QUICK_DIVISOR: u64 = 20;
+
+/// Returns `count` seeds. `SEED=n` selects one instead, `SCALE=n` multiplies the count, and `QUICK=1` divides it.
 pub(crate) fn seeds(count: u64) -> RangeInclusive<u64> {
     let number = |name| std::env::var(name).ok().map(|text| text.parse().expect("a number"));
+    let count = if number("QUICK") == Some(1) { count.div_ceil(QUICK_DIVISOR) } else { count };
     match number("SEED") {
         Some(seed) => seed..=seed,
         None => 1..=count * number("SCALE").unwrap_or(1),
