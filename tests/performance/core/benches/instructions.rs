@@ -20,10 +20,10 @@ fn at_most(instructions: u64) -> LibraryBenchmarkConfig {
 
 // Boxed, so that nothing is measured of moving it in and out.
 #[library_benchmark(setup = Box::new)]
-#[bench::registration(args = (Cycle::registration()), config = at_most(1_230))]
-#[bench::pair_changes(args = (Cycle::pair_changes()), config = at_most(1_380))]
-#[bench::pair_agrees(args = (Cycle::pair_agrees()), config = at_most(1_320))]
-#[bench::failure_and_retry(args = (Cycle::failure_and_retry()), config = at_most(1_950))]
+#[bench::registration(args = (Cycle::registration()), config = at_most(1_150))]
+#[bench::pair_changes(args = (Cycle::pair_changes()), config = at_most(1_300))]
+#[bench::pair_agrees(args = (Cycle::pair_agrees()), config = at_most(1_220))]
+#[bench::failure_and_retry(args = (Cycle::failure_and_retry()), config = at_most(1_870))]
 #[bench::expiry(args = (Cycle::expiry()), config = at_most(375))]
 #[bench::idle_wake_up(args = (Cycle::idle_wake_up()), config = at_most(150))]
 fn core(mut cycle: Box<Cycle>) -> Box<Cycle> {
