@@ -84,11 +84,12 @@ impl Release {
         self.balancing == Balancing::Released
     }
 
-    /// Returns the workers' limit, which leaves room for all partitions only while all workers run.
+    /// Returns the workers' limit, which leaves room for all partitions only while all processes run. It counts on one
+    /// worker per process, because a process goes on after an error has ended one of its two workers.
     pub(super) fn max_partitions(&self) -> Option<u32> {
-        let workers = u32::try_from(self.replicas * self.workers).expect("a group is small");
+        let replicas = u32::try_from(self.replicas).expect("a group is small");
         let partitions = self.partitions.filter(|_| self.is_limited && !self.is_released())?;
-        Some(partitions.unsigned_abs().div_ceil(workers))
+        Some(partitions.unsigned_abs().div_ceil(replicas))
     }
 
     pub(super) fn uses(&self, server: usize) -> bool {

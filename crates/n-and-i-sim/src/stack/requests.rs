@@ -9,6 +9,7 @@ use n_and_i::{Handle, LookupError, Owner, Permit};
 use super::TASKS;
 use super::ledger::{self, Job};
 use super::task::Worker;
+use crate::rehearsal::Time;
 
 pub(super) fn address(owner: ledger::Owner) -> String {
     format!("pod-{}:{}", owner.pod, owner.worker)
@@ -62,7 +63,10 @@ async fn serve(permit: Permit, task: u8, worker: &Worker) {
 
 fn check_hint(answer: &Result<Owner, LookupError>, task: u8, worker: &Worker) {
     if let Ok(Owner::Remote(peer)) = answer {
-        worker.check(peer.address() != Some(&address(worker.owner)), "a hint names the caller");
+        // Compare ids, because the saboteur can turn another worker's address into the caller's.
+        let process = worker.ledger.lock().history.pods[worker.owner.pod].who.id();
+        let caller = Time::worker_id(process, worker.owner.worker);
+        worker.check(peer.id() != caller, "a hint names the caller");
     }
     // A process that is kept from an earlier release may not belong to the group that runs the task.
     if worker.ledger.lock().history.pods[worker.owner.pod].is_kept {
