@@ -18,18 +18,7 @@
 //! | read `tracing` events | [`Log`] |
 //! | repeat a scenario on each registry or runtime | [`any_runtime!`], [`changing_tasks`], the `check_` functions |
 //!
-//! # Where a new test belongs
-//!
-//! Take the first row that can show the behaviour. Assert timing only in the first two, which run in virtual time.
-//!
-//! | the test is about | directory |
-//! |---|---|
-//! | the order of single polls, timers, events or metrics | `crates/n-and-i/tests` |
-//! | what the user's code sees in a group, under faults | `crates/n-and-i-tokio/tests/stack` |
-//! | one runtime or client library, or the program `n-and-i` | that crate's `tests` |
-//! | a script, a schema, or a real server's faults | `tests/redis`, `tests/postgres` |
-//! | what all clients must do alike | `tests/conformance` |
-//! | an example program | `crates/examples/tests` |
+//! `.github/CONTRIBUTING.md` says where a new test belongs.
 //!
 //! Add a new fault to [`Link`], and report ownership to the [`Ledger`]. Write a registry in a test only if its
 //! implementation of the traits is the subject.
