@@ -152,6 +152,8 @@ async fn rolling_restart<S: Sharing>(config: &Config<S>, owns: Owns<S>) {
             break;
         }
         assert!(new < 20 * WORKERS, "no work is finished in a drain, or none is dropped");
+        // At a constant pace, every stop could hit the same phase of a long task, and always have the same outcome.
+        tokio::time::sleep(length(0) * u32::try_from(new % 7).unwrap() / 7).await;
         let old = workers.pop_front().unwrap();
         old.handle.stop();
         workers.push_back(start(new));
