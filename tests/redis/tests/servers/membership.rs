@@ -47,7 +47,8 @@ async fn follows_every_change<S: Sharing>(config: Config<S>) {
     for worker in group.workers() {
         let seen = group.seen(worker);
         assert_eq!(seen[0].reason(), Some(Reason::Starting), "{seen:?}");
-        let owned = |change: &Change<S>| change.lease().map(|lease| lease.to_string());
+        // A slow consumer misses the idle change between two leases on the same tasks, but their tokens differ.
+        let owned = |change: &Change<S>| change.lease().map(|it| (it.to_string(), it.token()));
         assert!(seen.windows(2).all(|two| owned(&two[0]) != owned(&two[1])), "{seen:?}");
     }
     group.check();
