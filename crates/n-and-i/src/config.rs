@@ -207,7 +207,7 @@ impl<S> Config<S> {
     /// Registrations stay this far from the interval's boundaries, so the gap bounds the latency and clock
     /// drift that a group tolerates without losing leases. `gap · interval` should be well above the tail
     /// latency of the registry. A gap above 0.125 leaves time to retry one registration that was not
-    /// executed. Workers of a group may use different gaps.
+    /// executed. Different gaps within a group are safe, but can make two workers swap indices and pause.
     ///
     /// # Errors
     /// If the value is out of range.
