@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use n_and_i_core::partitions::{Answer, Diagnostic, Machine, Output, Request, Says, Table, Terms};
 use n_and_i_core::{Instant, ServerTime, WorkerId};
-
-use crate::world::{INTERVAL, terms};
+use n_and_i_store_tests::world::{INTERVAL, terms};
 
 /// One worker, and a registry that gives each of its requests this answer.
 fn answered(

@@ -2,8 +2,7 @@
 
 use n_and_i_core::ServerTime;
 use n_and_i_core::partitions::{Answer, Notes, Request, Table, Terms, ViewReply, ViewRequest};
-
-use crate::world::{Faults, INTERVAL, Registry, World, seeds};
+use n_and_i_store_tests::world::{Faults, INTERVAL, Registry, World, seeds};
 
 /// The reference table with its notes. They are lost and rolled back together.
 #[derive(Clone, Default)]

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use n_and_i_core::partitions::{Diagnostic, Machine, Output, Request, Says, Table, Terms};
 use n_and_i_core::{Instant, ServerTime, WorkerId};
-
-use crate::world::{INTERVAL, terms};
+use n_and_i_store_tests::world::{INTERVAL, terms};
 
 struct Scene {
     table: Option<Table>,

@@ -6,28 +6,23 @@ mod answers;
 mod balancing;
 mod broken;
 mod clockless;
-mod events;
 mod guard;
 mod machine;
 mod notes;
 mod outages;
 mod placement;
 mod planner;
-mod scenarios;
-mod spread;
 mod spread_shapes;
 mod text;
 mod worker;
-mod world;
 
 use std::time::Duration;
 
-use world::{Faults, INTERVAL, World, seeds};
+use n_and_i_store_tests::world::{Faults, INTERVAL, World, seeds};
 
 type Subject = Option<n_and_i_core::partitions::Table>;
 
-/// At how many phases of the renewal cycle `events` tries each event.
-const PHASES: u32 = 21;
+n_and_i_store_tests::store_tests!(Subject);
 
 /// Runs groups under these faults, then without.
 fn survives(is_sure: bool) {

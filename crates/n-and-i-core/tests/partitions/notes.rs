@@ -19,8 +19,13 @@ impl Stored {
         let (mut request, at) = (Request::new(WORKER, says), ServerTime::from_micros(micros));
         (request.number, request.revision) = (micros, 1);
         loop {
-            let mut answer =
-                Table::answer(&mut self.table, crate::world::terms(4), &request, at, Some(1));
+            let mut answer = Table::answer(
+                &mut self.table,
+                n_and_i_store_tests::world::terms(4),
+                &request,
+                at,
+                Some(1),
+            );
             self.notes.annotate(self.table.as_ref(), WORKER, &mut answer);
             match answer {
                 Answer::NewEra { era, .. } => request.era = Some(era),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::world::{INTERVAL, World};
+use n_and_i_store_tests::world::{INTERVAL, World};
 
 const STEP: Duration = Duration::from_millis(10);
 

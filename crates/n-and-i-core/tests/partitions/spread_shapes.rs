@@ -3,9 +3,10 @@
 //! Where several workers take partitions at once, consumers drain at once. Otherwise the order in which drains end decides
 //! who gets what, as the guide says.
 
+use n_and_i_store_tests::world::{INTERVAL, Random, World, seeds};
+use n_and_i_store_tests::{assert_spread, settle, together};
+
 use super::Subject;
-use super::spread::{assert_spread, settle, together};
-use super::world::{INTERVAL, Random, World, seeds};
 
 const PARTITIONS: [u32; 4] = [64, 251, 256, 1_024];
 

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use n_and_i_core::partitions::{Answer, InvalidTable, PartitionSet, Request, Says, Table, Terms};
 use n_and_i_core::{ServerTime, WorkerId};
-
-use crate::world::{Faults, INTERVAL, Registry, World, terms};
+use n_and_i_store_tests::world::{Faults, INTERVAL, Registry, World, terms};
 
 /// A store that keeps only the serialized table, and also parses corrupted copies.
 #[derive(Default)]

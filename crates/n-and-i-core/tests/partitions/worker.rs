@@ -10,9 +10,9 @@ use n_and_i_core::partitions::{
     Answer, Command, Request, Seen, Terms, ViewReply, ViewRequest, Worker,
 };
 use n_and_i_core::{Instant, ServerTime, WorkerId};
+use n_and_i_store_tests::world::{INTERVAL, Registry, terms};
 
 use crate::balancing::WithNotes;
-use crate::world::{INTERVAL, Registry, terms};
 
 const PARTITIONS: u16 = 4;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);

@@ -1,20 +1,6 @@
 //! The function in the database and the table in plain Rust: the same answers to the same requests at the same times,
 //! while workers, messages and the server misbehave.
 
-#[path = "../../../../crates/n-and-i-core/tests/partitions/arbitrary.rs"]
-mod arbitrary;
-#[path = "../../../../crates/n-and-i-core/tests/partitions/events.rs"]
-mod events;
-#[path = "../../../../crates/n-and-i-core/tests/partitions/scenarios.rs"]
-mod scenarios;
-#[path = "../../../../crates/n-and-i-core/tests/partitions/spread.rs"]
-mod spread;
-#[path = "../../../../crates/n-and-i-core/tests/partitions/stores.rs"]
-mod stores;
-#[path = "../../../../crates/n-and-i-core/tests/partitions/world.rs"]
-#[expect(dead_code, reason = "some of it is for the core's own tests")]
-mod world;
-
 use std::collections::HashMap;
 use std::time::Duration;
 
@@ -24,11 +10,12 @@ use n_and_i_core::partitions::{
     Answer, Note, Notes, Phase, Request, Table, Terms, ViewReply, ViewRequest, ViewVersion,
 };
 use n_and_i_postgres::PostgresRegistry;
+use n_and_i_store_tests::histories::{self, Rollout};
+use n_and_i_store_tests::world::{Random, Registry, World, seeds};
+use n_and_i_store_tests::{arbitrary, store_tests};
 use n_and_i_test_support::advice_request;
 use sqlx::PgPool;
 
-use self::stores::Rollout;
-use self::world::{Random, Registry, World, seeds};
 use super::upgrade::RELEASED_SCHEMA;
 use super::{Database, ask, execute};
 
@@ -65,8 +52,7 @@ async fn install(pool: &PgPool, schema: &str) {
 
 type Subject = Both;
 
-/// The core tries each of the `events` at many phases of the renewal cycle.
-const PHASES: u32 = 1;
+store_tests!(Subject);
 
 impl<const MIXED: bool> Default for Both<MIXED> {
     fn default() -> Self {
@@ -222,22 +208,22 @@ impl<const MIXED: bool> Registry for Both<MIXED> {
 #[test]
 fn the_function_and_the_table_come_to_the_same() {
     // The database always notices when it has lost data.
-    stores::misbehave::<Both>(4, 100, |_| true);
+    histories::misbehave::<Both>(4, 100, |_| true);
 }
 
 #[test]
 fn groups_on_other_terms_come_to_the_same_too() {
-    stores::change_terms::<Both>();
+    histories::change_terms::<Both>();
 }
 
 #[test]
 fn scattered_partitions_come_to_the_same_too() {
-    stores::lose_scattered::<Both>();
+    histories::lose_scattered::<Both>();
 }
 
 #[test]
 fn a_claim_that_comes_back_from_the_past_is_noticed() {
-    stores::go_back_to_a_claim::<Both>();
+    histories::go_back_to_a_claim::<Both>();
 }
 
 #[test]
@@ -252,22 +238,22 @@ fn workers_on_random_terms_get_the_same_answers() {
 
 #[test]
 fn an_upgrade_and_a_rollback_cause_no_pause() {
-    stores::upgrade_and_roll_back::<Both<true>>();
+    histories::upgrade_and_roll_back::<Both<true>>();
 }
 
 #[test]
 fn workers_drain_and_resume_beside_released_ones() {
-    stores::drain_during_a_rollout::<Both<true>>();
+    histories::drain_during_a_rollout::<Both<true>>();
 }
 
 #[test]
 fn a_vacancy_does_not_hide_that_the_last_member_drained() {
-    stores::drain_beside_a_vacancy::<Both>();
+    histories::drain_beside_a_vacancy::<Both>();
 }
 
 #[test]
 fn mixed_versions_stay_exclusive_under_faults() {
-    stores::misbehave::<Both<true>>(1, 60, |_| true);
+    histories::misbehave::<Both<true>>(1, 60, |_| true);
 }
 
 #[test]
@@ -287,7 +273,7 @@ fn a_new_group_deletes_other_tables_only_after_a_day() {
 #[test]
 fn a_member_above_its_target_takes_the_fast_path_only_with_a_plan() {
     let (mut both, at) = (Subject::default(), ServerTime::from_micros(1_800_000_000_000_000));
-    let Request { worker, era, revision, .. } = stores::owner_above_target(&mut both, at);
+    let Request { worker, era, revision, .. } = histories::owner_above_target(&mut both, at);
     let era = era.unwrap();
     for (number, is_planned, start) in [(20, true, "same "), (21, false, "ok ")] {
         let renew = format!(

@@ -1,34 +1,22 @@
 //! The script for leases and the table in plain Rust: the same answers to the same requests at the same times, while
 //! workers, messages and the server misbehave.
 
-#[path = "../../../../crates/n-and-i-core/tests/partitions/arbitrary.rs"]
-mod arbitrary;
-#[path = "../../../../crates/n-and-i-core/tests/partitions/events.rs"]
-mod events;
-#[path = "../../../../crates/n-and-i-core/tests/partitions/scenarios.rs"]
-mod scenarios;
-#[path = "../../../../crates/n-and-i-core/tests/partitions/spread.rs"]
-mod spread;
 mod staged;
-#[path = "../../../../crates/n-and-i-core/tests/partitions/stores.rs"]
-mod stores;
 mod views;
-#[path = "../../../../crates/n-and-i-core/tests/partitions/world.rs"]
-#[expect(dead_code, reason = "some of it is for the core's own tests")]
-mod world;
 
 use std::time::Duration;
 
 use n_and_i::scripts::{self, Call};
 use n_and_i::{Config, Group, ServerTime, WorkerId};
 use n_and_i_core::partitions::{Answer, Notes, PartitionSet, Request, Says, Table, Terms};
+use n_and_i_store_tests::histories::{self, Rollout};
+use n_and_i_store_tests::world::{self, Registry, World, seeds};
+use n_and_i_store_tests::{arbitrary, store_tests};
 use n_and_i_test_support::{RedisServer, advice_request};
 use redis::Connection;
 
 use self::staged::Staged;
-use self::stores::Rollout;
 use self::views::Views;
-use self::world::{Registry, World, seeds};
 
 thread_local! {
     /// For the groups of one test, one after the other. It ends with the test's thread.
@@ -47,8 +35,7 @@ struct Both<const MIXED: bool = false> {
 
 type Subject = Both;
 
-/// The core tries each of the `events` at many phases of the renewal cycle.
-const PHASES: u32 = 1;
+store_tests!(Subject);
 
 impl<const MIXED: bool> Default for Both<MIXED> {
     fn default() -> Self {
@@ -154,22 +141,22 @@ impl<const MIXED: bool> Registry for Both<MIXED> {
 
 #[test]
 fn the_script_and_the_table_come_to_the_same() {
-    stores::misbehave::<Both>(8, 200, |seed| seed % 3 != 0);
+    histories::misbehave::<Both>(8, 200, |seed| seed % 3 != 0);
 }
 
 #[test]
 fn groups_on_other_terms_come_to_the_same_too() {
-    stores::change_terms::<Both>();
+    histories::change_terms::<Both>();
 }
 
 #[test]
 fn scattered_partitions_come_to_the_same_too() {
-    stores::lose_scattered::<Both>();
+    histories::lose_scattered::<Both>();
 }
 
 #[test]
 fn a_claim_that_comes_back_from_the_past_is_noticed() {
-    stores::go_back_to_a_claim::<Both>();
+    histories::go_back_to_a_claim::<Both>();
 }
 
 #[test]
@@ -184,22 +171,22 @@ fn workers_on_random_terms_get_the_same_answers() {
 
 #[test]
 fn an_upgrade_and_a_rollback_cause_no_pause() {
-    stores::upgrade_and_roll_back::<Both<true>>();
+    histories::upgrade_and_roll_back::<Both<true>>();
 }
 
 #[test]
 fn workers_drain_and_resume_beside_released_ones() {
-    stores::drain_during_a_rollout::<Both<true>>();
+    histories::drain_during_a_rollout::<Both<true>>();
 }
 
 #[test]
 fn a_vacancy_does_not_hide_that_the_last_member_drained() {
-    stores::drain_beside_a_vacancy::<Both>();
+    histories::drain_beside_a_vacancy::<Both>();
 }
 
 #[test]
 fn mixed_versions_stay_exclusive_under_faults() {
-    stores::misbehave::<Both<true>>(4, 60, |_| true);
+    histories::misbehave::<Both<true>>(4, 60, |_| true);
 }
 
 #[test]
@@ -227,7 +214,7 @@ fn a_failover_restarts_the_wait_for_a_group_that_counts_workers() {
 fn free_partitions_keep_a_member_with_a_plan_on_the_fast_path() {
     let (mut both, terms) = (Subject::default(), world::terms(12));
     let at = ServerTime::from_micros(1_800_000_000_000_000);
-    let mut owner = stores::owner_above_target(&mut both, at);
+    let mut owner = histories::owner_above_target(&mut both, at);
     let mut redis = Staged { connection: &mut both.connection, at, server: Some(1) };
     owner.planned = Some(PartitionSet::new());
     (owner.number, owner.returns) = (owner.number + 1, PartitionSet::all(1));
@@ -243,7 +230,7 @@ fn free_partitions_keep_a_member_with_a_plan_on_the_fast_path() {
 fn a_member_above_its_target_takes_the_fast_path_only_with_a_plan() {
     let (mut both, terms) = (Subject::default(), world::terms(12));
     let at = ServerTime::from_micros(1_800_000_000_000_000);
-    let mut owner = stores::owner_above_target(&mut both, at);
+    let mut owner = histories::owner_above_target(&mut both, at);
     for (planned, start) in [(Some(PartitionSet::new()), "same "), (None, "ok ")] {
         (owner.number, owner.planned) = (owner.number + 1, planned);
         let mut redis = Staged { connection: &mut both.connection, at, server: Some(1) };
@@ -258,7 +245,7 @@ fn a_member_with_a_plan_ends_a_vacancy_at_its_deadline_or_after_a_clock_step() {
     let half = u64::from(world::terms(12).interval_millis) * 500;
     for times in [[start + half - 1, start + half], [start, start - 1]] {
         let (mut both, at) = (Subject::default(), ServerTime::from_micros(start));
-        let mut owner = stores::owner_above_target(&mut both, at);
+        let mut owner = histories::owner_above_target(&mut both, at);
         let mut other = owner.clone();
         (other.worker, other.says, other.revision) =
             (WorkerId::from_u128(2 << 64), Says::Leaves, 0);

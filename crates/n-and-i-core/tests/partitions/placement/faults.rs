@@ -2,9 +2,9 @@
 
 use n_and_i_core::partitions::{Note, PartitionSet, Proposal, ViewReply, ViewRequest};
 use n_and_i_core::placement::{ByCount, Diagnostic, Part};
+use n_and_i_store_tests::world::{Random, seeds};
 
 use super::group::Group;
-use crate::world::{Random, seeds};
 
 fn four() -> Group {
     Group::new(vec![1.0; 24]).settle(&[1; 4], 100.0)

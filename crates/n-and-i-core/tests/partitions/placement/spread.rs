@@ -1,7 +1,8 @@
 //! The spread of consecutive ids in a group whose loads do not tell the partitions apart.
 
+use n_and_i_store_tests::assert_spread;
+
 use super::group::Group;
-use crate::spread::assert_spread;
 
 #[track_caller]
 fn assert_group_spread(group: &Group) {

@@ -2,9 +2,9 @@
 
 use n_and_i_core::placement::Load;
 use n_and_i_core::placement::planner::{Move, Partition, Reason, Worker};
+use n_and_i_store_tests::world::{Random, seeds};
 
 use super::group::Group;
-use crate::world::{Random, seeds};
 
 #[test]
 fn only_the_partitions_of_a_departed_worker_move() {
@@ -66,7 +66,7 @@ fn arbitrary(random: &mut Random) -> Group {
                 f64::MAX,
                 f64::INFINITY,
             ])),
-            _ => Load::from_bits(random.next()),
+            _ => Load::from_bits(random.any()),
         },
         owner: random.index(workers + 2).checked_sub(1),
         avoid: (0..random.index(4)).map(|_| random.index(workers + 1)).collect(),

@@ -2,8 +2,7 @@
 
 use n_and_i_core::placement::Load;
 use n_and_i_core::placement::planner::{self, Outcome, Partition, Worker};
-
-use crate::world::Random;
+use n_and_i_store_tests::world::Random;
 
 #[derive(Clone, Debug)]
 pub(super) struct Group {
@@ -99,6 +98,6 @@ pub(super) fn events(random: &mut Random, means: &[f64]) -> Vec<f64> {
 pub(super) fn zipf(random: &mut Random, count: u32, exponent: f64) -> Vec<f64> {
     let mut rates: Vec<f64> =
         (1..=count).map(|rank| (f64::from(count) / f64::from(rank)).powf(exponent)).collect();
-    rates.sort_by_cached_key(|_| random.next());
+    rates.sort_by_cached_key(|_| random.any());
     rates
 }

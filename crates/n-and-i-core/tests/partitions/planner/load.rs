@@ -1,8 +1,7 @@
 //! Smoothing and encoding of loads.
 
 use n_and_i_core::placement::Load;
-
-use crate::world::{Random, seeds};
+use n_and_i_store_tests::world::{Random, seeds};
 
 #[test]
 fn the_half_life_is_two_periods_however_often_load_is_sampled() {
@@ -35,8 +34,8 @@ fn invalid_samples_are_ignored() {
 fn any_load_stays_finite_and_survives_encoding() {
     for seed in seeds(1_000) {
         let mut random = Random(seed);
-        let mut load = Load::from_bits(random.next());
-        load.observe(f64::from_bits(random.next()), random.pick(&[1e-9, 1.0, f64::MAX]));
+        let mut load = Load::from_bits(random.any());
+        load.observe(f64::from_bits(random.any()), random.pick(&[1e-9, 1.0, f64::MAX]));
         assert!(load.rate().is_finite() && load.rate() >= 0.0, "{load:?}");
         assert_eq!(Load::from_bits(load.to_bits()), load);
     }

@@ -1,7 +1,8 @@
 //! Load of different shapes, minute by minute.
 
+use n_and_i_store_tests::world::{Random, seeds};
+
 use super::group::{Group, events, uniform, zipf};
-use crate::world::{Random, seeds};
 
 const SIZES: [(usize, usize); 3] = [(3, 24), (4, 64), (10, 251)];
 

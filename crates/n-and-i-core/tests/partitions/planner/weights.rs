@@ -1,9 +1,9 @@
 //! Each worker gets a share in proportion to its weight.
 
 use n_and_i_core::placement::planner::Reason;
+use n_and_i_store_tests::world::{Random, seeds};
 
 use super::group::{Group, events, uniform, zipf};
-use crate::world::{Random, seeds};
 
 const JOIN_ORDERS: [[u32; 4]; 6] =
     [[2, 2, 1, 1], [2, 1, 2, 1], [2, 1, 1, 2], [1, 2, 2, 1], [1, 2, 1, 2], [1, 1, 2, 2]];

@@ -1,46 +1,45 @@
-//! Restarts, plans and drains in a group without other faults. Each store includes this file and names itself `Subject`.
+//! Restarts, plans and drains in a group without other faults.
 
 use std::time::Duration;
 
-use super::world::{INTERVAL, World};
-use super::{PHASES, Subject};
+use crate::world::{INTERVAL, Registry, World};
 
 const SECOND: Duration = Duration::from_secs(1);
 const STEP: Duration = Duration::from_millis(50);
 
 /// Returns settled groups with 24 partitions, at different phases of their renewals and sweeps.
-fn groups(workers: usize) -> impl Iterator<Item = World<Subject>> {
+fn groups<R: Registry>(workers: usize) -> impl Iterator<Item = World<R>> {
     groups_with(workers, 0)
 }
 
 /// Like `groups`, with this percentage of bare machines.
-fn groups_with(workers: usize, bare_percent: u64) -> impl Iterator<Item = World<Subject>> {
-    (0..PHASES).map(move |phase| {
+fn groups_with<R: Registry>(workers: usize, bare_percent: u64) -> impl Iterator<Item = World<R>> {
+    (0..R::PHASES).map(move |phase| {
         println!("phase {phase}");
         let mut world = World::calm(1, 24);
         world.bare_percent = bare_percent;
         let mut world = world.settle(workers);
-        world.run(INTERVAL * 2 * phase / PHASES);
+        world.run(INTERVAL * 2 * phase / R::PHASES);
         world
     })
 }
 
 /// Runs the group, and asserts throughout that the workers' partition counts are acceptable.
 #[track_caller]
-fn watch(world: &mut World<Subject>, time: Duration, accepts: impl Fn(&[u32]) -> bool) {
+fn watch<R: Registry>(world: &mut World<R>, time: Duration, accepts: impl Fn(&[u32]) -> bool) {
     for _ in 0..time.as_millis() / STEP.as_millis() {
         world.run(STEP);
         assert!(accepts(&world.owned()), "{:?}", world.owned());
     }
 }
 
-fn stop(world: &mut World<Subject>, worker: usize) {
+fn stop<R: Registry>(world: &mut World<R>, worker: usize) {
     world.leave(worker);
     world.finish(worker);
 }
 
 /// Starts six workers within two seconds. None may exceed twice its share.
-fn start_six(world: &mut World<Subject>) {
+fn start_six<R: Registry>(world: &mut World<R>) {
     let is_bounded = |owned: &[u32]| owned.iter().all(|&count| count <= 8);
     for _ in 0..6 {
         world.start();
@@ -50,9 +49,8 @@ fn start_six(world: &mut World<Subject>) {
     world.is_settled();
 }
 
-#[test]
-fn a_restart_after_a_crash_leaves_the_others_alone() {
-    for mut world in groups(3) {
+pub fn a_restart_after_a_crash_leaves_the_others_alone<R: Registry>() {
+    for mut world in groups::<R>(3) {
         world.crash(1);
         world.run(SECOND);
         world.start();
@@ -61,9 +59,8 @@ fn a_restart_after_a_crash_leaves_the_others_alone() {
     }
 }
 
-#[test]
-fn a_standby_joins_a_healthy_group_at_its_timeout() {
-    for mut world in groups(3) {
+pub fn a_standby_joins_a_healthy_group_at_its_timeout<R: Registry>() {
+    for mut world in groups::<R>(3) {
         world.start();
         // The timeout, the standby's next poll, and the members' next renewal.
         world.run(INTERVAL * 3 / 2 + INTERVAL / 16 + INTERVAL / 4);
@@ -71,14 +68,13 @@ fn a_standby_joins_a_healthy_group_at_its_timeout() {
     }
 }
 
-#[test]
-fn a_cold_start_overloads_nobody() {
-    for mut world in groups(6) {
+pub fn a_cold_start_overloads_nobody<R: Registry>() {
+    for mut world in groups::<R>(6) {
         let mut workers = 1..;
         // The time between two stops, and before the first start. The last pause lets the table expire.
         let cases = [(0, 4), (0, 2), (1, 4), (0, 20)];
         // Real stores are slow, so they run only the first.
-        for (stagger, pause) in cases.into_iter().take(PHASES as usize) {
+        for (stagger, pause) in cases.into_iter().take(R::PHASES as usize) {
             for worker in workers.by_ref().take(6) {
                 world.run(SECOND * stagger);
                 stop(&mut world, worker);
@@ -90,13 +86,12 @@ fn a_cold_start_overloads_nobody() {
         world.run(SECOND * 4);
         start_six(&mut world);
     }
-    start_six(&mut World::calm(1, 24));
+    start_six(&mut World::<R>::calm(1, 24));
 }
 
-#[test]
-fn a_lone_worker_soon_owns_everything_after_a_cold_start() {
+pub fn a_lone_worker_soon_owns_everything_after_a_cold_start<R: Registry>() {
     for (workers, wait) in [(1, STEP), (3, INTERVAL * 3 / 4 + STEP)] {
-        for mut world in groups(workers) {
+        for mut world in groups::<R>(workers) {
             (1..=workers).for_each(|worker| stop(&mut world, worker));
             world.run(SECOND * 4);
             world.start();
@@ -106,9 +101,8 @@ fn a_lone_worker_soon_owns_everything_after_a_cold_start() {
     }
 }
 
-#[test]
-fn a_group_follows_a_plan_through_data_loss_and_returns_to_counts() {
-    for mut world in groups_with(3, 100) {
+pub fn a_group_follows_a_plan_through_data_loss_and_returns_to_counts<R: Registry>() {
+    for mut world in groups_with::<R>(3, 100) {
         for (worker, planned) in [(1, "0-19"), (2, "20-99"), (3, "")] {
             world.plan(worker, Some(planned.parse().unwrap()));
             world.finish(worker);
@@ -125,9 +119,8 @@ fn a_group_follows_a_plan_through_data_loss_and_returns_to_counts() {
     }
 }
 
-#[test]
-fn a_drained_worker_owns_nothing_until_it_resumes() {
-    for mut world in groups(3) {
+pub fn a_drained_worker_owns_nothing_until_it_resumes<R: Registry>() {
+    for mut world in groups::<R>(3) {
         world.drain(1);
         // The notice period, and then the others' next poll.
         world.run(INTERVAL / 4 + STEP);

@@ -1,17 +1,13 @@
-//! Shared tests that compare a store with the reference table.
+//! Histories in which a store is compared with the reference table.
 
 use n_and_i_core::partitions::{Answer, Era, PartitionSet, Request, Says, Table};
 use n_and_i_core::{ServerTime, WorkerId};
 
-use super::world::{Faults, INTERVAL, Registry, World, seeds, terms};
+use crate::world::{Faults, INTERVAL, Registry, World, seeds, terms};
 
 /// Runs small and large random groups under worker, network and server faults. `is_sure` decides per seed whether the
 /// server detects data loss.
-pub(crate) fn misbehave<R: Registry + Default>(
-    runs: u64,
-    intervals: u32,
-    is_sure: impl Fn(u64) -> bool,
-) {
+pub fn misbehave<R: Registry>(runs: u64, intervals: u32, is_sure: impl Fn(u64) -> bool) {
     for seed in seeds(runs) {
         let messages = [4, 60][usize::try_from(seed % 2).unwrap()];
         let partitions = [5, 256][usize::try_from(seed / 2 % 2).unwrap()];
@@ -28,7 +24,7 @@ pub(crate) fn misbehave<R: Registry + Default>(
 }
 
 /// A conflicting worker is refused until the group has been inactive for long enough, or all members have left.
-pub(crate) fn change_terms<R: Registry + Default>() {
+pub fn change_terms<R: Registry>() {
     let mut both = R::default();
     let terms = [12, 7].map(terms);
     let [first, second] = [1, 2].map(|id| WorkerId::from_u128(id << 64));
@@ -70,7 +66,7 @@ pub(crate) fn change_terms<R: Registry + Default>() {
 }
 
 /// Several workers with fragmented assignments crash at once, and one comes back.
-pub(crate) fn lose_scattered<R: Registry + Default>() {
+pub fn lose_scattered<R: Registry>() {
     const PARTITIONS: u16 = 3_600;
     const WORKERS: u16 = 12;
     let mut both = R::default();
@@ -133,7 +129,7 @@ pub(crate) fn lose_scattered<R: Registry + Default>() {
 
 /// A worker claims partitions, is disconnected, and returns without them. Then the registry rolls back to the claim.
 /// It must detect the revision mismatch, or those partitions would stay unowned.
-pub(crate) fn go_back_to_a_claim<R: Registry + Default>() {
+pub fn go_back_to_a_claim<R: Registry>() {
     let mut both = R::default();
     let mut at = 1_800_000_000_000_000;
     let mut ask = |both: &mut R, request: &mut Request, server| {
@@ -169,7 +165,7 @@ pub(crate) fn go_back_to_a_claim<R: Registry + Default>() {
 }
 
 /// Sets up two members, of which the first owns all twelve partitions. Returns that member's latest request.
-pub(crate) fn owner_above_target(store: &mut impl Registry, at: ServerTime) -> Request {
+pub fn owner_above_target(store: &mut impl Registry, at: ServerTime) -> Request {
     let mut requests = [1, 2].map(|id| Request::new(WorkerId::from_u128(id << 64), Says::Stays));
     for worker in [0, 0, 1, 1, 0] {
         let request = &mut requests[worker];
@@ -185,10 +181,11 @@ pub(crate) fn owner_above_target(store: &mut impl Registry, at: ServerTime) -> R
 
 /// Assigns versions in the order in which workers first ask: three released ones, three current ones, and so on.
 #[derive(Default)]
-pub(crate) struct Rollout(Vec<WorkerId>);
+pub struct Rollout(Vec<WorkerId>);
 
 impl Rollout {
-    pub(crate) fn is_released(&mut self, worker: WorkerId) -> bool {
+    /// Returns whether a released version serves this worker.
+    pub fn is_released(&mut self, worker: WorkerId) -> bool {
         if !self.0.contains(&worker) {
             self.0.push(worker);
         }
@@ -197,7 +194,7 @@ impl Rollout {
 }
 
 /// A [`Rollout`] and its rollback idle and move exactly as many partitions as two rolling updates within one version.
-pub(crate) fn upgrade_and_roll_back<R: Registry>() {
+pub fn upgrade_and_roll_back<R: Registry>() {
     fn cost<R: Registry>() -> (std::time::Duration, u32) {
         let mut world: World<R> = World::settled(3, 12);
         for worker in 1..=6 {
@@ -213,7 +210,7 @@ pub(crate) fn upgrade_and_roll_back<R: Registry>() {
 }
 
 /// A current worker drains and resumes beside released ones, and is rolled back while it is drained.
-pub(crate) fn drain_during_a_rollout<R: Registry>() {
+pub fn drain_during_a_rollout<R: Registry>() {
     let mut world: World<R> = World::settled(6, 60);
     let mut step = |change: fn(&mut World<R>), owned: &[u32]| {
         change(&mut world);
@@ -232,7 +229,7 @@ pub(crate) fn drain_during_a_rollout<R: Registry>() {
 }
 
 /// The last member drains just after another one has shut down. It must learn that no one is left, so that it can resume.
-pub(crate) fn drain_beside_a_vacancy<R: Registry>() {
+pub fn drain_beside_a_vacancy<R: Registry>() {
     let (mut store, at) = (R::default(), ServerTime::from_micros(1_800_000_000_000_000));
     let mut last = owner_above_target(&mut store, at);
     (last.says, last.number) = (Says::Leaves, 20);

@@ -52,7 +52,7 @@ impl<R: Registry> World<R> {
     }
 
     /// How many partitions each worker may begin tasks of.
-    pub(crate) fn owned(&self) -> Vec<u32> {
+    pub fn owned(&self) -> Vec<u32> {
         let owned = |process: &Process| {
             let lease = process.machine().lease();
             let lease = lease.filter(|lease| process.clock(self.now) < lease.ends);
@@ -62,7 +62,7 @@ impl<R: Registry> World<R> {
     }
 
     /// Returns the partitions of each worker's lease.
-    pub(crate) fn leases(&self) -> Vec<PartitionSet> {
+    pub fn leases(&self) -> Vec<PartitionSet> {
         let leases = self.running().map(|(_, process)| process.machine().lease());
         leases.map(|lease| lease.map(|lease| lease.partitions).unwrap_or_default()).collect()
     }
@@ -75,12 +75,12 @@ impl<R: Registry> World<R> {
     }
 
     /// How much of the whole group's work was not done.
-    pub(crate) fn lost(&self) -> Duration {
+    pub fn lost(&self) -> Duration {
         Duration::from_nanos(self.idle)
     }
 
     /// Every partition has an owner, and assignment sizes differ by at most one.
-    pub(crate) fn is_settled(&self) {
+    pub fn is_settled(&self) {
         let owned = self.owned();
         let sum: u32 = owned.iter().sum();
         assert_eq!(sum, self.partitions, "{owned:?}");
@@ -89,7 +89,7 @@ impl<R: Registry> World<R> {
     }
 
     /// Returns whether the group follows a plan, or `None` unless each worker owns its part or an even share.
-    pub(crate) fn follows_plan(&mut self) -> Option<bool> {
+    pub fn follows_plan(&mut self) -> Option<bool> {
         let summary = Summary::of(&self.view()?);
         let mut counts = Vec::new();
         for ((_, process), lease) in self.running().zip(self.leases()) {
@@ -107,23 +107,23 @@ impl<R: Registry> World<R> {
     }
 
     /// Returns whether the group has fallen back to sharing by count, because a plan was late or not followed.
-    pub(crate) fn is_plan_suspended(&mut self) -> bool {
+    pub fn is_plan_suspended(&mut self) -> bool {
         self.view().is_some_and(|view| Summary::of(&view).by_count == Some(ByCount::NoPlan))
     }
 
     /// Returns whether all members balance their load.
-    pub(crate) fn all_balance(&self) -> bool {
+    pub fn all_balance(&self) -> bool {
         let mut members = self.running().filter(|(_, process)| !process.machine().is_drained());
         members.all(|(_, process)| process.embedder().is_some_and(|it| it.balances))
     }
 
     /// Returns whether the worker says that its drain is complete.
-    pub(crate) fn is_drained(&self, worker: usize) -> bool {
+    pub fn is_drained(&self, worker: usize) -> bool {
         self.processes[&worker].embedder().is_some_and(|it| it.worker.is_drained())
     }
 
     /// Returns whether one worker can begin a hold on each partition, and the lookups of all others name that worker.
-    pub(crate) fn all_find_the_owners(&mut self) -> bool {
+    pub fn all_find_the_owners(&mut self) -> bool {
         let mut all_agree = true;
         for partition in PartitionSet::all(self.partitions).iter() {
             let mut named = Vec::new();

@@ -1,7 +1,7 @@
 //! Seeds and random numbers.
 
 /// Returns the seeds to run, and prints each. `SEED=n` selects one, `SCALE=n` multiplies their number.
-pub(crate) fn seeds(count: u64) -> impl Iterator<Item = u64> {
+pub fn seeds(count: u64) -> impl Iterator<Item = u64> {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect(name));
     let last = count * number("SCALE").unwrap_or(1);
     let first = if number("QUICK") == Some(1) { last - (last - 1) / 4 } else { 1 };
@@ -10,29 +10,34 @@ pub(crate) fn seeds(count: u64) -> impl Iterator<Item = u64> {
 }
 
 /// The `SplitMix64` generator.
-pub(crate) struct Random(pub(crate) u64);
+pub struct Random(pub u64);
 
 impl Random {
-    pub(crate) fn next(&mut self) -> u64 {
+    /// Returns any number.
+    pub fn any(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^ (mixed >> 31)
     }
 
-    pub(crate) fn below(&mut self, end: u64) -> u64 {
-        self.next() % end.max(1)
+    /// Returns a number below `end`, or zero.
+    pub fn below(&mut self, end: u64) -> u64 {
+        self.any() % end.max(1)
     }
 
-    pub(crate) fn index(&mut self, count: usize) -> usize {
+    /// Returns an index into this many items.
+    pub fn index(&mut self, count: usize) -> usize {
         usize::try_from(self.below(count as u64)).unwrap()
     }
 
-    pub(crate) fn one_in(&mut self, count: u64) -> bool {
+    /// Returns true with a probability of one in `count`.
+    pub fn one_in(&mut self, count: u64) -> bool {
         self.below(count) == 0
     }
 
-    pub(crate) fn pick<T: Copy>(&mut self, values: &[T]) -> T {
+    /// Returns one of the values.
+    pub fn pick<T: Copy>(&mut self, values: &[T]) -> T {
         values[self.index(values.len())]
     }
 }

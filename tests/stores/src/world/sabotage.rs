@@ -8,7 +8,7 @@ use super::{LENGTH, MICRO, Registry, World};
 /// A rule to disable, to show that the checks catch its absence. The simulation tampers with inputs and outputs,
 /// never with the worker or the table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Broken {
+pub enum Broken {
     /// A lease counts from when the answer came.
     LeaseStart,
     /// A late request counts as the latest.

@@ -5,10 +5,10 @@ use std::time::Duration;
 use n_and_i_core::partitions::{Answer, PartitionSet, Request, Says, Terms};
 use n_and_i_core::{ServerTime, WorkerId};
 
-use super::world::{Random, Registry, seeds};
+use crate::world::{Random, Registry, seeds};
 
 /// Sends random requests to a store that compares its own answers with the reference table's.
-pub(crate) fn requests<R: Registry>(runs: u64, may_hide_server: bool) {
+pub fn requests<R: Registry>(runs: u64, may_hide_server: bool) {
     for seed in seeds(runs) {
         let (mut random, mut store) = (Random(seed), R::default());
         let (mut at, mut server) = (1_800_000_000_000_000_u64, 1);
@@ -65,7 +65,7 @@ struct Worker {
 
 impl Worker {
     fn new(terms: Terms, random: &mut Random) -> Self {
-        let id = WorkerId::from_u128(u128::from(random.next()) << 64);
+        let id = WorkerId::from_u128(u128::from(random.any()) << 64);
         let request = Request::new(id, random.pick(&[Says::Stays, Says::StandsBy]));
         Self { terms, request, answer: 0 }
     }

@@ -8,14 +8,15 @@ use super::program::Program;
 use super::{Event, LENGTH, MICRO, Registry, World};
 
 /// Fault rates.
+/// How often things go wrong.
 #[derive(Clone, Copy)]
-pub(crate) struct Faults {
+pub struct Faults {
     /// One in this many messages is lost, delayed or duplicated.
-    pub(crate) messages: u64,
+    pub messages: u64,
     /// The time between other faults.
-    pub(crate) every: Duration,
+    pub every: Duration,
     /// Whether the registry notices when it has lost data. If not, it loses a tenth of an interval at most.
-    pub(crate) is_sure: bool,
+    pub is_sure: bool,
 }
 
 impl<R: Registry> World<R> {
@@ -92,16 +93,18 @@ impl<R: Registry> World<R> {
         }
     }
 
-    pub(crate) fn go_away(&mut self, time: Duration) {
+    /// Makes the registry unreachable for this long.
+    pub fn go_away(&mut self, time: Duration) {
         self.away_until = self.now + u64::try_from(time.as_nanos()).unwrap();
     }
 
-    pub(crate) fn lose_data(&mut self) {
+    /// Restarts the registry without its data.
+    pub fn lose_data(&mut self) {
         self.registry.lose_data();
     }
 
     /// No faults from now on.
-    pub(crate) fn recover(&mut self) {
+    pub fn recover(&mut self) {
         (self.faults, self.away_until) = (None, 0);
         let workers: Vec<_> = self.processes.keys().copied().collect();
         for worker in workers {

@@ -1,21 +1,12 @@
 //! Simulates faulty workers, networks, clocks and registries, and checks exclusive ownership.
 
-// The tests of other stores include this file by its path, which changes where the compiler looks for modules.
-#[path = "world/checks.rs"]
 mod checks;
-#[path = "world/embedder.rs"]
 mod embedder;
-#[path = "world/faults.rs"]
 mod faults;
-#[path = "world/network.rs"]
 mod network;
-#[path = "world/process.rs"]
 mod process;
-#[path = "world/program.rs"]
 mod program;
-#[path = "world/random.rs"]
 mod random;
-#[path = "world/sabotage.rs"]
 mod sabotage;
 
 use std::cmp::Reverse;
@@ -30,24 +21,30 @@ use n_and_i_core::partitions::{
 use n_and_i_core::{Instant, ServerTime, WorkerId};
 
 use embedder::Embedder;
-pub(crate) use faults::Faults;
+pub use faults::Faults;
 use network::{Message, Reply};
 use process::{Clock, Process};
 use program::Program;
-pub(crate) use random::{Random, seeds};
-pub(crate) use sabotage::Broken;
+pub use random::{Random, seeds};
+pub use sabotage::Broken;
 
-pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
+/// The interval of all groups, unless they mix their terms.
+pub const INTERVAL: Duration = Duration::from_secs(5);
 const MICRO: u64 = 1_000;
 const LENGTH: u64 = 5_000_000 * MICRO;
 
 /// The store under test. Its data can be lost or rolled back.
-pub(crate) trait Registry: Default {
+pub trait Registry: Default {
+    /// A snapshot of its data.
     type State: Clone;
 
     /// Whether the store answers [view requests](Self::view).
     const HAS_VIEW: bool = false;
 
+    /// At how many phases of the renewal cycle each event is tried. Real servers are too slow for more than one.
+    const PHASES: u32 = 1;
+
+    /// Answers a lease request at this time. `server` changes with a failover, and is `None` if that goes undetected.
     fn answer(
         &mut self,
         terms: Terms,
@@ -55,9 +52,14 @@ pub(crate) trait Registry: Default {
         at: ServerTime,
         server: Option<u128>,
     ) -> Answer;
+
+    /// Takes a snapshot.
     fn state(&mut self) -> Self::State;
+
+    /// Restores a snapshot.
     fn go_back(&mut self, state: &Self::State);
 
+    /// Loses all data.
     fn lose_data(&mut self) {
         *self = Self::default();
     }
@@ -76,6 +78,8 @@ pub(crate) trait Registry: Default {
 /// The in-memory reference table.
 impl Registry for Option<Table> {
     type State = Self;
+
+    const PHASES: u32 = 21;
 
     fn answer(
         &mut self,
@@ -107,12 +111,14 @@ enum Event {
     Look,
 }
 
-pub(crate) fn terms(partitions: u32) -> Terms {
+/// Returns the terms of a group with this partition count.
+pub fn terms(partitions: u32) -> Terms {
     Terms::new(INTERVAL, partitions).unwrap()
 }
 
+/// A group in virtual time. Workers are numbered from 1, in the order in which they start.
 #[expect(clippy::struct_excessive_bools, reason = "independent switches")]
-pub(crate) struct World<R: Registry = Option<Table>> {
+pub struct World<R: Registry = Option<Table>> {
     now: u64,
     events: BinaryHeap<Reverse<(u64, u64)>>,
     agenda: BTreeMap<u64, Event>,
@@ -120,21 +126,22 @@ pub(crate) struct World<R: Registry = Option<Table>> {
     random: Random,
     faults: Option<Faults>,
     /// Whether the registry notices when it has lost data.
-    pub(crate) is_sure: bool,
-    pub(crate) broken: Option<Broken>,
+    pub is_sure: bool,
+    /// The rule that is disabled.
+    pub broken: Option<Broken>,
     partitions: u32,
     /// Whether workers start on random terms. The registry then never loses a change of terms, which no rule could survive.
     mixes_terms: bool,
     /// Whether the faults include random plans, drains and resumes.
-    pub(crate) steers: bool,
+    pub steers: bool,
     /// The percentage of new processes that run a bare `Machine` instead of a `Worker`.
-    pub(crate) bare_percent: u64,
+    pub bare_percent: u64,
     /// Each new worker takes one of these weights. With zero, it shares by count.
-    pub(crate) weights: &'static [u32],
+    pub weights: &'static [u32],
     /// Whether workers run jobs under holds.
     has_jobs: bool,
     /// Whether consumers drain at once. Otherwise they take up to two intervals, and may release the lower half first.
-    pub(crate) drains_at_once: bool,
+    pub drains_at_once: bool,
     /// The terms of every worker that ever started, and those of the latest era.
     terms: BTreeMap<usize, Terms>,
     era_terms: Option<Terms>,
@@ -148,7 +155,7 @@ pub(crate) struct World<R: Registry = Option<Table>> {
     snapshots: Vec<(u64, R::State)>,
     away_until: u64,
     /// Whether requests vanish while the registry is away, instead of being refused.
-    pub(crate) hangs: bool,
+    pub hangs: bool,
 
     processes: BTreeMap<usize, Process>,
     started: usize,
@@ -156,13 +163,16 @@ pub(crate) struct World<R: Registry = Option<Table>> {
     owners: Vec<(usize, i64)>,
     /// The worker and the token of the latest hold on each partition.
     holders: Vec<(usize, i64)>,
-    pub(crate) requests: u64,
-    pub(crate) moved: u32,
+    /// Counts the lease requests.
+    pub requests: u64,
+    /// Counts how often a partition has changed its owner.
+    pub moved: u32,
     idle: u64,
 }
 
 impl<R: Registry> World<R> {
-    pub(crate) fn new(seed: u64, partitions: u32, faults: Faults) -> Self {
+    /// Returns an empty group whose workers will run jobs under these faults.
+    pub fn new(seed: u64, partitions: u32, faults: Faults) -> Self {
         let mut world = Self::calm(seed, partitions);
         (world.faults, world.is_sure) = (Some(faults), faults.is_sure);
         world.has_jobs = true;
@@ -170,7 +180,8 @@ impl<R: Registry> World<R> {
         world
     }
 
-    pub(crate) fn calm(seed: u64, partitions: u32) -> Self {
+    /// Returns an empty group without faults.
+    pub fn calm(seed: u64, partitions: u32) -> Self {
         Self {
             now: 1,
             events: BinaryHeap::new(),
@@ -207,7 +218,7 @@ impl<R: Registry> World<R> {
     }
 
     /// Runs workers on random terms under faults, then checks that those on the default terms take over.
-    pub(crate) fn mix_terms(seed: u64, intervals: u32) {
+    pub fn mix_terms(seed: u64, intervals: u32) {
         let messages = if seed.is_multiple_of(2) { 8 } else { 60 };
         let mut world = Self::new(seed, 5, Faults { messages, every: INTERVAL, is_sure: true });
         world.mixes_terms = true;
@@ -221,12 +232,13 @@ impl<R: Registry> World<R> {
     }
 
     /// A group in which every partition has an owner.
-    pub(crate) fn settled(workers: usize, partitions: u32) -> Self {
+    pub fn settled(workers: usize, partitions: u32) -> Self {
         Self::calm(1, partitions).settle(workers)
     }
 
     /// Starts workers, and runs until every partition has an owner.
-    pub(crate) fn settle(self, workers: usize) -> Self {
+    #[must_use]
+    pub fn settle(self, workers: usize) -> Self {
         let mut world = self;
         (0..workers).for_each(|_| world.start());
         world.run(INTERVAL * 10);
@@ -242,7 +254,8 @@ impl<R: Registry> World<R> {
         self.agenda.insert(self.order, event);
     }
 
-    pub(crate) fn run(&mut self, time: Duration) {
+    /// Lets time pass.
+    pub fn run(&mut self, time: Duration) {
         let end = self.now + u64::try_from(time.as_nanos()).unwrap();
         while let Some(&Reverse((at, order))) = self.events.peek().filter(|next| next.0.0 <= end) {
             self.events.pop();
@@ -253,12 +266,13 @@ impl<R: Registry> World<R> {
         self.now = end;
     }
 
-    pub(crate) fn start(&mut self) {
+    /// Starts a worker.
+    pub fn start(&mut self) {
         self.start_with(self.partitions);
     }
 
     /// Starts a worker with this partition count.
-    pub(crate) fn start_with(&mut self, partitions: u32) {
+    pub fn start_with(&mut self, partitions: u32) {
         self.started += 1;
         let terms = if self.mixes_terms && self.random.one_in(2) {
             let interval = Duration::from_secs(self.random.pick(&[1, 5, 12]));
@@ -274,7 +288,7 @@ impl<R: Registry> World<R> {
             },
             None => Clock { drift: 0, offset: LENGTH },
         };
-        let id = WorkerId::from_u128(u128::from(self.random.next()) << 64 | 1);
+        let id = WorkerId::from_u128(u128::from(self.random.any()) << 64 | 1);
         let program = self.program(id, terms, clock.read(self.now));
         self.processes.insert(self.started, Process::new(id, program, clock));
         if self.has_jobs {
@@ -323,34 +337,37 @@ impl<R: Registry> World<R> {
     }
 
     /// Returns the numbers of the running workers.
-    pub(crate) fn workers(&self) -> Vec<usize> {
+    pub fn workers(&self) -> Vec<usize> {
         self.running().map(|(worker, _)| worker).collect()
     }
 
     /// Gives a plan to a [bare machine](Self::bare_percent).
-    pub(crate) fn plan(&mut self, worker: usize, planned: Option<PartitionSet>) {
+    pub fn plan(&mut self, worker: usize, planned: Option<PartitionSet>) {
         self.input(worker, |program, now| program.plan(now, planned));
     }
 
-    pub(crate) fn crash(&mut self, worker: usize) {
+    /// Ends a worker without notice.
+    pub fn crash(&mut self, worker: usize) {
         self.processes.remove(&worker);
     }
 
-    pub(crate) fn leave(&mut self, worker: usize) {
+    /// Shuts a worker down gracefully.
+    pub fn leave(&mut self, worker: usize) {
         self.input(worker, Program::leave);
     }
 
     /// Drains a worker by a call, even if it is the last one.
-    pub(crate) fn drain(&mut self, worker: usize) {
+    pub fn drain(&mut self, worker: usize) {
         self.input(worker, |program, now| program.drain(now, true));
     }
 
-    pub(crate) fn resume(&mut self, worker: usize) {
+    /// Ends a worker's drain by a call.
+    pub fn resume(&mut self, worker: usize) {
         self.input(worker, Program::resume);
     }
 
     /// Lets the worker's consumer finish with all revoked partitions now.
-    pub(crate) fn finish(&mut self, worker: usize) {
+    pub fn finish(&mut self, worker: usize) {
         self.input(worker, |program, now| {
             let revoked = program.machine().giving().clone();
             program.finish(now, &revoked);
@@ -358,7 +375,7 @@ impl<R: Registry> World<R> {
     }
 
     /// Stores a command to drain or to resume, as an operator does. The registry ignores one for an unlisted worker.
-    pub(crate) fn command(&mut self, worker: usize, drain: bool) {
+    pub fn command(&mut self, worker: usize, drain: bool) {
         let Some(View { era, command_stamp: expected, .. }) = self.view() else { return };
         let worker = self.processes[&worker].id;
         self.ask_view(&ViewRequest::Command { era, expected, worker, drain });

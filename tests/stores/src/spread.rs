@@ -1,16 +1,15 @@
-//! Consecutive ids are spread over the workers. Each store includes this file and names itself `Subject`.
+//! Consecutive ids are spread over the workers.
 
 use n_and_i_core::partitions::PartitionSet;
 
-use super::Subject;
-use super::world::{INTERVAL, Registry, World};
+use crate::world::{INTERVAL, Registry, World};
 
 /// How many consecutive ids a young table has.
 const IDS: u32 = 60;
 
 /// Asserts that no 60 consecutive ids give a worker more than `limit` times its share.
 #[track_caller]
-pub(crate) fn assert_spread(leases: &[PartitionSet], limit: f64) {
+pub fn assert_spread(leases: &[PartitionSet], limit: f64) {
     let partitions: u32 = leases.iter().map(PartitionSet::len).sum();
     let workers = u32::try_from(leases.len()).unwrap();
     for lease in leases {
@@ -27,28 +26,26 @@ pub(crate) fn assert_spread(leases: &[PartitionSet], limit: f64) {
 }
 
 /// Runs the group until it is stable. Returns how many partitions have moved.
-pub(crate) fn settle<R: Registry>(world: &mut World<R>) -> u32 {
+pub fn settle<R: Registry>(world: &mut World<R>) -> u32 {
     world.run(INTERVAL * 7);
     world.is_settled();
     std::mem::take(&mut world.moved)
 }
 
 /// Returns a stable group whose workers have started together.
-pub(crate) fn together<R: Registry>(seed: u64, workers: usize, partitions: u32) -> World<R> {
+pub fn together<R: Registry>(seed: u64, workers: usize, partitions: u32) -> World<R> {
     let mut world = World::calm(seed, partitions);
     (0..workers).for_each(|_| world.start());
     settle(&mut world);
     world
 }
 
-#[test]
-fn four_workers_that_start_together_share_consecutive_ids() {
-    assert_spread(&together::<Subject>(1, 4, 251).leases(), 1.1);
+pub fn four_workers_that_start_together_share_consecutive_ids<R: Registry>() {
+    assert_spread(&together::<R>(1, 4, 251).leases(), 1.1);
 }
 
-#[test]
-fn so_do_workers_that_start_one_by_one_and_the_survivors_of_a_crash() {
-    let mut world = together::<Subject>(1, 1, 251);
+pub fn so_do_workers_that_start_one_by_one_and_the_survivors_of_a_crash<R: Registry>() {
+    let mut world = together::<R>(1, 1, 251);
     for _ in 2..=4 {
         world.start();
         settle(&mut world);
@@ -59,11 +56,10 @@ fn so_do_workers_that_start_one_by_one_and_the_survivors_of_a_crash() {
     assert_spread(&world.leases(), 1.25);
 }
 
-#[test]
-fn more_than_4096_partitions_stay_in_runs() {
-    assert_spread(&together::<Subject>(1, 2, 4_096).leases(), 1.0);
+pub fn more_than_4096_partitions_stay_in_runs<R: Registry>() {
+    assert_spread(&together::<R>(1, 2, 4_096).leases(), 1.0);
 
-    let mut world = together::<Subject>(1, 2, 4_098);
+    let mut world = together::<R>(1, 2, 4_098);
     world.start();
     settle(&mut world);
     let mut leases: Vec<_> = world.leases().iter().map(ToString::to_string).collect();

@@ -1,0 +1,71 @@
+//! Tests that the core's reference table, the Redis script and the PostgreSQL function share.
+//!
+//! A store implements [`world::Registry`]. It can then serve the random groups of [`world`], and run the tests of
+//! [`store_tests!`]. Those of [`arbitrary`] and [`histories`] are for a store that compares each of its answers with
+//! the reference table's.
+//!
+//! This crate depends only on the core, so it shares no mistake with the driver's test kit.
+#![allow(clippy::missing_panics_doc, reason = "a test wants to fail")]
+#![allow(missing_debug_implementations, reason = "a failure prints its seed, not the world")]
+
+pub mod arbitrary;
+#[expect(missing_docs, reason = "the name of a test says what it checks")]
+mod events;
+pub mod histories;
+#[expect(missing_docs, reason = "the name of a test says what it checks")]
+mod scenarios;
+#[expect(missing_docs, reason = "the name of a test says what it checks")]
+mod spread;
+pub mod world;
+
+pub use spread::{assert_spread, settle, together};
+
+/// Defines `store_tests!` from a list. The modules are private, so a test that the list lacks is reported as dead code.
+macro_rules! list_tests {
+    ($($module:ident { $($test:ident,)+ })+) => {
+        #[doc(hidden)]
+        pub mod listed {
+            $($(pub use crate::$module::$test;)+)+
+        }
+
+        /// Defines the modules `events`, `scenarios` and `spread`, with their tests for the store of this name.
+        #[macro_export]
+        macro_rules! store_tests {
+            ($store:ident) => {
+                $(mod $module {
+                    $(#[test]
+                    fn $test() {
+                        $crate::listed::$test::<super::$store>();
+                    })+
+                })+
+            };
+        }
+    };
+}
+
+list_tests! {
+    events {
+        a_restart_after_a_crash_leaves_the_others_alone,
+        a_standby_joins_a_healthy_group_at_its_timeout,
+        a_cold_start_overloads_nobody,
+        a_lone_worker_soon_owns_everything_after_a_cold_start,
+        a_group_follows_a_plan_through_data_loss_and_returns_to_counts,
+        a_drained_worker_owns_nothing_until_it_resumes,
+    }
+    scenarios {
+        a_shorter_interval_does_not_expire_a_live_table,
+        a_clock_step_does_not_admit_other_terms,
+        a_reported_token_survives_expiry,
+        a_rollback_does_not_prove_silence,
+        a_rollback_does_not_prove_that_all_workers_left,
+        a_skipped_standby_joins_a_group_without_members,
+        a_skipped_standby_is_queued_again,
+        departed_standbys_do_not_fill_the_queue,
+        an_expired_refusal_does_not_return_when_the_clock_steps_back,
+    }
+    spread {
+        four_workers_that_start_together_share_consecutive_ids,
+        so_do_workers_that_start_one_by_one_and_the_survivors_of_a_crash,
+        more_than_4096_partitions_stay_in_runs,
+    }
+}
