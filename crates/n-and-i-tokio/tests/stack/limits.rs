@@ -7,7 +7,7 @@ use std::time::Duration;
 use n_and_i::placement::Summary;
 use n_and_i_test_support::paused::{join, partitions, pass};
 use n_and_i_test_support::{Link, Server, partition_counts};
-use n_and_i_tokio::{Config, Partitions};
+use n_and_i_tokio::{Config, Handle, Partitions};
 
 use crate::fleet::{Fleet, read_view};
 
@@ -95,6 +95,28 @@ async fn failing_work_moves_only_as_far_as_the_others_have_room() {
     assert_eq!(watch(&fleet, &[5; 3], 100).await, [2, 5, 5]);
     fleet.workload.fail_on(&[]);
     assert_eq!(watch(&fleet, &[5; 3], 900).await, [4; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broken_worker_gets_no_hot_partition_in_exchange_while_the_others_are_full() {
+    // With room to spare at first, the broken worker is on probation by the time that it is full.
+    for (max, leavers) in [(4, 0), (6, 1)] {
+        let fleet = Fleet::of_three(Server::new().link().with_views(), limited(max, true)).await;
+        fleet.workload.fail_on(&[0]);
+        pass(450.0).await;
+        fleet.workers[3 - leavers..].iter().for_each(Handle::shutdown);
+        pass(5.0).await;
+        assert_eq!(fleet.workers[0].status().partitions.len(), max as usize);
+
+        fleet.workload.heat(&fleet.workers[1].status().partitions[..3]);
+        for _ in 0..300 {
+            pass(2.0).await;
+            assert_eq!(fleet.workload.hot_count(&fleet.workers[0]), 0, "a limit of {max}");
+        }
+        fleet.workload.fail_on(&[]);
+        pass(600.0).await;
+        assert!(fleet.workload.hot_count(&fleet.workers[0]) > 0, "a limit of {max}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

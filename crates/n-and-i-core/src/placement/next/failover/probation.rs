@@ -46,7 +46,10 @@ impl Failover<'_> {
             let wait = FIRST_WAIT * (1 << (probation.strikes.clamp(1, MAX_STRIKES) - 1));
             // A probe shows nothing while the work fails on its present owner too.
             let mut owners = probation.probes.iter().filter_map(|it| self.draft.owner(it));
+            // A full member can take no probe, so its own work has to show that it has recovered.
+            let room = self.draft.rooms()[member];
             let is_busy = self.incidents.trials.contains_key(&id)
+                || (room == 0 && self.evidence.is_mostly_unhealthy(member))
                 || owners.any(|it| it != member && self.evidence.is_mostly_unhealthy(it))
                 || self.census.members[member].view.is_silent;
             if is_busy || !(probation.has_passed || self.has_elapsed(probation.since, wait)) {
@@ -56,7 +59,7 @@ impl Failover<'_> {
             if !probation.has_passed {
                 moves.truncate(1);
             }
-            moves.truncate(self.draft.rooms()[member]);
+            moves.truncate(room);
             if moves.is_empty() {
                 self.end_probation(member);
             } else {
