@@ -27,18 +27,19 @@ pub use problem::{Move, Outcome, Partition, Reason, Worker};
 
 /// Gives each partition an owner, and evens out the load with few moves. Accepts any input, and is deterministic.
 pub fn plan(workers: &[Worker], partitions: &[Partition]) -> Outcome {
-    Outcome { too_hot: too_hot(workers, partitions), ..plan_within(workers, &[], partitions) }
+    let (owners, moves) = plan_within(workers, &[], partitions);
+    Outcome { owners, moves, too_hot: too_hot(workers, partitions) }
 }
 
-/// Like [`plan`], but gives no worker more partitions than its entry in `limits`, and leaves `too_hot` empty. The limits
-/// must leave room for all partitions.
+/// Returns the owners and the moves of a [`plan`] that gives no worker more partitions than its entry in `limits`. The
+/// limits must leave room for all partitions.
 pub(super) fn plan_within(
     workers: &[Worker],
     limits: &[usize],
     partitions: &[Partition],
-) -> Outcome {
+) -> (Vec<usize>, Vec<Move>) {
     if workers.is_empty() || partitions.is_empty() {
-        return Outcome::default();
+        return (Vec::new(), Vec::new());
     }
     let adjusted = limits::adjust_weights(workers, limits, partitions.len());
     let workers = adjusted.as_deref().unwrap_or(workers);
@@ -47,8 +48,7 @@ pub(super) fn plan_within(
     let tolerances = tolerance::of_workers(&assignment, &demand);
     balance::run(&mut assignment, demand.level, &tolerances);
     ties::spread_moves(&mut assignment);
-    let (owners, moves) = assignment.finish();
-    Outcome { owners, moves, too_hot: Vec::new() }
+    assignment.finish()
 }
 
 /// Returns each partition's fraction of the group's work. Idle partitions count a little, and all count the same if

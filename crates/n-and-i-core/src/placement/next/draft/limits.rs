@@ -57,7 +57,7 @@ impl Draft {
             workers.push(Worker { is_closed: true, ..Worker::new(u32::from(u16::MAX)) });
             limits.push(left_over.len());
         }
-        let outcome = planner::plan_within(&workers, &limits, &self.partitions);
-        Outcome { too_hot: planner::too_hot(&self.workers, &self.partitions), ..outcome }
+        let (owners, moves) = planner::plan_within(&workers, &limits, &self.partitions);
+        Outcome { owners, moves, too_hot: planner::too_hot(&self.workers, &self.partitions) }
     }
 }
