@@ -3,7 +3,7 @@
 mod cluster;
 mod postgres;
 
-use n_and_i_test_support::eventually;
+use n_and_i_test_support::{RedisServer, eventually};
 
 use crate::child::{Program, program};
 
@@ -31,4 +31,15 @@ fn wait_for_owner(place: &[&str]) {
 /// Waits until the worker's program has started more than `count` times.
 fn wait_for_restart(worker: &Program, count: usize) {
     eventually("the program starts again", || (worker.stdout().len() > count).then_some(()));
+}
+
+#[test]
+fn a_worker_needs_no_ping() {
+    let renamed = RedisServer::start_with(&["--rename-command", "PING", ""]);
+    let forbidden = RedisServer::start();
+    forbidden.command::<String>(&["ACL", "SETUSER", "default", "-ping"]);
+    for server in [renamed, forbidden] {
+        assert!(server.try_command::<String>(&["PING"]).is_err());
+        Program::run(&mut worker(&["--redis", &server.url()])).wait_for("working");
+    }
 }

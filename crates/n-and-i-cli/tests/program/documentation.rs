@@ -53,6 +53,19 @@ fn all_commands_work() {
     }
 }
 
+#[test]
+fn the_simulation_prints_what_the_manual_shows() {
+    let page = fs::read_to_string(format!("{PAGES}/reference/command-line.md")).unwrap();
+    let (_, section) = page.split_once("\n## Simulate a group\n").expect("the section");
+    let block = |language: &str| {
+        let (_, rest) = section.split_once(&format!("```{language}\n")).expect(language);
+        rest.split("```").next().unwrap()
+    };
+    let words: Vec<_> = block("sh").split_whitespace().skip(1).collect();
+    let output = program(&words).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&output.stdout), block("text"));
+}
+
 /// Runs the documented `exec` command, with or without `--each`, on this script.
 fn exec(server: &RedisServer, directory: &TempDir, each: bool, script: &str) -> Program {
     let path = directory.path().join("read-feeds");
