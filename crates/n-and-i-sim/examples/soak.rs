@@ -22,6 +22,7 @@ fn soak(
     faults: &mut BTreeMap<Fault, u64>,
 ) -> Result<u64, String> {
     let (latest, done, start) = (AtomicU64::new(0), AtomicU64::new(0), Instant::now());
+    let unsettled = AtomicU64::new(0);
     let run = || {
         let mut faults = Vec::new();
         while done.load(Ordering::Relaxed) < worker_intervals {
@@ -33,6 +34,7 @@ fn soak(
                 return Err(format!("{trace}\n{name}, seed {seed}: {violation}"));
             }
             done.fetch_add(outcome.worker_intervals, Ordering::Relaxed);
+            unsettled.fetch_add(outcome.unsettled, Ordering::Relaxed);
             faults.extend(outcome.faults);
         }
         Ok(faults)
@@ -51,6 +53,10 @@ fn soak(
     let workers = scenario.workers();
     let took = start.elapsed().as_secs_f64();
     println!("{name:<42} {workers:>3} workers, seeds 1..={seed:<6} {done:>11} in {took:.1} s");
+    let unsettled = unsettled.into_inner();
+    if unsettled > 0 {
+        println!("  {unsettled} recovery periods ended with unowned tasks");
+    }
     Ok(done)
 }
 
@@ -60,7 +66,11 @@ fn plan(partitions: Option<i32>) -> Vec<(String, Scenario, f64)> {
     let mut plan = Vec::new();
     let mut add = |name: &str, workers, faults: &Faults, peace, share| {
         let scenario = Scenario::new(workers, faults.clone()).with_intervals(INTERVALS);
-        let scenario = scenario.with_weather(24, peace).with_partitions(partitions);
+        let mut scenario = scenario.with_weather(24, peace).with_partitions(partitions);
+        // With different gaps, two workers' turns can coincide, so that they swap indices. The guide to pairs says so.
+        if faults.mixed_gaps && partitions.is_none() {
+            scenario = scenario.allow_unsettled();
+        }
         plan.push((format!("{way}, {name}"), scenario, share));
     };
     for workers in [2, 3, 5, 10] {
