@@ -154,3 +154,13 @@ async fn tasks_that_clean_up_after_an_outage_count_too() {
     assert!(cut_off.status().partitions.iter().all(|partition| !before.contains(partition)));
     assert_eq!(tasks(), 6);
 }
+
+#[tokio::test(start_paused = true)]
+async fn hot_partitions_leave_a_broken_worker_by_exchange_while_the_others_are_full() {
+    let fleet = Fleet::of_three(Server::new().link().with_views(), limited(4, true)).await;
+    fleet.workload.heat(&fleet.workers[0].status().partitions[..3]);
+    pass(100.0).await;
+    fleet.workload.fail_on(&[0]);
+    pass(1_800.0).await;
+    assert!(fleet.workload.hot_count(&fleet.workers[0]) <= 1);
+}

@@ -43,6 +43,10 @@ pub(super) fn generate(seed: u64) -> Case {
         }
     }
     case.knows_limit = case.limit < usize::MAX && random.chance(0.5);
+    if case.knows_limit && random.chance(0.5) {
+        // Workers that are full can only exchange partitions.
+        case.limit = share(&case);
+    }
     case.events.sort_by_key(|(time, _)| *time);
     case
 }

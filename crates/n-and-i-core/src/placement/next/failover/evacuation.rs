@@ -76,12 +76,12 @@ impl Failover<'_> {
                 continue;
             }
             let (mut targets, rooms) = (self.evidence.healthier_than(member), self.draft.rooms());
-            let seems_broken = !targets.is_empty() && self.evidence.is_mostly_unhealthy(member);
+            let must_close = !targets.is_empty() && self.is_failing_below_share(member);
             let Suspect { since, wait, misses, .. } = *self.suspect(member);
             targets.retain(|&target| rooms[target] > 0);
             if targets.is_empty() {
                 // Full workers can run no trial, but balancing could still exchange their busiest work for failing work.
-                self.draft.workers[member].is_closed |= seems_broken && misses == 0;
+                self.draft.workers[member].is_closed |= must_close && misses == 0;
                 self.postpone(member, AFTER_OUTAGE);
                 continue;
             }

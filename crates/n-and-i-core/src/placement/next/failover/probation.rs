@@ -49,7 +49,7 @@ impl Failover<'_> {
             // A full member can take no probe, so its own work has to show that it has recovered.
             let room = self.draft.rooms()[member];
             let is_busy = self.incidents.trials.contains_key(&id)
-                || (room == 0 && self.evidence.is_mostly_unhealthy(member))
+                || (room == 0 && self.is_failing_below_share(member))
                 || owners.any(|it| it != member && self.evidence.is_mostly_unhealthy(it))
                 || self.census.members[member].view.is_silent;
             if is_busy || !(probation.has_passed || self.has_elapsed(probation.since, wait)) {
