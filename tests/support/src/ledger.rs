@@ -6,6 +6,7 @@ mod tasks;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread;
 
 pub use span::Span;
 pub use tasks::{Sharing, Tasks};
@@ -20,9 +21,14 @@ const OPEN: u64 = u64::MAX;
 /// - The token of one owner never falls.
 ///
 /// Work in this process calls [`begin`](Self::begin). Work elsewhere is replayed with [`of_jobs`](Self::of_jobs).
-/// Only [`check`](Self::check) panics, because the library would catch a panic in the work. Clones share their record.
-#[derive(Clone, Debug)]
-pub struct Ledger<K = i32>(Arc<Mutex<Entries<K>>>);
+///
+/// `begin` does not panic, because the library would catch a panic in the work. So give the work clones, which share
+/// their record, and keep the original in the test. Dropping the original fails on a violation that the test has not read.
+#[derive(Debug)]
+pub struct Ledger<K = i32> {
+    entries: Arc<Mutex<Entries<K>>>,
+    is_original: bool,
+}
 
 #[derive(Debug)]
 struct Entries<K> {
@@ -32,6 +38,7 @@ struct Entries<K> {
     served: BTreeSet<(K, usize)>,
     moves: u32,
     violation: Option<String>,
+    is_violation_read: bool,
 }
 
 /// A period in which a worker used a task. All tenures of a ledger are on one clock, in any unit.
@@ -103,7 +110,9 @@ impl<K: Ord + Clone + Debug> Ledger<K> {
 
     /// Returns the first violation so far.
     pub fn violation(&self) -> Option<String> {
-        self.lock().violation.clone()
+        let mut entries = self.lock();
+        entries.is_violation_read = entries.violation.is_some();
+        entries.violation.clone()
     }
 
     /// Fails on any violation so far. The queries below do that too.
@@ -139,14 +148,40 @@ impl<K: Ord + Clone + Debug> Ledger<K> {
 
 impl<K> Ledger<K> {
     fn lock(&self) -> MutexGuard<'_, Entries<K>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl<K> Default for Ledger<K> {
     fn default() -> Self {
-        let (latest, served) = Default::default();
-        Self(Arc::new(Mutex::new(Entries { latest, begun: 0, served, moves: 0, violation: None })))
+        let entries = Entries {
+            latest: BTreeMap::new(),
+            begun: 0,
+            served: BTreeSet::new(),
+            moves: 0,
+            violation: None,
+            is_violation_read: false,
+        };
+        Self { entries: Arc::new(Mutex::new(entries)), is_original: true }
+    }
+}
+
+impl<K> Clone for Ledger<K> {
+    fn clone(&self) -> Self {
+        Self { entries: Arc::clone(&self.entries), is_original: false }
+    }
+}
+
+impl<K> Drop for Ledger<K> {
+    fn drop(&mut self) {
+        if self.is_original && !thread::panicking() {
+            let entries = self.lock();
+            if let Some(violation) =
+                entries.violation.as_ref().filter(|_| !entries.is_violation_read)
+            {
+                panic!("{violation}");
+            }
+        }
     }
 }
 
@@ -256,6 +291,15 @@ mod tests {
         assert_eq!(ledger.running(), ['a']);
         assert_eq!((ledger.take_served(), ledger.take_moves()), ((2, vec![0, 1, 2]), 1));
         assert_eq!((ledger.take_served(), ledger.take_moves()), ((0, vec![]), 0));
+    }
+
+    #[test]
+    #[should_panic(expected = "two owners")]
+    fn a_violation_after_the_last_check_fails_the_test() {
+        let ledger = Ledger::default();
+        ledger.check();
+        let work = ledger.clone();
+        let _jobs = [work.begin(0, 7, 1), work.begin(1, 7, 2)];
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use n_and_i_test_support::Process;
+use n_and_i_test_support::{Ledger, Process, Tenure};
 
 /// A span of time in which a worker owned a partition and worked on it.
 #[derive(Clone, Copy, Debug)]
@@ -27,14 +27,12 @@ impl Job {
 }
 
 /// Asserts that the jobs of a partition never overlap, and that its token rises from owner to owner.
-pub(crate) fn assert_exclusive(mut jobs: Vec<Job>) {
-    jobs.sort_by_key(|job| (job.partition, job.start));
-    for pair in jobs.windows(2).filter(|pair| pair[0].partition == pair[1].partition) {
-        let (earlier, later) = (pair[0], pair[1]);
-        assert!(earlier.end <= later.start, "two owners: {pair:?}");
-        let rises = earlier.token < later.token;
-        assert!(rises || earlier.worker == later.worker, "the token does not rise: {pair:?}");
-    }
+pub(crate) fn assert_exclusive(jobs: Vec<Job>) {
+    let tenure = |job: Job| {
+        let token = Some(job.token.try_into().unwrap());
+        (job.partition, Tenure { worker: job.worker, token, from: job.start, until: job.end })
+    };
+    Ledger::of_jobs(jobs.into_iter().map(tenure)).check();
 }
 
 /// The group, as one worker has decoded it with its own version's code.
@@ -92,7 +90,7 @@ fn overlapping_jobs_are_caught() {
 }
 
 #[test]
-#[should_panic(expected = "the token does not rise")]
+#[should_panic(expected = "tokens do not rise")]
 fn a_repeated_token_is_caught() {
     let first = Job { worker: 0, partition: 3, token: 1, start: 10, end: 20 };
     assert_exclusive(vec![first, Job { worker: 1, start: 21, end: 30, ..first }]);
