@@ -20,7 +20,11 @@ impl Shell {
     fn start(directory: &Path, redis: &str) -> Self {
         let mut bash = Command::new("bash");
         bash.current_dir(directory).env("REDIS_URL", redis).env("NO_COLOR", "1").process_group(0);
-        Self(bash.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().expect("there is a bash"))
+        bash.stdin(Stdio::piped()).stdout(Stdio::null());
+        let mut shell = Self(bash.spawn().expect("there is a bash"));
+        // A test that is interrupted drops nothing, but the shell's input ends.
+        shell.type_in("trap 'kill -KILL 0' EXIT\n");
+        shell
     }
 
     fn type_in(&mut self, commands: &str) {
