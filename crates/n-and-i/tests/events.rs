@@ -1,6 +1,6 @@
 //! What is logged, line by line.
 //!
-//! Link apart from tests that log nothing: a thread without a subscriber may switch an event off
+//! Kept apart from tests that log nothing: a thread without a subscriber may switch an event off
 //! for one that has the only subscriber.
 
 use std::convert::Infallible;

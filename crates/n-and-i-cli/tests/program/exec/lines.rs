@@ -225,7 +225,7 @@ fn one_program_gains_and_releases_more_partitions_than_its_pipes_hold() {
 }
 
 #[test]
-#[ignore = "takes much CPU time in a debug build"]
+#[ignore = "slow in a debug build: cargo test --release -p n-and-i-cli 65536 -- --ignored"]
 fn one_program_gains_and_releases_65536_partitions() {
     gain_and_release(65_536);
 }
