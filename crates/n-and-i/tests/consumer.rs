@@ -10,7 +10,7 @@ use futures_lite::future::block_on;
 use n_and_i::{Instant, Peers, Reason, Registry, Request, Stamp};
 use n_and_i_test_support::Fault;
 use n_and_i_test_support::manual::{
-    DRAINED, INTERVAL, Workers, change, config, look, look_with, on_stall, start,
+    DRAINED, INTERVAL, Workers, change, config, on_stall, poll_change, poll_change_with, start,
 };
 
 #[test]
@@ -53,9 +53,9 @@ fn the_stream_has_ended_once_it_said_so() {
     peers.handle().stop();
     assert!(driver.poll());
     drop(driver);
-    assert!(matches!(look(&mut peers), Poll::Ready(Some(_))));
+    assert!(matches!(poll_change(&mut peers), Poll::Ready(Some(_))));
     assert!(!peers.is_terminated(), "not before the end was read");
-    assert!(matches!(look(&mut peers), Poll::Ready(None)));
+    assert!(matches!(poll_change(&mut peers), Poll::Ready(None)));
     assert!(peers.is_terminated());
 }
 
@@ -75,7 +75,7 @@ fn a_lease_that_is_given_up_early_is_dead_with_the_change() {
     let (time, registry, mut driver, mut peers) = start();
     driver.run(INTERVAL * 5 / 2);
     let lease = change(&mut peers).lease().unwrap();
-    registry.visit(1);
+    registry.register_others(1);
     driver.run(INTERVAL.mul_f64(0.99));
     let ends = time.reading().saturating_add(lease.remaining());
     assert!(lease.is_live());
@@ -101,7 +101,7 @@ fn a_lease_that_was_seen_to_end_is_followed_by_one_that_loses_nothing() {
     let lease = next.lease().unwrap();
     assert!(lease.is_live() && !before.is_live() && next.drain_window().is_none());
     driver.run(2 * INTERVAL);
-    assert!(look(&mut peers).is_pending() && before.may_finish());
+    assert!(poll_change(&mut peers).is_pending() && before.may_finish());
     assert_eq!(before.drain_window().deadline(), lease.drain_window().deadline());
 }
 
@@ -162,7 +162,7 @@ fn a_driver_that_is_dropped_leaves_time_to_drain() {
     assert_eq!(last.reason(), Some(Reason::Stopped));
     assert_eq!(last.drain_window().unwrap().deadline(), window.deadline());
     assert!(lease.may_finish());
-    assert!(matches!(look(&mut peers), Poll::Ready(None)));
+    assert!(matches!(poll_change(&mut peers), Poll::Ready(None)));
 }
 
 /// Counts how often it was woken.
@@ -187,17 +187,17 @@ fn the_consumer_is_woken_by_a_change_and_by_the_end() {
     let waker = Waker::from(Arc::clone(&woken));
     let (_time, _registry, mut driver, mut peers) = start();
 
-    assert!(look_with(&waker, &mut peers).is_pending());
+    assert!(poll_change_with(&waker, &mut peers).is_pending());
     assert!(!driver.poll());
     assert_eq!(woken.times(), 1);
     change(&mut peers);
 
-    assert!(look_with(&waker, &mut peers).is_pending());
+    assert!(poll_change_with(&waker, &mut peers).is_pending());
     peers.stop();
     assert!(driver.poll());
     drop(driver);
     assert_eq!(woken.times(), 2);
-    assert!(matches!(look(&mut peers), Poll::Ready(None)));
+    assert!(matches!(poll_change(&mut peers), Poll::Ready(None)));
 }
 
 #[test]
@@ -236,7 +236,7 @@ fn who_polled_last_is_woken() {
     let times = || woken.each_ref().map(|woken| woken.times());
     let (_time, _registry, mut driver, mut peers) = start();
     for waker in &wakers {
-        assert!(look_with(waker, &mut peers).is_pending());
+        assert!(poll_change_with(waker, &mut peers).is_pending());
     }
     assert!(!driver.poll());
     assert_eq!(times(), [0, 1], "the consumer");

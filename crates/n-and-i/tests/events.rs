@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use n_and_i::{Instant, MemoryRegistry, Registered, RegistrationError, Registry, Request, Runtime};
 use n_and_i_test_support::manual::{
-    Driver, INTERVAL, Time, change, config, look, partitioned, see_off, start, start_with,
+    Driver, INTERVAL, Time, change, config, partitioned, poll_change, start, start_with,
+    stop_with_hand_off,
 };
 use n_and_i_test_support::{Fault, Log};
 use tracing::subscriber::{DefaultGuard, set_default};
@@ -73,7 +74,7 @@ fn a_newcomer_is_seen_as_a_pair_that_disagrees() {
     let (log, _logging) = logging();
     let (_time, registry, mut driver, _peers) = start();
     driver.run(LEASED);
-    registry.visit(1);
+    registry.register_others(1);
     log.take_lines();
     driver.run(INTERVAL);
     let expected = [
@@ -91,7 +92,7 @@ fn partitions_that_are_lost_are_logged_with_those_that_are_left() {
     let (log, _logging) = logging();
     let (_time, registry, mut driver, mut peers) = start_with(partitioned());
     driver.run(LEASED);
-    registry.visit(1);
+    registry.register_others(1);
     log.take_lines();
     driver.run(INTERVAL);
     change(&mut peers);
@@ -279,7 +280,7 @@ fn a_registry_that_panics_is_an_error_and_ends_the_stream() {
     catch_unwind(AssertUnwindSafe(|| driver.poll())).unwrap_err();
     assert_eq!(log.take_lines()[1..], ["ERROR discover stopped group=virtual reason=panicked"]);
     change(&mut peers);
-    assert!(matches!(look(&mut peers), Poll::Ready(None)));
+    assert!(matches!(poll_change(&mut peers), Poll::Ready(None)));
 }
 
 #[test]
@@ -309,7 +310,7 @@ fn a_driver_that_is_dropped_by_a_panic_elsewhere_has_not_panicked() {
         }
         if does == "leave its place" {
             change(&mut peers);
-            see_off(&registry, &mut driver, &mut peers);
+            stop_with_hand_off(&registry, &mut driver, &mut peers);
             registry.plan([Fault::Hang]);
             assert!(!driver.poll());
         }
@@ -331,6 +332,6 @@ fn a_driver_that_was_never_polled_did_not_start_and_does_not_stop() {
     let (log, _logging) = logging();
     let (_time, _registry, driver, mut peers) = start();
     drop(driver);
-    assert!(matches!(look(&mut peers), Poll::Ready(None)));
+    assert!(matches!(poll_change(&mut peers), Poll::Ready(None)));
     assert_eq!(log.take_lines(), [""; 0]);
 }

@@ -11,7 +11,8 @@ use n_and_i::{
     partitions_of,
 };
 use n_and_i_test_support::manual::{
-    Driver, INTERVAL, Time, Workers, change, config, look, partitioned, see_off, start_with,
+    Driver, INTERVAL, Time, Workers, change, config, partitioned, poll_change, start_with,
+    stop_with_hand_off,
 };
 use n_and_i_test_support::{Fault, Ledger, Server};
 
@@ -30,7 +31,7 @@ fn served<S: Debug>(config: Config<S>, owns: impl Fn(&Lease<S>, i32) -> bool) ->
         }
         workers.pass(INTERVAL / 10);
         for ((_, lease), peers) in leases.iter_mut().zip(&mut workers.peers) {
-            if let Poll::Ready(change) = look(peers) {
+            if let Poll::Ready(change) = poll_change(peers) {
                 *lease = change.unwrap().lease();
             }
         }
@@ -64,7 +65,7 @@ fn told(group: &mut Workers<Partitions>, intervals: u32) -> Vec<Vec<String>> {
     for _ in 0..20 * intervals {
         group.pass(INTERVAL / 20);
         for (told, peers) in told.iter_mut().zip(&mut group.peers) {
-            if let Poll::Ready(change) = look(peers) {
+            if let Poll::Ready(change) = poll_change(peers) {
                 let change = change.unwrap();
                 let owned = change.lease().map(|lease| format!("{:?}", lease.partitions()));
                 told.push(owned.unwrap_or_else(|| change.to_string()));
@@ -95,7 +96,7 @@ fn lose_third(group: &mut Workers<Partitions>, in_order: bool) {
     peers.stop();
     while in_order && !driver.poll() {
         // It has drained once it asks for the next change.
-        let _ = look(&mut peers);
+        let _ = poll_change(&mut peers);
         group.pass(INTERVAL / 100);
     }
 }
@@ -164,17 +165,17 @@ fn who_comes_with_other_terms_is_refused_and_told_both() {
         for other in groups.iter().filter(|&other| other != group) {
             let time = Time::default();
             let registry = Server::on(time.clone()).link().legacy();
-            registry.visit_as(group, 1).unwrap();
-            let error = registry.visit_as(other, 2).unwrap_err();
+            registry.register_as(group, 1).unwrap();
+            let error = registry.register_as(other, 2).unwrap_err();
             let (theirs, own) = (group.terms(), other.terms());
             let text = format!("the group shares by {theirs}, this worker is configured for {own}");
             assert_eq!(error.to_string(), text);
             // Once it has expired the other takes over. Who was refused does not keep it.
             time.suspend(3 * group.interval());
-            assert!(registry.visit_as(other, 2).is_err());
+            assert!(registry.register_as(other, 2).is_err());
             time.suspend(Duration::from_micros(1));
-            assert_eq!(registry.visit_as(other, 2).unwrap().reply.index, 0);
-            assert!(registry.visit_as(group, 1).is_err());
+            assert_eq!(registry.register_as(other, 2).unwrap().reply.index, 0);
+            assert!(registry.register_as(group, 1).is_err());
         }
     }
 }
@@ -190,9 +191,9 @@ fn who_is_refused_disturbs_nobody_and_takes_over_in_the_end() {
         let (mut later, driver) = n_and_i::discover(registry, time, second);
         group.drivers.push(Driver::of(&group.time, driver));
         group.pass(10 * INTERVAL);
-        assert!(lease.is_live() && look(&mut group.peers[0]).is_pending());
+        assert!(lease.is_live() && poll_change(&mut group.peers[0]).is_pending());
         assert_eq!(change(&mut later).reason(), Some(Reason::Starting));
-        assert!(look(&mut later).is_pending() && later.handle().last_error().is_some());
+        assert!(poll_change(&mut later).is_pending() && later.handle().last_error().is_some());
 
         drop((group.drivers.remove(0), group.peers.remove(0)));
         group.pass(12 * INTERVAL);
@@ -212,7 +213,7 @@ fn why_a_worker_cannot_register_can_be_asked_for() {
     let (_time, registry, mut driver, peers) = start_with(partitioned());
     let handle = peers.handle();
     let error = || handle.last_error().map(|error| error.to_string());
-    registry.visit_as(config().group(), 1).unwrap();
+    registry.register_as(config().group(), 1).unwrap();
     assert_eq!(error(), None);
     assert!(!driver.poll());
     let both = "the group shares by pairs at an interval of 10s, this worker is configured for 4 \
@@ -236,7 +237,7 @@ fn what_may_have_been_counted_is_asked_for_again_at_once_in_a_partitioned_group(
         registry.plan([Fault::LoseAnswer]);
         // Asked for at 3.5, and perhaps again at 3.625; the lease ends at 3.65.
         driver.run(INTERVAL * 5 / 4);
-        (registry.calls().len(), lease.is_live(), look(&mut peers).is_pending())
+        (registry.calls().len(), lease.is_live(), poll_change(&mut peers).is_pending())
     }
     assert_eq!(lose_an_answer(config()), (4, false, false));
     assert_eq!(lose_an_answer(partitioned()), (5, true, true));
@@ -252,7 +253,7 @@ fn a_registry_and_a_runtime_can_be_shared_by_an_arc() {
     let mut driver = Driver::of(&time, driver);
     driver.run(INTERVAL * 5 / 2);
     assert!(change(&mut peers).lease().unwrap().is_live());
-    see_off(&link, &mut driver, &mut peers);
+    stop_with_hand_off(&link, &mut driver, &mut peers);
     assert!(driver.poll());
     let (config, worker) = (partitioned(), WorkerId::from_u128(1));
     let reply = block_on(link.hand_off(config.group(), worker, HandOff::StandBy)).unwrap();
@@ -264,7 +265,7 @@ fn a_worker_does_not_wait_for_long_until_its_place_is_left() {
     let (time, registry, mut driver, mut peers) = start_with(partitioned());
     driver.run(INTERVAL * 5 / 2);
     assert!(change(&mut peers).lease().is_some());
-    see_off(&registry, &mut driver, &mut peers);
+    stop_with_hand_off(&registry, &mut driver, &mut peers);
     registry.plan([Fault::Hang]);
     driver.run(config().group().timing().gap_length().saturating_sub(Duration::from_nanos(1)));
     time.advance(Duration::from_nanos(1));

@@ -11,7 +11,8 @@ use futures_lite::future::block_on;
 use n_and_i::{Config, Peers, Reason, Registry, Request, Stamp, WorkerId};
 use n_and_i_test_support::Fault;
 use n_and_i_test_support::manual::{
-    Driver, INTERVAL, Workers, change, config, look, partitioned, see_off, start_with,
+    Driver, INTERVAL, Workers, change, config, partitioned, poll_change, start_with,
+    stop_with_hand_off,
 };
 
 /// A settled group of three, with one that stands by. The second was told to stop.
@@ -54,8 +55,8 @@ impl<S: std::fmt::Debug> Update<S> {
     /// What the one that stands by was told, if anything. The others must not have been told anything.
     fn successor_owns(&mut self) -> Option<String> {
         let [first, third, successor] = &mut self.group.peers[..] else { panic!("three are left") };
-        assert!(look(first).is_pending() && look(third).is_pending(), "they notice");
-        match look(successor) {
+        assert!(poll_change(first).is_pending() && poll_change(third).is_pending(), "they notice");
+        match poll_change(successor) {
             Poll::Ready(change) => Some(change.unwrap().to_string()),
             Poll::Pending => None,
         }
@@ -75,11 +76,11 @@ fn tasks_are_handed_over_when_the_consumer_asks_for_the_next_change() {
         // Its consumer still works on what it had.
         update.pass(INTERVAL / 2);
         assert_eq!((update.successor_owns(), update.has_left), (None, false));
-        assert!(window.is_open() && look(&mut update.leaver).is_pending());
+        assert!(window.is_open() && poll_change(&mut update.leaver).is_pending());
         update.pass(SOON);
         assert!(!window.is_open(), "what still works may not go on");
         assert_eq!(update.successor_owns(), Some(update.owned.clone()));
-        assert!(update.has_left && matches!(look(&mut update.leaver), Poll::Ready(None)));
+        assert!(update.has_left && matches!(poll_change(&mut update.leaver), Poll::Ready(None)));
         update.pass(4 * INTERVAL);
         assert_eq!(update.successor_owns(), None, "it goes on");
     }
@@ -136,7 +137,7 @@ fn the_worker_that_has_waited_longest_takes_the_place() {
         update.pass(later * INTERVAL / 100);
         update.group.join();
         update.pass(INTERVAL / 10);
-        assert!(look(&mut update.leaver).is_pending());
+        assert!(poll_change(&mut update.leaver).is_pending());
         update.pass(2 * SOON);
         let mut youngest = update.group.peers.pop().unwrap();
         assert!(update.successor_owns().is_some(), "{later}");
@@ -151,7 +152,7 @@ fn a_successor_that_came_after_the_place_was_left_may_not_know_the_clock() {
     // The worker that has waited longest vanishes, so the next one gets the place only when it asks again.
     let _vanished = (update.group.drivers.pop(), update.group.peers.pop());
     while !update.has_left {
-        let _ = look(&mut update.leaver);
+        let _ = poll_change(&mut update.leaver);
         update.pass(INTERVAL / 100);
     }
     update.group.registry.server().step_clock(2_000);
@@ -214,7 +215,7 @@ fn steps(stop_at: f64, [a, b, c]: [i64; 3]) {
     group.join();
     let (mut peers, mut successor) = (group.peers.pop().unwrap(), group.drivers.pop().unwrap());
     successor.run(INTERVAL / 100);
-    assert!(look(&mut leaver).is_pending() && driver.poll());
+    assert!(poll_change(&mut leaver).is_pending() && driver.poll());
     group.registry.server().step_clock(b);
     successor.run(INTERVAL / 15);
     group.registry.server().step_clock(c);
@@ -225,7 +226,7 @@ fn steps(stop_at: f64, [a, b, c]: [i64; 3]) {
     let mut owned = None;
     while last.is_live() {
         successor.run(INTERVAL / 200);
-        while let Poll::Ready(Some(change)) = look(&mut peers) {
+        while let Poll::Ready(Some(change)) = poll_change(&mut peers) {
             owned = change.lease();
         }
         if let Some(owned) = owned.as_ref().filter(|owned| owned.is_live()) {
@@ -268,7 +269,7 @@ fn a_worker_that_is_stopped_twice_does_not_wait_for_the_registry() {
     let (_, registry, mut driver, mut peers) = start_with(partitioned());
     driver.run(4 * INTERVAL);
     change(&mut peers);
-    see_off(&registry, &mut driver, &mut peers);
+    stop_with_hand_off(&registry, &mut driver, &mut peers);
     registry.plan([Fault::Hang]);
     assert!(!driver.poll(), "its last message hangs");
     peers.stop();

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use n_and_i::{DrainWindow, Handle, Instant, Lease, Partitions, Peers};
 use n_and_i_test_support::manual::{
-    DRAINED, Driver, INTERVAL, Time, change, look, partitioned, start_with,
+    DRAINED, Driver, INTERVAL, Time, change, partitioned, poll_change, start_with,
 };
 use n_and_i_test_support::{Fault, Link};
 
@@ -24,7 +24,7 @@ fn alone() -> (Time, Link, Driver, Peers<Partitions>, Lease<Partitions>) {
 /// So many others register in each of the next intervals, in which ours learns of those before.
 fn joined(registry: &Link, driver: &mut Driver, others: &[u128]) {
     for &others in others {
-        registry.visit(others);
+        registry.register_others(others);
         driver.run(INTERVAL);
     }
 }
@@ -65,7 +65,7 @@ fn nothing_is_told_while_the_partitions_stay_the_same() {
     let lease = change(&mut peers).lease().unwrap();
     // The share rests on other pairs, and then on one.
     joined(&registry, &mut driver, &[1, 1, 1]);
-    assert!(look(&mut peers).is_pending() && lease.is_live());
+    assert!(poll_change(&mut peers).is_pending() && lease.is_live());
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn who_comes_to_own_more_loses_nothing() {
     // are owned.
     assert!(!less.is_live() && grown.is_live());
     joined(&registry, &mut driver, &[1]);
-    assert!(look(&mut peers).is_pending() && less.may_finish());
+    assert!(poll_change(&mut peers).is_pending() && less.may_finish());
     assert_eq!(less.drain_window().deadline(), grown.drain_window().deadline());
 
     joined(&registry, &mut driver, &[2]);

@@ -5,12 +5,12 @@ use std::time::Duration;
 use n_and_i_core::partitions::{Answer, PartitionSet, Request, Says, Terms};
 use n_and_i_core::{ServerTime, WorkerId};
 
-use crate::world::{Random, Registry, seeds};
+use crate::world::{Random, Store, seeds};
 
 /// Sends random requests to a store that compares its own answers with the reference table's.
-pub fn requests<R: Registry>(runs: u64, may_hide_server: bool) {
+pub fn requests<S: Store>(runs: u64, may_hide_server: bool) {
     for seed in seeds(runs) {
-        let (mut random, mut store) = (Random(seed), R::default());
+        let (mut random, mut store) = (Random(seed), S::default());
         let (mut at, mut server) = (1_800_000_000_000_000_u64, 1);
         let (mut snapshot, mut is_hidden) = (store.state(), false);
         let mut terms = any_terms(&mut random);
@@ -26,7 +26,7 @@ pub fn requests<R: Registry>(runs: u64, may_hide_server: bool) {
                 _ => at += 1 + random.below(interval / 16),
             }
             match random.below(200) {
-                0 => (store, is_hidden) = (R::default(), may_hide_server && random.one_in(2)),
+                0 => (store, is_hidden) = (S::default(), may_hide_server && random.one_in(2)),
                 1 => server += 1,
                 2 => {
                     store.go_back(&snapshot);

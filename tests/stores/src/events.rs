@@ -2,44 +2,44 @@
 
 use std::time::Duration;
 
-use crate::world::{INTERVAL, Registry, World};
+use crate::world::{INTERVAL, Store, World};
 
 const SECOND: Duration = Duration::from_secs(1);
 const STEP: Duration = Duration::from_millis(50);
 
 /// Returns settled groups with 24 partitions, at different phases of their renewals and sweeps.
-fn groups<R: Registry>(workers: usize) -> impl Iterator<Item = World<R>> {
+fn groups<S: Store>(workers: usize) -> impl Iterator<Item = World<S>> {
     groups_with(workers, 0)
 }
 
 /// Like `groups`, with this percentage of bare machines.
-fn groups_with<R: Registry>(workers: usize, bare_percent: u64) -> impl Iterator<Item = World<R>> {
-    (0..R::PHASES).map(move |phase| {
+fn groups_with<S: Store>(workers: usize, bare_percent: u64) -> impl Iterator<Item = World<S>> {
+    (0..S::PHASES).map(move |phase| {
         println!("phase {phase}");
         let mut world = World::calm(1, 24);
         world.bare_percent = bare_percent;
         let mut world = world.settle(workers);
-        world.run(INTERVAL * 2 * phase / R::PHASES);
+        world.run(INTERVAL * 2 * phase / S::PHASES);
         world
     })
 }
 
 /// Runs the group, and asserts throughout that the workers' partition counts are acceptable.
 #[track_caller]
-fn watch<R: Registry>(world: &mut World<R>, time: Duration, accepts: impl Fn(&[u32]) -> bool) {
+fn watch<S: Store>(world: &mut World<S>, time: Duration, accepts: impl Fn(&[u32]) -> bool) {
     for _ in 0..time.as_millis() / STEP.as_millis() {
         world.run(STEP);
         assert!(accepts(&world.owned()), "{:?}", world.owned());
     }
 }
 
-fn stop<R: Registry>(world: &mut World<R>, worker: usize) {
+fn stop<S: Store>(world: &mut World<S>, worker: usize) {
     world.leave(worker);
     world.finish(worker);
 }
 
 /// Starts six workers within two seconds. None may exceed twice its share.
-fn start_six<R: Registry>(world: &mut World<R>) {
+fn start_six<S: Store>(world: &mut World<S>) {
     let is_bounded = |owned: &[u32]| owned.iter().all(|&count| count <= 8);
     for _ in 0..6 {
         world.start();
@@ -49,8 +49,8 @@ fn start_six<R: Registry>(world: &mut World<R>) {
     world.is_settled();
 }
 
-pub fn a_restart_after_a_crash_leaves_the_others_alone<R: Registry>() {
-    for mut world in groups::<R>(3) {
+pub fn a_restart_after_a_crash_leaves_the_others_alone<S: Store>() {
+    for mut world in groups::<S>(3) {
         world.crash(1);
         world.run(SECOND);
         world.start();
@@ -59,8 +59,8 @@ pub fn a_restart_after_a_crash_leaves_the_others_alone<R: Registry>() {
     }
 }
 
-pub fn a_standby_joins_a_healthy_group_at_its_timeout<R: Registry>() {
-    for mut world in groups::<R>(3) {
+pub fn a_standby_joins_a_healthy_group_at_its_timeout<S: Store>() {
+    for mut world in groups::<S>(3) {
         world.start();
         // The timeout, the standby's next poll, and the members' next renewal.
         world.run(INTERVAL * 3 / 2 + INTERVAL / 16 + INTERVAL / 4);
@@ -68,13 +68,13 @@ pub fn a_standby_joins_a_healthy_group_at_its_timeout<R: Registry>() {
     }
 }
 
-pub fn a_cold_start_overloads_nobody<R: Registry>() {
-    for mut world in groups::<R>(6) {
+pub fn a_cold_start_overloads_nobody<S: Store>() {
+    for mut world in groups::<S>(6) {
         let mut workers = 1..;
         // The time between two stops, and before the first start. The last pause lets the table expire.
         let cases = [(0, 4), (0, 2), (1, 4), (0, 20)];
         // Real stores are slow, so they run only the first.
-        for (stagger, pause) in cases.into_iter().take(R::PHASES as usize) {
+        for (stagger, pause) in cases.into_iter().take(S::PHASES as usize) {
             for worker in workers.by_ref().take(6) {
                 world.run(SECOND * stagger);
                 stop(&mut world, worker);
@@ -86,12 +86,12 @@ pub fn a_cold_start_overloads_nobody<R: Registry>() {
         world.run(SECOND * 4);
         start_six(&mut world);
     }
-    start_six(&mut World::<R>::calm(1, 24));
+    start_six(&mut World::<S>::calm(1, 24));
 }
 
-pub fn a_lone_worker_soon_owns_everything_after_a_cold_start<R: Registry>() {
+pub fn a_lone_worker_soon_owns_everything_after_a_cold_start<S: Store>() {
     for (workers, wait) in [(1, STEP), (3, INTERVAL * 3 / 4 + STEP)] {
-        for mut world in groups::<R>(workers) {
+        for mut world in groups::<S>(workers) {
             (1..=workers).for_each(|worker| stop(&mut world, worker));
             world.run(SECOND * 4);
             world.start();
@@ -101,8 +101,8 @@ pub fn a_lone_worker_soon_owns_everything_after_a_cold_start<R: Registry>() {
     }
 }
 
-pub fn a_group_follows_a_plan_through_data_loss_and_returns_to_counts<R: Registry>() {
-    for mut world in groups_with::<R>(3, 100) {
+pub fn a_group_follows_a_plan_through_data_loss_and_returns_to_counts<S: Store>() {
+    for mut world in groups_with::<S>(3, 100) {
         for (worker, planned) in [(1, "0-19"), (2, "20-99"), (3, "")] {
             world.plan(worker, Some(planned.parse().unwrap()));
             world.finish(worker);
@@ -119,8 +119,8 @@ pub fn a_group_follows_a_plan_through_data_loss_and_returns_to_counts<R: Registr
     }
 }
 
-pub fn a_drained_worker_owns_nothing_until_it_resumes<R: Registry>() {
-    for mut world in groups::<R>(3) {
+pub fn a_drained_worker_owns_nothing_until_it_resumes<S: Store>() {
+    for mut world in groups::<S>(3) {
         world.drain(1);
         // The notice period, and then the others' next poll.
         world.run(INTERVAL / 4 + STEP);

@@ -3,16 +3,16 @@
 use n_and_i_core::partitions::{Answer, Era, PartitionSet, Request, Says, Table};
 use n_and_i_core::{ServerTime, WorkerId};
 
-use crate::world::{Faults, INTERVAL, Registry, World, seeds, terms};
+use crate::world::{Faults, INTERVAL, Store, World, seeds, terms};
 
 /// Runs small and large random groups under worker, network and server faults. `is_sure` decides per seed whether the
 /// server detects data loss.
-pub fn misbehave<R: Registry>(runs: u64, intervals: u32, is_sure: impl Fn(u64) -> bool) {
+pub fn misbehave<S: Store>(runs: u64, intervals: u32, is_sure: impl Fn(u64) -> bool) {
     for seed in seeds(runs) {
         let messages = [4, 60][usize::try_from(seed % 2).unwrap()];
         let partitions = [5, 256][usize::try_from(seed / 2 % 2).unwrap()];
         let faults = Faults { messages, every: INTERVAL, is_sure: is_sure(seed) };
-        let mut world: World<R> = World::new(seed, partitions, faults);
+        let mut world: World<S> = World::new(seed, partitions, faults);
         world.steers = matches!(seed % 4, 0 | 3);
         world.bare_percent = if world.steers { 70 } else { 0 };
         (0..2).for_each(|_| world.start());
@@ -24,8 +24,8 @@ pub fn misbehave<R: Registry>(runs: u64, intervals: u32, is_sure: impl Fn(u64) -
 }
 
 /// A conflicting worker is refused until the group has been inactive for long enough, or all members have left.
-pub fn change_terms<R: Registry>() {
-    let mut both = R::default();
+pub fn change_terms<S: Store>() {
+    let mut both = S::default();
     let terms = [12, 7].map(terms);
     let [first, second] = [1, 2].map(|id| WorkerId::from_u128(id << 64));
     let mut at = 1_800_000_000_000_000;
@@ -66,10 +66,10 @@ pub fn change_terms<R: Registry>() {
 }
 
 /// Several workers with fragmented assignments crash at once, and one comes back.
-pub fn lose_scattered<R: Registry>() {
+pub fn lose_scattered<S: Store>() {
     const PARTITIONS: u16 = 3_600;
     const WORKERS: u16 = 12;
-    let mut both = R::default();
+    let mut both = S::default();
     let terms = terms(PARTITIONS.into());
     let mut at = 1_800_000_000_000_000;
     let mut ask = |request: &mut Request, has: &mut PartitionSet| {
@@ -129,10 +129,10 @@ pub fn lose_scattered<R: Registry>() {
 
 /// A worker claims partitions, is disconnected, and returns without them. Then the registry rolls back to the claim.
 /// It must detect the revision mismatch, or those partitions would stay unowned.
-pub fn go_back_to_a_claim<R: Registry>() {
-    let mut both = R::default();
+pub fn go_back_to_a_claim<S: Store>() {
+    let mut both = S::default();
     let mut at = 1_800_000_000_000_000;
-    let mut ask = |both: &mut R, request: &mut Request, server| {
+    let mut ask = |both: &mut S, request: &mut Request, server| {
         at += 10_000;
         request.number += 1;
         let answer = both.answer(terms(4), request, ServerTime::from_micros(at), Some(server));
@@ -165,7 +165,7 @@ pub fn go_back_to_a_claim<R: Registry>() {
 }
 
 /// Sets up two members, of which the first owns all twelve partitions. Returns that member's latest request.
-pub fn owner_above_target(store: &mut impl Registry, at: ServerTime) -> Request {
+pub fn owner_above_target(store: &mut impl Store, at: ServerTime) -> Request {
     let mut requests = [1, 2].map(|id| Request::new(WorkerId::from_u128(id << 64), Says::Stays));
     for worker in [0, 0, 1, 1, 0] {
         let request = &mut requests[worker];
@@ -194,9 +194,9 @@ impl Rollout {
 }
 
 /// A [`Rollout`] and its rollback idle and move exactly as many partitions as two rolling updates within one version.
-pub fn upgrade_and_roll_back<R: Registry>() {
-    fn cost<R: Registry>() -> (std::time::Duration, u32) {
-        let mut world: World<R> = World::settled(3, 12);
+pub fn upgrade_and_roll_back<S: Store>() {
+    fn cost<S: Store>() -> (std::time::Duration, u32) {
+        let mut world: World<S> = World::settled(3, 12);
         for worker in 1..=6 {
             world.start();
             world.run(INTERVAL / 2);
@@ -206,13 +206,13 @@ pub fn upgrade_and_roll_back<R: Registry>() {
         }
         (world.lost(), world.moved)
     }
-    assert_eq!(cost::<R>(), (cost::<Option<Table>>().0, 24));
+    assert_eq!(cost::<S>(), (cost::<Option<Table>>().0, 24));
 }
 
 /// A current worker drains and resumes beside released ones, and is rolled back while it is drained.
-pub fn drain_during_a_rollout<R: Registry>() {
-    let mut world: World<R> = World::settled(6, 60);
-    let mut step = |change: fn(&mut World<R>), owned: &[u32]| {
+pub fn drain_during_a_rollout<S: Store>() {
+    let mut world: World<S> = World::settled(6, 60);
+    let mut step = |change: fn(&mut World<S>), owned: &[u32]| {
         change(&mut world);
         world.run(INTERVAL * 5);
         assert_eq!(world.owned(), owned);
@@ -229,8 +229,8 @@ pub fn drain_during_a_rollout<R: Registry>() {
 }
 
 /// The last member drains just after another one has shut down. It must learn that no one is left, so that it can resume.
-pub fn drain_beside_a_vacancy<R: Registry>() {
-    let (mut store, at) = (R::default(), ServerTime::from_micros(1_800_000_000_000_000));
+pub fn drain_beside_a_vacancy<S: Store>() {
+    let (mut store, at) = (S::default(), ServerTime::from_micros(1_800_000_000_000_000));
     let mut last = owner_above_target(&mut store, at);
     (last.says, last.number) = (Says::Leaves, 20);
     let mut other = last.clone();

@@ -1,6 +1,6 @@
 //! Tests that the core's reference table, the Redis script and the PostgreSQL function share.
 //!
-//! A store implements [`world::Registry`]. It can then serve the random groups of [`world`], and run the tests of
+//! A store implements [`world::Store`]. It can then serve the random groups of [`world`], and run the tests of
 //! [`store_tests!`]. Those of [`arbitrary`] and [`histories`] are for a store that compares each of its answers with
 //! the reference table's.
 //!

@@ -5,7 +5,7 @@ use std::time::Duration;
 use n_and_i_core::partitions::{Answer, PartitionSet, Renewed, Request, Says, Terms};
 use n_and_i_core::{ServerTime, WorkerId};
 
-use crate::world::Registry;
+use crate::world::Store;
 
 const PARTITIONS: u32 = 12;
 
@@ -19,16 +19,16 @@ fn worker(id: u128, interval_seconds: u64, says: Says) -> Worker {
     Worker { terms, request: Request::new(WorkerId::from_u128(id << 64), says) }
 }
 
-struct Scene<R> {
-    store: R,
+struct Scene<S> {
+    store: S,
     millis: u64,
     server: u128,
 }
 
-impl<R: Registry> Scene<R> {
+impl<S: Store> Scene<S> {
     /// Returns a store and its only member, which owns every partition.
     fn with_owner(interval_seconds: u64) -> (Self, Worker) {
-        let mut scene = Self { store: R::default(), millis: 1_800_000_000_000, server: 1 };
+        let mut scene = Self { store: S::default(), millis: 1_800_000_000_000, server: 1 };
         let mut owner = worker(1, interval_seconds, Says::Stays);
         scene.acquire(&mut owner);
         (scene, owner)
@@ -84,25 +84,25 @@ impl<R: Registry> Scene<R> {
     }
 }
 
-pub fn a_shorter_interval_does_not_expire_a_live_table<R: Registry>() {
-    let (mut scene, mut owner) = Scene::<R>::with_owner(30);
+pub fn a_shorter_interval_does_not_expire_a_live_table<S: Store>() {
+    let (mut scene, mut owner) = Scene::<S>::with_owner(30);
     scene.millis += 6_200;
     scene.assert_refused(&mut worker(2, 1, Says::Stays), &owner);
     assert_eq!(scene.renew(&mut owner).has, None);
 }
 
-pub fn a_clock_step_does_not_admit_other_terms<R: Registry>() {
-    let (mut scene, owner) = Scene::<R>::with_owner(5);
+pub fn a_clock_step_does_not_admit_other_terms<S: Store>() {
+    let (mut scene, owner) = Scene::<S>::with_owner(5);
     scene.millis += 31_000;
     let mut newcomer = worker(2, 2, Says::Stays);
     scene.assert_refused(&mut newcomer, &owner);
     scene.acquire(&mut newcomer);
 }
 
-pub fn a_reported_token_survives_expiry<R: Registry>() {
+pub fn a_reported_token_survives_expiry<S: Store>() {
     const TOKEN: i64 = 1_900_000_000_000;
     for is_refused in [false, true] {
-        let (mut scene, owner) = Scene::<R>::with_owner(5);
+        let (mut scene, owner) = Scene::<S>::with_owner(5);
         let mut reporter = if is_refused { worker(2, 2, Says::Stays) } else { owner };
         reporter.request.token = TOKEN;
         scene.ask(&mut reporter);
@@ -111,8 +111,8 @@ pub fn a_reported_token_survives_expiry<R: Registry>() {
     }
 }
 
-pub fn a_rollback_does_not_prove_silence<R: Registry>() {
-    let (mut scene, mut owner) = Scene::<R>::with_owner(5);
+pub fn a_rollback_does_not_prove_silence<S: Store>() {
+    let (mut scene, mut owner) = Scene::<S>::with_owner(5);
     let mut newcomer = worker(2, 2, Says::Stays);
     scene.assert_refused(&mut newcomer, &owner);
     let replica = scene.store.state();
@@ -123,8 +123,8 @@ pub fn a_rollback_does_not_prove_silence<R: Registry>() {
     scene.acquire(&mut newcomer);
 }
 
-pub fn a_rollback_does_not_prove_that_all_workers_left<R: Registry>() {
-    let (mut scene, mut owner) = Scene::<R>::with_owner(5);
+pub fn a_rollback_does_not_prove_that_all_workers_left<S: Store>() {
+    let (mut scene, mut owner) = Scene::<S>::with_owner(5);
     scene.leave(&mut owner);
     let replica = scene.store.state();
     scene.acquire(&mut worker(2, 5, Says::Stays));
@@ -136,8 +136,8 @@ pub fn a_rollback_does_not_prove_that_all_workers_left<R: Registry>() {
 }
 
 /// Returns a standby that was unreachable from before the only member left until after the vacancy closed.
-fn skipped_standby<R: Registry>() -> (Scene<R>, Worker) {
-    let (mut scene, mut owner) = Scene::<R>::with_owner(5);
+fn skipped_standby<S: Store>() -> (Scene<S>, Worker) {
+    let (mut scene, mut owner) = Scene::<S>::with_owner(5);
     let mut standby = worker(2, 5, Says::StandsBy);
     assert!(scene.renew(&mut standby).waits);
     scene.millis += 1_500;
@@ -146,13 +146,13 @@ fn skipped_standby<R: Registry>() -> (Scene<R>, Worker) {
     (scene, standby)
 }
 
-pub fn a_skipped_standby_joins_a_group_without_members<R: Registry>() {
-    let (mut scene, mut standby) = skipped_standby::<R>();
+pub fn a_skipped_standby_joins_a_group_without_members<S: Store>() {
+    let (mut scene, mut standby) = skipped_standby::<S>();
     scene.acquire(&mut standby);
 }
 
-pub fn a_skipped_standby_is_queued_again<R: Registry>() {
-    let (mut scene, mut standby) = skipped_standby::<R>();
+pub fn a_skipped_standby_is_queued_again<S: Store>() {
+    let (mut scene, mut standby) = skipped_standby::<S>();
     let mut member = worker(3, 5, Says::Stays);
     scene.acquire(&mut member);
     assert!(scene.renew(&mut standby).waits);
@@ -162,8 +162,8 @@ pub fn a_skipped_standby_is_queued_again<R: Registry>() {
     scene.acquire(&mut standby);
 }
 
-pub fn departed_standbys_do_not_fill_the_queue<R: Registry>() {
-    let (mut scene, _) = Scene::<R>::with_owner(5);
+pub fn departed_standbys_do_not_fill_the_queue<S: Store>() {
+    let (mut scene, _) = Scene::<S>::with_owner(5);
     for id in 2..5 {
         let mut standby = worker(id, 5, Says::StandsBy);
         assert!(scene.renew(&mut standby).waits);
@@ -171,8 +171,8 @@ pub fn departed_standbys_do_not_fill_the_queue<R: Registry>() {
     }
 }
 
-pub fn an_expired_refusal_does_not_return_when_the_clock_steps_back<R: Registry>() {
-    let (mut scene, mut owner) = Scene::<R>::with_owner(5);
+pub fn an_expired_refusal_does_not_return_when_the_clock_steps_back<S: Store>() {
+    let (mut scene, mut owner) = Scene::<S>::with_owner(5);
     scene.assert_refused(&mut worker(2, 1, Says::Stays), &owner);
     scene.millis += 13_000;
     scene.renew(&mut owner);

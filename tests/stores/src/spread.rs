@@ -2,7 +2,7 @@
 
 use n_and_i_core::partitions::PartitionSet;
 
-use crate::world::{INTERVAL, Registry, World};
+use crate::world::{INTERVAL, Store, World};
 
 /// How many consecutive ids a young table has.
 const IDS: u32 = 60;
@@ -26,26 +26,26 @@ pub fn assert_spread(leases: &[PartitionSet], limit: f64) {
 }
 
 /// Runs the group until it is stable. Returns how many partitions have moved.
-pub fn settle<R: Registry>(world: &mut World<R>) -> u32 {
+pub fn settle<S: Store>(world: &mut World<S>) -> u32 {
     world.run(INTERVAL * 7);
     world.is_settled();
     std::mem::take(&mut world.moved)
 }
 
 /// Returns a stable group whose workers have started together.
-pub fn together<R: Registry>(seed: u64, workers: usize, partitions: u32) -> World<R> {
+pub fn together<S: Store>(seed: u64, workers: usize, partitions: u32) -> World<S> {
     let mut world = World::calm(seed, partitions);
     (0..workers).for_each(|_| world.start());
     settle(&mut world);
     world
 }
 
-pub fn four_workers_that_start_together_share_consecutive_ids<R: Registry>() {
-    assert_spread(&together::<R>(1, 4, 251).leases(), 1.1);
+pub fn four_workers_that_start_together_share_consecutive_ids<S: Store>() {
+    assert_spread(&together::<S>(1, 4, 251).leases(), 1.1);
 }
 
-pub fn so_do_workers_that_start_one_by_one_and_the_survivors_of_a_crash<R: Registry>() {
-    let mut world = together::<R>(1, 1, 251);
+pub fn so_do_workers_that_start_one_by_one_and_the_survivors_of_a_crash<S: Store>() {
+    let mut world = together::<S>(1, 1, 251);
     for _ in 2..=4 {
         world.start();
         settle(&mut world);
@@ -56,10 +56,10 @@ pub fn so_do_workers_that_start_one_by_one_and_the_survivors_of_a_crash<R: Regis
     assert_spread(&world.leases(), 1.25);
 }
 
-pub fn more_than_4096_partitions_stay_in_runs<R: Registry>() {
-    assert_spread(&together::<R>(1, 2, 4_096).leases(), 1.0);
+pub fn more_than_4096_partitions_stay_in_runs<S: Store>() {
+    assert_spread(&together::<S>(1, 2, 4_096).leases(), 1.0);
 
-    let mut world = together::<R>(1, 2, 4_098);
+    let mut world = together::<S>(1, 2, 4_098);
     world.start();
     settle(&mut world);
     let mut leases: Vec<_> = world.leases().iter().map(ToString::to_string).collect();

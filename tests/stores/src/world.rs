@@ -34,7 +34,7 @@ const MICRO: u64 = 1_000;
 const LENGTH: u64 = 5_000_000 * MICRO;
 
 /// The store under test. Its data can be lost or rolled back.
-pub trait Registry: Default {
+pub trait Store: Default {
     /// A snapshot of its data.
     type State: Clone;
 
@@ -76,7 +76,7 @@ pub trait Registry: Default {
 }
 
 /// The in-memory reference table.
-impl Registry for Option<Table> {
+impl Store for Option<Table> {
     type State = Self;
 
     const PHASES: u32 = 21;
@@ -118,7 +118,7 @@ pub fn terms(partitions: u32) -> Terms {
 
 /// A group in virtual time. Workers are numbered from 1, in the order in which they start.
 #[expect(clippy::struct_excessive_bools, reason = "independent switches")]
-pub struct World<R: Registry = Option<Table>> {
+pub struct World<S: Store = Option<Table>> {
     now: u64,
     events: BinaryHeap<Reverse<(u64, u64)>>,
     agenda: BTreeMap<u64, Event>,
@@ -146,13 +146,13 @@ pub struct World<R: Registry = Option<Table>> {
     terms: BTreeMap<usize, Terms>,
     era_terms: Option<Terms>,
 
-    registry: R,
+    registry: S,
     /// Rises when the registry may have lost writes.
     server: u128,
     clock: u64,
     /// When the latest request came, by that clock.
     asked: ServerTime,
-    snapshots: Vec<(u64, R::State)>,
+    snapshots: Vec<(u64, S::State)>,
     away_until: u64,
     /// Whether requests vanish while the registry is away, instead of being refused.
     pub hangs: bool,
@@ -170,7 +170,7 @@ pub struct World<R: Registry = Option<Table>> {
     idle: u64,
 }
 
-impl<R: Registry> World<R> {
+impl<S: Store> World<S> {
     /// Returns an empty group whose workers will run jobs under these faults.
     pub fn new(seed: u64, partitions: u32, faults: Faults) -> Self {
         let mut world = Self::calm(seed, partitions);
@@ -200,7 +200,7 @@ impl<R: Registry> World<R> {
             drains_at_once: false,
             terms: BTreeMap::new(),
             era_terms: None,
-            registry: R::default(),
+            registry: S::default(),
             server: 1,
             clock: 1_800_000_000_000_000,
             asked: ServerTime::default(),
@@ -308,7 +308,7 @@ impl<R: Registry> World<R> {
         }
         let settings = Settings::new(terms).with_standby(standby).with_drain_timeout(drain_timeout);
         let weight = if self.weights.is_empty() { 0 } else { self.random.pick(self.weights) };
-        let embedder = Embedder::new(id, settings, NonZeroU32::new(weight), R::HAS_VIEW, start);
+        let embedder = Embedder::new(id, settings, NonZeroU32::new(weight), S::HAS_VIEW, start);
         Program::Whole(Box::new(embedder))
     }
 

@@ -197,15 +197,15 @@ impl Link {
     }
 
     /// Registers this many other workers, with stable ids, in the group of the latest registration.
-    pub fn visit(&self, others: u128) {
+    pub fn register_others(&self, others: u128) {
         let group = self.state().group.clone().expect("a worker has registered");
         for other in 1..=others {
-            self.visit_as(&group, other).unwrap();
+            self.register_as(&group, other).unwrap();
         }
     }
 
     /// Registers another worker. The request meets no planned fault, and is not recorded.
-    pub fn visit_as(&self, group: &Group, other: u128) -> Result<Registered, RegistrationError> {
+    pub fn register_as(&self, group: &Group, other: u128) -> Result<Registered, RegistrationError> {
         let stamp = Stamp::from_u128(self.server.clock.reading().as_nanos().into());
         let request = Request::new(group, stamp, None).with_worker(WorkerId::from_u128(other));
         block_on(self.target()?.register(request))

@@ -51,27 +51,27 @@ pub fn start_with<S>(config: Config<S>) -> (Time, Link, Driver, Peers<S>) {
 
 /// Enables hand-offs, and stops a lone worker whose consumer has nothing to finish. The next planned fault applies to
 /// the worker's last message.
-pub fn see_off<S: Debug>(registry: &Link, driver: &mut Driver, peers: &mut Peers<S>) {
+pub fn stop_with_hand_off<S: Debug>(registry: &Link, driver: &mut Driver, peers: &mut Peers<S>) {
     registry.enable_hand_offs();
     peers.stop();
     assert!(!driver.poll());
     assert_eq!(change(peers).reason(), Some(Reason::Stopped));
-    assert!(look(peers).is_pending());
+    assert!(poll_change(peers).is_pending());
 }
 
-/// Polls the stream once.
-pub fn look<S>(peers: &mut Peers<S>) -> Poll<Option<Change<S>>> {
-    look_with(Waker::noop(), peers)
+/// Polls the stream of changes once.
+pub fn poll_change<S>(peers: &mut Peers<S>) -> Poll<Option<Change<S>>> {
+    poll_change_with(Waker::noop(), peers)
 }
 
 /// Polls the stream once, with this waker.
-pub fn look_with<S>(waker: &Waker, peers: &mut Peers<S>) -> Poll<Option<Change<S>>> {
+pub fn poll_change_with<S>(waker: &Waker, peers: &mut Peers<S>) -> Poll<Option<Change<S>>> {
     Pin::new(peers).poll_next(&mut Context::from_waker(waker))
 }
 
 /// Returns the change that must be ready now.
 pub fn change<S: Debug>(peers: &mut Peers<S>) -> Change<S> {
-    match look(peers) {
+    match poll_change(peers) {
         Poll::Ready(Some(change)) => change,
         other => panic!("{other:?} is no change"),
     }

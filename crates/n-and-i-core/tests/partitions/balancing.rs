@@ -2,7 +2,7 @@
 
 use n_and_i_core::ServerTime;
 use n_and_i_core::partitions::{Answer, Notes, Request, Table, Terms, ViewReply, ViewRequest};
-use n_and_i_store_tests::world::{Faults, INTERVAL, Registry, World, seeds};
+use n_and_i_store_tests::world::{Faults, INTERVAL, Store, World, seeds};
 
 /// The reference table with its notes. They are lost and rolled back together.
 #[derive(Clone, Default)]
@@ -11,7 +11,7 @@ pub(crate) struct WithNotes {
     notes: Notes,
 }
 
-impl Registry for WithNotes {
+impl Store for WithNotes {
     type State = Self;
 
     const HAS_VIEW: bool = true;
@@ -23,7 +23,7 @@ impl Registry for WithNotes {
         at: ServerTime,
         server: Option<u128>,
     ) -> Answer {
-        let mut answer = Registry::answer(&mut self.table, terms, request, at, server);
+        let mut answer = Store::answer(&mut self.table, terms, request, at, server);
         self.notes.annotate(self.table.as_ref(), request.worker, &mut answer);
         answer
     }

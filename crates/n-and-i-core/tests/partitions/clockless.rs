@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use n_and_i_core::partitions::{Answer, Request, Table, Terms};
 use n_and_i_core::{ServerTime, WorkerId};
-use n_and_i_store_tests::world::{Faults, INTERVAL, Registry, World, seeds};
+use n_and_i_store_tests::world::{Faults, INTERVAL, Store, World, seeds};
 
 /// The clock of every second worker is `SECONDS` ahead, starting with the second worker.
 #[derive(Default)]
@@ -14,7 +14,7 @@ struct Clockless<const SECONDS: u64> {
     leads: BTreeMap<WorkerId, u64>,
 }
 
-impl<const SECONDS: u64> Registry for Clockless<SECONDS> {
+impl<const SECONDS: u64> Store for Clockless<SECONDS> {
     type State = Option<Table>;
 
     fn answer(

@@ -4,6 +4,7 @@ use n_and_i_core::partitions::{
     Answer, InvalidNote, Note, Notes, Renewed, Request, Says, Table, ViewRequest,
 };
 use n_and_i_core::{ServerTime, WorkerId};
+use n_and_i_store_tests::world::terms;
 
 const WORKER: WorkerId = WorkerId::from_u128(7);
 
@@ -19,13 +20,7 @@ impl Stored {
         let (mut request, at) = (Request::new(WORKER, says), ServerTime::from_micros(micros));
         (request.number, request.revision) = (micros, 1);
         loop {
-            let mut answer = Table::answer(
-                &mut self.table,
-                n_and_i_store_tests::world::terms(4),
-                &request,
-                at,
-                Some(1),
-            );
+            let mut answer = Table::answer(&mut self.table, terms(4), &request, at, Some(1));
             self.notes.annotate(self.table.as_ref(), WORKER, &mut answer);
             match answer {
                 Answer::NewEra { era, .. } => request.era = Some(era),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use n_and_i_core::partitions::{Answer, InvalidTable, PartitionSet, Request, Says, Table, Terms};
 use n_and_i_core::{ServerTime, WorkerId};
-use n_and_i_store_tests::world::{Faults, INTERVAL, Registry, World, terms};
+use n_and_i_store_tests::world::{Faults, INTERVAL, Store, World, terms};
 
 /// A store that keeps only the serialized table, and also parses corrupted copies.
 #[derive(Default)]
@@ -43,7 +43,7 @@ fn signed(text: &str) -> String {
     format!("{text}\n{:016x}", text.bytes().fold(0xcbf2_9ce4_8422_2325, add))
 }
 
-impl Registry for Texts {
+impl Store for Texts {
     type State = Option<String>;
 
     fn answer(

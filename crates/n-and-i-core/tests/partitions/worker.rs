@@ -10,7 +10,7 @@ use n_and_i_core::partitions::{
     Answer, Command, Request, Seen, Terms, ViewReply, ViewRequest, Worker,
 };
 use n_and_i_core::{Instant, ServerTime, WorkerId};
-use n_and_i_store_tests::world::{INTERVAL, Registry, terms};
+use n_and_i_store_tests::world::{INTERVAL, Store, terms};
 
 use crate::balancing::WithNotes;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use n_and_i::{Change, Config, Lease, Partitions, Reason};
 use n_and_i_test_support::Ledger;
-use n_and_i_test_support::manual::{Driver, INTERVAL, Workers, change, config, look};
+use n_and_i_test_support::manual::{Driver, INTERVAL, Workers, change, config, poll_change};
 
 fn partitioned(count: i32) -> Config<Partitions> {
     config().with_partitions(count).unwrap().with_time_to_finish(2 * INTERVAL)
@@ -24,7 +24,7 @@ fn settled(workers: u32, partitions: i32) -> (Workers<Partitions>, Vec<Lease<Par
     let mut owned: Vec<_> = leases.iter().flat_map(Lease::partitions).copied().collect();
     owned.sort_unstable();
     assert_eq!(owned, (0..partitions).collect::<Vec<_>>());
-    group.peers.iter_mut().for_each(|peers| assert!(look(peers).is_pending()));
+    group.peers.iter_mut().for_each(|peers| assert!(poll_change(peers).is_pending()));
     (group, leases)
 }
 
@@ -37,7 +37,7 @@ fn changes(
     let mut seen = Vec::new();
     for _ in 0..100 {
         group.pass(time / 100);
-        if let Poll::Ready(Some(change)) = look(&mut group.peers[worker]) {
+        if let Poll::Ready(Some(change)) = poll_change(&mut group.peers[worker]) {
             seen.push(change);
         }
     }
@@ -56,7 +56,7 @@ fn a_registry_that_is_away_or_empty_interrupts_nobody() {
         group.registry.restore();
         group.pass(5 * INTERVAL);
         assert!(leases.iter().all(Lease::is_live), "{away}, {loses_data}");
-        assert!(group.peers.iter_mut().all(|peers| look(peers).is_pending()));
+        assert!(group.peers.iter_mut().all(|peers| poll_change(peers).is_pending()));
     }
 }
 
@@ -100,10 +100,10 @@ fn only_partitions_that_move_are_interrupted_and_others_wait_for_the_work_on_the
     // Neither has asked for the next change, so both still work on what they have lost.
     group.pass(INTERVAL);
     assert_eq!(change(&mut group.peers[2]).reason(), Some(Reason::Starting));
-    assert!(look(&mut group.peers[2]).is_pending());
+    assert!(poll_change(&mut group.peers[2]).is_pending());
     assert!(leases.iter().all(Lease::may_finish));
     // The first has finished.
-    assert!(look(&mut group.peers[0]).is_pending());
+    assert!(poll_change(&mut group.peers[0]).is_pending());
     group.pass(INTERVAL / 8);
     assert!(!leases[0].may_finish() && leases[1].may_finish());
     let some = change(&mut group.peers[2]).lease().unwrap();
@@ -141,7 +141,7 @@ fn others_do_not_wait_for_long_for_a_loop_that_never_says_that_it_has_finished()
         }
         group.pass(INTERVAL / 2);
         assert!(!before.may_finish());
-        let mut changes = std::iter::from_fn(|| match look(&mut group.peers[1]) {
+        let mut changes = std::iter::from_fn(|| match poll_change(&mut group.peers[1]) {
             Poll::Ready(change) => change,
             Poll::Pending => None,
         });
@@ -180,7 +180,7 @@ fn a_newcomer_takes_over_from_who_leaves_and_nobody_else_notices() {
     group.pass(Duration::from_millis(1));
     assert_eq!(change(&mut group.peers[1]).reason(), Some(Reason::Stopped));
     // It has nothing to finish, and ends.
-    assert!(look(&mut group.peers[1]).is_pending());
+    assert!(poll_change(&mut group.peers[1]).is_pending());
     assert!(group.drivers[1].poll());
     drop((group.drivers.remove(1), group.peers.remove(1)));
     group.pass(INTERVAL / 8);
@@ -222,7 +222,7 @@ fn no_partition_has_two_owners_if_data_are_lost_while_versions_change() {
         for _ in 0..1_000 {
             group.pass(INTERVAL / 100);
             for (lease, peers) in seen.iter_mut().zip(&mut group.peers) {
-                if let Poll::Ready(Some(change)) = look(peers) {
+                if let Poll::Ready(Some(change)) = poll_change(peers) {
                     *lease = change.lease();
                 }
             }
@@ -260,7 +260,7 @@ fn workers_that_are_counted_and_workers_with_leases_refuse_each_other() {
         let (mut driver, mut peers) = (group.drivers.remove(0), group.peers.remove(0));
         peers.stop();
         while !driver.poll() {
-            let _ = look(&mut peers);
+            let _ = poll_change(&mut peers);
             group.pass(INTERVAL / 100);
         }
         // A worker with leases does not wait until the data of the others have expired.

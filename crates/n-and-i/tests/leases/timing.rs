@@ -4,7 +4,7 @@ use std::fmt::Debug;
 use std::task::Poll;
 
 use n_and_i::{Config, Reason};
-use n_and_i_test_support::manual::{INTERVAL, Workers, change, config, look};
+use n_and_i_test_support::manual::{INTERVAL, Workers, change, config, poll_change};
 
 use crate::{partitioned, settled};
 
@@ -45,7 +45,7 @@ fn a_crowd_that_starts_gets_its_share_and_no_lease_expires() {
     for _ in 0..4 * 50 {
         group.pass(INTERVAL / 50);
         for (peers, owned) in group.peers.iter_mut().zip(&mut owned) {
-            while let Poll::Ready(Some(change)) = look(peers) {
+            while let Poll::Ready(Some(change)) = poll_change(peers) {
                 assert_ne!(change.reason(), Some(Reason::Expired));
                 *owned = change.lease().map_or(0, |lease| lease.partitions().len());
             }

@@ -6,7 +6,7 @@ use std::task::{Context, Wake, Waker};
 
 use n_and_i::Config;
 use n_and_i_test_support::Fault;
-use n_and_i_test_support::manual::{INTERVAL, change, config, partitioned, see_off};
+use n_and_i_test_support::manual::{INTERVAL, change, config, partitioned, stop_with_hand_off};
 
 use crate::{
     CHANGES, LEASED, OWNED, OWNING, REGISTRATIONS, STOPS, WORKERS, assert_gone, assert_is,
@@ -23,7 +23,7 @@ fn nothing_is_left_wherever_the_driver_is_dropped() {
         for eighth in 0..step {
             driver.run(INTERVAL / 8);
             if eighth == 25 {
-                registry.visit(1);
+                registry.register_others(1);
             }
         }
         drop(driver);
@@ -68,7 +68,7 @@ fn a_driver_that_panics_between_two_leases_leaves_nothing_of_the_new_one() {
     let mut ended = Box::pin(lease.ended());
     let waker = Waker::from(Arc::new(Unwakeable));
     assert!(ended.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
-    registry.visit(1);
+    registry.register_others(1);
     catch_unwind(AssertUnwindSafe(|| driver.run(INTERVAL))).unwrap_err();
     assert_eq!(numbers.counts(CHANGES), "granted=2 starting=1");
     assert_gone(&numbers);
@@ -83,7 +83,7 @@ fn a_worker_that_leaves_its_place_owns_nothing_any_more() {
     driver.run(LEASED);
     assert_is(numbers.gauge(OWNING), 1.0);
     change(&mut peers);
-    see_off(&registry, &mut driver, &mut peers);
+    stop_with_hand_off(&registry, &mut driver, &mut peers);
     registry.plan([Fault::Hang]);
     assert!(!driver.poll(), "it waits for the registry");
     assert_is(numbers.gauge(OWNING), 0.0);

@@ -13,7 +13,7 @@ use std::time::Duration;
 use metrics::Unit;
 use n_and_i::{Config, Peers, Reason};
 use n_and_i_test_support::manual::{
-    Driver, INTERVAL, Time, Workers, change, config, look, partitioned, start_with,
+    Driver, INTERVAL, Time, Workers, change, config, partitioned, poll_change, start_with,
 };
 use n_and_i_test_support::{Fault, Link, Server};
 use numbers::Numbers;
@@ -140,7 +140,7 @@ fn slow_answers_take_from_what_remains_of_the_lease() {
 fn what_a_newcomer_does_to_the_rest() {
     let (numbers, _time, registry, mut driver, _peers) = start();
     driver.run(LEASED);
-    registry.visit(1);
+    registry.register_others(1);
     driver.run(INTERVAL);
     assert_eq!(numbers.counts(CHANGES), "granted=1 rebalancing=1 starting=1");
     assert_eq!(numbers.each([OWNING, OWNED, SIZE]), [0.0, 0.0, 2.0]);
@@ -153,7 +153,7 @@ fn partitions_count_as_the_part_of_the_tasks_that_they_are() {
     let (numbers, _time, registry, mut driver, _peers) = recorded(config);
     driver.run(LEASED);
     assert_is(numbers.gauge(OWNED), 1.0);
-    registry.visit(2);
+    registry.register_others(2);
     driver.run(INTERVAL);
     assert_eq!(numbers.counts(CHANGES), "granted=2 starting=1");
     assert_is(numbers.gauge(OWNING), 1.0);
@@ -173,7 +173,7 @@ fn who_finds_no_partition_is_counted_once_and_not_told_again() {
     // Others come first in each interval.
     let mut surplus = |others: [u128; 6]| {
         for others in others {
-            (1..=others).for_each(|other| _ = registry.visit_as(&group, other).unwrap());
+            (1..=others).for_each(|other| _ = registry.register_as(&group, other).unwrap());
             driver.run(INTERVAL);
         }
     };
@@ -185,7 +185,7 @@ fn who_finds_no_partition_is_counted_once_and_not_told_again() {
     time.suspend(5 * INTERVAL);
     surplus([1; 6]);
     assert_eq!(numbers.counts(CHANGES), "expired=1 granted=1 no-partition=2 starting=1");
-    assert!(look(&mut peers).is_pending());
+    assert!(poll_change(&mut peers).is_pending());
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use n_and_i::{Config, Lease, Peers};
 use n_and_i_test_support::manual::{
-    Driver, INTERVAL, Loop, Outcome, Time, config, look, on_stall, start_with,
+    Driver, INTERVAL, Loop, Outcome, Time, config, on_stall, poll_change, start_with,
 };
 use n_and_i_test_support::{Fault, Link};
 
@@ -117,7 +117,7 @@ impl Worker {
     /// So many others register in each of the next intervals.
     pub(crate) fn join(&mut self, others: impl IntoIterator<Item = u128>) {
         for others in others {
-            self.registry.visit(others);
+            self.registry.register_others(others);
             self.pass(1.0);
         }
     }
@@ -140,7 +140,7 @@ impl Worker {
 }
 
 fn wait_for_change<S>(driver: &mut Driver, peers: &mut Peers<S>) {
-    while look(peers).is_pending() {
+    while poll_change(peers).is_pending() {
         driver.run(INTERVAL / 8);
     }
 }

@@ -11,7 +11,7 @@ use n_and_i_core::partitions::{
 };
 use n_and_i_postgres::PostgresRegistry;
 use n_and_i_store_tests::histories::{self, Rollout};
-use n_and_i_store_tests::world::{Random, Registry, World, seeds};
+use n_and_i_store_tests::world::{Random, Store, World, seeds};
 use n_and_i_store_tests::{arbitrary, store_tests};
 use n_and_i_test_support::advice_request;
 use sqlx::PgPool;
@@ -136,7 +136,7 @@ impl<const MIXED: bool> Both<MIXED> {
     }
 }
 
-impl<const MIXED: bool> Registry for Both<MIXED> {
+impl<const MIXED: bool> Store for Both<MIXED> {
     type State = (Option<Table>, Notes, String);
 
     fn answer(

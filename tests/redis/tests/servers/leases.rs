@@ -10,7 +10,7 @@ use n_and_i::scripts::{self, Call};
 use n_and_i::{Config, Group, ServerTime, WorkerId};
 use n_and_i_core::partitions::{Answer, Notes, PartitionSet, Request, Says, Table, Terms};
 use n_and_i_store_tests::histories::{self, Rollout};
-use n_and_i_store_tests::world::{self, Registry, World, seeds};
+use n_and_i_store_tests::world::{self, Store, World, seeds};
 use n_and_i_store_tests::{arbitrary, store_tests};
 use n_and_i_test_support::{RedisServer, advice_request};
 use redis::Connection;
@@ -72,7 +72,7 @@ fn group(terms: Terms) -> Group {
     config.with_worker_name("w").unwrap().group().clone()
 }
 
-impl<const MIXED: bool> Registry for Both<MIXED> {
+impl<const MIXED: bool> Store for Both<MIXED> {
     type State = (Option<Table>, Notes, Vec<u8>);
 
     fn answer(

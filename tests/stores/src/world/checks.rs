@@ -7,9 +7,9 @@ use n_and_i_core::partitions::worker::Owner;
 use n_and_i_core::placement::{ByCount, Summary};
 
 use super::process::Process;
-use super::{Event, LENGTH, Registry, World};
+use super::{Event, LENGTH, Store, World};
 
-impl<R: Registry> World<R> {
+impl<S: Store> World<S> {
     /// Asserts that this worker's ownership is exclusive, and that fencing tokens rise from owner to owner.
     pub(super) fn check(&mut self, worker: usize, holds: &[(u16, i64)]) {
         let process = &self.processes[&worker];

@@ -5,7 +5,7 @@ use std::time::Duration;
 use n_and_i_core::partitions::PartitionSet;
 
 use super::program::Program;
-use super::{Event, LENGTH, MICRO, Registry, World};
+use super::{Event, LENGTH, MICRO, Store, World};
 
 /// Fault rates.
 /// How often things go wrong.
@@ -19,7 +19,7 @@ pub struct Faults {
     pub is_sure: bool,
 }
 
-impl<R: Registry> World<R> {
+impl<S: Store> World<S> {
     pub(super) fn misbehave(&mut self) {
         let Some(Faults { every, is_sure, .. }) = self.faults else { return };
         let next = self.now + self.random.below(2 * u64::try_from(every.as_nanos()).unwrap());

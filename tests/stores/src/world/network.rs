@@ -3,7 +3,7 @@
 use n_and_i_core::ServerTime;
 use n_and_i_core::partitions::{Advice, Answer, Request, ViewReply, ViewRequest};
 
-use super::{Broken, Event, Faults, LENGTH, MICRO, Registry, World};
+use super::{Broken, Event, Faults, LENGTH, MICRO, Store, World};
 
 #[derive(Clone)]
 pub(super) enum Message {
@@ -26,7 +26,7 @@ impl Message {
     }
 }
 
-impl<R: Registry> World<R> {
+impl<S: Store> World<S> {
     pub(super) fn send(&mut self, worker: usize, mut message: Message) {
         if let Message::Lease(request) = &mut message {
             self.requests += 1;
@@ -58,7 +58,7 @@ impl<R: Registry> World<R> {
         }
         let mut delay = 300 * MICRO;
         if let Some(Faults { messages, .. }) = self.faults {
-            if R::HAS_VIEW || matches!(message, Message::Lease(_)) {
+            if S::HAS_VIEW || matches!(message, Message::Lease(_)) {
                 let state = self.registry.state();
                 self.snapshots.push((self.now, state));
             }
@@ -96,7 +96,7 @@ impl<R: Registry> World<R> {
             self.snapshots.clear();
         }
         if let Answer::Renewed(renewed) = &mut answer
-            && !R::HAS_VIEW
+            && !S::HAS_VIEW
         {
             // Such a store may hold random commands for its own comparisons, which the world could not take back.
             renewed.advice = Advice::default();

@@ -6,7 +6,7 @@ use n_and_i_core::{Instant, WorkerId};
 use super::embedder::Embedder;
 use super::network::Reply;
 use super::program::Program;
-use super::{Broken, Event, LENGTH, MICRO, Registry, World};
+use super::{Broken, Event, LENGTH, MICRO, Store, World};
 
 #[derive(Clone, Copy)]
 pub(super) struct Clock {
@@ -107,7 +107,7 @@ impl Process {
     }
 }
 
-impl<R: Registry> World<R> {
+impl<S: Store> World<S> {
     /// Gives a wake-up, a reply or a turn of its jobs to a process, or keeps that for later if the process is frozen.
     pub(super) fn deliver(&mut self, worker: usize, event: Event) {
         let now = self.now;

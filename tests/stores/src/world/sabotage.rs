@@ -3,7 +3,7 @@
 use n_and_i_core::ServerTime;
 use n_and_i_core::partitions::{Answer, PartitionSet, Request, Says, Terms};
 
-use super::{LENGTH, MICRO, Registry, World};
+use super::{LENGTH, MICRO, Store, World};
 
 /// A rule to disable, to show that the checks catch its absence. The simulation tampers with inputs and outputs,
 /// never with the worker or the table.
@@ -39,7 +39,7 @@ pub enum Broken {
     Token,
 }
 
-impl<R: Registry> World<R> {
+impl<S: Store> World<S> {
     /// Returns the registry's answer, altered if a rule is disabled.
     pub(super) fn answer(
         &mut self,

@@ -76,17 +76,18 @@ impl Failover<'_> {
                 continue;
             }
             let (mut targets, rooms) = (self.evidence.healthier_than(member), self.draft.rooms());
-            let must_close = !targets.is_empty() && self.is_failing_below_share(member);
-            let Suspect { since, wait, misses, .. } = *self.suspect(member);
+            let has_healthier = !targets.is_empty();
             targets.retain(|&target| rooms[target] > 0);
+            let Suspect { since, wait, misses, .. } = *self.suspect(member);
+            // A worker gets no more work until a trial has shown that it is not at fault. Full workers can run no trial,
+            // but balancing could still exchange their busiest work for failing work.
+            let may_be_at_fault =
+                !targets.is_empty() || (has_healthier && self.is_failing_below_share(member));
+            self.draft.workers[member].is_closed |= may_be_at_fault && misses == 0;
             if targets.is_empty() {
-                // Full workers can run no trial, but balancing could still exchange their busiest work for failing work.
-                self.draft.workers[member].is_closed |= must_close && misses == 0;
                 self.postpone(member, AFTER_OUTAGE);
                 continue;
             }
-            // A worker gets no more work until a trial has shown that it is not at fault.
-            self.draft.workers[member].is_closed |= misses == 0;
             let longest =
                 if self.is_stranded(member) { MAX_BACKOFF_IF_STRANDED } else { MAX_BACKOFF };
             if self.has_elapsed(since, seconds(wait).min(longest)) {
