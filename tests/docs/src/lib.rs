@@ -18,6 +18,7 @@ mod snippets {
         Pairs: "docs/guides/pairs.md",
         Partitions: "docs/guides/partitions.md",
         Routing: "docs/guides/routing.md",
+        Shards: "docs/guides/shards.md",
         State: "docs/guides/state.md",
         Tasks: "docs/guides/tasks.md",
         Testing: "docs/guides/testing.md",
