@@ -116,16 +116,50 @@ impl<S> Shards<S> {
         F: Future<Output = Result<(), E>>,
         E: From<ShardError> + Display,
     {
-        let hub = &self.handle.hub;
-        if !partition.time().is(&hub.time) {
-            return Err(ShardError::NotServable { partition: partition.number() }.into());
-        }
-        let Some(tenure) = Tenure::begin(partition, state) else {
-            partition.retire();
-            return Ok(());
-        };
+        let Some(tenure) = self.begin_tenure(partition, state)? else { return Ok(()) };
         let _entry = Entry::insert(&self.served, &tenure)?;
-        saver::run(hub, &tenure, self.save_interval, save).await
+        saver::run(&self.handle.hub, &tenure, self.save_interval, save).await
+    }
+
+    /// Like [`serve`](Shards::serve), for state that needs no save: a cache, or state whose every
+    /// write goes to your storage before it is acknowledged.
+    ///
+    /// After the revocation it waits for the guards as `serve` does, and then drops the state.
+    /// Nothing can be lost, so you may cancel it, and a process that was frozen reports neither
+    /// `state not saved` nor `work dropped`.
+    ///
+    /// # Errors
+    /// [`ShardError::NotServable`] if the partition is of another worker, or is being served
+    /// already.
+    #[doc(alias("write_through", "cache"))]
+    pub async fn serve_without_save(
+        &self,
+        partition: &Partition,
+        state: S,
+    ) -> Result<(), ShardError> {
+        let Some(tenure) = self.begin_tenure(partition, state)? else { return Ok(()) };
+        let _entry = Entry::insert(&self.served, &tenure)?;
+        // A process that was frozen beyond its lease cancels the task here.
+        partition.life().set_cancel_safe(true);
+        saver::seal_after(&self.handle.hub, &tenure, partition.ended()).await;
+        partition.life().set_cancel_safe(false);
+        Ok(())
+    }
+
+    /// Returns `None` if `state` may be stale. The task must then return, so that it loads again.
+    fn begin_tenure(
+        &self,
+        partition: &Partition,
+        state: S,
+    ) -> Result<Option<Arc<Tenure<S>>>, ShardError> {
+        if !partition.time().is(&self.handle.hub.time) {
+            return Err(ShardError::NotServable { partition: partition.number() });
+        }
+        let tenure = Tenure::begin(partition, state);
+        if tenure.is_none() {
+            partition.retire();
+        }
+        Ok(tenure)
     }
 
     /// Returns a guard on the state of the key's partition. Waits if the state is still being loaded. Cancel safe.

@@ -47,6 +47,11 @@ impl Partition {
         &self.hold.shared.time
     }
 
+    /// Returns how many partitions the group has.
+    pub(crate) fn count(&self) -> i32 {
+        self.hold.shared.partition_count
+    }
+
     pub(crate) fn life(&self) -> &Arc<SharedLife> {
         &self.hold.shared
     }

@@ -157,11 +157,12 @@ where
             Outcome::new(caught)
         };
         let (was_lost, token) = (!task.life.is_live(), task.life.token());
+        let is_cancel_safe = task.life.is_cancel_safe();
         drop(task);
         let (group, now) = (hub.group.name(), hub.time.now());
         backoff.ran_for(now.saturating_duration_since(began));
         let delay = (!was_lost).then(|| backoff.next_delay());
-        if matches!(outcome, Outcome::Dropped) {
+        if matches!(outcome, Outcome::Dropped) && !is_cancel_safe {
             metrics::work_dropped(&hub.group);
             tracing::warn!(target: TARGET, group, owned = %format_args!("partitions {number}"), token, "work dropped");
         }

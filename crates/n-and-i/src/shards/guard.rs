@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use event_listener::Event;
 
 use super::error::ShardError;
+use crate::config::Key;
 use crate::ownership::{DrainWindow, Partition};
 use crate::reports::Load;
 use crate::runtime::poll_while;
@@ -52,6 +53,16 @@ impl<S> Shard<S> {
     /// Returns the partition's number.
     pub fn partition(&self) -> i32 {
         self.tenure.partition()
+    }
+
+    /// Returns whether the key belongs to this guard's partition. Does not check that the guard is
+    /// still valid.
+    ///
+    /// Check every key that did not select the guard, such as one in a request's body. Otherwise
+    /// the handler writes to a key of another owner, and with the wrong partition's fencing token.
+    pub fn owns<Kind>(&self, key: &(impl Key<Kind> + ?Sized)) -> bool {
+        let partition = &self.tenure.partition;
+        key.partition_among(partition.count()) == partition.number()
     }
 
     /// Returns the fencing token. It is [that of the partition's task](Partition::token), and never changes.

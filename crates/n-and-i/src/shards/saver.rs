@@ -33,12 +33,42 @@ where
     let mut saver = Saver { hub, tenure, is_saved: false };
     let result = {
         let (saver, for_periodic_saves) = (&saver, save.clone());
-        let deadlines =
-            saver.serve_and_seal(pause, move || saver.attempt(for_periodic_saves.clone())).await;
+        let attempt = move || saver.attempt(for_periodic_saves.clone());
+        let deadlines = seal_after(hub, tenure, saver.save_periodically(pause, attempt)).await;
         saver.save_at_last(deadlines, move || saver.attempt(save.clone())).await
     };
     saver.is_saved = result.is_ok();
     result
+}
+
+/// Runs `serving`, which must not complete before the partition has ended. Then waits for the
+/// guards, and makes them expire. After the revocation, both have only their share of the drain
+/// window.
+pub(super) async fn seal_after<S>(
+    hub: &Hub,
+    tenure: &Tenure<S>,
+    serving: impl Future<Output = ()>,
+) -> Deadlines {
+    let mut idle = pin!(async move {
+        serving.await;
+        tenure.unguarded().await;
+    });
+    let revoked = pin!(tenure.partition.ended());
+    let is_idle = matches!(select(revoked, idle.as_mut()).await, Either::Right(_));
+    let deadlines = Deadlines {
+        revoked_at: hub.time.now(),
+        interval: hub.group.interval(),
+        drain_timeout: hub.time_to_finish(),
+    };
+    if !is_idle {
+        first_of(idle, pin!(tenure.window.reached(|end| deadlines.seal_at(end)))).await;
+    }
+    let (group, partition) = (hub.group.name(), tenure.partition());
+    let guards = tenure.seal();
+    if guards > 0 && !is_idle {
+        tracing::warn!(target: TARGET, group, partition, guards, "guards expired");
+    }
+    deadlines
 }
 
 /// Reports the state as lost if it is dropped before the final save has succeeded.
@@ -49,38 +79,6 @@ struct Saver<'a, S> {
 }
 
 impl<S> Saver<'_, S> {
-    /// Saves periodically until the revocation. Then waits for the guards and a running save, while they have time.
-    async fn serve_and_seal<F, E>(
-        &self,
-        pause: Option<Duration>,
-        attempt: impl FnMut() -> F,
-    ) -> Deadlines
-    where
-        F: Future<Output = Result<(), E>>,
-        E: Display,
-    {
-        let mut idle = pin!(async move {
-            self.save_periodically(pause, attempt).await;
-            self.tenure.unguarded().await;
-        });
-        let revoked = pin!(self.tenure.partition.ended());
-        let is_idle = matches!(select(revoked, idle.as_mut()).await, Either::Right(_));
-        let deadlines = Deadlines {
-            revoked_at: self.hub.time.now(),
-            interval: self.hub.group.interval(),
-            drain_timeout: self.hub.time_to_finish(),
-        };
-        if !is_idle {
-            first_of(idle, pin!(self.tenure.window.reached(|end| deadlines.seal_at(end)))).await;
-        }
-        let (group, partition) = (self.hub.group.name(), self.tenure.partition());
-        let guards = self.tenure.seal();
-        if guards > 0 && !is_idle {
-            tracing::warn!(target: TARGET, group, partition, guards, "guards expired");
-        }
-        deadlines
-    }
-
     /// Returns once the partition has ended and no save is running.
     async fn save_periodically<F, E>(&self, pause: Option<Duration>, mut attempt: impl FnMut() -> F)
     where

@@ -1,6 +1,7 @@
 //! A partition's [`Life`] behind a lock, with the clock and the wake-ups. It decides nothing.
 
 use std::future::poll_fn;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use event_listener::{Event, EventListener};
@@ -26,6 +27,7 @@ pub(crate) struct SharedLife {
     life: Mutex<Life<Lease>>,
     /// Notified when the state changes.
     pub(super) changed: Event,
+    is_cancel_safe: AtomicBool,
 }
 
 impl SharedLife {
@@ -45,11 +47,21 @@ impl SharedLife {
             loads,
             life,
             changed: Event::new(),
+            is_cancel_safe: AtomicBool::new(false),
         })
     }
 
     pub(crate) fn is_live(&self) -> bool {
         self.update(|life, _| life.state() == State::Live)
+    }
+
+    /// Returns whether cancelling the work loses nothing, so that it needs no report.
+    pub(crate) fn is_cancel_safe(&self) -> bool {
+        self.is_cancel_safe.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_cancel_safe(&self, is_cancel_safe: bool) {
+        self.is_cancel_safe.store(is_cancel_safe, Ordering::Release);
     }
 
     pub(crate) fn token(&self) -> i64 {
