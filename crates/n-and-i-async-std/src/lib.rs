@@ -48,9 +48,10 @@ use n_and_i::Runtime;
 
 pub use n_and_i::{
     BoxError, Change, Config, ConfigError, DrainError, DrainWindow, Failure, FailureReport,
-    Gateway, Handle, Key, Lease, Load, LookupError, MemoryRegistry, Moved, Owner, Pairs, Partition,
-    Partitions, Peer, Peers, Permit, Reason, RegistrationError, Registry, ReloadError, Reloader,
-    Shard, ShardError, Shards, Status, Task, TaskSource, WorkerState,
+    Gateway, Handle, Key, KeyedState, Lease, Load, LookupError, MemoryRegistry, Moved, Owner,
+    Pairs, Partition, Partitions, Peer, Peers, Permit, Reason, RegistrationError, Registry,
+    ReloadError, Reloader, Save, SaveError, Shard, ShardError, Shards, StateError, Status, Storage,
+    Task, TaskSource, Watch, WorkerState,
 };
 
 /// Joins a group and spawns the worker's driver on async-std's executor, which needs no set-up.

@@ -39,6 +39,9 @@ impl ForwardLayer {
     /// of up to 64 KiB before it takes the guard, so that a stalled upload does not delay a
     /// hand-off.
     ///
+    /// If `source` is a [`KeyedState`](n_and_i::KeyedState), handlers just call it. The guard makes
+    /// it accept their calls during a hand-off.
+    ///
     /// `key_of` must return one key for all spellings that the handler takes for the same, such as `a` and `%61`.
     pub fn new<K, Kind: 'static>(
         source: impl Source,

@@ -4,15 +4,17 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use http::Extensions;
-use n_and_i::{Handle, Key, LookupError, Owner, Peer, ShardError, Shards};
+use n_and_i::{Handle, Key, KeyedState, LookupError, Owner, Peer, ShardError, Shards, Storage};
 
 use crate::error::{ForwardError, Miss};
 
 /// What guards local requests: [`Shards<S>`] gives handlers a [`Shard<S>`](n_and_i::Shard), and a [`Handle`] gives
-/// them an `Arc<`[`Permit`](n_and_i::Permit)`>`. Other crates cannot implement it.
+/// them an `Arc<`[`Permit`](n_and_i::Permit)`>`. With a [`KeyedState`], handlers need no guard: they call
+/// the state. Other crates cannot implement it.
 pub trait Source: sealed::Locate {}
 
 impl<S: Send + 'static> Source for Shards<S> {}
+impl<S: Storage> Source for KeyedState<S> {}
 impl Source for Handle {}
 
 pub(crate) mod sealed {
@@ -59,6 +61,16 @@ impl<S: Send + 'static> Locate for Shards<S> {
                 },
             }
         })
+    }
+}
+
+impl<S: Storage> Locate for KeyedState<S> {
+    fn handle(&self) -> &Handle {
+        KeyedState::handle(self)
+    }
+
+    fn locate<'a>(&'a self, key: &'a AnyKey, may_forward: bool) -> BoxFuture<'a, Location> {
+        self.shards().locate(key, may_forward)
     }
 }
 

@@ -41,6 +41,7 @@
 //! `n-and-i-contract`), or the whole driver (use the sans-IO crate `n-and-i-core`).
 
 mod config;
+mod keyed;
 mod legacy;
 mod log_target;
 mod ownership;
@@ -57,6 +58,7 @@ mod telemetry;
 mod worker;
 
 pub use config::{Config, ConfigError, Group, Key, Pairs, Partitions, Terms};
+pub use keyed::{KeyedState, Save, SaveError, StateError, Storage, Watch};
 pub use legacy::partitions_of;
 pub use n_and_i_core::partitions;
 #[doc(inline)]

@@ -7,3 +7,4 @@ pub(crate) mod metrics;
 #[path = "telemetry/metrics/off.rs"]
 pub(crate) mod metrics;
 pub(crate) mod plain;
+pub(crate) mod storage;

@@ -19,6 +19,7 @@ use crate::ownership::{Lease, Reason};
 use crate::registry::RegistrationError;
 use crate::runtime::Time;
 use crate::telemetry::events::HandOffRole;
+use crate::telemetry::storage::Operation;
 
 pub(crate) use placement::PlacementMeter;
 
@@ -31,6 +32,7 @@ const STOPS: &str = "n_and_i_stops_total";
 const WORK_DROPPED: &str = "n_and_i_work_dropped_total";
 const WORK_FAILED: &str = "n_and_i_work_failed_total";
 const NOT_SAVED: &str = "n_and_i_state_not_saved_total";
+const STORAGE_FAILURES: &str = "n_and_i_storage_failures_total";
 const HAND_OFFS: &str = "n_and_i_hand_offs_total";
 const REFUSED: &str = "n_and_i_refused_total";
 const WORKERS: &str = "n_and_i_workers";
@@ -391,5 +393,29 @@ impl UnreachablePeers {
 impl Drop for UnreachablePeers {
     fn drop(&mut self) {
         self.gauge.decrement(self.count);
+    }
+}
+
+/// Counts the failed loads and saves of keys.
+pub(crate) struct StorageMeter {
+    loads: Counter,
+    saves: Counter,
+}
+
+impl StorageMeter {
+    pub(crate) fn new(config: &Group) -> Self {
+        describe_counter!(STORAGE_FAILURES, Unit::Count, "Loads and saves of a key that failed.");
+        let register = |operation| {
+            let group = config.name().to_owned();
+            counter!(target: TARGET, STORAGE_FAILURES, "group" => group, "operation" => operation)
+        };
+        Self { loads: register("load"), saves: register("save") }
+    }
+
+    pub(crate) fn failed(&self, operation: Operation) {
+        match operation {
+            Operation::Load => self.loads.increment(1),
+            Operation::Save => self.saves.increment(1),
+        }
     }
 }

@@ -13,6 +13,7 @@ use crate::ownership::{Lease, Reason};
 use crate::registry::RegistrationError;
 use crate::runtime::Time;
 use crate::telemetry::events::HandOffRole;
+use crate::telemetry::storage::Operation;
 
 pub(crate) struct Meter;
 
@@ -64,4 +65,14 @@ impl UnreachablePeers {
 
     pub(crate) fn add(&mut self) {}
     pub(crate) fn remove(&mut self) {}
+}
+
+pub(crate) struct StorageMeter;
+
+impl StorageMeter {
+    pub(crate) fn new(_: &Group) -> Self {
+        Self
+    }
+
+    pub(crate) fn failed(&self, _: Operation) {}
 }

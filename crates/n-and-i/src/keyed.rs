@@ -1,0 +1,301 @@
+//! State for each key, stored before it is acknowledged.
+//!
+//! [`Shards`] admits requests and holds a hand-off back for them. This module adds the keys:
+//!
+//! - `entry` has the rules for one key, as a pure state machine. Read it first.
+//! - `table` holds a worker's entries behind a lock, and unloads the idle ones.
+//! - `visit` and `watch` run in handlers. They change entries, and wait.
+//! - `jobs` runs in the partition's task. It alone calls the storage.
+
+mod entry;
+mod error;
+mod jobs;
+mod storage;
+mod table;
+mod visit;
+mod watch;
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+
+use crate::config::Key;
+use crate::ownership::Partition;
+use crate::reports::Load;
+use crate::shards::{Shard, ShardError, Shards};
+use crate::telemetry::storage::StorageFailures;
+use crate::worker::Handle;
+use jobs::Jobs;
+use table::{Settings, Table, Tenure};
+use visit::Visit;
+
+pub use error::StateError;
+pub use storage::{Save, SaveError, Storage};
+pub use watch::Watch;
+
+const DEFAULTS: Settings = Settings {
+    idle_timeout: Duration::from_secs(300),
+    capacity: 100_000,
+    storage_timeout: Duration::from_secs(5),
+    counts_calls_as_load: true,
+};
+
+/// A value for each key, served from the memory of the key's owner. An update returns only when it
+/// is stored, so no crash loses an acknowledged write. Cheap to clone; clones share their settings.
+///
+/// A key is loaded from your [`Storage`] on first use, and unloaded when it is idle or memory is
+/// short. The calls on one key are linearizable, on whichever workers they run.
+///
+/// ```
+/// use n_and_i::{KeyedState, Partitions, Peers, ShardError, StateError, Storage};
+///
+/// async fn host(
+///     peers: Peers<Partitions>,
+///     balances: KeyedState<impl Storage>,
+/// ) -> Result<(), ShardError> {
+///     peers.run_each(async move |partition| balances.serve(&partition).await).await
+/// }
+///
+/// async fn debit(
+///     balances: &KeyedState<impl Storage<Key = i64, Value = u64>>,
+///     account: i64,
+/// ) -> Result<Result<u64, &'static str>, StateError> {
+///     let debit = |balance: &mut u64| {
+///         *balance = balance.checked_sub(5).ok_or("insufficient funds")?;
+///         Ok(*balance)
+///     };
+///     balances.update(&account, debit).await
+/// }
+/// ```
+#[doc(alias("actor", "entity", "write_through", "cache"))]
+pub struct KeyedState<S: Storage> {
+    shards: Shards<Admission>,
+    table: Arc<Table<S>>,
+    storage: Arc<S>,
+    failures: Arc<StorageFailures>,
+}
+
+/// The state of each partition in [`KeyedState::shards`]. Only the guards on it matter.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Admission;
+
+impl<S: Storage> KeyedState<S> {
+    /// Creates the state of this handle's worker, with no key loaded. Use one for each worker.
+    pub fn new(handle: Handle, storage: S) -> Self {
+        let hub = &handle.hub;
+        Self {
+            table: Arc::new(Table::new(hub.time.clone(), DEFAULTS)),
+            storage: Arc::new(storage),
+            failures: Arc::new(StorageFailures::new(&hub.group, hub.time.clone())),
+            shards: Shards::new(handle),
+        }
+    }
+
+    /// Sets how long a key stays in memory after its last use. The default is 5 minutes. The check
+    /// runs four times in that period, but at most four times a second.
+    #[must_use]
+    #[doc(alias("ttl", "passivation"))]
+    pub fn with_idle_timeout(self, timeout: Duration) -> Self {
+        self.table.settings(|settings| settings.idle_timeout = timeout);
+        self
+    }
+
+    /// Limits the total [weight](Storage::weight) of this worker's keys. The default is 100,000.
+    ///
+    /// Above the limit, the least recently used keys are unloaded. Keys with a running call or a
+    /// watcher stay, so they can exceed it. With 0, a key is in memory only while it is in use.
+    #[must_use]
+    pub fn with_capacity(self, capacity: usize) -> Self {
+        self.table.settings(|settings| settings.capacity = capacity);
+        self
+    }
+
+    /// Sets how long a load or a save may take, including any wait for a connection. The default is
+    /// 5 seconds. A hung save delays a hand-off for this long.
+    #[must_use]
+    pub fn with_storage_timeout(self, timeout: Duration) -> Self {
+        self.table.settings(|settings| settings.storage_timeout = timeout);
+        self
+    }
+
+    /// Stops counting each call as a load of 1, so that you can [record](Self::record_load) load in
+    /// a unit of your own.
+    #[must_use]
+    pub fn without_automatic_load(self) -> Self {
+        self.table.settings(|settings| settings.counts_calls_as_load = false);
+        self
+    }
+
+    /// Returns the worker's handle.
+    pub fn handle(&self) -> &Handle {
+        self.shards.handle()
+    }
+
+    /// Returns the storage, for queries that span keys.
+    pub fn storage(&self) -> &S {
+        &self.storage
+    }
+
+    /// Returns how many keys this worker has in memory, including those that are being loaded.
+    pub fn keys_in_memory(&self) -> usize {
+        self.table.key_count()
+    }
+
+    /// For the forwarding layer. While it has a guard, the partition admits calls even after its
+    /// revocation.
+    #[doc(hidden)]
+    pub fn shards(&self) -> &Shards<Admission> {
+        &self.shards
+    }
+
+    /// Runs the loads and saves of a partition until it is revoked or its lease expires. Make this
+    /// the body of a task of [`run_each`](crate::Peers::run_each).
+    ///
+    /// After a revocation, the calls and forwarded requests that have begun may go on for half of
+    /// the [drain timeout](crate::Config::with_time_to_finish). Then the pending saves finish, and
+    /// the keys are unloaded. Cancelling this future fails the calls that wait, but loses no
+    /// acknowledged update.
+    ///
+    /// # Errors
+    /// [`ShardError::NotServable`] if the partition is of another worker, or is being served
+    /// already. Errors of the storage go to the calls that they affect.
+    pub async fn serve(&self, partition: &Partition) -> Result<(), ShardError> {
+        let not_servable = ShardError::NotServable { partition: partition.number() };
+        if !partition.time().is(&self.handle().hub.time) {
+            return Err(not_servable);
+        }
+        let window = partition.first_drain_window();
+        if !partition.is_live() || !window.is_open() {
+            partition.retire();
+            return Ok(());
+        }
+        let tenure = Arc::new(Tenure { partition: partition.clone(), window });
+        if !self.table.open(&tenure) {
+            return Err(not_servable);
+        }
+        Jobs { state: self, tenure }.run().await
+    }
+
+    /// Runs `change` on the key's value, and returns its result once the new value is stored.
+    ///
+    /// The updates of a key run one at a time, each on a clone of the previous one's value. Those
+    /// that arrive during a save share the next save. If `change` returns `Err` or panics, its
+    /// clone is discarded. An `Err` is returned only when the changes that it saw are stored.
+    ///
+    /// If this future is cancelled, the change is either stored in full or not at all.
+    ///
+    /// # Errors
+    /// See [`StateError`], and ask it whether the change [may be stored](StateError::may_be_stored).
+    pub async fn update<Kind, T, E>(
+        &self,
+        key: &S::Key,
+        change: impl FnOnce(&mut S::Value) -> Result<T, E>,
+    ) -> Result<Result<T, E>, StateError>
+    where
+        S::Key: Key<Kind>,
+    {
+        let (visit, _guard) = self.admit(key).await?;
+        visit.update(change).await
+    }
+
+    /// Runs `view` on the key's stored value. It never sees a change that is still being saved, and
+    /// does not wait for that save. Cancel safe.
+    ///
+    /// # Errors
+    /// If this worker does not serve the key, or cannot load it.
+    pub async fn read<Kind, T>(
+        &self,
+        key: &S::Key,
+        view: impl FnOnce(&S::Value) -> T,
+    ) -> Result<T, StateError>
+    where
+        S::Key: Key<Kind>,
+    {
+        let (visit, _guard) = self.admit(key).await?;
+        let value = visit.read().await?;
+        Ok(view(&value))
+    }
+
+    /// Returns a stream of the key's stored values, which ends when the key moves. Cancel safe.
+    ///
+    /// # Errors
+    /// If this worker does not serve the key, or cannot load it.
+    #[doc(alias = "subscribe")]
+    pub async fn watch<Kind>(&self, key: &S::Key) -> Result<Watch<S>, StateError>
+    where
+        S::Key: Key<Kind>,
+    {
+        let (visit, _guard) = self.admit(key).await?;
+        let value = visit.read().await?;
+        Ok(Watch::new(visit, value))
+    }
+
+    /// Adds to the load of the key's partition, like [`Partition::record_load`]. By default, each
+    /// call on a key already [counts](Self::without_automatic_load) as 1.
+    pub fn record_load<Kind>(&self, key: &S::Key, load: impl Load)
+    where
+        S::Key: Key<Kind>,
+    {
+        if let Ok(partition) = self.partition_of(key) {
+            self.handle().record_load(partition, load);
+        }
+    }
+
+    /// Begins a call. Also returns a guard that holds a hand-off back, if the partition is live.
+    ///
+    /// A call after the revocation may belong to a request that the forwarding layer admitted
+    /// before it, so it is accepted for as long as any guard is left. But it gets no guard itself.
+    /// Otherwise overlapping calls could keep each other's way open, and the hand-off waiting.
+    async fn admit<Kind>(
+        &self,
+        key: &S::Key,
+    ) -> Result<(Visit<S>, Option<Shard<Admission>>), StateError>
+    where
+        S::Key: Key<Kind>,
+    {
+        let partition = self.partition_of(key)?;
+        let guard = self.shards.local(key).now_or_never().and_then(Result::ok);
+        if let Some(visit) = Visit::begin(&self.table, partition, key) {
+            return Ok((visit, guard));
+        }
+        drop(guard);
+        // The partition may have just arrived, and its task not have started yet.
+        let not_owner = StateError::NotOwner { partition };
+        match self.shards.local(key).await {
+            Ok(guard) => {
+                let visit = Visit::begin(&self.table, partition, key).ok_or(not_owner)?;
+                Ok((visit, Some(guard)))
+            }
+            Err(ShardError::NotLoaded { .. }) => Err(StateError::NotServed { partition }),
+            Err(_) => Err(not_owner),
+        }
+    }
+
+    fn partition_of<Kind>(&self, key: &impl Key<Kind>) -> Result<i32, StateError> {
+        let count = self.handle().hub.group.partitions().ok_or(StateError::Pairs)?;
+        Ok(key.partition_among(count))
+    }
+}
+
+impl<S: Storage> Clone for KeyedState<S> {
+    fn clone(&self) -> Self {
+        Self {
+            shards: self.shards.clone(),
+            table: Arc::clone(&self.table),
+            storage: Arc::clone(&self.storage),
+            failures: Arc::clone(&self.failures),
+        }
+    }
+}
+
+impl<S: Storage> fmt::Debug for KeyedState<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("KeyedState")
+            .field("keys_in_memory", &self.keys_in_memory())
+            .field("settings", &self.table.settings(|settings| *settings))
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,315 @@
+//! The rules for one key, as a pure state machine.
+//!
+//! A key has up to three values, each derived from the one before:
+//!
+//! | value | who sees it | its callers are answered |
+//! |---|---|---|
+//! | *stored*: confirmed by the storage | reads and watchers | at once |
+//! | *saving*: in the save that is running | updates | when that save ends |
+//! | *queued*: the updates since that save began | updates | when the next save ends |
+//!
+//! At most one job runs for a key: a load, a save, or the backoff after a failure. When a job
+//! fails, all three values are discarded, because the storage may hold something else by now.
+//!
+//! An update's closure runs outside of any lock, between [`Entry::begin_edit`] and
+//! [`Entry::end_edit`]. Other updates of the key wait for their turn meanwhile.
+
+#[cfg(test)]
+mod tests;
+
+use std::mem;
+use std::time::Duration;
+
+use super::error::StateError;
+
+const FIRST_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
+
+/// One key. `Caller` is whatever delivers an answer. Cloning a `Value` must be cheap.
+pub(super) struct Entry<Value, Version, Caller> {
+    stored: Option<(Value, Version)>,
+    /// How many calls and watchers need the key in memory.
+    users: usize,
+    /// Absent while nothing happens, which keeps an idle key small.
+    activity: Option<Box<Activity<Value, Caller>>>,
+}
+
+struct Activity<Value, Caller> {
+    phase: Phase,
+    edit: Edit,
+    /// The callers that wait for the load, or for their turn to edit.
+    blocked: Vec<Caller>,
+    saving: Option<Batch<Value, Caller>>,
+    queued: Option<Batch<Value, Caller>>,
+    /// The failed jobs since the last successful save.
+    failures: u32,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Phase {
+    NoJob,
+    /// The partition's task has been told to call `start_job`.
+    Scheduled,
+    Running,
+}
+
+enum Edit {
+    None,
+    Open,
+    /// A save failed while the closure ran, so the closure has seen a value that is discarded.
+    Void(StateError),
+}
+
+/// Updates that share a save.
+struct Batch<Value, Caller> {
+    value: Value,
+    callers: Vec<Caller>,
+}
+
+#[derive(PartialEq, Debug)]
+pub(super) enum Job<Value, Version> {
+    Load,
+    Save { value: Value, previous: Value, from: Version },
+    Backoff(Duration),
+}
+
+pub(super) enum Outcome<Value, Version> {
+    Loaded(Value, Version),
+    Saved(Version),
+    Failed(StateError),
+    BackedOff,
+}
+
+/// What the owner of an entry must do after it has released its lock. Answers wake tasks, and
+/// discarded values have destructors. Both are foreign code.
+pub(super) struct Effects<Value, Version, Caller> {
+    pub(super) answers: Vec<(Caller, Result<(), StateError>)>,
+    discarded: Vec<(Option<Value>, Option<Version>)>,
+}
+
+impl<Value: Clone, Version: Clone, Caller> Entry<Value, Version, Caller> {
+    pub(super) fn new() -> Self {
+        Self { stored: None, users: 0, activity: None }
+    }
+
+    /// Returns the value that reads may see, unless it must be loaded first.
+    pub(super) fn stored(&self) -> Option<&Value> {
+        self.stored.as_ref().map(|(value, _)| value)
+    }
+
+    /// Returns whether the entry may be dropped.
+    pub(super) fn is_idle(&self) -> bool {
+        self.users == 0 && self.activity.is_none()
+    }
+
+    pub(super) fn add_user(&mut self) {
+        self.users += 1;
+    }
+
+    pub(super) fn remove_user(&mut self) {
+        self.users -= 1;
+    }
+
+    /// Answers `caller` when it should try again to read or edit, or when the load has failed.
+    pub(super) fn block(&mut self, caller: Caller) {
+        self.activity().blocked.push(caller);
+    }
+
+    /// Returns the newest value and starts an edit, unless the caller must [wait](Self::block).
+    pub(super) fn begin_edit(&mut self) -> Option<Value> {
+        let stored = self.stored()?.clone();
+        let activity = self.activity();
+        if !matches!(activity.edit, Edit::None) {
+            return None;
+        }
+        activity.edit = Edit::Open;
+        Some(activity.newest_batch().map_or(stored, |batch| batch.value.clone()))
+    }
+
+    /// Ends an edit. Answers `caller` when its change, and every change that it saw, is stored.
+    pub(super) fn end_edit(
+        &mut self,
+        change: Option<Value>,
+        caller: Caller,
+        effects: &mut Effects<Value, Version, Caller>,
+    ) {
+        let is_loaded = self.stored.is_some();
+        let activity = self.activity();
+        if is_loaded {
+            effects.answer(mem::take(&mut activity.blocked), &Ok(()));
+        }
+        if let Edit::Void(error) = mem::replace(&mut activity.edit, Edit::None) {
+            effects.discard(change, None);
+            effects.answers.push((caller, Err(error)));
+            return;
+        }
+        if let Some(value) = change {
+            let (replaced, callers) = match activity.queued.take() {
+                Some(batch) => (Some(batch.value), batch.callers),
+                None => (None, Vec::new()),
+            };
+            effects.discard(replaced, None);
+            activity.queued = Some(Batch { value, callers });
+        }
+        // A closure that changed nothing waits too. "Insufficient funds" is a wrong answer if the
+        // debit that emptied the account is never stored.
+        match activity.newest_batch() {
+            Some(batch) => batch.callers.push(caller),
+            None => effects.answers.push((caller, Ok(()))),
+        }
+    }
+
+    /// Returns whether [`start_job`](Self::start_job) must be called. Call this after every input.
+    #[must_use]
+    pub(super) fn schedule(&mut self) -> bool {
+        let needs_load = self.stored.is_none() && self.users > 0;
+        if !needs_load && self.activity.is_none() {
+            return false;
+        }
+        let activity = self.activity();
+        if activity.phase != Phase::NoJob {
+            return false;
+        }
+        if needs_load || activity.queued.is_some() {
+            activity.phase = Phase::Scheduled;
+            return true;
+        }
+        if matches!(activity.edit, Edit::None) && activity.blocked.is_empty() {
+            self.activity = None;
+        }
+        false
+    }
+
+    /// Starts the scheduled job. A save takes along all updates up to this moment.
+    pub(super) fn start_job(&mut self) -> Job<Value, Version> {
+        let stored = self.stored.clone();
+        let activity = self.activity();
+        activity.phase = Phase::Running;
+        activity.saving = activity.queued.take();
+        match (stored, &activity.saving) {
+            (Some((previous, from)), Some(batch)) => {
+                Job::Save { value: batch.value.clone(), previous, from }
+            }
+            _ => Job::Load,
+        }
+    }
+
+    /// Ends the running job. After a failure, returns the backoff, which counts as running.
+    ///
+    /// Pass `Saved` only if the lease still held after the storage had confirmed the save.
+    #[must_use]
+    pub(super) fn end_job(
+        &mut self,
+        outcome: Outcome<Value, Version>,
+        effects: &mut Effects<Value, Version, Caller>,
+    ) -> Option<Job<Value, Version>> {
+        let activity = self.activity();
+        match outcome {
+            Outcome::Loaded(value, version) => {
+                effects.answer(mem::take(&mut activity.blocked), &Ok(()));
+                self.replace_stored(Some((value, version)), effects);
+            }
+            Outcome::Saved(version) => {
+                activity.failures = 0;
+                if let Some(batch) = activity.saving.take() {
+                    effects.answer(batch.callers, &Ok(()));
+                    self.replace_stored(Some((batch.value, version)), effects);
+                }
+            }
+            Outcome::Failed(error) => {
+                let backoff = FIRST_BACKOFF.saturating_mul(1 << activity.failures.min(8));
+                activity.failures = activity.failures.saturating_add(1);
+                // Those who wait for their turn have seen nothing yet. After a failed save they go
+                // on waiting, now for the load.
+                if activity.saving.is_none() {
+                    effects.answer(mem::take(&mut activity.blocked), &Err(error.clone()));
+                }
+                self.discard_values(&error, &error.for_dependent(), effects);
+                return Some(Job::Backoff(backoff.min(MAX_BACKOFF)));
+            }
+            Outcome::BackedOff => {
+                // Without users, whoever waited has been cancelled, and no load will answer them.
+                if self.users == 0 {
+                    effects.answer(mem::take(&mut self.activity().blocked), &Ok(()));
+                }
+            }
+        }
+        self.activity().phase = Phase::NoJob;
+        None
+    }
+
+    /// Fails all callers, because this worker no longer serves the partition.
+    pub(super) fn abandon(
+        &mut self,
+        partition: i32,
+        effects: &mut Effects<Value, Version, Caller>,
+    ) {
+        let not_owner = StateError::NotOwner { partition };
+        effects.answer(mem::take(&mut self.activity().blocked), &Err(not_owner.clone()));
+        self.discard_values(&StateError::lease_ended_during_save(), &not_owner, effects);
+    }
+
+    fn discard_values(
+        &mut self,
+        for_saving: &StateError,
+        for_later: &StateError,
+        effects: &mut Effects<Value, Version, Caller>,
+    ) {
+        self.replace_stored(None, effects);
+        let activity = self.activity();
+        let batches = [(activity.saving.take(), for_saving), (activity.queued.take(), for_later)];
+        for (batch, error) in batches {
+            if let Some(batch) = batch {
+                effects.answer(batch.callers, &Err(error.clone()));
+                effects.discard(Some(batch.value), None);
+            }
+        }
+        if matches!(activity.edit, Edit::Open) {
+            activity.edit = Edit::Void(for_later.clone());
+        }
+    }
+
+    fn replace_stored(
+        &mut self,
+        stored: Option<(Value, Version)>,
+        effects: &mut Effects<Value, Version, Caller>,
+    ) {
+        let (value, version) = mem::replace(&mut self.stored, stored).unzip();
+        effects.discard(value, version);
+    }
+
+    fn activity(&mut self) -> &mut Activity<Value, Caller> {
+        self.activity.get_or_insert_with(|| {
+            Box::new(Activity {
+                phase: Phase::NoJob,
+                edit: Edit::None,
+                blocked: Vec::new(),
+                saving: None,
+                queued: None,
+                failures: 0,
+            })
+        })
+    }
+}
+
+impl<Value, Caller> Activity<Value, Caller> {
+    fn newest_batch(&mut self) -> Option<&mut Batch<Value, Caller>> {
+        self.queued.as_mut().or(self.saving.as_mut())
+    }
+}
+
+impl<Value, Version, Caller> Effects<Value, Version, Caller> {
+    pub(super) fn new() -> Self {
+        Self { answers: Vec::new(), discarded: Vec::new() }
+    }
+
+    fn answer(&mut self, callers: Vec<Caller>, answer: &Result<(), StateError>) {
+        self.answers.extend(callers.into_iter().map(|caller| (caller, answer.clone())));
+    }
+
+    fn discard(&mut self, value: Option<Value>, version: Option<Version>) {
+        if value.is_some() {
+            self.discarded.push((value, version));
+        }
+    }
+}

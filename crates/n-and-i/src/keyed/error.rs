@@ -1,0 +1,76 @@
+//! Why a call on a key failed, and whether its change may be stored.
+
+use std::error::Error;
+use std::io;
+use std::sync::Arc;
+
+use super::storage::SaveError;
+use crate::registry::BoxError;
+
+/// An error of [`KeyedState`](super::KeyedState). The call has changed nothing and is safe to
+/// retry, unless [`may_be_stored`](StateError::may_be_stored) returns `true`.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StateError {
+    /// This worker has no lease on the key's partition. Send the request to the owner.
+    #[error("this worker does not own partition {partition}")]
+    NotOwner {
+        /// The key's partition.
+        partition: i32,
+    },
+    /// This worker owns the partition, but its task has not called `serve` for 30 seconds.
+    #[error("partition {partition} is not served after 30 s: its task must call `serve`")]
+    NotServed {
+        /// The key's partition.
+        partition: i32,
+    },
+    /// [`Storage::load`](super::Storage::load) failed, timed out or panicked.
+    #[error("the key could not be loaded: {0}")]
+    LoadFailed(Arc<dyn Error + Send + Sync>),
+    /// The stored version had changed, through a late save or another writer.
+    #[error("the change was not stored: the stored version had changed")]
+    Conflict,
+    /// The storage rejected the save, or the closure saw changes whose save then failed.
+    #[error("the change was not stored: {0}")]
+    NotStored(Arc<dyn Error + Send + Sync>),
+    /// The save had an unknown outcome, timed out, panicked, or outlasted the lease. The change may
+    /// be stored, now or later. Retry only an idempotent update.
+    #[error("the change may have been stored: {0}")]
+    MaybeStored(Arc<dyn Error + Send + Sync>),
+    /// The group has no partitions.
+    #[error("the group shares by pairs, must share by partitions: use `Config::with_partitions`")]
+    Pairs,
+}
+
+impl StateError {
+    /// Returns whether the update may take effect in spite of this error, now or later.
+    pub fn may_be_stored(&self) -> bool {
+        matches!(self, Self::MaybeStored(_))
+    }
+
+    pub(super) fn of_save(error: SaveError) -> Self {
+        match error {
+            SaveError::Conflict => Self::Conflict,
+            SaveError::Rejected(cause) => Self::NotStored(cause.into()),
+            SaveError::Unknown(cause) => Self::MaybeStored(cause.into()),
+        }
+    }
+
+    pub(super) fn lease_ended_during_save() -> Self {
+        Self::MaybeStored(BoxError::from("the lease ended before the save was confirmed").into())
+    }
+
+    /// Returns the error for a call that depended on a failed save, but had no change in it.
+    pub(super) fn for_dependent(&self) -> Self {
+        match self {
+            Self::MaybeStored(cause) => Self::NotStored(Arc::clone(cause)),
+            other => other.clone(),
+        }
+    }
+}
+
+impl From<StateError> for io::Error {
+    fn from(error: StateError) -> Self {
+        Self::other(error)
+    }
+}

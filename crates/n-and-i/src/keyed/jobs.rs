@@ -1,0 +1,188 @@
+//! The side of the partition's task: runs the loads and saves of its keys, all at once.
+
+use std::future::poll_fn;
+use std::panic::AssertUnwindSafe;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures_util::future::{Either, select};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use n_and_i_core::Instant;
+
+use super::KeyedState;
+use super::entry::{Job, Outcome};
+use super::error::StateError;
+use super::storage::{Save, SaveError, Storage};
+use super::table::Tenure;
+use crate::registry::BoxError;
+use crate::runtime::{first_of, yield_now};
+use crate::shards::ShardError;
+use crate::telemetry::storage::Operation;
+
+/// How many idle keys are unloaded before other work gets its turn.
+const SWEEP_BATCH: usize = 256;
+const MIN_SWEEP_PAUSE: Duration = Duration::from_millis(250);
+const MAX_SWEEP_PAUSE: Duration = Duration::from_secs(60);
+
+type KeyJob<S> = Job<Arc<<S as Storage>::Value>, <S as Storage>::Version>;
+type KeyOutcome<S> = Outcome<Arc<<S as Storage>::Value>, <S as Storage>::Version>;
+
+/// Serves an open tenure. Dropping it closes the tenure, so a cancelled `serve` strands no caller.
+pub(super) struct Jobs<'a, S: Storage> {
+    pub(super) state: &'a KeyedState<S>,
+    pub(super) tenure: Arc<Tenure>,
+}
+
+impl<S: Storage> Jobs<'_, S> {
+    pub(super) async fn run(&self) -> Result<(), ShardError> {
+        // Saves are kept apart, because only they must finish before the partition is released.
+        let mut saves = FuturesUnordered::new();
+        let mut loads = FuturesUnordered::new();
+        let mut poll_jobs = |cx: &mut Context<'_>| {
+            let table = &self.state.table;
+            for key in table.take_scheduled(&self.tenure, cx.waker()) {
+                match table.change(&self.tenure, &key, |slot, _, _| slot.entry.start_job()) {
+                    Some(job @ Job::Save { .. }) => saves.push(self.work_on(key, job)),
+                    Some(job) => loads.push(self.work_on(key, job)),
+                    None => {}
+                }
+            }
+            let mut has_progressed = false;
+            while let Poll::Ready(Some(backoff)) = saves.poll_next_unpin(cx) {
+                has_progressed = true;
+                loads.extend(backoff.map(|(key, job)| self.work_on(key, job)));
+            }
+            while let Poll::Ready(Some(backoff)) = loads.poll_next_unpin(cx) {
+                loads.extend(backoff.map(|(key, job)| self.work_on(key, job)));
+            }
+            // A save that has just ended may have scheduled the next one. If so, it has woken us.
+            if has_progressed {
+                cx.waker().wake_by_ref();
+            }
+            saves.is_empty() && !has_progressed
+        };
+
+        // `Shards` returns after the revocation, when the admitted requests have ended or expired.
+        let partition = &self.tenure.partition;
+        let mut served = pin!(self.state.shards.serve_without_save(partition, super::Admission));
+        let mut sweeps = pin!(self.sweep());
+        poll_fn(|cx| {
+            poll_jobs(cx);
+            // This never completes.
+            _ = sweeps.poll_unpin(cx);
+            served.poll_unpin(cx)
+        })
+        .await?;
+
+        self.state.table.seal(&self.tenure);
+        let saved = poll_fn(|cx| if poll_jobs(cx) { Poll::Ready(()) } else { Poll::Pending });
+        // Return just before the drain deadline, at which the task would be cancelled.
+        let margin = self.state.handle().hub.group.interval() / 32;
+        let give_up_at = |deadline: Instant| {
+            let elapsed = deadline.saturating_duration_since(Instant::ORIGIN);
+            Instant::from_elapsed(elapsed.saturating_sub(margin))
+        };
+        first_of(pin!(saved), pin!(self.tenure.window.reached(give_up_at))).await;
+        Ok(())
+    }
+
+    /// Runs a job and applies its outcome. Returns the backoff if the job has failed.
+    async fn work_on(&self, key: S::Key, job: KeyJob<S>) -> Option<(S::Key, KeyJob<S>)> {
+        // Without the lease, nothing is started and nothing is applied. Closing the tenure, which
+        // is about to happen, answers the callers.
+        if !self.tenure.window.is_open() {
+            return None;
+        }
+        let (outcome, weight) = match job {
+            Job::Load => self.load(&key).await,
+            Job::Save { value, previous, from } => {
+                self.save(Save::new(&key, &*value, &*previous, &from)).await
+            }
+            Job::Backoff(pause) => {
+                self.state.handle().hub.time.sleep_for(pause).await;
+                (Outcome::BackedOff, 0)
+            }
+        };
+        // This check is why a version is the only fence that the storage needs. If the lease holds
+        // now, the save was stored before any later owner began to load, so that owner sees it. A
+        // save that is confirmed later may have landed behind the back of the next owner, which
+        // serves reads without it until its own save conflicts. That is harmless only as long as
+        // nobody has been told that the save succeeded.
+        if !self.tenure.window.is_open() {
+            return None;
+        }
+        let has_new_value = matches!(outcome, Outcome::Loaded(..) | Outcome::Saved(_));
+        let (backoff, changed) =
+            self.state.table.change(&self.tenure, &key, |slot, _, deferred| {
+                slot.weight = weight;
+                (slot.entry.end_job(outcome, &mut deferred.effects), slot.changed.clone())
+            })?;
+        if has_new_value && let Some(changed) = changed {
+            changed.notify(usize::MAX);
+        }
+        Some((key, backoff?))
+    }
+
+    async fn load(&self, key: &S::Key) -> (KeyOutcome<S>, usize) {
+        let storage = &self.state.storage;
+        let loaded = self.contain(async {
+            let (value, version) = storage.load(key).await?;
+            let weight = storage.weight(&value).max(1);
+            Ok((Outcome::Loaded(Arc::new(value), version), weight))
+        });
+        loaded.await.unwrap_or_else(|error: BoxError| {
+            self.state.failures.record(Operation::Load, self.tenure.partition.number(), &error);
+            (Outcome::Failed(StateError::LoadFailed(error.into())), 0)
+        })
+    }
+
+    async fn save(&self, save: Save<'_, S>) -> (KeyOutcome<S>, usize) {
+        let storage = &self.state.storage;
+        let saved = self.contain(async {
+            let weight = storage.weight(save.value).max(1);
+            Ok((Outcome::Saved(storage.save(save).await?), weight))
+        });
+        saved.await.unwrap_or_else(|error: SaveError| {
+            self.state.failures.record(Operation::Save, self.tenure.partition.number(), &error);
+            (Outcome::Failed(StateError::of_save(error)), 0)
+        })
+    }
+
+    /// Turns a hang or a panic of the storage into an error.
+    async fn contain<T, E: From<String>>(
+        &self,
+        call: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        let timeout = self.state.table.settings(|settings| settings.storage_timeout);
+        let timed_out = pin!(self.state.handle().hub.time.sleep_for(timeout));
+        match select(pin!(AssertUnwindSafe(call).catch_unwind()), timed_out).await {
+            Either::Left((Ok(result), _)) => result,
+            Either::Left((Err(_), _)) => Err("the storage panicked".to_owned().into()),
+            Either::Right(_) => Err(format!("the storage timed out after {timeout:?}").into()),
+        }
+    }
+
+    /// Unloads idle keys, for ever.
+    async fn sweep(&self) {
+        let table = &self.state.table;
+        loop {
+            let pause = table.settings(|settings| settings.idle_timeout / 4);
+            let pause = pause.clamp(MIN_SWEEP_PAUSE, MAX_SWEEP_PAUSE);
+            self.state.handle().hub.time.sleep_for(pause).await;
+            while table.unload_expired(&self.tenure, SWEEP_BATCH) {
+                yield_now().await;
+            }
+        }
+    }
+}
+
+impl<S: Storage> Drop for Jobs<'_, S> {
+    fn drop(&mut self) {
+        // If `serve` is cancelled while the partition is live, this ends the watchers.
+        self.tenure.partition.retire();
+        self.state.table.close(&self.tenure);
+    }
+}

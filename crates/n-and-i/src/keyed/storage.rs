@@ -1,0 +1,110 @@
+//! What [`KeyedState`](super::KeyedState) asks of a database.
+
+use std::fmt;
+use std::hash::Hash;
+
+use crate::registry::BoxError;
+
+/// Loads and saves the value of one key. Implement it with `async fn`.
+///
+/// No acknowledged update is lost if the storage guarantees this:
+///
+/// - `save` compares the version and writes in one atomic step, and succeeds only when the write is
+///   durable.
+/// - `load` sees every save that has succeeded. So read from the primary, not from a replica.
+/// - A key's version never repeats, not even after the key was deleted.
+///
+/// A call that takes longer than the [timeout](super::KeyedState::with_storage_timeout) is
+/// cancelled. A call that panics fails like any other. Neither affects another key.
+#[doc(alias("repository", "persistence"))]
+pub trait Storage: Send + Sync + 'static {
+    /// Identifies a value. It must also be a [`Key`](crate::Key), which determines its partition.
+    type Key: Clone + Eq + Hash + Send + Sync + 'static;
+    /// The state of one key. Every update clones it, so put large parts behind an `Arc`.
+    type Value: Clone + Send + Sync + 'static;
+    /// Changes with every save, such as a counter or an `ETag`.
+    type Version: Clone + Send + Sync + 'static;
+
+    /// Returns the stored value and its version. For a key that was never saved, return the initial
+    /// value, and a version that `save` takes to mean "insert, unless it exists".
+    fn load(
+        &self,
+        key: &Self::Key,
+    ) -> impl Future<Output = Result<(Self::Value, Self::Version), BoxError>> + Send;
+
+    /// Stores `save.value` only if the stored version is still `save.from`. Returns the new version.
+    fn save(
+        &self,
+        save: Save<'_, Self>,
+    ) -> impl Future<Output = Result<Self::Version, SaveError>> + Send;
+
+    /// Returns how much a value counts against the [capacity](super::KeyedState::with_capacity), at
+    /// least 1. By default, the capacity counts keys. Return bytes to limit memory.
+    fn weight(&self, _value: &Self::Value) -> usize {
+        1
+    }
+}
+
+/// The arguments of [`Storage::save`]. One save may contain many updates.
+#[non_exhaustive]
+pub struct Save<'a, S: Storage + ?Sized> {
+    /// The key to write.
+    pub key: &'a S::Key,
+    /// The value to store.
+    pub value: &'a S::Value,
+    /// The value that is stored under `from`. Compare with it to write only what has changed.
+    pub previous: &'a S::Value,
+    /// The version that the storage must still have.
+    pub from: &'a S::Version,
+}
+
+impl<'a, S: Storage + ?Sized> Save<'a, S> {
+    /// Creates the arguments, for a test of your storage or for a storage that wraps another.
+    pub fn new(
+        key: &'a S::Key,
+        value: &'a S::Value,
+        previous: &'a S::Value,
+        from: &'a S::Version,
+    ) -> Self {
+        Self { key, value, previous, from }
+    }
+}
+
+impl<S: Storage + ?Sized> fmt::Debug for Save<'_, S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Save").finish_non_exhaustive()
+    }
+}
+
+/// Why [`Storage::save`] failed. In every case, the key is loaded again.
+///
+/// `?` turns any error into [`Unknown`](SaveError::Unknown), which is never wrong.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum SaveError {
+    /// The stored version differed, and the value was not stored.
+    ///
+    /// If your client repeats a write whose answer was lost, the conflict may be with the first
+    /// attempt. Return `Unknown` then.
+    Conflict,
+    /// The value was not stored and never will be, for example because it violates a constraint.
+    Rejected(BoxError),
+    /// The value may have been stored, or may be later, for example after a lost connection.
+    Unknown(BoxError),
+}
+
+// This conversion is why `SaveError` cannot implement `Error` itself.
+impl<E: Into<BoxError>> From<E> for SaveError {
+    fn from(error: E) -> Self {
+        Self::Unknown(error.into())
+    }
+}
+
+impl fmt::Display for SaveError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Conflict => f.write_str("the stored version has changed"),
+            Self::Rejected(error) | Self::Unknown(error) => error.fmt(f),
+        }
+    }
+}

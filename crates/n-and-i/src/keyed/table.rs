@@ -1,0 +1,318 @@
+//! The keys that a worker has in memory, and the order in which they are unloaded.
+//!
+//! One lock covers all partitions, because the capacity is for the whole worker. It is held only
+//! for bookkeeping. Closures, storage calls, wakers and the destructors of values run outside, so
+//! they may be slow, panic, or call back into the state.
+
+use std::collections::{BTreeMap, HashMap};
+use std::mem;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::Waker;
+use std::time::Duration;
+
+use event_listener::Event;
+use futures_channel::oneshot;
+use n_and_i_core::Instant;
+
+use super::entry::{Effects, Entry};
+use super::error::StateError;
+use super::storage::Storage;
+use crate::ownership::{DrainWindow, Partition};
+use crate::runtime::Time;
+
+pub(super) type Caller = oneshot::Sender<Result<(), StateError>>;
+type Value<S> = Arc<<S as Storage>::Value>;
+
+/// One call of `serve`.
+pub(super) struct Tenure {
+    pub(super) partition: Partition,
+    /// Closed for good once another worker may have owned the partition. So if it is open now, it
+    /// was open at every earlier moment of the tenure.
+    pub(super) window: DrainWindow,
+}
+
+impl Tenure {
+    pub(super) fn not_owner(&self) -> StateError {
+        StateError::NotOwner { partition: self.partition.number() }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Settings {
+    pub(super) idle_timeout: Duration,
+    pub(super) capacity: usize,
+    pub(super) storage_timeout: Duration,
+    pub(super) counts_calls_as_load: bool,
+}
+
+pub(super) struct Table<S: Storage> {
+    time: Time,
+    contents: Mutex<Contents<S>>,
+}
+
+struct Contents<S: Storage> {
+    settings: Settings,
+    partitions: BTreeMap<i32, Served<S>>,
+    /// The idle keys with their partitions, by [`Slot::used_at`].
+    idle: BTreeMap<u64, (i32, S::Key)>,
+    last_used_at: u64,
+    /// The sum of all weights, in a type that it cannot overflow.
+    weight: u128,
+}
+
+/// The keys of one partition.
+struct Served<S: Storage> {
+    tenure: Arc<Tenure>,
+    admits_calls: bool,
+    slots: HashMap<S::Key, Slot<S>>,
+    /// The keys whose job the partition's task must start.
+    scheduled: Vec<S::Key>,
+    task: Option<Waker>,
+}
+
+pub(super) struct Slot<S: Storage> {
+    pub(super) entry: Entry<Value<S>, S::Version, Caller>,
+    /// The weight of the stored value.
+    pub(super) weight: usize,
+    /// Notified when a value is loaded or stored. Only watched keys have one.
+    pub(super) changed: Option<Arc<Event>>,
+    /// In nanoseconds of the worker's clock, and unique among all keys.
+    used_at: u64,
+}
+
+/// The work that waits until the lock is released.
+pub(super) struct Deferred<S: Storage> {
+    pub(super) effects: Effects<Value<S>, S::Version, Caller>,
+    task: Option<Waker>,
+    unloaded: Vec<(S::Key, Slot<S>)>,
+}
+
+impl<S: Storage> Table<S> {
+    pub(super) fn new(time: Time, settings: Settings) -> Self {
+        let contents = Contents {
+            settings,
+            partitions: BTreeMap::new(),
+            idle: BTreeMap::new(),
+            last_used_at: 0,
+            weight: 0,
+        };
+        Self { time, contents: Mutex::new(contents) }
+    }
+
+    pub(super) fn settings<T>(&self, access: impl FnOnce(&mut Settings) -> T) -> T {
+        self.locked(|contents, _| access(&mut contents.settings))
+    }
+
+    /// Returns how many keys are in memory.
+    pub(super) fn key_count(&self) -> usize {
+        self.locked(|contents, _| contents.partitions.values().map(|keys| keys.slots.len()).sum())
+    }
+
+    /// Starts a tenure. Returns `false` if the same task, or a later one, serves the partition.
+    pub(super) fn open(&self, tenure: &Arc<Tenure>) -> bool {
+        let number = tenure.partition.number();
+        let served = Served {
+            tenure: Arc::clone(tenure),
+            admits_calls: true,
+            slots: HashMap::new(),
+            scheduled: Vec::new(),
+            task: None,
+        };
+        let (is_opened, replaced) = self.locked(|contents, deferred| {
+            let other = contents.partitions.get(&number).map(|other| &other.tenure.partition);
+            if other.is_some_and(|other| other.generation() >= tenure.partition.generation()) {
+                return (false, None);
+            }
+            // A spawned task of an earlier tenure may not have been dropped yet.
+            let replaced = contents.remove_partition(number, deferred);
+            contents.partitions.insert(number, served);
+            (true, replaced)
+        });
+        drop(replaced);
+        is_opened
+    }
+
+    /// Refuses further calls and changes. The changes so far can still be saved.
+    pub(super) fn seal(&self, tenure: &Arc<Tenure>) {
+        self.locked(|contents, _| {
+            if let Some(served) = Served::of(&mut contents.partitions, tenure) {
+                served.admits_calls = false;
+            }
+        });
+    }
+
+    /// Ends a tenure: unloads its keys, and fails the calls that still wait.
+    pub(super) fn close(&self, tenure: &Arc<Tenure>) {
+        let removed = self.locked(|contents, deferred| {
+            Served::of(&mut contents.partitions, tenure)?;
+            contents.remove_partition(tenure.partition.number(), deferred)
+        });
+        drop(removed);
+    }
+
+    /// Adds a user to the key, if its partition admits calls.
+    pub(super) fn enter(&self, partition: i32, key: &S::Key) -> Option<(Arc<Tenure>, Settings)> {
+        let now = self.time.now();
+        self.locked(|contents, deferred| {
+            let served = contents.partitions.get_mut(&partition)?;
+            if !served.admits_calls {
+                return None;
+            }
+            if !served.slots.contains_key(key) {
+                let slot = Slot { entry: Entry::new(), weight: 0, changed: None, used_at: 0 };
+                served.slots.insert(key.clone(), slot);
+            }
+            let tenure = Arc::clone(&served.tenure);
+            contents.change(now, &tenure, key, deferred, |slot, _, _| slot.entry.add_user());
+            Some((tenure, contents.settings))
+        })
+    }
+
+    /// Runs `input` on a key that is not idle, and tells it whether the partition still admits
+    /// calls. Returns `None` if the tenure has ended.
+    pub(super) fn change<T>(
+        &self,
+        tenure: &Arc<Tenure>,
+        key: &S::Key,
+        input: impl FnOnce(&mut Slot<S>, bool, &mut Deferred<S>) -> T,
+    ) -> Option<T> {
+        let now = self.time.now();
+        // If `input` is never run, what it has captured must be dropped outside the lock too.
+        let mut input = Some(input);
+        self.locked(|contents, deferred| {
+            let output = contents.change(now, tenure, key, deferred, |slot, admits, deferred| {
+                input.take().map(|input| input(slot, admits, deferred))
+            });
+            while contents.weight > contents.settings.capacity as u128
+                && contents.unload_oldest(u64::MAX, deferred)
+            {}
+            output.flatten()
+        })
+    }
+
+    /// Takes the keys whose job must be started. `task` is woken when there are more.
+    pub(super) fn take_scheduled(&self, tenure: &Arc<Tenure>, task: &Waker) -> Vec<S::Key> {
+        let mut task = Some(task.clone());
+        self.locked(|contents, _| {
+            let Some(served) = Served::of(&mut contents.partitions, tenure) else {
+                return Vec::new();
+            };
+            mem::swap(&mut served.task, &mut task);
+            mem::take(&mut served.scheduled)
+        })
+    }
+
+    /// Unloads up to `limit` keys of any partition whose idle timeout has passed. Returns whether
+    /// more may be due.
+    pub(super) fn unload_expired(&self, tenure: &Arc<Tenure>, limit: usize) -> bool {
+        let now = self.time.now().as_nanos();
+        self.locked(|contents, deferred| {
+            let timeout = contents.settings.idle_timeout.as_nanos();
+            let used_until = now.saturating_sub(u64::try_from(timeout).unwrap_or(u64::MAX));
+            if (0..limit).all(|_| contents.unload_oldest(used_until, deferred)) {
+                return true;
+            }
+            if let Some(served) = Served::of(&mut contents.partitions, tenure)
+                && served.slots.len() < served.slots.capacity() / 4
+            {
+                served.slots.shrink_to_fit();
+            }
+            false
+        })
+    }
+
+    fn locked<T>(&self, access: impl FnOnce(&mut Contents<S>, &mut Deferred<S>) -> T) -> T {
+        let mut deferred = Deferred { effects: Effects::new(), task: None, unloaded: Vec::new() };
+        let mut contents = self.contents.lock().unwrap_or_else(PoisonError::into_inner);
+        let output = access(&mut contents, &mut deferred);
+        drop(contents);
+        if let Some(task) = deferred.task {
+            task.wake();
+        }
+        for (caller, answer) in deferred.effects.answers.drain(..) {
+            // A cancelled caller needs no answer.
+            caller.send(answer).ok();
+        }
+        output
+    }
+}
+
+impl<S: Storage> Contents<S> {
+    /// Runs `input` on a key, and then updates the weight, the schedule and the idle keys.
+    fn change<T>(
+        &mut self,
+        now: Instant,
+        tenure: &Arc<Tenure>,
+        key: &S::Key,
+        deferred: &mut Deferred<S>,
+        input: impl FnOnce(&mut Slot<S>, bool, &mut Deferred<S>) -> T,
+    ) -> Option<T> {
+        let served = Served::of(&mut self.partitions, tenure)?;
+        let slot = served.slots.get_mut(key)?;
+        if slot.entry.is_idle() {
+            self.idle.remove(&slot.used_at);
+        }
+        self.last_used_at = now.as_nanos().max(self.last_used_at.saturating_add(1));
+        slot.used_at = self.last_used_at;
+
+        let weight_before = slot.weight;
+        let output = input(slot, served.admits_calls, deferred);
+        self.weight = self.weight - weight_before as u128 + slot.weight as u128;
+
+        if slot.entry.schedule() {
+            served.scheduled.push(key.clone());
+            deferred.task = served.task.take();
+        } else if slot.entry.is_idle() {
+            slot.changed = None;
+            if slot.entry.stored().is_some() {
+                self.idle.insert(slot.used_at, (tenure.partition.number(), key.clone()));
+            } else {
+                deferred.unloaded.extend(served.slots.remove_entry(key));
+            }
+        }
+        Some(output)
+    }
+
+    /// Unloads the key that has been idle longest, unless it was used after `used_until`.
+    fn unload_oldest(&mut self, used_until: u64, deferred: &mut Deferred<S>) -> bool {
+        let Some(oldest) = self.idle.first_entry() else { return false };
+        if *oldest.key() > used_until {
+            return false;
+        }
+        let (partition, key) = oldest.remove();
+        if let Some(served) = self.partitions.get_mut(&partition)
+            && let Some((key, slot)) = served.slots.remove_entry(&key)
+        {
+            self.weight -= slot.weight as u128;
+            deferred.unloaded.push((key, slot));
+        }
+        true
+    }
+
+    fn remove_partition(&mut self, number: i32, deferred: &mut Deferred<S>) -> Option<Served<S>> {
+        let mut served = self.partitions.remove(&number)?;
+        let mut busy = Vec::new();
+        for slot in served.slots.values_mut() {
+            self.weight -= slot.weight as u128;
+            if self.idle.remove(&slot.used_at).is_none() {
+                busy.push(slot);
+            }
+        }
+        // The order of a hash map is random, and a simulation must be repeatable.
+        busy.sort_unstable_by_key(|slot| slot.used_at);
+        for slot in busy {
+            slot.entry.abandon(number, &mut deferred.effects);
+        }
+        Some(served)
+    }
+}
+
+impl<S: Storage> Served<S> {
+    fn of<'a>(
+        partitions: &'a mut BTreeMap<i32, Self>,
+        tenure: &Arc<Tenure>,
+    ) -> Option<&'a mut Self> {
+        let served = partitions.get_mut(&tenure.partition.number())?;
+        Arc::ptr_eq(&served.tenure, tenure).then_some(served)
+    }
+}

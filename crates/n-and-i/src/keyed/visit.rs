@@ -1,0 +1,132 @@
+//! The side of a handler: waits for a key, and runs a closure on it.
+//!
+//! A handler never calls the storage. It only leaves its change with the key and waits, so it can
+//! be cancelled at any `await` without harm to others.
+
+use std::sync::Arc;
+
+use futures_channel::oneshot;
+
+use super::error::StateError;
+use super::storage::Storage;
+use super::table::{Settings, Slot, Table, Tenure};
+
+/// Keeps a key in memory for one call or one watcher.
+pub(super) struct Visit<S: Storage> {
+    table: Arc<Table<S>>,
+    pub(super) tenure: Arc<Tenure>,
+    key: S::Key,
+}
+
+impl<S: Storage> Visit<S> {
+    /// Returns `None` unless the partition admits calls.
+    pub(super) fn begin(table: &Arc<Table<S>>, partition: i32, key: &S::Key) -> Option<Self> {
+        let key = key.clone();
+        let (tenure, Settings { counts_calls_as_load, .. }) = table.enter(partition, &key)?;
+        if counts_calls_as_load {
+            tenure.partition.record_load(1);
+        }
+        Some(Self { table: Arc::clone(table), tenure, key })
+    }
+
+    /// Returns the stored value.
+    pub(super) async fn read(&self) -> Result<Arc<S::Value>, StateError> {
+        let value = self.wait_for(|slot| slot.entry.stored().cloned()).await?;
+        self.check_lease()?;
+        Ok(value)
+    }
+
+    /// Runs `change` on a copy of the newest value, and waits until the result is stored.
+    pub(super) async fn update<T, E>(
+        &self,
+        change: impl FnOnce(&mut S::Value) -> Result<T, E>,
+    ) -> Result<Result<T, E>, StateError> {
+        let newest = self.wait_for(|slot| slot.entry.begin_edit()).await?;
+        let turn = Turn { visit: self, is_over: false };
+        self.check_lease()?;
+        let mut value = S::Value::clone(&newest);
+        drop(newest);
+        let result = change(&mut value);
+        let changed = if result.is_ok() { Some(Arc::new(value)) } else { None };
+
+        let Some(answer) = turn.end(changed) else { return Err(self.tenure.not_owner()) };
+        match answer.await.unwrap_or_else(|_| Err(StateError::lease_ended_during_save())) {
+            Ok(()) => Ok(result),
+            Err(error) if result.is_err() => Err(error.for_dependent()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Runs `access` on the key. Returns `None` if the tenure has ended.
+    pub(super) fn with_slot<T>(&self, access: impl FnOnce(&mut Slot<S>) -> T) -> Option<T> {
+        self.table.change(&self.tenure, &self.key, |slot, _, _| access(slot))
+    }
+
+    /// Call this after taking a value from memory, not before. A process that freezes between the
+    /// two steps could otherwise serve a value that another worker has replaced long ago.
+    pub(super) fn check_lease(&self) -> Result<(), StateError> {
+        if self.tenure.window.is_open() { Ok(()) } else { Err(self.tenure.not_owner()) }
+    }
+
+    /// Repeats `attempt` until the key is loaded, and no other closure is in the way.
+    async fn wait_for<T>(
+        &self,
+        attempt: impl Fn(&mut Slot<S>) -> Option<T>,
+    ) -> Result<T, StateError> {
+        loop {
+            let attempted = self.with_slot(|slot| {
+                attempt(slot).ok_or_else(|| {
+                    let (caller, answer) = oneshot::channel();
+                    slot.entry.block(caller);
+                    answer
+                })
+            });
+            match attempted {
+                Some(Ok(output)) => return Ok(output),
+                Some(Err(answer)) => answer.await.map_err(|_| self.tenure.not_owner())??,
+                None => return Err(self.tenure.not_owner()),
+            }
+        }
+    }
+}
+
+impl<S: Storage> Drop for Visit<S> {
+    fn drop(&mut self) {
+        self.with_slot(|slot| slot.entry.remove_user());
+    }
+}
+
+/// The exclusive right to edit a key. Dropping it, as a panic does, ends the edit without a change.
+struct Turn<'a, S: Storage> {
+    visit: &'a Visit<S>,
+    is_over: bool,
+}
+
+type Answer = oneshot::Receiver<Result<(), StateError>>;
+
+impl<S: Storage> Turn<'_, S> {
+    /// Returns `None` if the partition takes no more changes.
+    fn end(mut self, changed: Option<Arc<S::Value>>) -> Option<Answer> {
+        self.is_over = true;
+        self.submit(changed)
+    }
+
+    fn submit(&self, mut changed: Option<Arc<S::Value>>) -> Option<Answer> {
+        let Visit { table, tenure, key } = self.visit;
+        let (caller, answer) = oneshot::channel();
+        let is_admitted = table.change(tenure, key, |slot, admits_calls, deferred| {
+            let admitted = if admits_calls { changed.take() } else { None };
+            slot.entry.end_edit(admitted, caller, &mut deferred.effects);
+            admits_calls
+        })?;
+        is_admitted.then_some(answer)
+    }
+}
+
+impl<S: Storage> Drop for Turn<'_, S> {
+    fn drop(&mut self) {
+        if !self.is_over {
+            self.submit(None);
+        }
+    }
+}

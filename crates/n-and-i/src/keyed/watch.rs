@@ -1,0 +1,95 @@
+//! Follows the stored values of one key.
+
+use std::fmt;
+use std::pin::Pin;
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, ready};
+
+use event_listener::EventListener;
+use futures_core::{FusedStream, Stream};
+use futures_util::FutureExt;
+
+use super::storage::Storage;
+use super::visit::Visit;
+
+/// A stream of a key's stored values, from [`KeyedState::watch`](super::KeyedState::watch).
+///
+/// It starts with the current value. A slow reader skips to the newest, and a value may repeat
+/// after a failed save. The stream ends when the key's partition is revoked or its lease expires:
+/// then watch again, on the new owner. It keeps the key in memory, but delays no hand-off.
+#[must_use = "a stream does nothing unless it is polled"]
+pub struct Watch<S: Storage> {
+    first: Option<Arc<S::Value>>,
+    /// `None` after the end.
+    following: Option<Box<Following<S>>>,
+}
+
+struct Following<S: Storage> {
+    visit: Visit<S>,
+    /// Identifies the value that was yielded last, without keeping it alive.
+    seen: Weak<S::Value>,
+    changed: Option<EventListener>,
+    revoked: Pin<Box<dyn Future<Output = ()> + Send>>,
+}
+
+impl<S: Storage> Watch<S> {
+    pub(super) fn new(visit: Visit<S>, first: Arc<S::Value>) -> Self {
+        let revoked = Box::pin(visit.tenure.partition.ended());
+        let following = Following { visit, seen: Arc::downgrade(&first), changed: None, revoked };
+        Self { first: Some(first), following: Some(Box::new(following)) }
+    }
+}
+
+impl<S: Storage> Following<S> {
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Arc<S::Value>>> {
+        if self.revoked.poll_unpin(cx).is_ready() {
+            return Poll::Ready(None);
+        }
+        loop {
+            if let Some(changed) = &mut self.changed {
+                ready!(changed.poll_unpin(cx));
+                self.changed = None;
+            }
+            let looked = self.visit.with_slot(|slot| match slot.entry.stored() {
+                Some(value) if Arc::as_ptr(value) != self.seen.as_ptr() => Ok(Arc::clone(value)),
+                _ => Err(slot.changed.get_or_insert_default().listen()),
+            });
+            match looked {
+                Some(Err(changed)) => self.changed = Some(changed),
+                Some(Ok(value)) if self.visit.check_lease().is_ok() => {
+                    self.seen = Arc::downgrade(&value);
+                    return Poll::Ready(Some(value));
+                }
+                _ => return Poll::Ready(None),
+            }
+        }
+    }
+}
+
+impl<S: Storage> Stream for Watch<S> {
+    type Item = Arc<S::Value>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if let Some(first) = self.first.take() {
+            return Poll::Ready(Some(first));
+        }
+        let Some(following) = &mut self.following else { return Poll::Ready(None) };
+        let next = ready!(following.poll_next(cx));
+        if next.is_none() {
+            self.following = None;
+        }
+        Poll::Ready(next)
+    }
+}
+
+impl<S: Storage> FusedStream for Watch<S> {
+    fn is_terminated(&self) -> bool {
+        self.following.is_none()
+    }
+}
+
+impl<S: Storage> fmt::Debug for Watch<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Watch").field("has_ended", &self.is_terminated()).finish_non_exhaustive()
+    }
+}

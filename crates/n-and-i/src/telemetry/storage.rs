@@ -1,0 +1,82 @@
+//! Logs and counts the failed loads and saves of a [`KeyedState`](crate::KeyedState).
+//!
+//! They are not reported as failures of the partition's task: one key that the storage refuses
+//! must neither make the worker look unhealthy nor move its partition.
+
+use std::fmt::Display;
+use std::mem;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use n_and_i_core::Instant;
+
+use super::metrics::StorageMeter;
+use crate::config::Group;
+use crate::log_target::TARGET;
+use crate::runtime::Time;
+
+/// In an outage every key fails, so the limit is for the whole worker.
+const LOG_PAUSE: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy)]
+pub(crate) enum Operation {
+    Load,
+    Save,
+}
+
+pub(crate) struct StorageFailures {
+    group: Group,
+    time: Time,
+    meter: StorageMeter,
+    loads: Mutex<Throttle>,
+    saves: Mutex<Throttle>,
+}
+
+#[derive(Default)]
+struct Throttle {
+    quiet_until: Instant,
+    unlogged: u64,
+}
+
+impl StorageFailures {
+    pub(crate) fn new(group: &Group, time: Time) -> Self {
+        Self {
+            group: group.clone(),
+            time,
+            meter: StorageMeter::new(group),
+            loads: Mutex::default(),
+            saves: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn record(&self, operation: Operation, partition: i32, error: &impl Display) {
+        self.meter.failed(operation);
+        let Some(failures) = self.count_for_log(operation) else { return };
+        let group = self.group.name();
+        let error = error.to_string();
+        match operation {
+            Operation::Load => {
+                tracing::warn!(target: TARGET, group, partition, error, failures, "key not loaded");
+            }
+            Operation::Save => {
+                tracing::warn!(target: TARGET, group, partition, error, failures, "key not saved");
+            }
+        }
+    }
+
+    /// Returns the number of failures since the previous event, if it is time for the next.
+    fn count_for_log(&self, operation: Operation) -> Option<u64> {
+        let throttle = match operation {
+            Operation::Load => &self.loads,
+            Operation::Save => &self.saves,
+        };
+        let now = self.time.now();
+        let mut throttle = throttle.lock().unwrap_or_else(PoisonError::into_inner);
+        throttle.unlogged += 1;
+        if now < throttle.quiet_until {
+            return None;
+        }
+        throttle.quiet_until = now.saturating_add(LOG_PAUSE);
+        Some(mem::take(&mut throttle.unlogged))
+    }
+}
