@@ -58,6 +58,7 @@ pub use windows::{Assignment, DrainWindow};
 /// | wait for fresher owners | [`cached_owner`](Self::cached_owner), [`begin_refresh`](Self::begin_refresh) |
 /// | notice a peer that cannot be reached | [`record_unreachable`](Self::record_unreachable), [`record_reachable`](Self::record_reachable) |
 /// | cancel a job on time | [`finish_by`](Self::finish_by) |
+/// | keep a partition whose state cannot be saved | [`set_pinned`](Self::set_pinned) |
 /// | run one job on all partitions | [`assignment`](Self::assignment) |
 /// | report on single tasks | [`record_task_count`](Self::record_task_count), [`set_failed_work`](Self::set_failed_work) |
 ///
@@ -101,6 +102,8 @@ pub struct Worker {
     ignores_plans: bool,
     /// The number in the latest [`Diagnostic::NoRoom`].
     without_room: u32,
+    /// The number in the latest [`Diagnostic::MovesPostponed`].
+    postponed_moves: u32,
     /// The time of the latest input.
     now: Instant,
     /// The time of the latest input before the latest lease request was polled.
@@ -137,6 +140,7 @@ impl Worker {
             planned: None,
             ignores_plans: false,
             without_room: 0,
+            postponed_moves: 0,
             now,
             asked_at: now,
             undated: None,
@@ -189,6 +193,12 @@ impl Worker {
         self.machine.is_stopped()
     }
 
+    /// Returns how many partitions the worker keeps beyond its share, because they are
+    /// [pinned](Self::set_pinned).
+    pub const fn postponed_moves(&self) -> u32 {
+        self.postponed_moves
+    }
+
     // ---- inputs ----
 
     /// Handles the answer to [`Output::Ask`], or ignores it if that request is no longer in flight.
@@ -226,6 +236,20 @@ impl Worker {
             worker.expire_view_requests(now);
             worker.expire_failed_attempts(now);
         });
+    }
+
+    /// Replaces the set of partitions that a rebalance must leave with this worker. Pin a partition
+    /// while a move would lose its state, as when saves fail. Do not pin it because its jobs fail.
+    ///
+    /// A pinned partition stays live. By count, the worker gives up other partitions instead, as far
+    /// as it has any. It makes the postponed moves at the first renewal after their pins have ended.
+    ///
+    /// A pin does not take back a revocation, and does not hold against a drain, a shutdown or the
+    /// expiry of the lease. It also yields if a plan needs the room under the worker's
+    /// [limit](Settings::with_max_partitions). It stays in the set even so, until you replace the set.
+    #[doc(alias("unsaved", "dirty"))]
+    pub fn set_pinned(&mut self, partitions: PartitionSet) {
+        self.machine.set_pinned(partitions);
     }
 
     /// Moves all partitions to the other workers, and takes none until [`handle_resume`](Self::handle_resume). The drain is
@@ -379,6 +403,15 @@ impl Worker {
         }
         self.follow_machine();
         self.check_room();
+        self.check_postponed_moves();
+    }
+
+    fn check_postponed_moves(&mut self) {
+        let partitions = self.machine.postponed_moves();
+        if partitions != self.postponed_moves {
+            self.postponed_moves = partitions;
+            self.report(Diagnostic::MovesPostponed { partitions });
+        }
     }
 
     fn check_room(&mut self) {

@@ -132,7 +132,7 @@ pub struct World<S: Store = Option<Table>> {
     partitions: u32,
     /// Whether workers start on random terms. The registry then never loses a change of terms, which no rule could survive.
     mixes_terms: bool,
-    /// Whether the faults include random plans, drains and resumes.
+    /// Whether the faults include random plans, pins, drains and resumes.
     pub steers: bool,
     /// The percentage of new processes that run a bare `Machine` instead of a `Worker`.
     pub bare_percent: u64,

@@ -12,6 +12,7 @@ mod limit;
 mod notice;
 mod outbox;
 mod output;
+mod pins;
 mod plan;
 mod rules;
 mod silence;
@@ -34,6 +35,7 @@ use holdings::Holdings;
 use lease::LeaseTimer;
 use notice::Notice;
 use outbox::Outbox;
+use pins::Pins;
 use plan::Plan;
 use silence::Silence;
 
@@ -94,6 +96,7 @@ pub struct Machine {
     lease: LeaseTimer,
     holdings: Holdings,
     plan: Plan,
+    pins: Pins,
     expiry: ExpiryTracker,
     silence: Silence,
     /// `None` if the worker never polls eagerly.
@@ -148,6 +151,7 @@ impl Machine {
             lease: LeaseTimer::default(),
             holdings: Holdings::new(time_to_finish),
             plan: Plan::default(),
+            pins: Pins::default(),
             expiry: ExpiryTracker::new(durations.lease),
             silence: Silence::default(),
             eager: None,

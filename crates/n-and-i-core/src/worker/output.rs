@@ -88,6 +88,12 @@ pub enum Diagnostic {
         /// worker assumes that all members have its own limit.
         partitions: u32,
     },
+    /// The number of partitions that the worker keeps beyond its share, because they are
+    /// [pinned](super::Worker::set_pinned), has changed.
+    MovesPostponed {
+        /// The number on this worker; 0 once no move waits any more.
+        partitions: u32,
+    },
     /// Several members have published one address, so requests reach the wrong worker. Only a worker that looks owners
     /// up notices this. It reports its own address, once.
     AddressShared {

@@ -26,6 +26,9 @@ pub(super) struct Embedder {
     revoked: Vec<Hold>,
     /// The partition on which every job fails while the faults last.
     failing: Option<u16>,
+    /// The partitions that no rebalance may revoke.
+    pinned: PartitionSet,
+    is_leaving: bool,
     worked_at: Instant,
 
     /// The token of each partition that the worker has kept since its first hold.
@@ -78,6 +81,8 @@ impl Embedder {
             jobs: Vec::new(),
             revoked: Vec::new(),
             failing: None,
+            pinned: PartitionSet::new(),
+            is_leaving: false,
             worked_at: now,
             tenures: BTreeMap::new(),
             new_tokens: Vec::new(),
@@ -115,6 +120,24 @@ impl Embedder {
         }
     }
 
+    pub(super) fn pin(&mut self, partitions: PartitionSet) {
+        self.pinned.clone_from(&partitions);
+        self.worker.set_pinned(partitions);
+    }
+
+    pub(super) fn leave(&mut self, now: Instant) {
+        self.is_leaving = true;
+        self.worker.handle_leave(now);
+    }
+
+    /// Asserts that only a drain or a shutdown revokes a pinned partition.
+    fn check_pin(&self, revoked: &Hold) {
+        let is_departing =
+            self.is_leaving || self.drained_at.is_some() || self.worker.wants_drain();
+        let is_pinned = self.pinned.contains(revoked.partition());
+        assert!(is_departing || !is_pinned, "a rebalance revokes the pinned {revoked:?}");
+    }
+
     pub(super) fn handle_timeout(&mut self, now: Instant) {
         self.timer = None;
         self.worker.handle_timeout(now);
@@ -148,6 +171,7 @@ impl Embedder {
                 Output::Revoke(holds) => {
                     for hold in holds {
                         assert!(!self.worker.is_live(now, &hold), "{hold:?} is revoked");
+                        self.check_pin(&hold);
                         // With a drain timeout of zero, the deadline is now.
                         may_be_due |= self.worker.deadline(now, &hold) == now;
                         self.note_token(now, &hold);

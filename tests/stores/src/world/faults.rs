@@ -68,7 +68,8 @@ impl<S: Store> World<S> {
         self.at(next, Event::Fault);
     }
 
-    /// May drain or resume the worker. A bare machine may get a plan that ignores the others and the partition count.
+    /// May drain or resume the worker, or pin its partitions. A bare machine may get a plan that
+    /// ignores the others and the partition count.
     fn steer(&mut self, worker: usize) {
         let Some(process) = self.processes.get(&worker) else { return };
         if !self.registry.can_steer(process.id) {
@@ -89,6 +90,11 @@ impl<S: Store> World<S> {
             }
             4 if self.random.one_in(2) => self.command(worker, true),
             5 => self.command(worker, false),
+            6 | 7 if !is_bare => {
+                let rarity = self.random.pick(&[1, 2, 8]);
+                let pinned = beyond.iter().filter(|_| self.random.one_in(rarity)).collect();
+                self.input(worker, |program, _| program.pin(pinned));
+            }
             _ => {}
         }
     }
@@ -113,6 +119,7 @@ impl<S: Store> World<S> {
                 if self.processes.get(&worker).is_some_and(|it| it.embedder().is_none()) {
                     self.plan(worker, None);
                 }
+                self.input(worker, |program, _| program.pin(PartitionSet::new()));
                 self.resume(worker);
             }
         }

@@ -60,6 +60,13 @@ impl Program {
         machine.handle_plan(now, planned);
     }
 
+    /// Does nothing to a bare machine, which has no pins.
+    pub(super) fn pin(&mut self, partitions: PartitionSet) {
+        if let Some(embedder) = self.embedder() {
+            embedder.pin(partitions);
+        }
+    }
+
     pub(super) fn drain(&mut self, now: Instant, is_forced: bool) {
         match self {
             Self::Bare(machine, _) => machine.handle_drain(now),
@@ -78,7 +85,7 @@ impl Program {
     pub(super) fn leave(&mut self, now: Instant) {
         match self {
             Self::Bare(machine, _) => machine.handle_leave(now),
-            Self::Whole(embedder) => embedder.worker.handle_leave(now),
+            Self::Whole(embedder) => embedder.leave(now),
         }
     }
 

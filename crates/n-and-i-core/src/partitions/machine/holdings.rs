@@ -138,10 +138,22 @@ impl Holdings {
         }
     }
 
-    /// Drains active partitions, so that `total` are draining or released.
-    pub(super) fn revoke(&mut self, now: Instant, total: u32, partition_count: u32) {
+    /// Drains active partitions, so that `total` are draining or released. Spares the `pinned` ones,
+    /// and returns by how many partitions it falls short.
+    pub(super) fn revoke(
+        &mut self,
+        now: Instant,
+        total: u32,
+        pinned: &PartitionSet,
+        partition_count: u32,
+    ) -> u32 {
         let missing = total.saturating_sub(self.draining.len() + self.released.len());
-        self.drain(now, &pick(&self.active, missing, partition_count));
+        if missing == 0 {
+            return 0;
+        }
+        let revoked = pick(&self.active.difference(pinned), missing, partition_count);
+        self.drain(now, &revoked);
+        missing - revoked.len()
     }
 
     /// Drains all active partitions, and releases the unconfirmed ones, which the consumer never saw.

@@ -199,9 +199,9 @@ impl Machine {
     /// Activates confirmed grants, and revokes the partitions outside the plan, or else the surplus by count.
     fn rebalance(&mut self, now: Instant, surplus: u32) {
         self.holdings.confirm(self.exchange.sent_at(), self.durations.confirmation);
-        match self.plan.enforced() {
-            Some(planned) => self.holdings.revoke_except(now, planned),
-            None => self.holdings.revoke(now, surplus, self.terms.partitions),
+        match self.plan.enforced().cloned() {
+            Some(planned) => self.revoke_unplanned(now, &planned),
+            None => self.revoke_surplus(now, surplus),
         }
     }
 

@@ -19,9 +19,9 @@ impl Machine {
         if !self.plan.replace(planned) || !self.phase.takes_partitions() {
             return;
         }
-        if let Some(planned) = self.plan.enforced() {
+        if let Some(planned) = self.plan.enforced().cloned() {
             let was_owner = self.lease().is_some();
-            self.holdings.revoke_except(now, planned);
+            self.revoke_unplanned(now, &planned);
             if was_owner {
                 self.idle_reason = Reason::Rebalancing;
             }
