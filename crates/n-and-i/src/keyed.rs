@@ -188,7 +188,7 @@ impl<S: Storage> KeyedState<S> {
     /// If this future is cancelled, the change is either stored in full or not at all.
     ///
     /// # Errors
-    /// See [`StateError`], and ask it whether the change [may be stored](StateError::may_be_stored).
+    /// Any [`StateError`]. It tells whether the change [may be stored](StateError::may_be_stored).
     pub async fn update<Kind, T, E>(
         &self,
         key: &S::Key,

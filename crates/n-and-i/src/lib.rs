@@ -34,6 +34,8 @@
 //! A worker renews its lease in the background and checks expiry on its own clock, so it stops in time even when
 //! the registry is unreachable. Without [`Config::with_partitions`], a group shares by [`Pairs`]: `task_id % n == i`.
 //!
+//! To serve requests from memory, [`KeyedState`] keeps a value for each key on the key's owner.
+//!
 //! Invalid configuration returns a [`ConfigError`]. A failed request is logged through `tracing` and retried
 //! with backoff; [`Handle::last_error`] returns the latest error. The feature `metrics` adds metrics.
 //!

@@ -29,7 +29,10 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 pub(super) struct Entry<Value, Version, Caller> {
     stored: Option<(Value, Version)>,
     /// How many calls and watchers need the key in memory.
-    users: usize,
+    users: u32,
+    /// The failed jobs since the last successful save. A load does not reset it, because a storage
+    /// that refuses every save may well answer the load in between.
+    failures: u32,
     /// Absent while nothing happens, which keeps an idle key small.
     activity: Option<Box<Activity<Value, Caller>>>,
 }
@@ -41,8 +44,6 @@ struct Activity<Value, Caller> {
     blocked: Vec<Caller>,
     saving: Option<Batch<Value, Caller>>,
     queued: Option<Batch<Value, Caller>>,
-    /// The failed jobs since the last successful save.
-    failures: u32,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -80,7 +81,7 @@ pub(super) enum Outcome<Value, Version> {
     BackedOff,
 }
 
-/// What the owner of an entry must do after it has released its lock. Answers wake tasks, and
+/// The outputs that must wait until the entry's lock is released. Answers wake tasks, and
 /// discarded values have destructors. Both are foreign code.
 pub(super) struct Effects<Value, Version, Caller> {
     pub(super) answers: Vec<(Caller, Result<(), StateError>)>,
@@ -89,7 +90,7 @@ pub(super) struct Effects<Value, Version, Caller> {
 
 impl<Value: Clone, Version: Clone, Caller> Entry<Value, Version, Caller> {
     pub(super) fn new() -> Self {
-        Self { stored: None, users: 0, activity: None }
+        Self { stored: None, users: 0, failures: 0, activity: None }
     }
 
     /// Returns the value that reads may see, unless it must be loaded first.
@@ -100,6 +101,10 @@ impl<Value: Clone, Version: Clone, Caller> Entry<Value, Version, Caller> {
     /// Returns whether the entry may be dropped.
     pub(super) fn is_idle(&self) -> bool {
         self.users == 0 && self.activity.is_none()
+    }
+
+    pub(super) fn is_saving(&self) -> bool {
+        self.activity.as_ref().is_some_and(|activity| activity.saving.is_some())
     }
 
     pub(super) fn add_user(&mut self) {
@@ -203,22 +208,22 @@ impl<Value: Clone, Version: Clone, Caller> Entry<Value, Version, Caller> {
         outcome: Outcome<Value, Version>,
         effects: &mut Effects<Value, Version, Caller>,
     ) -> Option<Job<Value, Version>> {
-        let activity = self.activity();
         match outcome {
             Outcome::Loaded(value, version) => {
-                effects.answer(mem::take(&mut activity.blocked), &Ok(()));
+                effects.answer(mem::take(&mut self.activity().blocked), &Ok(()));
                 self.replace_stored(Some((value, version)), effects);
             }
             Outcome::Saved(version) => {
-                activity.failures = 0;
-                if let Some(batch) = activity.saving.take() {
+                self.failures = 0;
+                if let Some(batch) = self.activity().saving.take() {
                     effects.answer(batch.callers, &Ok(()));
                     self.replace_stored(Some((batch.value, version)), effects);
                 }
             }
             Outcome::Failed(error) => {
-                let backoff = FIRST_BACKOFF.saturating_mul(1 << activity.failures.min(8));
-                activity.failures = activity.failures.saturating_add(1);
+                let backoff = FIRST_BACKOFF.saturating_mul(1 << self.failures.min(8));
+                self.failures = self.failures.saturating_add(1);
+                let activity = self.activity();
                 // Those who wait for their turn have seen nothing yet. After a failed save they go
                 // on waiting, now for the load.
                 if activity.saving.is_none() {
@@ -228,7 +233,7 @@ impl<Value: Clone, Version: Clone, Caller> Entry<Value, Version, Caller> {
                 return Some(Job::Backoff(backoff.min(MAX_BACKOFF)));
             }
             Outcome::BackedOff => {
-                // Without users, whoever waited has been cancelled, and no load will answer them.
+                // Without users, all blocked callers were cancelled, and no load will answer them.
                 if self.users == 0 {
                     effects.answer(mem::take(&mut self.activity().blocked), &Ok(()));
                 }
@@ -286,7 +291,6 @@ impl<Value: Clone, Version: Clone, Caller> Entry<Value, Version, Caller> {
                 blocked: Vec::new(),
                 saving: None,
                 queued: None,
-                failures: 0,
             })
         })
     }

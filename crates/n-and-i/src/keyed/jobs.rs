@@ -40,29 +40,29 @@ impl<S: Storage> Jobs<'_, S> {
     pub(super) async fn run(&self) -> Result<(), ShardError> {
         // Saves are kept apart, because only they must finish before the partition is released.
         let mut saves = FuturesUnordered::new();
-        let mut loads = FuturesUnordered::new();
+        let mut others = FuturesUnordered::new();
+        // Advances all jobs, and is ready whenever no save is running or due.
         let mut poll_jobs = |cx: &mut Context<'_>| {
             let table = &self.state.table;
             for key in table.take_scheduled(&self.tenure, cx.waker()) {
                 match table.change(&self.tenure, &key, |slot, _, _| slot.entry.start_job()) {
                     Some(job @ Job::Save { .. }) => saves.push(self.work_on(key, job)),
-                    Some(job) => loads.push(self.work_on(key, job)),
+                    Some(job) => others.push(self.work_on(key, job)),
                     None => {}
                 }
             }
-            let mut has_progressed = false;
             while let Poll::Ready(Some(backoff)) = saves.poll_next_unpin(cx) {
-                has_progressed = true;
-                loads.extend(backoff.map(|(key, job)| self.work_on(key, job)));
+                others.extend(backoff.map(|(key, job)| self.work_on(key, job)));
             }
-            while let Poll::Ready(Some(backoff)) = loads.poll_next_unpin(cx) {
-                loads.extend(backoff.map(|(key, job)| self.work_on(key, job)));
+            while let Poll::Ready(Some(backoff)) = others.poll_next_unpin(cx) {
+                others.extend(backoff.map(|(key, job)| self.work_on(key, job)));
             }
-            // A save that has just ended may have scheduled the next one. If so, it has woken us.
-            if has_progressed {
-                cx.waker().wake_by_ref();
+            // A save that has just ended may have scheduled the next one, and has woken us then.
+            if saves.is_empty() && !table.has_scheduled(&self.tenure) {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
             }
-            saves.is_empty() && !has_progressed
         };
 
         // `Shards` returns after the revocation, when the admitted requests have ended or expired.
@@ -70,22 +70,20 @@ impl<S: Storage> Jobs<'_, S> {
         let mut served = pin!(self.state.shards.serve_without_save(partition, super::Admission));
         let mut sweeps = pin!(self.sweep());
         poll_fn(|cx| {
-            poll_jobs(cx);
-            // This never completes.
+            _ = poll_jobs(cx);
             _ = sweeps.poll_unpin(cx);
             served.poll_unpin(cx)
         })
         .await?;
 
         self.state.table.seal(&self.tenure);
-        let saved = poll_fn(|cx| if poll_jobs(cx) { Poll::Ready(()) } else { Poll::Pending });
         // Return just before the drain deadline, at which the task would be cancelled.
         let margin = self.state.handle().hub.group.interval() / 32;
         let give_up_at = |deadline: Instant| {
             let elapsed = deadline.saturating_duration_since(Instant::ORIGIN);
             Instant::from_elapsed(elapsed.saturating_sub(margin))
         };
-        first_of(pin!(saved), pin!(self.tenure.window.reached(give_up_at))).await;
+        first_of(pin!(poll_fn(poll_jobs)), pin!(self.tenure.window.reached(give_up_at))).await;
         Ok(())
     }
 
@@ -110,7 +108,7 @@ impl<S: Storage> Jobs<'_, S> {
         // now, the save was stored before any later owner began to load, so that owner sees it. A
         // save that is confirmed later may have landed behind the back of the next owner, which
         // serves reads without it until its own save conflicts. That is harmless only as long as
-        // nobody has been told that the save succeeded.
+        // the updates in that save are not acknowledged.
         if !self.tenure.window.is_open() {
             return None;
         }
@@ -183,6 +181,10 @@ impl<S: Storage> Drop for Jobs<'_, S> {
     fn drop(&mut self) {
         // If `serve` is cancelled while the partition is live, this ends the watchers.
         self.tenure.partition.retire();
-        self.state.table.close(&self.tenure);
+        let unfinished_saves = self.state.table.close(&self.tenure);
+        for _ in 0..unfinished_saves {
+            let error = StateError::lease_ended_during_save();
+            self.state.failures.record(Operation::Save, self.tenure.partition.number(), &error);
+        }
     }
 }

@@ -32,7 +32,7 @@ pub trait Storage: Send + Sync + 'static {
         key: &Self::Key,
     ) -> impl Future<Output = Result<(Self::Value, Self::Version), BoxError>> + Send;
 
-    /// Stores `save.value` only if the stored version is still `save.from`. Returns the new version.
+    /// Stores `save.value` only if the stored version is still `save.from`. Returns its version.
     fn save(
         &self,
         save: Save<'_, Self>,

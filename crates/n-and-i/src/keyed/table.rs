@@ -141,13 +141,18 @@ impl<S: Storage> Table<S> {
         });
     }
 
-    /// Ends a tenure: unloads its keys, and fails the calls that still wait.
-    pub(super) fn close(&self, tenure: &Arc<Tenure>) {
-        let removed = self.locked(|contents, deferred| {
-            Served::of(&mut contents.partitions, tenure)?;
-            contents.remove_partition(tenure.partition.number(), deferred)
+    /// Ends a tenure: unloads its keys, and fails the calls that still wait. Returns how many saves
+    /// were unfinished.
+    pub(super) fn close(&self, tenure: &Arc<Tenure>) -> usize {
+        let (unfinished, removed) = self.locked(|contents, deferred| {
+            let Some(served) = Served::of(&mut contents.partitions, tenure) else {
+                return (0, None);
+            };
+            let unfinished = served.slots.values().filter(|slot| slot.entry.is_saving()).count();
+            (unfinished, contents.remove_partition(tenure.partition.number(), deferred))
         });
         drop(removed);
+        unfinished
     }
 
     /// Adds a user to the key, if its partition admits calls.
@@ -199,6 +204,13 @@ impl<S: Storage> Table<S> {
             };
             mem::swap(&mut served.task, &mut task);
             mem::take(&mut served.scheduled)
+        })
+    }
+
+    pub(super) fn has_scheduled(&self, tenure: &Arc<Tenure>) -> bool {
+        self.locked(|contents, _| {
+            let served = Served::of(&mut contents.partitions, tenure);
+            served.is_some_and(|served| !served.scheduled.is_empty())
         })
     }
 

@@ -187,6 +187,7 @@ impl Meter {
         counter!(target: TARGET, WORK_DROPPED, &labels()).increment(0);
         counter!(target: TARGET, WORK_FAILED, &labels()).increment(0);
         counter!(target: TARGET, NOT_SAVED, &labels()).increment(0);
+        StorageMeter::new(config);
         let stops = |reason| counter!(target: TARGET, STOPS, "group" => group.to_owned(), "reason" => reason);
         let changes = |reason| counter!(target: TARGET, CHANGES, "group" => group.to_owned(), "reason" => reason);
         let index = gauge!(target: TARGET, INDEX, &labels());
@@ -409,7 +410,10 @@ impl StorageMeter {
             let group = config.name().to_owned();
             counter!(target: TARGET, STORAGE_FAILURES, "group" => group, "operation" => operation)
         };
-        Self { loads: register("load"), saves: register("save") }
+        let meter = Self { loads: register("load"), saves: register("save") };
+        meter.loads.increment(0);
+        meter.saves.increment(0);
+        meter
     }
 
     pub(crate) fn failed(&self, operation: Operation) {

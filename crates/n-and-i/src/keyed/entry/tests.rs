@@ -1,1 +1,155 @@
+//! The orders of events that only threads can produce, and the size of an idle key.
 
+use super::*;
+
+/// An entry whose values and versions are numbers, and whose callers are letters.
+struct Key {
+    entry: Entry<u32, u32, char>,
+    effects: Effects<u32, u32, char>,
+}
+
+impl Key {
+    /// Returns a key with one user, whose value 10 is stored as version 1.
+    fn loaded() -> Self {
+        let mut key = Self { entry: Entry::new(), effects: Effects::new() };
+        key.entry.add_user();
+        assert_eq!(key.start_job(), Job::Load);
+        key.end_job(Outcome::Loaded(10, 1));
+        key
+    }
+
+    fn increment(&mut self, caller: char) {
+        let value = self.entry.begin_edit().unwrap();
+        self.end_edit(Some(value + 1), caller);
+    }
+
+    fn end_edit(&mut self, change: Option<u32>, caller: char) {
+        self.entry.end_edit(change, caller, &mut self.effects);
+    }
+
+    fn start_job(&mut self) -> Job<u32, u32> {
+        assert!(self.entry.schedule());
+        assert!(!self.entry.schedule());
+        self.entry.start_job()
+    }
+
+    fn end_job(&mut self, outcome: Outcome<u32, u32>) -> Option<Job<u32, u32>> {
+        self.entry.end_job(outcome, &mut self.effects)
+    }
+
+    fn answers(&mut self) -> Vec<String> {
+        let describe = |(caller, answer): (char, Result<(), StateError>)| match answer {
+            Ok(()) => format!("{caller} ok"),
+            Err(error) if error.may_be_stored() => format!("{caller} unknown"),
+            Err(_) => format!("{caller} failed"),
+        };
+        self.effects.answers.drain(..).map(describe).collect()
+    }
+}
+
+fn ambiguous() -> Outcome<u32, u32> {
+    Outcome::Failed(StateError::lease_ended_during_save())
+}
+
+#[test]
+fn a_save_takes_along_all_updates_up_to_its_start() {
+    let mut key = Key::loaded();
+    key.increment('a');
+    key.increment('b');
+    assert_eq!(key.start_job(), Job::Save { value: 12, previous: 10, from: 1 });
+    key.increment('c');
+    assert!(!key.entry.schedule());
+    assert_eq!(key.entry.stored(), Some(&10));
+
+    key.end_job(Outcome::Saved(2));
+    assert_eq!(key.answers(), ["a ok", "b ok"]);
+    assert_eq!(key.entry.stored(), Some(&12));
+    assert_eq!(key.start_job(), Job::Save { value: 13, previous: 12, from: 2 });
+}
+
+#[test]
+fn edits_take_turns() {
+    let mut key = Key::loaded();
+    assert_eq!(key.entry.begin_edit(), Some(10));
+    assert_eq!(key.entry.begin_edit(), None);
+    key.entry.block('b');
+    key.end_edit(Some(11), 'a');
+    assert_eq!(key.answers(), ["b ok"]);
+    assert_eq!(key.entry.begin_edit(), Some(11));
+}
+
+#[test]
+fn an_edit_survives_the_success_of_the_save_that_it_saw() {
+    let mut key = Key::loaded();
+    key.increment('a');
+    key.start_job();
+    assert_eq!(key.entry.begin_edit(), Some(11));
+    key.end_job(Outcome::Saved(2));
+    assert!(!key.entry.schedule());
+    key.end_edit(Some(12), 'b');
+    assert_eq!(key.start_job(), Job::Save { value: 12, previous: 11, from: 2 });
+}
+
+#[test]
+fn an_edit_fails_with_the_save_that_it_saw_even_after_the_reload() {
+    let mut key = Key::loaded();
+    key.increment('a');
+    key.start_job();
+    assert_eq!(key.entry.begin_edit(), Some(11));
+    key.entry.block('c');
+    key.end_job(ambiguous());
+    assert_eq!(key.answers(), ["a unknown"]);
+    key.end_job(Outcome::BackedOff);
+    assert_eq!(key.start_job(), Job::Load);
+    key.end_job(Outcome::Loaded(10, 1));
+
+    key.end_edit(Some(12), 'b');
+    assert_eq!(key.answers(), ["c ok", "b failed"]);
+    assert!(!key.entry.schedule());
+    assert_eq!(key.entry.begin_edit(), Some(10));
+}
+
+#[test]
+fn abandoning_a_key_answers_everybody() {
+    let mut key = Key::loaded();
+    key.increment('a');
+    key.start_job();
+    key.increment('b');
+    key.entry.block('c');
+    key.entry.abandon(0, &mut key.effects);
+    assert_eq!(key.answers(), ["c failed", "a unknown", "b failed"]);
+}
+
+#[test]
+fn the_backoff_grows_although_the_loads_between_failed_saves_succeed() {
+    let mut key = Key::loaded();
+    for millis in [50, 100, 200, 400, 800, 1000, 1000] {
+        key.increment('a');
+        key.start_job();
+        assert_eq!(key.end_job(ambiguous()), Some(Job::Backoff(Duration::from_millis(millis))));
+        assert!(!key.entry.schedule());
+        key.end_job(Outcome::BackedOff);
+        key.start_job();
+        key.end_job(Outcome::Loaded(10, 1));
+        assert!(!key.entry.schedule());
+    }
+}
+
+#[test]
+fn a_key_whose_callers_were_cancelled_during_the_backoff_becomes_idle() {
+    let mut key = Key::loaded();
+    key.increment('a');
+    key.start_job();
+    key.end_job(ambiguous());
+    key.entry.block('b');
+    key.entry.remove_user();
+    assert!(!key.entry.is_idle());
+    key.end_job(Outcome::BackedOff);
+    assert!(!key.entry.schedule());
+    assert!(key.entry.is_idle());
+}
+
+#[test]
+fn an_idle_key_takes_four_words() {
+    assert!(size_of::<Entry<std::sync::Arc<u8>, usize, char>>() <= 4 * size_of::<usize>());
+}
