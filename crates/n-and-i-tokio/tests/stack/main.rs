@@ -7,6 +7,7 @@ mod failed_loads;
 mod failures;
 mod fleet;
 mod kept;
+mod keyed;
 mod limits;
 mod loads;
 mod moved;

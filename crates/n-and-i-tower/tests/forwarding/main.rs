@@ -4,6 +4,7 @@
 mod decisions;
 mod group;
 mod identity;
+mod keyed;
 mod mesh;
 mod protocols;
 mod retries;

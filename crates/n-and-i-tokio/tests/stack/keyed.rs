@@ -1,0 +1,193 @@
+//! State for each key: what an update, a read and a watcher see while all goes well.
+
+mod database;
+mod failures;
+mod memory;
+mod moves;
+
+use std::cell::RefCell;
+use std::panic::{AssertUnwindSafe, resume_unwind};
+
+use futures_util::future::join_all;
+use futures_util::{FutureExt, StreamExt};
+use n_and_i_test_support::Server;
+use n_and_i_test_support::paused::{join, pairs, partitions, pass};
+use n_and_i_tokio::{KeyedState, ShardError, StateError};
+use tokio::time::Instant;
+
+use database::{Database, LATENCY, add, alone, get, start, start_adding};
+
+#[tokio::test(start_paused = true)]
+async fn updates_that_arrive_during_a_save_share_the_next_one() {
+    let (state, database) = alone().await;
+    let first = start_adding(&state, 1, 1).await;
+    let others = join_all((0..63).map(|_| add(&state, 1, 1))).await;
+
+    assert_eq!(first.await.unwrap().unwrap(), 1);
+    let results: Vec<_> = others.into_iter().map(Result::unwrap).collect();
+    assert_eq!(results, Vec::from_iter(2..=64));
+    assert_eq!(database.lock().saves, [(1, 0, 1), (1, 1, 64)]);
+    assert_eq!(database.loads(1), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn nobody_sees_a_change_before_it_is_stored() {
+    let (state, database) = alone().await;
+    let mut watch = state.watch(&1).await.unwrap();
+    assert_eq!(watch.next().await.as_deref(), Some(&0));
+    let update = start_adding(&state, 1, 5).await;
+
+    assert_eq!(get(&state, 1).now_or_never().unwrap().unwrap(), 0);
+    assert!(watch.next().now_or_never().is_none());
+    assert!(!update.is_finished());
+
+    assert_eq!(watch.next().await.as_deref(), Some(&5));
+    assert_eq!(database.value(1), 5);
+    assert_eq!(get(&state, 1).await.unwrap(), 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_watcher_skips_to_the_newest_value() {
+    let (state, _) = alone().await;
+    let mut watch = state.watch(&1).await.unwrap();
+    for _ in 0..3 {
+        add(&state, 1, 1).await.unwrap();
+    }
+    assert_eq!(watch.next().await.as_deref(), Some(&0));
+    assert_eq!(watch.next().await.as_deref(), Some(&3));
+    assert!(watch.next().now_or_never().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_closure_that_fails_or_panics_changes_nothing() {
+    let (state, database) = alone().await;
+    let refused = state.update(&1, |value| {
+        *value = 100;
+        Err::<(), _>("refused")
+    });
+    assert_eq!(refused.await.unwrap(), Err("refused"));
+    assert_eq!(database.lock().saves, []);
+
+    let neighbour = start_adding(&state, 1, 1).await;
+    let panicking = state.update(&1, |value| -> Result<(), ()> {
+        *value = 100;
+        resume_unwind(Box::new(()))
+    });
+    assert!(AssertUnwindSafe(panicking).catch_unwind().await.is_err());
+
+    assert_eq!(neighbour.await.unwrap().unwrap(), 1);
+    assert_eq!(add(&state, 1, 1).await.unwrap(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancelled_handler_strands_nobody() {
+    let (state, database) = alone().await;
+    // This call starts the load, and the next one the save.
+    assert!(add(&state, 1, 100).now_or_never().is_none());
+    start_adding(&state, 1, 1).await.abort();
+
+    assert_eq!(add(&state, 1, 1).await.unwrap(), 2);
+    assert_eq!(database.loads(1), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn closures_may_call_back_into_the_state() {
+    let (state, _) = alone().await;
+    let watch = state.watch(&1).await.unwrap();
+    let inner = RefCell::new(Box::pin(add(&state, 1, 10)));
+    let outer = state.update(&1, |value| {
+        drop(watch);
+        assert_eq!(get(&state, 1).now_or_never().unwrap().unwrap(), 0);
+        assert!(inner.borrow_mut().as_mut().now_or_never().is_none());
+        assert!(format!("{state:?}").contains("keys_in_memory: 1"));
+        *value += 1;
+        Ok::<_, ()>(*value)
+    });
+    assert_eq!(outer.await.unwrap(), Ok(1));
+    assert_eq!(inner.into_inner().await.unwrap(), 11);
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_are_loaded_and_saved_side_by_side() {
+    let (state, _) = alone().await;
+    let started_at = Instant::now();
+    let results = join_all((0..500).map(|key| add(&state, key, 1))).await;
+    assert!(results.iter().all(Result::is_ok));
+    assert!(started_at.elapsed().as_secs_f64() < 2.5 * LATENCY);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn updates_from_many_threads_take_turns() {
+    let config = n_and_i_tokio::Config::new("threads", std::time::Duration::from_secs(1)).unwrap();
+    let database = Database::default();
+    database.lock().is_instant = true;
+    let peers = join(Server::new().link(), config.with_partitions(1).unwrap());
+    let state = database::serve(peers, &database).with_capacity(0);
+    while get(&state, 1).await.is_err() {
+        pass(0.05).await;
+    }
+    let clients = (0..8).map(|_| {
+        let state = state.clone();
+        tokio::spawn(async move {
+            let mut results = Vec::new();
+            for _ in 0..250 {
+                results.push(add(&state, 1, 1).await.unwrap());
+            }
+            results
+        })
+    });
+    let mut results: Vec<_> =
+        join_all(clients).await.into_iter().flat_map(Result::unwrap).collect();
+    results.sort_unstable();
+    assert_eq!(results, Vec::from_iter(1..=2000));
+    assert_eq!(database.value(1), 2000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_call_checks_the_owner_of_its_own_key() {
+    let (server, database) = (Server::new(), Database::default());
+    let workers = [(); 2].map(|()| start(&server.link(), &database, 2));
+    pass(60.0).await;
+    for state in &workers {
+        let own = state.handle().status().partitions[0];
+        let other = 1 - own;
+        assert!(add(state, own, 1).await.is_ok());
+        let errors = [
+            add(state, other, 1).await.unwrap_err(),
+            get(state, other).await.unwrap_err(),
+            state.watch(&other).await.unwrap_err(),
+        ];
+        for error in errors {
+            assert!(matches!(error, StateError::NotOwner { partition } if partition == other));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn mistakes_in_the_set_up_are_named() {
+    let server = Server::new();
+    let by_pairs = join(server.link(), pairs("pairs"));
+    let foreign = KeyedState::new(by_pairs.handle(), Database::default());
+    assert!(matches!(get(&foreign, 0).await, Err(StateError::Pairs)));
+
+    let peers = join(server.link(), partitions(1));
+    let state = KeyedState::new(peers.handle(), Database::default());
+    let (sender, mut partitions) = tokio::sync::mpsc::unbounded_channel();
+    tokio::spawn(peers.run_each(async move |partition| {
+        sender.send(partition.clone()).unwrap();
+        partition.ended().await;
+        Ok::<_, ShardError>(())
+    }));
+    let partition = partitions.recv().await.unwrap();
+    assert!(matches!(get(&state, 0).await, Err(StateError::NotServed { partition: 0 })));
+
+    let not_servable = Err(ShardError::NotServable { partition: 0 });
+    assert_eq!(foreign.serve(&partition).await, not_servable);
+    let mut first = Box::pin(state.serve(&partition));
+    assert!(first.as_mut().now_or_never().is_none());
+    assert_eq!(state.serve(&partition).await, not_servable);
+    tokio::select! {
+        result = first => panic!("the first call ended: {result:?}"),
+        result = add(&state, 0, 1) => assert_eq!(result.unwrap(), 1),
+    }
+}

@@ -1,0 +1,57 @@
+//! When keys are unloaded. In these tests, a value weighs as much as it counts.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use n_and_i_test_support::paused::pass;
+
+use super::database::{add, alone, get};
+
+#[tokio::test(start_paused = true)]
+async fn idle_keys_are_unloaded_but_used_and_watched_ones_stay() {
+    let (state, database) = alone().await;
+    let state = state.with_idle_timeout(Duration::from_secs(100));
+    let watch = state.watch(&0).await.unwrap();
+    join_all((1..2000).map(|key| get(&state, key))).await;
+    pass(99.0).await;
+    get(&state, 1).await.unwrap();
+    assert_eq!(state.keys_in_memory(), 2000);
+
+    pass(27.0).await;
+    assert_eq!(state.keys_in_memory(), 2);
+    drop(watch);
+    pass(126.0).await;
+    assert_eq!(state.keys_in_memory(), 0);
+    assert_eq!([database.loads(0), database.loads(1)], [1, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_least_recently_used_keys_of_any_partition_make_room() {
+    let (state, database) = alone().await;
+    let state = state.with_capacity(30);
+    for key in [0, 1, 2] {
+        add(&state, key, 10).await.unwrap();
+    }
+    get(&state, 0).await.unwrap();
+    assert_eq!(state.keys_in_memory(), 3);
+
+    add(&state, 3, 20).await.unwrap();
+    assert_eq!(state.keys_in_memory(), 2);
+    assert_eq!(get(&state, 0).await.unwrap(), 10);
+    assert_eq!(get(&state, 1).await.unwrap(), 10);
+    assert_eq!([database.loads(0), database.loads(1)], [1, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_in_use_may_exceed_the_capacity() {
+    let (state, database) = alone().await;
+    let state = state.with_capacity(0);
+    let watch = state.watch(&0).await.unwrap();
+    for expected in 1..=3 {
+        assert_eq!(add(&state, 0, 1).await.unwrap(), expected);
+        assert_eq!(add(&state, 1, 1).await.unwrap(), expected);
+    }
+    assert_eq!([database.loads(0), database.loads(1)], [1, 3]);
+    drop(watch);
+    assert_eq!(state.keys_in_memory(), 0);
+}

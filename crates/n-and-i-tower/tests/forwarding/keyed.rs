@@ -1,0 +1,121 @@
+//! The layer in front of a `KeyedState`, on real connections.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::{Path, State};
+use axum::routing::post;
+use http::{Request, StatusCode};
+use n_and_i::{BoxError, Config, KeyedState, Save, SaveError, Storage};
+use n_and_i_test_support::eventually_async;
+use n_and_i_tokio::TestRegistry;
+use n_and_i_tower::{Body, ForwardLayer};
+use tokio::time::sleep;
+
+use crate::group::status_and_text;
+use crate::servers::{client, listen};
+
+const PARTITIONS: u8 = 4;
+
+/// Counters that are their own versions.
+#[derive(Clone, Default)]
+struct Counters(Arc<Mutex<HashMap<u8, u64>>>);
+
+impl Storage for Counters {
+    type Key = u8;
+    type Value = u64;
+    type Version = u64;
+
+    async fn load(&self, key: &u8) -> Result<(u64, u64), BoxError> {
+        sleep(Duration::from_millis(5)).await;
+        let count = *self.0.lock().unwrap().entry(*key).or_default();
+        Ok((count, count))
+    }
+
+    async fn save(&self, save: Save<'_, Self>) -> Result<u64, SaveError> {
+        sleep(Duration::from_millis(5)).await;
+        let replaced = self.0.lock().unwrap().insert(*save.key, *save.value);
+        assert_eq!(replaced, Some(*save.from));
+        Ok(*save.value)
+    }
+}
+
+/// Increments two keys of one partition. It pauses before each, so that a revocation nearly always
+/// finds a request that has been admitted, but has no call running.
+async fn increment_both(
+    State(state): State<KeyedState<Counters>>,
+    Path(key): Path<u8>,
+) -> Result<(), (StatusCode, String)> {
+    for key in [key, key + PARTITIONS] {
+        sleep(Duration::from_millis(30)).await;
+        let incremented = state.update(&key, |count| {
+            *count += 1;
+            Ok::<_, Infallible>(())
+        });
+        incremented.await.map_err(|error| (StatusCode::CONFLICT, error.to_string()))?;
+    }
+    Ok(())
+}
+
+async fn start(registry: &TestRegistry, counters: &Counters) -> (KeyedState<Counters>, String) {
+    let (listener, address) = listen().await;
+    let config = Config::new("test", Duration::from_secs(1)).unwrap();
+    let config = config.with_partitions(PARTITIONS.into()).unwrap();
+    let peers = registry.discover(config.with_address(&address).unwrap()).unwrap();
+    let state = KeyedState::new(peers.handle(), counters.clone());
+    let own = state.clone();
+    tokio::spawn(peers.run_each(async move |partition| own.serve(&partition).await));
+
+    let layer = ForwardLayer::new(state.clone(), |head| head.uri.path()[1..].parse::<u8>().ok());
+    let router = Router::new().route("/{key}", post(increment_both)).with_state(state.clone());
+    tokio::spawn(axum::serve(listener, router.layer(layer)).into_future());
+    (state, address)
+}
+
+async fn until_it_serves(state: &KeyedState<Counters>, partitions: usize) {
+    let serves = || (state.keys_in_memory() == 2 * partitions).then_some(());
+    eventually_async("it has loaded the keys of its partitions", serves).await;
+}
+
+#[tokio::test]
+async fn planned_changes_under_load_fail_no_request() {
+    let (registry, counters) = (TestRegistry::new(), Counters::default());
+    let (first, address) = start(&registry, &counters).await;
+    let is_over = Arc::new(AtomicBool::new(false));
+    let mut clients = Vec::new();
+    for key in (0..PARTITIONS).cycle().take(12) {
+        let (uri, is_over) = (format!("http://{address}/{key}"), Arc::clone(&is_over));
+        clients.push(tokio::spawn(async move {
+            let client = client();
+            let mut acknowledged = 0;
+            while !is_over.load(Ordering::Relaxed) {
+                let request = Request::post(&uri).body(Body::default()).unwrap();
+                let answer = status_and_text(client.request(request).await.unwrap()).await;
+                assert_eq!(answer, (StatusCode::OK, String::new()));
+                acknowledged += 1;
+            }
+            acknowledged
+        }));
+    }
+
+    until_it_serves(&first, 4).await;
+    let (second, _) = start(&registry, &counters).await;
+    until_it_serves(&second, 2).await;
+    first.handle().drain().unwrap();
+    until_it_serves(&second, 4).await;
+    first.handle().resume();
+    until_it_serves(&first, 2).await;
+    second.handle().shutdown();
+    until_it_serves(&first, 4).await;
+
+    is_over.store(true, Ordering::Relaxed);
+    let mut acknowledged = 0;
+    for client in clients {
+        acknowledged += client.await.unwrap();
+    }
+    assert_eq!(counters.0.lock().unwrap().values().sum::<u64>(), 2 * acknowledged);
+}
