@@ -4,6 +4,7 @@ mod balancing;
 mod error;
 mod group;
 mod key;
+mod migration;
 mod sharing;
 mod terms;
 
@@ -21,6 +22,7 @@ pub(crate) use balancing::{Balancing, Profile};
 pub use error::ConfigError;
 pub use group::Group;
 pub use key::Key;
+pub(crate) use migration::Migration;
 pub(crate) use sharing::partition_of_key;
 pub use sharing::{Pairs, Partitions};
 pub use terms::{Refused, Terms};
@@ -91,6 +93,7 @@ impl Config {
             finish_millis: None,
             worker: default_worker_name().into(),
             clock: WorkerClock::default(),
+            migration: Migration::default(),
             purpose: group::Purpose::default(),
         };
         Ok(Self { group, profile: Profile::default(), sharing: PhantomData })

@@ -1,7 +1,9 @@
 //! What a worker owns, and for how long.
 
 mod change;
+mod continuity;
 mod drain;
+mod kept;
 mod lease;
 mod partition;
 mod pause;
@@ -10,7 +12,9 @@ mod task;
 mod tasks;
 
 pub use change::Change;
+pub(crate) use continuity::Continuity;
 pub use drain::DrainWindow;
+pub(crate) use kept::Claim;
 pub use lease::Lease;
 pub(crate) use lease::{Ended, Granted};
 pub use partition::{Partition, Supervisor};

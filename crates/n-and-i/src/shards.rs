@@ -3,21 +3,23 @@
 mod deadlines;
 mod error;
 mod guard;
+mod nesting;
 mod saver;
+mod served;
+mod tenure;
 
-use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
-
-use event_listener::Event;
 
 use crate::config::Key;
 use crate::ownership::Partition;
 use crate::runtime::first_of;
 use crate::worker::Handle;
-use guard::Tenure;
+use saver::Saver;
+use served::{Served, Usage};
+use tenure::Tenure;
 
 pub use error::ShardError;
 pub use guard::Shard;
@@ -56,29 +58,36 @@ const MAX_LOAD_WAIT: Duration = Duration::from_secs(30);
 pub struct Shards<S> {
     handle: Handle,
     save_interval: Option<Duration>,
+    save_timeout: Option<Duration>,
     served: Arc<Served<S>>,
-}
-
-/// The tenures that admit requests, by partition.
-struct Served<S> {
-    tenures: Mutex<BTreeMap<i32, Arc<Tenure<S>>>>,
-    /// Notified when a partition's state is loaded.
-    loaded: Event,
 }
 
 impl<S> Shards<S> {
     /// Creates an empty set for the worker of this handle. Use one `Shards` for each worker.
     pub fn new(handle: Handle) -> Self {
-        let served = Served { tenures: Mutex::default(), loaded: Event::new() };
-        Self { handle, save_interval: None, served: Arc::new(served) }
+        Self { handle, save_interval: None, save_timeout: None, served: Arc::new(Served::new()) }
     }
 
     /// Makes [`serve`](Shards::serve) also save while the partition stays, with this pause between two saves. That
-    /// bounds what a crash loses. By default, state is saved only when its partition is revoked.
+    /// bounds what a crash loses. By default, state is saved only when its partition is revoked, or its
+    /// lease is about to expire.
     #[must_use]
     #[doc(alias("write_behind", "flush"))]
     pub fn with_save_interval(self, pause: Duration) -> Self {
         Self { save_interval: Some(pause), ..self }
+    }
+
+    /// Cancels and retries each save that takes longer than this. Choose a few times what a save
+    /// takes when all partitions save at once, so that several attempts fit into the
+    /// [drain timeout](crate::Config::with_time_to_finish).
+    ///
+    /// By default, a save may take half of the drain timeout, but at least 10 seconds. A final save
+    /// that follows a hung one gets half of the time that is left, but at least a second, and at
+    /// least twice what the latest successful save took. Zero restores this default.
+    #[must_use]
+    pub fn with_save_timeout(self, timeout: Duration) -> Self {
+        let save_timeout = if timeout.is_zero() { None } else { Some(timeout) };
+        Self { save_timeout, ..self }
     }
 
     /// Returns the worker's handle.
@@ -95,10 +104,18 @@ impl<S> Shards<S> {
     /// 3. The final `save` starts when no guard is left, or they have expired. It is retried with backoff until shortly
     ///    before the drain deadline. The next owner waits meanwhile.
     ///
-    /// Two calls of `save` never run at once. A call fails if it panics, and is cancelled after half of the drain timeout,
-    /// but at least 10 seconds. A [periodic](Shards::with_save_interval) one is also cancelled at the end of step 2. A
-    /// cancelled write may reach your storage late, so make `save` write a version or fence it.
-    /// For the same reason, mark data as saved only after the storage has confirmed it.
+    /// `save` also runs while requests are served: at the [save interval](Shards::with_save_interval),
+    /// and while the lease's renewals fail. Such a save is cancelled at the end of step 2.
+    ///
+    /// Two calls of `save` never run at once. A call fails if it panics or
+    /// [times out](Shards::with_save_timeout). A cancelled write may reach your storage late, so make
+    /// `save` write a version or fence it. For the same reason, mark data as saved only after the
+    /// storage has confirmed it.
+    ///
+    /// If the lease expires and the final save does not succeed, the state is kept, out of reach of
+    /// requests. If the registry then proves that no other worker has owned the partition, the next
+    /// call of `serve` passes the kept state to its `save`, with the new task's token. It drops its
+    /// own `state`, which lacks those writes, and returns so that the task loads again.
     ///
     /// If the partition is not live, or another worker may have owned it since the task started, `state` may be stale. It is then dropped without being
     /// served or saved. In every case the partition is not [live](Partition::live) afterwards, so a worker that still
@@ -107,9 +124,10 @@ impl<S> Shards<S> {
     /// Do not cancel this future, for example in a `select!` with [`Partition::ended`]. That drops the state unsaved.
     ///
     /// # Errors
-    /// The last error of `save`, or [`ShardError::SaveTimedOut`], if the final save never succeeded. That is also logged
-    /// as `state not saved`, and counted. [`ShardError::NotServable`] if the partition is of another worker, or is
-    /// being served already.
+    /// - The last error of `save`, or [`ShardError::SaveTimedOut`], if the final save never
+    ///   succeeded. Once the state is given up, that is logged as `state not saved`, and counted.
+    /// - [`ShardError::NotServable`] if the partition is of another worker, or is being served
+    ///   already.
     pub async fn serve<W, F, E>(&self, partition: &Partition, state: S, save: W) -> Result<(), E>
     where
         W: FnOnce(Shard<S>) -> F + Clone,
@@ -117,8 +135,18 @@ impl<S> Shards<S> {
         E: From<ShardError> + Display,
     {
         let Some(tenure) = self.begin_tenure(partition, state)? else { return Ok(()) };
-        let _entry = Entry::insert(&self.served, &tenure)?;
-        saver::run(&self.handle.hub, &tenure, self.save_interval, save).await
+        let hub = &self.handle.hub;
+        let mut entry = self.served.open(hub, &tenure, Usage::WriteBehind)?;
+        let saver = Saver::new(hub, &tenure, self.save_timeout);
+        let result = if entry.usage == Usage::LateSave {
+            let result = saver.save_late(save).await;
+            partition.retire();
+            result
+        } else {
+            saver.serve(self.save_interval, save).await
+        };
+        entry.is_saved = result.is_ok();
+        result
     }
 
     /// Like [`serve`](Shards::serve), for state that needs no save: a cache, or state whose every
@@ -138,7 +166,7 @@ impl<S> Shards<S> {
         state: S,
     ) -> Result<(), ShardError> {
         let Some(tenure) = self.begin_tenure(partition, state)? else { return Ok(()) };
-        let _entry = Entry::insert(&self.served, &tenure)?;
+        let _entry = self.served.open(&self.handle.hub, &tenure, Usage::WriteThrough)?;
         // A process that was frozen beyond its lease cancels the task here.
         partition.life().set_cancel_safe(true);
         saver::seal_after(&self.handle.hub, &tenure, partition.ended()).await;
@@ -177,6 +205,7 @@ impl<S> Shards<S> {
         if let Some(shard) = self.served.enter(partition) {
             return Ok(shard);
         }
+        self.served.sweep();
         let deadline = hub.time.now().saturating_add(MAX_LOAD_WAIT);
         loop {
             // Listen before looking, so that no load is missed.
@@ -195,49 +224,6 @@ impl<S> Shards<S> {
     }
 }
 
-impl<S> Served<S> {
-    fn enter(&self, partition: i32) -> Option<Shard<S>> {
-        let tenure = self.lock().get(&partition).cloned()?;
-        tenure.enter()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<i32, Arc<Tenure<S>>>> {
-        self.tenures.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// Lets requests find a tenure. Dropping it ends the tenure, so that a cancelled `serve` leaves no state behind.
-struct Entry<'a, S> {
-    served: &'a Served<S>,
-    tenure: &'a Arc<Tenure<S>>,
-}
-
-impl<'a, S> Entry<'a, S> {
-    fn insert(served: &'a Served<S>, tenure: &'a Arc<Tenure<S>>) -> Result<Self, ShardError> {
-        let (partition, mut tenures) = (tenure.partition(), served.lock());
-        // A spawned task of an earlier tenure may not have been dropped yet.
-        if tenures.get(&partition).is_some_and(|other| other.has_same_task(tenure)) {
-            return Err(ShardError::NotServable { partition });
-        }
-        let replaced = tenures.insert(partition, Arc::clone(tenure));
-        drop(tenures);
-        drop(replaced);
-        served.loaded.notify(usize::MAX);
-        Ok(Self { served, tenure })
-    }
-}
-
-impl<S> Drop for Entry<'_, S> {
-    fn drop(&mut self) {
-        let (partition, mut tenures) = (self.tenure.partition(), self.served.lock());
-        if tenures.get(&partition).is_some_and(|it| Arc::ptr_eq(it, self.tenure)) {
-            tenures.remove(&partition);
-        }
-        drop(tenures);
-        self.tenure.end();
-    }
-}
-
 impl<S> Clone for Shards<S> {
     fn clone(&self) -> Self {
         Self { handle: self.handle.clone(), served: Arc::clone(&self.served), ..*self }
@@ -246,7 +232,7 @@ impl<S> Clone for Shards<S> {
 
 impl<S> fmt::Debug for Shards<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let partitions: Vec<_> = self.served.lock().keys().copied().collect();
+        let partitions = self.served.partitions();
         f.debug_struct("Shards").field("partitions", &partitions).finish_non_exhaustive()
     }
 }

@@ -70,6 +70,7 @@ fn generated_services_keep_the_guarantees() {
         "expired guards",
         "served states",
         "unsaved states",
+        "late saves",
         "calm requests",
         "settled lookups",
         "jobs at a limit",

@@ -1,5 +1,6 @@
-//! A generated service with state in memory. It checks that stale state never answers, and that a successful `serve` has
-//! saved every acknowledged write.
+//! A generated service with state in memory. It checks that stale state never answers and is never
+//! saved, that no save starts under another owner, and that a successful `serve` has saved every
+//! acknowledged write.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -22,6 +23,8 @@ const HANDLERS: usize = 2;
 
 struct State {
     loaded_at: Duration,
+    /// The generation of the task that loaded it. A save under a later one is a late save.
+    generation: i64,
     /// The latest write of each task that this state has acknowledged. It outlives the state.
     written: Arc<Mutex<BTreeMap<u8, u64>>>,
 }
@@ -32,14 +35,15 @@ struct Service {
     shards: Shards<State>,
     /// The guard of a handler that hangs until the guard expires, and writes at the worst moments.
     hung: Mutex<Option<(Shard<State>, u8)>>,
+    /// By partition, the generation of the state that has accepted the latest write.
+    latest_writers: Mutex<BTreeMap<i32, i64>>,
 }
 
 impl Service {
     fn wake_hung_handler(&self) {
         let hung = self.hung.lock().unwrap().take();
-        let hung = hung.filter(|(shard, task)| {
-            self.worker.chance_in_storm(1.0) && write(shard, *task, &self.worker)
-        });
+        let hung = hung
+            .filter(|(shard, task)| self.worker.chance_in_storm(1.0) && write(shard, *task, self));
         *self.hung.lock().unwrap() = hung;
     }
 }
@@ -49,7 +53,15 @@ pub(super) async fn host(peers: Peers<Partitions>, worker: Arc<Worker>) -> Resul
     if worker.random().chance(0.5) {
         shards = shards.with_save_interval(worker.up_to(4 * worker.release.interval));
     }
-    let service = Arc::new(Service { worker: Arc::clone(&worker), shards, hung: Mutex::default() });
+    if worker.random().chance(0.3) {
+        shards = shards.with_save_timeout(Duration::from_secs(1));
+    }
+    let service = Arc::new(Service {
+        worker: Arc::clone(&worker),
+        shards,
+        hung: Mutex::default(),
+        latest_writers: Mutex::default(),
+    });
     let handlers = async {
         join_all((0..HANDLERS).map(|_| handle_requests(&service))).await;
         pending().await
@@ -68,7 +80,8 @@ async fn serve_partition(partition: Partition, service: Arc<Service>) -> Result<
     let Service { worker, shards, .. } = &*service;
     let tasks: Vec<_> = (0..TASKS).filter(|&task| partition.owns(task)).collect();
     call_storage(worker).await?;
-    let state = State { loaded_at: worker.ledger.lock().history.now(), written: Arc::default() };
+    let loaded_at = worker.ledger.lock().history.now();
+    let state = State { loaded_at, generation: partition.generation(), written: Arc::default() };
     let written = Arc::clone(&state.written);
     if worker.chance_in_storm(0.3) {
         // The partition may be another worker's meanwhile.
@@ -108,6 +121,7 @@ async fn save(
     let worker = &service.worker;
     worker.check(!is_saving.swap(true, Ordering::Relaxed), "two saves overlap");
     let _saving = Saving(is_saving);
+    check_right_to_save(&shard, service)?;
     let snapshot = shard.with(|state| state.written.lock().unwrap().clone())?;
     service.wake_hung_handler();
     call_storage(worker).await?;
@@ -115,6 +129,28 @@ async fn save(
         let mut ledger = worker.ledger.lock();
         let writes = ledger.writes(task);
         writes.stored = writes.stored.max(write);
+    }
+    Ok(())
+}
+
+/// Checks that the save is exclusive, and that no other state has superseded the one that it writes.
+fn check_right_to_save(shard: &Shard<State>, service: &Service) -> Result<(), ShardError> {
+    let worker = &service.worker;
+    let tasks: Vec<u8> = (0..TASKS).filter(|task| shard.owns(task)).collect();
+    for &task in &tasks {
+        // The ledger checks each job against the other workers' jobs and tokens.
+        drop(Job::begin(&worker.ledger, task, worker.owner, shard.token()));
+    }
+    let (loaded_at, generation) = shard.with(|state| (state.loaded_at, state.generation))?;
+    for task in tasks {
+        let is_fresh = worker.ledger.lock().has_one_owner_since(task, loaded_at);
+        worker.check(is_fresh, &format!("stale state is saved for task {task}"));
+    }
+    let latest_writer = service.latest_writers.lock().unwrap().get(&shard.partition()).copied();
+    worker.check(latest_writer <= Some(generation), "a save overwrites this worker's later state");
+    if generation != shard.generation() {
+        worker.note(format_args!("saves partition {} late", shard.partition()));
+        worker.ledger.lock().count("late saves", 1);
     }
     Ok(())
 }
@@ -154,7 +190,7 @@ async fn handle_requests(service: &Service) {
                 worker.disturb(Duration::from_secs(15));
                 *service.hung.lock().unwrap() = Some((shard, task));
             }
-            Ok(shard) if worker.chance_in_storm(1.0) => handle(&shard, task, worker).await,
+            Ok(shard) if worker.chance_in_storm(1.0) => handle(&shard, task, service).await,
             Ok(_) => worker.ledger.lock().count("calm requests", 1),
             Err(error) => {
                 let is_calm = worker.ledger.lock().history.is_recovery_due();
@@ -166,23 +202,27 @@ async fn handle_requests(service: &Service) {
 }
 
 /// Writes before and after a wait, which is short, hangs, or streams until the revocation.
-async fn handle(shard: &Shard<State>, task: u8, worker: &Worker) {
+async fn handle(shard: &Shard<State>, task: u8, service: &Service) {
+    let worker = &service.worker;
     let (token, longest) = (shard.token(), worker.random().pick(&[1, 1, 5, 25]));
     let duration = worker.up_to(Duration::from_secs(longest));
     worker.disturb(duration);
-    write(shard, task, worker);
+    write(shard, task, service);
     if worker.random().chance(0.3) {
         or(shard.revoked(), worker.time.sleep(duration)).await;
     } else {
         worker.time.sleep(duration).await;
     }
-    write(shard, task, worker);
+    write(shard, task, service);
     worker.check(shard.token() == token, "a guard's token has changed");
 }
 
 /// Returns false if the guard has expired.
-fn write(shard: &Shard<State>, task: u8, worker: &Worker) -> bool {
+fn write(shard: &Shard<State>, task: u8, service: &Service) -> bool {
+    let worker = &service.worker;
     let is_fresh = shard.with(|state| {
+        worker.check(state.generation == shard.generation(), "kept state answers a request");
+        service.latest_writers.lock().unwrap().insert(shard.partition(), state.generation);
         let _job = Job::begin(&worker.ledger, task, worker.owner, shard.token());
         let mut ledger = worker.ledger.lock();
         ledger.writes(task).acknowledged += 1;

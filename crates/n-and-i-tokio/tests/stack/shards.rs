@@ -1,5 +1,9 @@
 //! State in memory: no acknowledged write is lost, and no stale state answers.
 
+mod guards;
+mod outages;
+mod timeouts;
+
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::io;

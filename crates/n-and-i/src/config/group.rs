@@ -21,6 +21,7 @@ pub struct Group {
     pub(super) finish_millis: Option<u32>,
     pub(super) worker: Arc<str>,
     pub(crate) clock: WorkerClock,
+    pub(crate) migration: super::Migration,
     pub(crate) purpose: Purpose,
 }
 

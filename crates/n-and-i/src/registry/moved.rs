@@ -284,6 +284,7 @@ impl<R: Registry, O: Registry> Registry for Moved<R, O> {
         if group.is_scratch() {
             return self.new.lease(group, request).await;
         }
+        group.migration.begin();
         let worker = request.worker;
         let progress = self.move_of(worker, group);
         let mut check = Check::lease(request);

@@ -1,4 +1,4 @@
-//! Divides a drain window between the guards and the final save, as pure functions of time.
+//! Decides when saves start and how long they may take, as pure functions of time.
 
 use std::time::Duration;
 
@@ -7,6 +7,8 @@ use n_and_i_core::Instant;
 const FIRST_RETRY: Duration = Duration::from_millis(50);
 const MAX_RETRY: Duration = Duration::from_millis(400);
 const MIN_SAVE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The shortest timeout of a save that follows a hung one.
+const MIN_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The deadlines after a revocation. They take the current drain deadline, which lies at most one lease ahead, and moves
 /// with each renewal until the drain timeout is reached.
@@ -34,9 +36,65 @@ impl Deadlines {
     }
 }
 
-/// Returns how long one save may take. A final save can count on no more than half of the drain timeout.
-pub(super) fn save_timeout(drain_timeout: Duration) -> Duration {
-    (drain_timeout / 2).max(MIN_SAVE_TIMEOUT)
+/// Returns how little of a lease must be left to conclude that its renewals fail.
+///
+/// A renewal leaves 7/4 of an interval, and the next follows within a quarter. A registry that must
+/// confirm its renewals costs another quarter. The last eighth allows for slow answers.
+pub(super) fn lease_at_risk(interval: Duration) -> Duration {
+    interval + interval / 8
+}
+
+/// Returns the pause between two saves while renewals fail.
+pub(super) fn pause_at_risk(interval: Duration) -> Duration {
+    interval / 4
+}
+
+/// Chooses the timeout of each save of one tenure.
+///
+/// A slow save and a hung one look the same until the timeout. So a save usually gets half of the
+/// drain timeout, which a final save can count on. But a second hang of that length would use up
+/// the drain window. So after a hang, a final save gets only half of the time that is left.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SaveTimeouts {
+    /// The user's timeout, which applies to every save.
+    configured: Option<Duration>,
+    /// Whether the latest save has not returned.
+    has_hung: bool,
+    /// How long the latest successful save took.
+    usual: Duration,
+}
+
+impl SaveTimeouts {
+    pub(super) fn new(configured: Option<Duration>) -> Self {
+        Self { configured, has_hung: false, usual: Duration::ZERO }
+    }
+
+    /// Returns the timeout of a save that starts now. `time_left` is `None` unless the save is final.
+    pub(super) fn handle_start(
+        &mut self,
+        drain_timeout: Duration,
+        time_left: Option<Duration>,
+    ) -> Duration {
+        let follows_hang = std::mem::replace(&mut self.has_hung, true);
+        let full = (drain_timeout / 2).max(MIN_SAVE_TIMEOUT);
+        match (self.configured, time_left) {
+            (Some(configured), _) => configured,
+            (None, Some(time_left)) if follows_hang => {
+                // A storage that is known to be slow must still get the time that it needs.
+                let needed = self.usual.saturating_mul(2).max(MIN_PROBE_TIMEOUT);
+                (time_left / 2).max(needed).min(full)
+            }
+            (None, _) => full,
+        }
+    }
+
+    /// Records that the save has returned in time.
+    pub(super) fn handle_return(&mut self, is_success: bool, duration: Duration) {
+        self.has_hung = false;
+        if is_success {
+            self.usual = duration;
+        }
+    }
 }
 
 /// Returns the pause after `failures` failed final saves in a row. It stays short, because requests wait meanwhile.

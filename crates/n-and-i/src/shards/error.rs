@@ -48,6 +48,16 @@ pub enum ShardError {
     /// The group has no partitions.
     #[error("the group shares by pairs, must share by partitions: use `Config::with_partitions`")]
     Pairs,
+    /// `with` was called inside another `with`, and would have waited for ever: both are on one
+    /// partition, or another thread nests them in the opposite order. The inner closure did not run.
+    #[error(
+        "a nested `with` on partition {partition} would deadlock: use one call for the keys that \
+         `Shard::owns`, and separate calls for others"
+    )]
+    Nested {
+        /// The partition of the inner call.
+        partition: i32,
+    },
 }
 
 impl From<ShardError> for io::Error {

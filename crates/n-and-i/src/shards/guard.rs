@@ -1,17 +1,12 @@
 //! The only way to a partition's state.
 
 use std::fmt;
-use std::future::poll_fn;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
-use event_listener::Event;
+use std::sync::Arc;
 
 use super::error::ShardError;
+use super::tenure::Tenure;
 use crate::config::Key;
-use crate::ownership::{DrainWindow, Partition};
 use crate::reports::Load;
-use crate::runtime::poll_while;
 
 /// A guard on the state of one partition, from [`Shards::local`](super::Shards::local). Thread-safe and cheap to clone.
 ///
@@ -25,29 +20,33 @@ pub struct Shard<S> {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Role {
+pub(super) enum Role {
     Request,
     /// Given to `save`, which must read the state after the requests' guards have expired.
     Save,
 }
 
 impl<S> Shard<S> {
-    /// Runs `access` on the state, unless the guard has expired. Whatever it writes is part of the final save.
+    pub(super) fn new(tenure: &Arc<Tenure<S>>, role: Role) -> Self {
+        if role == Role::Request {
+            tenure.add_guard();
+        }
+        Self { tenure: Arc::clone(tenure), role }
+    }
+
+    /// Runs `access` on the state, unless the guard has expired. Whatever it writes is part of the
+    /// final save.
     ///
-    /// It holds the partition's lock meanwhile, so keep it short, and do not call `with` inside it. If `access` panics,
-    /// the state is served and saved as it was left.
+    /// It holds the partition's lock meanwhile, so keep it short. If `access` panics, the state is
+    /// served and saved as it was left.
     ///
     /// # Errors
-    /// [`ShardError::Expired`] if the final save has begun, or another worker may own the partition.
+    /// - [`ShardError::Expired`] if the final save has begun, or another worker may own the
+    ///   partition.
+    /// - [`ShardError::Nested`] if this call is inside another `with`, and would deadlock. Two keys
+    ///   may share a partition, so check [`owns`](Shard::owns) and use one call for both.
     pub fn with<T>(&self, access: impl FnOnce(&mut S) -> T) -> Result<T, ShardError> {
-        let mut contents = self.tenure.lock();
-        // Read the clock under the lock, because the process may have been frozen while it waited.
-        let may_access =
-            (self.role == Role::Save || !contents.is_sealed) && self.tenure.window.is_open();
-        match &mut contents.state {
-            Some(state) if may_access => Ok(access(state)),
-            _ => Err(ShardError::Expired { partition: self.partition() }),
-        }
+        self.tenure.access(self.role, access)
     }
 
     /// Returns the partition's number.
@@ -91,14 +90,14 @@ impl<S> Shard<S> {
 
 impl<S> Clone for Shard<S> {
     fn clone(&self) -> Self {
-        self.tenure.guard(self.role)
+        Self::new(&self.tenure, self.role)
     }
 }
 
 impl<S> Drop for Shard<S> {
     fn drop(&mut self) {
-        if self.role == Role::Request && self.tenure.guards.fetch_sub(1, Ordering::SeqCst) == 1 {
-            self.tenure.unguarded.notify(usize::MAX);
+        if self.role == Role::Request {
+            self.tenure.remove_guard();
         }
     }
 }
@@ -106,86 +105,5 @@ impl<S> Drop for Shard<S> {
 impl<S> fmt::Debug for Shard<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Shard").field("partition", &self.partition()).finish_non_exhaustive()
-    }
-}
-
-/// A partition's state from its load to its final save.
-pub(super) struct Tenure<S> {
-    pub(super) partition: Partition,
-    /// Closed for good once another worker may have owned the partition.
-    pub(super) window: DrainWindow,
-    pub(super) token: i64,
-    contents: Mutex<Contents<S>>,
-    /// How many guards of requests exist.
-    guards: AtomicUsize,
-    unguarded: Event,
-}
-
-struct Contents<S> {
-    /// `None` after the tenure, although guards may be left.
-    state: Option<S>,
-    /// Whether the guards of requests have expired.
-    is_sealed: bool,
-}
-
-impl<S> Tenure<S> {
-    /// Returns `None` unless the partition is live, and no other worker can have owned it since its task started.
-    pub(super) fn begin(partition: &Partition, state: S) -> Option<Arc<Self>> {
-        let (partition, window) = (partition.clone(), partition.first_drain_window());
-        let token = partition.token();
-        (partition.is_live() && window.is_open()).then(|| {
-            let contents = Mutex::new(Contents { state: Some(state), is_sealed: false });
-            let (guards, unguarded) = (AtomicUsize::new(0), Event::new());
-            Arc::new(Self { partition, window, token, contents, guards, unguarded })
-        })
-    }
-
-    pub(super) fn partition(&self) -> i32 {
-        self.partition.number()
-    }
-
-    pub(super) fn has_same_task(&self, other: &Self) -> bool {
-        Arc::ptr_eq(self.partition.life(), other.partition.life())
-    }
-
-    /// Returns a guard for a request, if the partition is live.
-    pub(super) fn enter(self: &Arc<Self>) -> Option<Shard<S>> {
-        // Count the guard first, so that the final save cannot miss one that was issued just before the revocation.
-        let shard = self.guard(Role::Request);
-        // Once this handle has seen a lapse, the partition is never live again.
-        self.partition.is_live().then_some(shard)
-    }
-
-    pub(super) fn guard_for_save(self: &Arc<Self>) -> Shard<S> {
-        self.guard(Role::Save)
-    }
-
-    /// Completes when no request has a guard.
-    pub(super) async fn unguarded(&self) {
-        let (mut listener, is_guarded) = (None, || self.guards.load(Ordering::SeqCst) > 0);
-        poll_fn(|cx| poll_while(cx, &self.unguarded, &mut listener, is_guarded)).await;
-    }
-
-    /// Makes the guards of requests expire. Returns how many were left.
-    pub(super) fn seal(&self) -> usize {
-        self.lock().is_sealed = true;
-        self.guards.load(Ordering::SeqCst)
-    }
-
-    /// Drops the state, even if guards are left.
-    pub(super) fn end(&self) {
-        let state = self.lock().state.take();
-        // The destructor is the user's code, so it runs outside the lock.
-        drop(state);
-    }
-
-    fn guard(self: &Arc<Self>, role: Role) -> Shard<S> {
-        self.guards.fetch_add((role == Role::Request).into(), Ordering::SeqCst);
-        Shard { tenure: Arc::clone(self), role }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Contents<S>> {
-        // After a handler's panic, the state still has the acknowledged writes of all others.
-        self.contents.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

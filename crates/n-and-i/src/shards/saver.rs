@@ -1,44 +1,200 @@
-//! Saves a tenure's state: periodically, and one last time after its guards.
+//! Saves a tenure's state: while it is served, and one last time after its guards.
+//!
+//! While the partition is live, saves follow the user's interval. They also start when the lease's
+//! renewals fail, because an expired lease leaves too little time to save all partitions at once.
 
 use std::fmt::Display;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{Either, select};
+use n_and_i_core::Instant;
 
-use super::deadlines::{Deadlines, retry_delay, save_timeout};
+use super::MAX_LOAD_WAIT;
+use super::deadlines::{Deadlines, SaveTimeouts, lease_at_risk, pause_at_risk, retry_delay};
 use super::error::ShardError;
-use super::guard::{Shard, Tenure};
+use super::guard::{Role, Shard};
+use super::nesting::lock;
+use super::tenure::Tenure;
 use crate::log_target::TARGET;
 use crate::reports::Streak;
 use crate::runtime::first_of;
-use crate::telemetry::metrics;
 use crate::worker::Hub;
 
-/// Serves a tenure until its partition ends, and saves its state.
-pub(super) async fn run<S, W, F, E>(
-    hub: &Hub,
-    tenure: &Arc<Tenure<S>>,
-    pause: Option<Duration>,
-    save: W,
-) -> Result<(), E>
-where
-    W: FnOnce(Shard<S>) -> F + Clone,
-    F: Future<Output = Result<(), E>>,
-    E: From<ShardError> + Display,
-{
-    let mut saver = Saver { hub, tenure, is_saved: false };
-    let result = {
-        let (saver, for_periodic_saves) = (&saver, save.clone());
-        let attempt = move || saver.attempt(for_periodic_saves.clone());
-        let deadlines = seal_after(hub, tenure, saver.save_periodically(pause, attempt)).await;
-        saver.save_at_last(deadlines, move || saver.attempt(save.clone())).await
-    };
-    saver.is_saved = result.is_ok();
-    result
+const NEVER: Instant = Instant::from_nanos(u64::MAX);
+
+/// Runs the saves of one tenure, one at a time.
+pub(super) struct Saver<'a, S> {
+    hub: &'a Hub,
+    tenure: &'a Arc<Tenure<S>>,
+    timeouts: Mutex<SaveTimeouts>,
+}
+
+impl<'a, S> Saver<'a, S> {
+    pub(super) fn new(hub: &'a Hub, tenure: &'a Arc<Tenure<S>>, timeout: Option<Duration>) -> Self {
+        Self { hub, tenure, timeouts: Mutex::new(SaveTimeouts::new(timeout)) }
+    }
+
+    /// Serves the tenure until its partition ends, and saves its state.
+    pub(super) async fn serve<W, F, E>(&self, pause: Option<Duration>, save: W) -> Result<(), E>
+    where
+        W: FnOnce(Shard<S>) -> F + Clone,
+        F: Future<Output = Result<(), E>>,
+        E: From<ShardError> + Display,
+    {
+        let serving = self.save_while_live(pause, save.clone());
+        let deadlines = seal_after(self.hub, self.tenure, serving).await;
+        self.save_at_last(deadlines, NEVER, save).await
+    }
+
+    /// Saves state that was kept through an outage. The tenure admits no requests.
+    pub(super) async fn save_late<W, F, E>(&self, save: W) -> Result<(), E>
+    where
+        W: FnOnce(Shard<S>) -> F + Clone,
+        F: Future<Output = Result<(), E>>,
+        E: From<ShardError> + Display,
+    {
+        // The lease is being renewed, so its drain window sets no limit. But a state that the
+        // storage always refuses must not block its partition for ever.
+        let limit = self.hub.time_to_finish().max(MAX_LOAD_WAIT);
+        let now = self.hub.time.now();
+        let deadlines = Deadlines {
+            revoked_at: now,
+            interval: self.hub.group.interval(),
+            drain_timeout: limit,
+        };
+        self.save_at_last(deadlines, now.saturating_add(limit), save).await?;
+        let group = self.hub.group.name();
+        let partition = self.tenure.partition();
+        tracing::info!(target: TARGET, group, partition, "state saved late");
+        Ok(())
+    }
+
+    /// Returns once the partition has ended and no save is running.
+    async fn save_while_live<W, F, E>(&self, pause: Option<Duration>, save: W)
+    where
+        W: FnOnce(Shard<S>) -> F + Clone,
+        F: Future<Output = Result<(), E>>,
+        E: From<ShardError> + Display,
+    {
+        let partition = &self.tenure.partition;
+        let interval = self.hub.group.interval();
+        let mut failures = 0_u32;
+        let mut streak = None::<Streak>;
+        loop {
+            // Without a save interval, nothing else would retry a save that began in an outage.
+            let retry = if failures > 0 { Some(interval) } else { None };
+            self.until_save_is_due(pause.or(retry)).await;
+            if !partition.is_live() {
+                return;
+            }
+            match self.attempt(save.clone(), None).await {
+                Ok(()) => {
+                    failures = 0;
+                    streak = None;
+                }
+                Err(error) => {
+                    failures = failures.saturating_add(1);
+                    self.log_failure(&error, failures);
+                    // This keeps load balancing from moving the partition, which would lose its state.
+                    let begin =
+                        || self.hub.failures.streak(partition.number(), None).beside_running_work();
+                    streak.get_or_insert_with(begin).fail(self.hub.time.now(), error.to_string());
+                }
+            }
+        }
+    }
+
+    /// Completes after `pause`, when the lease is at risk, or when the partition has ended.
+    async fn until_save_is_due(&self, pause: Option<Duration>) {
+        let partition = &self.tenure.partition;
+        let interval = self.hub.group.interval();
+        let due_at = pause.map_or(NEVER, |pause| self.hub.time.now().saturating_add(pause));
+        let mut until_at_risk = pause_at_risk(interval);
+        loop {
+            let until_due = due_at.saturating_duration_since(self.hub.time.now());
+            partition.pause(until_due.min(until_at_risk)).await;
+            // Each renewal moves that time. A lease that has ended has nothing remaining.
+            until_at_risk = partition.remaining().saturating_sub(lease_at_risk(interval));
+            if until_at_risk.is_zero() || self.hub.time.now() >= due_at {
+                return;
+            }
+        }
+    }
+
+    /// Retries until a save succeeds, or until shortly before the drain deadline or `limit`.
+    async fn save_at_last<W, F, E>(
+        &self,
+        deadlines: Deadlines,
+        limit: Instant,
+        save: W,
+    ) -> Result<(), E>
+    where
+        W: FnOnce(Shard<S>) -> F + Clone,
+        F: Future<Output = Result<(), E>>,
+        E: From<ShardError> + Display,
+    {
+        let ends_at = deadlines.revoked_at.saturating_add(deadlines.drain_timeout);
+        let mut last_error = None;
+        let is_saved = {
+            let last_error = &mut last_error;
+            let saved = pin!(async move {
+                for failures in 1.. {
+                    let time_left = ends_at.saturating_duration_since(self.hub.time.now());
+                    let attempt = self.attempt(save.clone(), Some(time_left));
+                    let Err(error) = attempt.await else { return };
+                    self.log_failure(&error, failures);
+                    *last_error = Some(error);
+                    self.hub.time.sleep_for(retry_delay(failures)).await;
+                }
+            });
+            let late = pin!(self.tenure.window.reached(|end| deadlines.give_up_at(end.min(limit))));
+            matches!(select(saved, late).await, Either::Left(_))
+        };
+        if is_saved {
+            return Ok(());
+        }
+        let partition = self.tenure.partition();
+        Err(last_error.unwrap_or_else(|| ShardError::SaveTimedOut { partition }.into()))
+    }
+
+    /// Saves once. A hang or a panic is a failure like any other, so that the state survives it.
+    async fn attempt<F, E>(
+        &self,
+        save: impl FnOnce(Shard<S>) -> F,
+        time_left: Option<Duration>,
+    ) -> Result<(), E>
+    where
+        F: Future<Output = Result<(), E>>,
+        E: From<ShardError>,
+    {
+        let partition = self.tenure.partition();
+        let shard = Shard::new(self.tenure, Role::Save);
+        let began = self.hub.time.now();
+        let timeout = lock(&self.timeouts).handle_start(self.hub.time_to_finish(), time_left);
+        let saved = pin!(AssertUnwindSafe(async move { save(shard).await }).catch_unwind());
+        let result = match select(saved, pin!(self.hub.time.sleep_for(timeout))).await {
+            Either::Left((Ok(result), _)) => result,
+            Either::Left((Err(_), _)) => Err(ShardError::SavePanicked { partition }.into()),
+            Either::Right(_) => return Err(ShardError::SaveTimedOut { partition }.into()),
+        };
+        let duration = self.hub.time.now().saturating_duration_since(began);
+        lock(&self.timeouts).handle_return(result.is_ok(), duration);
+        result
+    }
+
+    /// Logs attempts 1, 2, 4, 8 and so on.
+    fn log_failure(&self, error: &impl Display, attempt: u32) {
+        if attempt.is_power_of_two() {
+            let group = self.hub.group.name();
+            let partition = self.tenure.partition();
+            let error = error.to_string();
+            tracing::warn!(target: TARGET, group, partition, error, attempt, "save failed");
+        }
+    }
 }
 
 /// Runs `serving`, which must not complete before the partition has ended. Then waits for the
@@ -69,104 +225,4 @@ pub(super) async fn seal_after<S>(
         tracing::warn!(target: TARGET, group, partition, guards, "guards expired");
     }
     deadlines
-}
-
-/// Reports the state as lost if it is dropped before the final save has succeeded.
-struct Saver<'a, S> {
-    hub: &'a Hub,
-    tenure: &'a Arc<Tenure<S>>,
-    is_saved: bool,
-}
-
-impl<S> Saver<'_, S> {
-    /// Returns once the partition has ended and no save is running.
-    async fn save_periodically<F, E>(&self, pause: Option<Duration>, mut attempt: impl FnMut() -> F)
-    where
-        F: Future<Output = Result<(), E>>,
-        E: Display,
-    {
-        let partition = &self.tenure.partition;
-        let Some(pause) = pause else { return partition.ended().await };
-        let (mut failures, mut streak) = (0_u32, None::<Streak>);
-        loop {
-            partition.pause(pause).await;
-            if !partition.is_live() {
-                return;
-            }
-            match attempt().await {
-                Ok(()) => (failures, streak) = (0, None),
-                Err(error) => {
-                    failures = failures.saturating_add(1);
-                    self.log_failure(&error, failures);
-                    // This keeps load balancing from moving the partition, which would lose its state.
-                    let begin =
-                        || self.hub.failures.streak(partition.number(), None).beside_running_work();
-                    streak.get_or_insert_with(begin).fail(self.hub.time.now(), error.to_string());
-                }
-            }
-        }
-    }
-
-    /// Retries until a save succeeds or time is up.
-    async fn save_at_last<F, E>(
-        &self,
-        deadlines: Deadlines,
-        mut attempt: impl FnMut() -> F,
-    ) -> Result<(), E>
-    where
-        F: Future<Output = Result<(), E>>,
-        E: From<ShardError> + Display,
-    {
-        let mut last_error = None;
-        let is_saved = {
-            let last_error = &mut last_error;
-            let saved = pin!(async move {
-                for failures in 1.. {
-                    let Err(error) = attempt().await else { return };
-                    self.log_failure(&error, failures);
-                    *last_error = Some(error);
-                    self.hub.time.sleep_for(retry_delay(failures)).await;
-                }
-            });
-            let late = pin!(self.tenure.window.reached(|end| deadlines.give_up_at(end)));
-            matches!(select(saved, late).await, Either::Left(_))
-        };
-        let timeout = || ShardError::SaveTimedOut { partition: self.tenure.partition() }.into();
-        if is_saved { Ok(()) } else { Err(last_error.unwrap_or_else(timeout)) }
-    }
-
-    /// Saves once. A hang or a panic is a failure like any other, so that the state survives it.
-    async fn attempt<F, E>(&self, save: impl FnOnce(Shard<S>) -> F) -> Result<(), E>
-    where
-        F: Future<Output = Result<(), E>>,
-        E: From<ShardError>,
-    {
-        let (partition, shard) = (self.tenure.partition(), self.tenure.guard_for_save());
-        let saved = pin!(AssertUnwindSafe(async move { save(shard).await }).catch_unwind());
-        let timeout = pin!(self.hub.time.sleep_for(save_timeout(self.hub.time_to_finish())));
-        match select(saved, timeout).await {
-            Either::Left((Ok(result), _)) => result,
-            Either::Left((Err(_), _)) => Err(ShardError::SavePanicked { partition }.into()),
-            Either::Right(_) => Err(ShardError::SaveTimedOut { partition }.into()),
-        }
-    }
-
-    /// Logs attempts 1, 2, 4, 8 and so on.
-    fn log_failure(&self, error: &impl Display, attempt: u32) {
-        let (group, partition) = (self.hub.group.name(), self.tenure.partition());
-        if attempt.is_power_of_two() {
-            let error = error.to_string();
-            tracing::warn!(target: TARGET, group, partition, error, attempt, "save failed");
-        }
-    }
-}
-
-impl<S> Drop for Saver<'_, S> {
-    fn drop(&mut self) {
-        if !self.is_saved {
-            let (group, partition) = (self.hub.group.name(), self.tenure.partition());
-            metrics::state_not_saved(&self.hub.group);
-            tracing::error!(target: TARGET, group, partition, token = self.tenure.token, "state not saved");
-        }
-    }
 }

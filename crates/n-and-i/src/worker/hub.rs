@@ -1,5 +1,6 @@
 //! What a worker's driver shares with the user's code.
 
+mod claims;
 mod commands;
 mod lookups;
 mod tasks;
@@ -14,8 +15,8 @@ use event_listener::Event;
 use n_and_i_core::Instant;
 use n_and_i_core::partitions::Worker;
 
-use crate::config::Group;
-use crate::ownership::{Reason, Running};
+use crate::config::{Group, Migration};
+use crate::ownership::{Claim, Continuity, Reason, Running};
 use crate::registry::RegistrationError;
 use crate::reports::{Failures, Loads};
 use crate::runtime::{Time, WorkerClock};
@@ -61,6 +62,9 @@ pub(crate) struct State {
     running: Option<Running>,
     /// The lease on which the work of `run` is running or draining.
     in_work: Option<Lease>,
+    continuity: Continuity,
+    /// The claims of unsaved states that wait for their partition to come back.
+    claims: Vec<Arc<Claim>>,
     pub(crate) lookups: Lookups,
     /// The time of the latest renewal, and the group's size then.
     pub(crate) renewal: Option<(Instant, Option<u32>)>,
@@ -79,6 +83,7 @@ impl Hub {
         worker: Option<Worker>,
     ) -> Arc<Self> {
         group.clock = WorkerClock::of(&time);
+        group.migration = Migration::default();
         Arc::new(Self {
             group,
             time,
@@ -160,6 +165,7 @@ impl Hub {
 
     pub(crate) fn set_stopped(&self, now: Instant) {
         self.lock().stopped_at = Some(now);
+        self.review_claims(now);
         self.stopped.notify(usize::MAX);
     }
 

@@ -52,6 +52,8 @@ pub(super) struct Life<G> {
     /// Counts the drain windows that have closed. Another worker may have owned the partition after each.
     tenure: u32,
     closed_at: Instant,
+    /// Whether the work stopped being live because its lease expired, rather than by a revocation.
+    has_lapsed: bool,
     holders: Holders,
 }
 
@@ -63,6 +65,7 @@ impl<G: Grant> Life<G> {
             grant,
             tenure: FIRST_TENURE,
             closed_at: Instant::ORIGIN,
+            has_lapsed: false,
             holders: Holders::default(),
         }
     }
@@ -77,6 +80,10 @@ impl<G: Grant> Life<G> {
 
     pub(super) fn token(&self) -> i64 {
         self.token
+    }
+
+    pub(super) fn has_lapsed(&self) -> bool {
+        self.has_lapsed
     }
 
     /// Returns the answer of `live()`, or `None` if the caller must wait.
@@ -133,12 +140,16 @@ impl<G: Grant> Life<G> {
             }
             State::Draining | State::CleaningUp { .. } | State::Ended => {}
         }
+        if self.state == State::Live {
+            self.has_lapsed = false;
+        }
     }
 
     /// The worker's lease has expired. The registry may grant the partition again.
     pub(super) fn handle_expiry(&mut self) {
         if self.state == State::Live {
             self.state = State::Lapsed;
+            self.has_lapsed = true;
         }
     }
 

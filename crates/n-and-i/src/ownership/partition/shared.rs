@@ -55,6 +55,11 @@ impl SharedLife {
         self.update(|life, _| life.state() == State::Live)
     }
 
+    /// Returns whether the work stopped being live because its lease expired.
+    pub(crate) fn has_lapsed(&self) -> bool {
+        self.update(|life, _| life.has_lapsed())
+    }
+
     /// Returns whether cancelling the work loses nothing, so that it needs no report.
     pub(crate) fn is_cancel_safe(&self) -> bool {
         self.is_cancel_safe.load(Ordering::Acquire)

@@ -114,6 +114,7 @@ impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
             Event::Command(Command::Stop) => self.step(now, |worker| worker.handle_stop(now)),
             other => self.step(now, |worker| other.apply(now, worker)),
         }
+        self.io.hub.review_claims(now);
     }
 
     fn handle_answer(
@@ -126,6 +127,9 @@ impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
         if self.io.state.in_flight != Some(number) {
             // The request has timed out, so its error explains nothing.
             return;
+        }
+        if let Ok(answer) = &answer {
+            self.io.hub.record_answer(now, number, answer);
         }
         let is_renewal = matches!(answer, Ok(Answer::Renewed(_)));
         if is_renewal {

@@ -1,0 +1,262 @@
+//! The registry is away, and the storage is healthy or comes back.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use n_and_i::Registry;
+use n_and_i_test_support::paused::{join, partitions, pass};
+use n_and_i_test_support::{Link, Log, Server};
+use n_and_i_tokio::{Shard, ShardError, Shards, spawned};
+use tokio::sync::Semaphore;
+
+use super::{Replica, Storage, increment};
+
+/// Writes to one partition after the other, until told to stop. Returns how many it acknowledged.
+async fn write_round_robin(shards: Shards<u64>, is_done: Arc<AtomicBool>) -> u64 {
+    let mut acknowledged = 0;
+    for partition in (0..251).cycle() {
+        if is_done.load(Ordering::Relaxed) {
+            break;
+        }
+        if let Ok(shard) = shards.local(&partition).await {
+            acknowledged += u64::from(increment(&shard).is_ok());
+        }
+        pass(0.005).await;
+    }
+    acknowledged
+}
+
+/// The drain window of an expired lease has room for about 40 of the 251 saves.
+#[tokio::test(start_paused = true)]
+async fn more_saves_than_fit_into_the_drain_window_lose_no_write() {
+    let (link, storage, log) = (Server::new().link(), Storage::default(), Log::default());
+    let _logging = tracing::subscriber::set_default(log.clone());
+    let peers = join(link.clone(), partitions(251));
+    let shards = Shards::new(peers.handle());
+    let (own, stored, pool) = (shards.clone(), storage.clone(), Arc::new(Semaphore::new(10)));
+    let result = tokio::spawn(peers.run_each(spawned(async move |partition| {
+        let count = stored.load(&partition).await?;
+        let save = async |shard: Shard<u64>| {
+            let _connection = pool.acquire().await.unwrap();
+            // The storage adds 0.02 s.
+            pass(0.23).await;
+            stored.save(shard).await
+        };
+        own.serve(&partition, count, save).await
+    })));
+    pass(15.0).await;
+    let is_done = Arc::new(AtomicBool::new(false));
+    let writer = tokio::spawn(write_round_robin(shards.clone(), Arc::clone(&is_done)));
+    pass(10.0).await;
+    link.cut_for(15.0).await;
+    pass(20.0).await;
+    is_done.store(true, Ordering::Relaxed);
+    let acknowledged = writer.await.unwrap();
+    shards.handle().stop();
+    result.await.unwrap().unwrap();
+    assert!(acknowledged > 5_000, "{acknowledged}");
+    assert_eq!((storage.total(), log.count("state not saved")), (acknowledged, 0));
+    assert!(log.count("state saved late") > 200, "{}", log.count("state saved late"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn saves_start_when_renewals_fail_and_end_when_they_recover() {
+    let (link, storage) = (Server::new().link(), Storage::default());
+    let replica = Replica::alone(&link, &storage).await;
+    let shard = replica.shard().await;
+    increment(&shard).unwrap();
+    pass(60.0).await;
+    assert!(storage.set(|stored| stored.saves.is_empty()));
+    link.cut_for(4.0).await;
+    assert_eq!(storage.total(), 1);
+    pass(2.0).await;
+    storage.set(|stored| stored.saves.clear());
+    pass(60.0).await;
+    assert!(storage.set(|stored| stored.saves.is_empty()));
+    assert_eq!(increment(&shard), Ok(2));
+}
+
+/// A worker whose lease has expired while one acknowledged write could not be saved. The storage is
+/// back, but the link is still cut.
+struct Lapsed {
+    replica: Replica,
+    storage: Storage,
+    log: Log,
+    _logging: tracing::subscriber::DefaultGuard,
+}
+
+impl Lapsed {
+    async fn behind(link: &Link) -> Self {
+        let storage = Storage::default();
+        let replica = Replica::alone(link, &storage).await;
+        Self::cut_off(link, replica, storage).await
+    }
+
+    async fn cut_off(link: &Link, replica: Replica, storage: Storage) -> Self {
+        let log = Log::default();
+        let logging = tracing::subscriber::set_default(log.clone());
+        increment(&replica.shard().await).unwrap();
+        link.cut();
+        storage.go_away_for(10.5).await;
+        storage.set(|stored| stored.saves.clear());
+        assert_eq!(log.count("state not saved"), 0);
+        Self { replica, storage, log, _logging: logging }
+    }
+
+    fn assert_lost(&self) {
+        assert_eq!(self.log.count("state not saved"), 1);
+        assert!(self.storage.set(|stored| stored.saves.is_empty()));
+    }
+
+    async fn count(&self) -> u64 {
+        self.replica.shard().await.with(|count| *count).unwrap()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn kept_state_is_saved_only_after_the_proof_and_before_any_request() {
+    let link = Server::new().link();
+    let lapsed = Lapsed::behind(&link).await;
+    pass(10.0).await;
+    let refused = lapsed.replica.shards.local(&0).await.unwrap_err();
+    assert_eq!(refused, ShardError::NotOwner { partition: 0 });
+    assert!(lapsed.storage.set(|stored| stored.saves.is_empty()));
+    lapsed.storage.set(|stored| stored.latency = 1.0);
+    link.restore();
+    pass(1.0).await;
+    assert_eq!((lapsed.count().await, lapsed.storage.total()), (1, 1));
+    assert_eq!(lapsed.log.count("state not saved"), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_second_outage_during_the_late_save_loses_nothing() {
+    let link = Server::new().link();
+    let lapsed = Lapsed::behind(&link).await;
+    lapsed.storage.set(|stored| stored.panics = true);
+    link.restore();
+    pass(3.0).await;
+    assert!(!lapsed.storage.set(|stored| stored.saves.is_empty()));
+    link.cut_for(15.0).await;
+    lapsed.storage.set(|stored| stored.panics = false);
+    pass(2.0).await;
+    assert_eq!((lapsed.count().await, lapsed.log.count("state not saved")), (1, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_save_that_always_fails_does_not_block_its_partition() {
+    let link = Server::new().link();
+    let lapsed = Lapsed::behind(&link).await;
+    lapsed.storage.set(|stored| stored.panics = true);
+    link.restore();
+    pass(5.0).await;
+    assert_eq!((lapsed.count().await, lapsed.log.count("state not saved")), (0, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn kept_state_is_dropped_if_another_worker_has_owned_the_partition() {
+    let server = Server::new();
+    let (link, storage) = (server.link(), Storage::default());
+    let replica = Replica::alone(&link, &storage).await;
+    let rival = Replica::start(&server.link(), &storage, 1);
+    let lapsed = Lapsed::cut_off(&link, replica, storage).await;
+    pass(6.0).await;
+    rival.shard().await.with(|count| *count = 70).unwrap();
+    rival.handle.stop();
+    rival.result.await.unwrap().unwrap();
+    lapsed.storage.set(|stored| stored.saves.clear());
+    link.restore();
+    pass(3.0).await;
+    assert_eq!(lapsed.count().await, 70);
+    lapsed.assert_lost();
+}
+
+#[tokio::test(start_paused = true)]
+async fn kept_state_is_dropped_if_the_registry_has_lost_its_data() {
+    let link = Server::new().link();
+    let lapsed = Lapsed::behind(&link).await;
+    link.server().restart();
+    link.restore();
+    pass(15.0).await;
+    assert_eq!(lapsed.count().await, 0);
+    lapsed.assert_lost();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_registry_without_a_lease_table_proves_nothing() {
+    let (link, storage, log) = (Server::new().link().legacy(), Storage::default(), Log::default());
+    let _logging = tracing::subscriber::set_default(log.clone());
+    let replica = Replica::start(&link, &storage, 1);
+    pass(30.0).await;
+    increment(&replica.shard().await).unwrap();
+    tokio::join!(link.cut_for(20.0), storage.go_away_for(20.0));
+    pass(30.0).await;
+    assert_eq!((increment(&replica.shard().await), log.count("state not saved")), (Ok(1), 1));
+}
+
+/// The new registry cannot tell whether workers in the old one have owned the partition.
+#[tokio::test(start_paused = true)]
+async fn kept_state_is_dropped_while_the_group_moves_between_registries() {
+    let (link, storage) = (Server::new().link(), Storage::default());
+    let peers = join(link.clone().moved_from(Server::new().link()), partitions(1));
+    let (handle, shards) = (peers.handle(), Shards::new(peers.handle()));
+    let (own, stored) = (shards.clone(), storage.clone());
+    let result = tokio::spawn(peers.run_each(async move |partition| {
+        let count = stored.load(&partition).await?;
+        own.serve(&partition, count, async |shard| stored.save(shard).await).await
+    }));
+    pass(40.0).await;
+    let lapsed = Lapsed::cut_off(&link, Replica { shards, handle, result }, storage).await;
+    link.restore();
+    pass(15.0).await;
+    assert_eq!(lapsed.count().await, 0);
+    lapsed.assert_lost();
+}
+
+#[tokio::test(start_paused = true)]
+async fn kept_state_is_given_up_after_six_intervals() {
+    let lapsed = Lapsed::behind(&Server::new().link()).await;
+    pass(27.0).await;
+    assert_eq!(lapsed.log.count("state not saved"), 0);
+    pass(4.0).await;
+    lapsed.assert_lost();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_during_the_outage_reports_kept_state_and_does_not_wait() {
+    let lapsed = Lapsed::behind(&Server::new().link()).await;
+    lapsed.replica.handle.stop();
+    pass(1.0).await;
+    assert!(lapsed.replica.result.is_finished());
+    lapsed.assert_lost();
+}
+
+/// The tasks are not polled for longer than the lease lasts, as in a frozen process.
+#[tokio::test(start_paused = true)]
+async fn a_freeze_loses_nothing_and_is_no_error_without_a_save() {
+    for has_save in [true, false] {
+        let (link, storage, log) = (Server::new().link(), Storage::default(), Log::default());
+        let _logging = tracing::subscriber::set_default(log.clone());
+        let peers = join(link.clone(), partitions(1));
+        let shards = Shards::new(peers.handle()).with_save_interval(Duration::from_secs(600));
+        let mut work = Box::pin(peers.run_each(async |partition| {
+            let count = storage.load(&partition).await?;
+            if has_save {
+                shards.serve(&partition, count, async |shard| storage.save(shard).await).await
+            } else {
+                Ok(shards.serve_without_save(&partition, count).await?)
+            }
+        }));
+        tokio::select! { _ = &mut work => unreachable!(), () = pass(15.0) => {} }
+        let old = shards.local(&0).await.unwrap();
+        increment(&old).unwrap();
+        link.cut_for(15.0).await;
+        pass(2.0).await;
+        tokio::select! { _ = &mut work => unreachable!(), () = pass(2.0) => {} }
+        assert_eq!(increment(&old), Err(ShardError::Expired { partition: 0 }));
+        let count = shards.local(&0).await.unwrap().with(|count| *count);
+        assert_eq!(count, Ok(u64::from(has_save)));
+        assert_eq!([log.count("state not saved"), log.count("work failed")], [0, 0]);
+        assert_eq!(log.count("work dropped"), usize::from(has_save));
+    }
+}

@@ -1,0 +1,186 @@
+//! Proves that no other worker has owned a partition since some time, even across an expired lease.
+//!
+//! After its lease has expired, a worker may get the same partitions back. The new fencing token
+//! does not tell whether they had another owner in between, but the *revision* of the worker's
+//! record does. The registry raises it with every grant and every release, and a worker that was
+//! evicted gets a new record with a higher one. So if era and revision are what they were before
+//! the outage, the record has kept its partitions throughout, and nobody else was granted any.
+//!
+//! Everything else counts as a break, except for the partitions that a live lease covers just then.
+//! This is a pure state machine.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use n_and_i_core::Instant;
+use n_and_i_core::partitions::{Answer, Era};
+
+/// The registry starts a new record's revision at the number of the request, but at most at this.
+const MAX_INITIAL_REVISION: u64 = 500_000_000;
+/// How long a request without an answer may still reach the registry. TCP gives up by then.
+const MAX_REQUEST_DELAY: Duration = Duration::from_secs(16 * 60);
+
+#[derive(Default)]
+pub(crate) struct Continuity {
+    /// `None` if the era is unknown, or the registry could lose writes without starting a new one.
+    era: Option<Era>,
+    /// The revision in the latest renewal, if seeing it again would be proof.
+    revision: Option<u64>,
+    latest_answered: u64,
+    unanswered: Option<Unanswered>,
+    /// `None` before the first answer, and for ever if the registry has no lease table.
+    latest_break: Option<Instant>,
+    /// The partitions that a live lease carried across the latest break, with their own last break.
+    carried: BTreeMap<i32, Instant>,
+}
+
+/// Requests that may still be on their way.
+#[derive(Clone, Copy)]
+struct Unanswered {
+    lowest_number: u64,
+    until: Instant,
+}
+
+impl Continuity {
+    /// Returns whether the answers so far show that no other worker has owned the partition after
+    /// `time`. That is proof only for a partition on which the worker has a live lease.
+    pub(crate) fn is_unbroken_since(&self, partition: i32, time: Instant) -> bool {
+        self.owned_since(partition).is_some_and(|since| since < time)
+    }
+
+    fn owned_since(&self, partition: i32) -> Option<Instant> {
+        self.carried.get(&partition).copied().or(self.latest_break)
+    }
+
+    /// Handles the answer to request `number`, before the worker acts on it. `leased` are the
+    /// partitions of the lease that is live now.
+    pub(crate) fn handle_answer(
+        &mut self,
+        now: Instant,
+        number: u64,
+        answer: &Answer,
+        leased: &[i32],
+    ) {
+        self.track_unanswered(now, number);
+        let is_unbroken = match answer {
+            Answer::Renewed(renewed) => {
+                let is_same = self.revision == Some(renewed.revision);
+                self.revision = self.as_proof(renewed.revision, number);
+                is_same && self.revision.is_some()
+            }
+            Answer::Stale => true,
+            other => {
+                self.enter_era(other);
+                false
+            }
+        };
+        if !is_unbroken {
+            self.record_break(now, leased);
+        }
+    }
+
+    /// Records that other workers may have owned any partition outside `leased` until now.
+    pub(crate) fn record_break(&mut self, now: Instant, leased: &[i32]) {
+        let carried =
+            leased.iter().filter_map(|&partition| Some((partition, self.owned_since(partition)?)));
+        self.carried = carried.collect();
+        self.latest_break = Some(now);
+    }
+
+    fn enter_era(&mut self, answer: &Answer) {
+        let era = match answer {
+            Answer::NewEra { era, is_sure: true, .. } => Some(*era),
+            _ => None,
+        };
+        self.era = era;
+        self.revision = None;
+    }
+
+    /// Returns the revision, unless a new record could come to have the same one.
+    ///
+    /// A new record starts at the number of the request that creates it, and its first grant adds
+    /// one. So later requests cannot reach this revision. An earlier request could, if the network
+    /// delivered it after the eviction.
+    fn as_proof(&self, revision: u64, number: u64) -> Option<u64> {
+        let lowest_number = match self.unanswered {
+            Some(unanswered) => unanswered.lowest_number,
+            None => number.saturating_add(1),
+        };
+        let is_out_of_reach = revision <= lowest_number.min(MAX_INITIAL_REVISION);
+        (self.era.is_some() && is_out_of_reach).then_some(revision)
+    }
+
+    fn track_unanswered(&mut self, now: Instant, number: u64) {
+        self.unanswered.take_if(|unanswered| now >= unanswered.until);
+        let expected = self.latest_answered.saturating_add(1);
+        // Requests before the first answer name no era, so they cannot create a record.
+        if number > expected && self.latest_answered > 0 {
+            let lowest_number = self.unanswered.map_or(expected, |earlier| earlier.lowest_number);
+            let until = now.saturating_add(MAX_REQUEST_DELAY);
+            self.unanswered = Some(Unanswered { lowest_number, until });
+        }
+        self.latest_answered = number;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use n_and_i_core::ServerTime;
+    use n_and_i_core::partitions::Renewed;
+
+    use super::*;
+
+    fn at(seconds: u64) -> Instant {
+        Instant::from_elapsed(Duration::from_secs(seconds))
+    }
+
+    fn new_era(by: u64, is_sure: bool) -> Answer {
+        Answer::NewEra { era: Era { by, at: ServerTime::from_micros(1) }, number: 1, is_sure }
+    }
+
+    fn renewed(revision: u64) -> Answer {
+        let mut renewed = Renewed::default();
+        renewed.revision = revision;
+        Answer::Renewed(renewed)
+    }
+
+    /// Request `n` is answered in second `n`, and the worker has no live lease then.
+    fn owned_since(answers: &[(u64, Answer)]) -> Instant {
+        let mut continuity = Continuity::default();
+        for (number, answer) in answers {
+            continuity.handle_answer(at(*number), *number, answer, &[]);
+        }
+        continuity.owned_since(0).unwrap()
+    }
+
+    #[test]
+    fn only_the_same_revision_of_the_same_era_bridges_an_outage() {
+        let after = |is_sure, rest: &[(u64, Answer)]| {
+            let before = [(1, new_era(1, is_sure)), (2, renewed(3))];
+            owned_since(&[&before, rest].concat())
+        };
+        assert_eq!(after(true, &[(20, renewed(3))]), at(2));
+        assert_eq!(after(true, &[(20, renewed(21))]), at(20));
+        assert_eq!(after(true, &[(19, new_era(2, true)), (20, renewed(3))]), at(20));
+        assert_eq!(after(false, &[(20, renewed(3))]), at(20));
+    }
+
+    #[test]
+    fn a_revision_that_a_delayed_request_could_repeat_is_no_proof() {
+        // Request 2 may arrive after an eviction, and start a record that reaches revision 4.
+        let answers = [(1, new_era(1, true)), (3, renewed(4)), (20, renewed(4))];
+        assert_eq!(owned_since(&answers), at(20));
+    }
+
+    #[test]
+    fn a_live_lease_carries_its_partitions_across_a_break() {
+        let mut continuity = Continuity::default();
+        continuity.handle_answer(at(1), 1, &new_era(1, true), &[]);
+        continuity.handle_answer(at(2), 2, &renewed(3), &[]);
+        continuity.handle_answer(at(3), 3, &renewed(4), &[0]);
+        assert_eq!(
+            [continuity.owned_since(0), continuity.owned_since(1)],
+            [Some(at(2)), Some(at(3))]
+        );
+    }
+}

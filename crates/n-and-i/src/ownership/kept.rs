@@ -1,0 +1,55 @@
+//! The worker's account of state that outlived its lease unsaved.
+//!
+//! Such state stays in its `Shards`, whose type the worker does not know. It may be saved only if
+//! [`Continuity`] proves that no other worker has owned the partition. The worker holds a [`Claim`]
+//! for each such state, and reports the state as lost as soon as that proof can no longer come.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use n_and_i_core::Instant;
+
+use super::continuity::Continuity;
+
+/// A lease table expires after this many intervals without a request, and its proof with it.
+const KEPT_INTERVALS: u32 = 6;
+
+/// The claim of one partition's state to a late save.
+pub(crate) struct Claim {
+    pub(crate) partition: i32,
+    pub(crate) token: i64,
+    /// Until when the state's own lease kept other workers out.
+    pub(crate) exclusive_until: Instant,
+    is_settled: AtomicBool,
+}
+
+impl Claim {
+    pub(crate) fn new(partition: i32, token: i64, exclusive_until: Instant) -> Arc<Self> {
+        Arc::new(Self { partition, token, exclusive_until, is_settled: AtomicBool::new(false) })
+    }
+
+    /// Returns true to the first caller, who must save the state or report it as lost.
+    pub(crate) fn settle(&self) -> bool {
+        !self.is_settled.swap(true, Ordering::AcqRel)
+    }
+
+    pub(crate) fn is_settled(&self) -> bool {
+        self.is_settled.load(Ordering::Acquire)
+    }
+
+    /// Returns whether the registry has proved the state current, or still may. `leased` are the
+    /// partitions of the live lease, in ascending order.
+    pub(crate) fn is_tenable(
+        &self,
+        now: Instant,
+        interval: Duration,
+        continuity: &Continuity,
+        leased: &[i32],
+    ) -> bool {
+        let is_unbroken = continuity.is_unbroken_since(self.partition, self.exclusive_until);
+        let is_back = leased.binary_search(&self.partition).is_ok();
+        let may_come_back = now < self.exclusive_until.saturating_add(interval * KEPT_INTERVALS);
+        is_unbroken && (is_back || may_come_back)
+    }
+}

@@ -1,0 +1,91 @@
+//! Locks a partition's state, unless that would deadlock.
+//!
+//! A closure of [`Shard::with`](super::Shard::with) may call `with` on another guard. That would
+//! wait for ever if both guards are on one partition, or if other threads nest the same partitions
+//! in the opposite order. So each thread lists the locks that it holds. A nested call that has to
+//! wait publishes its list, after checking that its wait closes no cycle. Calls that are not nested
+//! cannot be part of a cycle, and touch nothing global.
+
+use std::cell::RefCell;
+use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
+
+/// The address of a mutex, which cannot change while a thread holds it or waits for it.
+type LockId = usize;
+
+thread_local! {
+    static HELD: RefCell<Vec<LockId>> = const { RefCell::new(Vec::new()) };
+}
+
+/// The nested calls that are waiting, in all threads. They never form a cycle.
+static WAITERS: Mutex<Vec<Waiter>> = Mutex::new(Vec::new());
+
+#[derive(PartialEq, Clone)]
+struct Waiter {
+    held: Vec<LockId>,
+    wanted: LockId,
+}
+
+/// Runs `access` under the lock. Returns `None` at once if waiting for the lock would deadlock.
+pub(super) fn with_lock<C, T>(mutex: &Mutex<C>, access: impl FnOnce(&mut C) -> T) -> Option<T> {
+    let id = std::ptr::from_ref(mutex).addr();
+    let mut contents = match mutex.try_lock() {
+        Ok(contents) => contents,
+        Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
+        Err(TryLockError::WouldBlock) => wait_for(mutex, id)?,
+    };
+    let _held = Held::begin(id);
+    Some(access(&mut contents))
+}
+
+/// Locks despite poison. After a handler's panic, the state still has the writes of all others.
+pub(super) fn lock<C>(mutex: &Mutex<C>) -> MutexGuard<'_, C> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn wait_for<C>(mutex: &Mutex<C>, wanted: LockId) -> Option<MutexGuard<'_, C>> {
+    let held = HELD.try_with(|held| held.borrow().clone()).unwrap_or_default();
+    if held.is_empty() {
+        return Some(lock(mutex));
+    }
+    let waiter = Waiter { held, wanted };
+    let mut waiters = lock(&WAITERS);
+    if waiter.closes_cycle(&waiters) {
+        return None;
+    }
+    waiters.push(waiter.clone());
+    drop(waiters);
+    let contents = lock(mutex);
+    lock(&WAITERS).retain(|other| *other != waiter);
+    Some(contents)
+}
+
+impl Waiter {
+    /// Follows the chain from the wanted lock to its holder, and on to the lock which that one wants.
+    fn closes_cycle(&self, others: &[Self]) -> bool {
+        let mut wanted = self.wanted;
+        while !self.held.contains(&wanted) {
+            match others.iter().find(|other| other.held.contains(&wanted)) {
+                Some(holder) => wanted = holder.wanted,
+                None => return false,
+            }
+        }
+        true
+    }
+}
+
+/// Lists a lock as held by this thread, until it is dropped.
+struct Held;
+
+impl Held {
+    fn begin(id: LockId) -> Self {
+        // The list is gone only while the thread runs its destructors.
+        HELD.try_with(|held| held.borrow_mut().push(id)).ok();
+        Self
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        HELD.try_with(|held| held.borrow_mut().pop()).ok();
+    }
+}

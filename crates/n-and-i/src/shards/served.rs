@@ -1,0 +1,163 @@
+//! The states of one `Shards`: those that are being served, and those that wait for a late save.
+//!
+//! State whose lease expired before its final save succeeded is *kept*. No guard reaches it. If the
+//! partition comes back with proof that it had no other owner, its next task saves the kept state.
+//! Otherwise the worker reports it as lost, and the next sweep frees it.
+//!
+//! States are the user's values, so their destructors run outside the locks.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use event_listener::Event;
+
+use super::error::ShardError;
+use super::guard::Shard;
+use super::nesting::lock;
+use super::tenure::Tenure;
+use crate::ownership::Claim;
+use crate::worker::Hub;
+
+pub(super) struct Served<S> {
+    states: Mutex<States<S>>,
+    /// Held while a tenure opens or closes, so that a new tenure cannot miss the state that its
+    /// predecessor is about to keep. That may wait for a handler, so requests do not take this lock.
+    turnover: Mutex<()>,
+    /// Notified when a partition's state is loaded.
+    pub(super) loaded: Event,
+}
+
+struct States<S> {
+    open: BTreeMap<i32, Open<S>>,
+    kept: BTreeMap<i32, Kept<S>>,
+}
+
+/// A tenure that has not ended.
+struct Open<S> {
+    tenure: Arc<Tenure<S>>,
+    usage: Usage,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Usage {
+    /// It admits requests, and ending it without a save loses writes.
+    WriteBehind,
+    /// It admits requests, and needs no save.
+    WriteThrough,
+    /// It holds kept state only to save it. Requests wait for the next task.
+    LateSave,
+}
+
+struct Kept<S> {
+    state: S,
+    claim: Arc<Claim>,
+}
+
+impl<S> Served<S> {
+    pub(super) fn new() -> Self {
+        let states = States { open: BTreeMap::new(), kept: BTreeMap::new() };
+        Self { states: Mutex::new(states), turnover: Mutex::new(()), loaded: Event::new() }
+    }
+
+    pub(super) fn partitions(&self) -> Vec<i32> {
+        lock(&self.states).open.keys().copied().collect()
+    }
+
+    /// Returns a guard for a request, if the partition is being served.
+    pub(super) fn enter(&self, partition: i32) -> Option<Shard<S>> {
+        let states = lock(&self.states);
+        let open = states.open.get(&partition).filter(|open| open.usage != Usage::LateSave)?;
+        let tenure = Arc::clone(&open.tenure);
+        drop(states);
+        tenure.enter()
+    }
+
+    /// Opens a tenure. If its partition has kept state that is still current, that state takes the
+    /// place of the tenure's own, which lacks its writes. The entry's usage is then `LateSave`.
+    pub(super) fn open<'a>(
+        &'a self,
+        hub: &'a Hub,
+        tenure: &'a Arc<Tenure<S>>,
+        mut usage: Usage,
+    ) -> Result<Entry<'a, S>, ShardError> {
+        let partition = tenure.partition();
+        let mut dropped = Vec::new();
+        let turnover = lock(&self.turnover);
+        let other = lock(&self.states).open.get(&partition).map(|open| Arc::clone(&open.tenure));
+        if let Some(other) = other {
+            if other.partition.generation() >= tenure.partition.generation() {
+                return Err(ShardError::NotServable { partition });
+            }
+            // A spawned task was cancelled, but has not been dropped yet.
+            dropped.extend(self.close(hub, &other, false));
+        }
+        let kept = lock(&self.states).kept.remove(&partition);
+        if let Some(Kept { state, claim }) = kept {
+            if usage == Usage::WriteBehind && hub.redeem_claim(&claim) {
+                dropped.extend(tenure.replace_state(state));
+                usage = Usage::LateSave;
+            } else {
+                hub.reject_claim(&claim);
+                dropped.push(state);
+            }
+        }
+        lock(&self.states).open.insert(partition, Open { tenure: Arc::clone(tenure), usage });
+        drop(turnover);
+        let entry = Entry { served: self, hub, tenure, usage, is_saved: false };
+        self.loaded.notify(usize::MAX);
+        self.sweep();
+        Ok(entry)
+    }
+
+    /// Frees the kept states that the worker has given up.
+    pub(super) fn sweep(&self) {
+        let mut states = lock(&self.states);
+        let settled = states.kept.iter().filter(|(_, kept)| kept.claim.is_settled());
+        let partitions: Vec<i32> = settled.map(|(partition, _)| *partition).collect();
+        let lost: Vec<_> =
+            partitions.iter().map(|partition| states.kept.remove(partition)).collect();
+        drop(states);
+        drop(lost);
+    }
+
+    /// Ends a tenure, unless it has ended. Unsaved state is kept or reported as lost. The caller
+    /// holds `turnover`, and drops the returned state after it.
+    fn close(&self, hub: &Hub, tenure: &Tenure<S>, is_saved: bool) -> Option<S> {
+        let partition = tenure.partition();
+        let state = tenure.take_state()?;
+        let open = lock(&self.states).open.remove(&partition);
+        if is_saved || open.is_some_and(|open| open.usage == Usage::WriteThrough) {
+            return Some(state);
+        }
+        let claim = Claim::new(partition, tenure.token, tenure.exclusive_until());
+        // Only an expired lease can come back. After a revocation, the next owner is waiting.
+        if tenure.partition.life().has_lapsed() {
+            hub.add_claim(Arc::clone(&claim));
+        } else {
+            hub.reject_claim(&claim);
+        }
+        if claim.is_settled() {
+            return Some(state);
+        }
+        lock(&self.states).kept.insert(partition, Kept { state, claim });
+        None
+    }
+}
+
+/// Keeps a tenure open. Dropping it ends the tenure, so that a cancelled `serve` serves no more.
+pub(super) struct Entry<'a, S> {
+    served: &'a Served<S>,
+    hub: &'a Hub,
+    tenure: &'a Arc<Tenure<S>>,
+    pub(super) usage: Usage,
+    pub(super) is_saved: bool,
+}
+
+impl<S> Drop for Entry<'_, S> {
+    fn drop(&mut self) {
+        let turnover = lock(&self.served.turnover);
+        let state = self.served.close(self.hub, self.tenure, self.is_saved);
+        drop(turnover);
+        drop(state);
+    }
+}

@@ -1,0 +1,123 @@
+//! A partition's state from its load to its final save, and who may reach it meanwhile.
+
+use std::future::poll_fn;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+
+use event_listener::Event;
+use n_and_i_core::Instant;
+
+use super::error::ShardError;
+use super::guard::{Role, Shard};
+use super::nesting::{lock, with_lock};
+use crate::ownership::{DrainWindow, Partition};
+use crate::runtime::poll_while;
+
+/// One state under one partition task.
+pub(super) struct Tenure<S> {
+    pub(super) partition: Partition,
+    /// Closed for good once another worker may have owned the partition.
+    pub(super) window: DrainWindow,
+    pub(super) token: i64,
+    contents: Mutex<Contents<S>>,
+    /// How many guards of requests exist.
+    guards: AtomicUsize,
+    unguarded: Event,
+}
+
+struct Contents<S> {
+    /// `None` after the tenure, although guards may be left.
+    state: Option<S>,
+    /// Whether the guards of requests have expired.
+    is_sealed: bool,
+}
+
+impl<S> Tenure<S> {
+    /// Returns `None` unless the partition is live, and no other worker can have owned it since its
+    /// task started.
+    pub(super) fn begin(partition: &Partition, state: S) -> Option<Arc<Self>> {
+        let window = partition.first_drain_window();
+        let token = partition.token();
+        if !partition.is_live() || !window.is_open() {
+            return None;
+        }
+        Some(Arc::new(Self {
+            partition: partition.clone(),
+            window,
+            token,
+            contents: Mutex::new(Contents { state: Some(state), is_sealed: false }),
+            guards: AtomicUsize::new(0),
+            unguarded: Event::new(),
+        }))
+    }
+
+    pub(super) fn partition(&self) -> i32 {
+        self.partition.number()
+    }
+
+    /// Returns the latest time so far at which no other worker can have owned the partition.
+    pub(super) fn exclusive_until(&self) -> Instant {
+        self.partition.time().now().min(self.window.deadline())
+    }
+
+    /// Returns a guard for a request, if the partition is live.
+    pub(super) fn enter(self: &Arc<Self>) -> Option<Shard<S>> {
+        // Count the guard first, so that the final save cannot miss one that was issued just before
+        // the revocation.
+        let shard = Shard::new(self, Role::Request);
+        // Once this handle has seen a lapse, the partition is never live again.
+        self.partition.is_live().then_some(shard)
+    }
+
+    /// Runs `access` on the state, if a guard in this role may still reach it.
+    pub(super) fn access<T>(
+        &self,
+        role: Role,
+        access: impl FnOnce(&mut S) -> T,
+    ) -> Result<T, ShardError> {
+        let partition = self.partition();
+        let result = with_lock(&self.contents, |contents| {
+            // Read the clock under the lock, because the process may have been frozen while it
+            // waited.
+            let may_access = (role == Role::Save || !contents.is_sealed) && self.window.is_open();
+            match &mut contents.state {
+                Some(state) if may_access => Ok(access(state)),
+                _ => Err(ShardError::Expired { partition }),
+            }
+        });
+        result.unwrap_or(Err(ShardError::Nested { partition }))
+    }
+
+    pub(super) fn add_guard(&self) {
+        self.guards.fetch_add(1, Ordering::SeqCst);
+    }
+
+    pub(super) fn remove_guard(&self) {
+        if self.guards.fetch_sub(1, Ordering::SeqCst) == 1 {
+            self.unguarded.notify(usize::MAX);
+        }
+    }
+
+    /// Completes when no request has a guard.
+    pub(super) async fn unguarded(&self) {
+        let mut listener = None;
+        let is_guarded = || self.guards.load(Ordering::SeqCst) > 0;
+        poll_fn(|cx| poll_while(cx, &self.unguarded, &mut listener, is_guarded)).await;
+    }
+
+    /// Makes the guards of requests expire. Returns how many were left.
+    pub(super) fn seal(&self) -> usize {
+        lock(&self.contents).is_sealed = true;
+        self.guards.load(Ordering::SeqCst)
+    }
+
+    /// Puts another state in place of the one that the tenure began with, and returns that one.
+    pub(super) fn replace_state(&self, state: S) -> Option<S> {
+        lock(&self.contents).state.replace(state)
+    }
+
+    /// Ends the tenure, even if guards are left. Returns the state to the first caller.
+    pub(super) fn take_state(&self) -> Option<S> {
+        lock(&self.contents).state.take()
+    }
+}

@@ -1,0 +1,80 @@
+//! Decides what becomes of state that outlived its lease unsaved. See [`Claim`].
+
+use std::sync::Arc;
+
+use n_and_i_core::Instant;
+use n_and_i_core::partitions::Answer;
+
+use super::{Hub, Lease, State};
+use crate::log_target::TARGET;
+use crate::ownership::Claim;
+use crate::telemetry::metrics;
+
+impl Hub {
+    /// Records the answer to a lease request. Call this before the core acts on it.
+    pub(crate) fn record_answer(&self, now: Instant, number: u64, answer: &Answer) {
+        let mut state = self.lock();
+        let State { lease, continuity, .. } = &mut *state;
+        let leased = leased_at(lease.as_ref(), now);
+        if self.group.migration.is_under_way() {
+            // Workers in the old registry may have owned the partitions, which this one cannot know.
+            continuity.record_break(now, leased);
+        } else {
+            continuity.handle_answer(now, number, answer, leased);
+        }
+    }
+
+    /// Watches over a claim until it is settled.
+    pub(crate) fn add_claim(&self, claim: Arc<Claim>) {
+        self.lock().claims.push(claim);
+        // After a freeze, the verdict may be in before the claim. And a stopped worker has no driver.
+        self.review_claims(self.time.now());
+    }
+
+    /// Settles the claim and returns true, if its state is proven to be current. The caller must then
+    /// save it only within a drain window that was open before this call.
+    pub(crate) fn redeem_claim(&self, claim: &Claim) -> bool {
+        let is_proven =
+            self.lock().continuity.is_unbroken_since(claim.partition, claim.exclusive_until);
+        is_proven && claim.settle()
+    }
+
+    /// Reports the states as lost whose claims have become hopeless.
+    pub(crate) fn review_claims(&self, now: Instant) {
+        let is_stopping = self.mailbox.is_stopping();
+        let mut state = self.lock();
+        let State { lease, continuity, claims, stopped_at, .. } = &mut *state;
+        let leased = leased_at(lease.as_ref(), now);
+        let is_over = |claim: &mut Arc<Claim>| {
+            is_stopping
+                || stopped_at.is_some()
+                || claim.is_settled()
+                || !claim.is_tenable(now, self.group.interval(), continuity, leased)
+        };
+        let over: Vec<_> = claims.extract_if(.., is_over).collect();
+        drop(state);
+        for claim in over {
+            self.reject_claim(&claim);
+        }
+    }
+
+    /// Reports the state as lost, unless its claim is settled.
+    pub(crate) fn reject_claim(&self, claim: &Claim) {
+        if claim.settle() {
+            let Claim { partition, token, .. } = *claim;
+            let group = self.group.name();
+            metrics::state_not_saved(&self.group);
+            tracing::error!(target: TARGET, group, partition, token, "state not saved");
+        }
+    }
+}
+
+/// Returns the partitions of the lease if it is live. Wakes no task, so the caller may hold the lock.
+fn leased_at(lease: Option<&Lease>, now: Instant) -> &[i32] {
+    match lease {
+        Some(lease) if now < lease.ends() => {
+            lease.tasks().partitions.as_deref().unwrap_or_default()
+        }
+        _ => &[],
+    }
+}
