@@ -24,4 +24,5 @@ mod singleton;
 mod start_rate;
 mod tasks;
 mod terms;
+mod unsaved;
 mod waits;

@@ -84,6 +84,7 @@ impl<'a, S> Saver<'a, S> {
         let interval = self.hub.group.interval();
         let mut failures = 0_u32;
         let mut streak = None::<Streak>;
+        let mut pending = None;
         loop {
             // Without a save interval, nothing else would retry a save that began in an outage.
             let retry = if failures > 0 { Some(interval) } else { None };
@@ -91,12 +92,18 @@ impl<'a, S> Saver<'a, S> {
             if !partition.is_live() {
                 return;
             }
+            // While this save fails or hangs, a rebalance leaves the partition here.
+            let pending_save = pending.get_or_insert_with(|| {
+                self.hub.unsaved.begin_save(partition.number(), self.hub.time.now(), interval)
+            });
             match self.attempt(save.clone(), None).await {
                 Ok(()) => {
                     failures = 0;
                     streak = None;
+                    pending = None;
                 }
                 Err(error) => {
+                    pending_save.fail();
                     failures = failures.saturating_add(1);
                     self.log_failure(&error, failures);
                     // This keeps load balancing from moving the partition, which would lose its state.

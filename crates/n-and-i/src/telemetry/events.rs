@@ -137,6 +137,16 @@ impl Reporter<'_> {
         }
     }
 
+    /// Only `info`, because each failed save has its own warning.
+    pub(crate) fn moves_postponed(self, partitions: u32) {
+        let group = self.0.name();
+        if partitions > 0 {
+            tracing::info!(target: TARGET, group, partitions, "rebalance waits for saves");
+        } else {
+            tracing::info!(target: TARGET, group, "rebalance no longer waits");
+        }
+    }
+
     pub(crate) fn drain(self, step: &str) {
         tracing::info!(target: TARGET, group = self.0.name(), worker = self.0.worker_name(), step, "worker drain");
     }

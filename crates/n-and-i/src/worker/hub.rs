@@ -18,7 +18,7 @@ use n_and_i_core::partitions::Worker;
 use crate::config::{Group, Migration};
 use crate::ownership::{Claim, Continuity, Reason, Running};
 use crate::registry::RegistrationError;
-use crate::reports::{Failures, Loads};
+use crate::reports::{Failures, Loads, Unsaved};
 use crate::runtime::{Time, WorkerClock};
 use crate::worker::mailbox::Mailbox;
 use lookups::Lookups;
@@ -31,6 +31,7 @@ pub(crate) struct Hub {
     pub(crate) time: Time,
     pub(crate) loads: Loads,
     pub(crate) failures: Failures,
+    pub(crate) unsaved: Unsaved,
     pub(crate) mailbox: Mailbox,
     /// Notified when a refresh of the cached owners has ended.
     pub(crate) refreshed: Event,
@@ -89,6 +90,7 @@ impl Hub {
             time,
             loads,
             failures: Failures::default(),
+            unsaved: Unsaved::default(),
             mailbox: Mailbox::default(),
             refreshed: Event::new(),
             shortened: Event::new(),

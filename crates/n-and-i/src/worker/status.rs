@@ -32,6 +32,9 @@ pub struct Status {
     pub last_error: Option<Arc<RegistrationError>>,
     /// The tasks and partitions whose work has failed and not yet recovered.
     pub failing: Vec<Failure>,
+    /// How many partitions the worker keeps beyond its share, because their
+    /// [saves](crate::Shards::with_save_interval) fail or hang. They move once a save succeeds.
+    pub postponed_moves: u32,
 }
 
 impl Status {
@@ -45,6 +48,7 @@ impl Status {
         let drain = drain
             .map(|it| if it.is_drained() { WorkerState::Drained } else { WorkerState::Draining });
         let is_ready = shared.is_ready;
+        let postponed_moves = shared.worker.as_ref().map_or(0, |worker| worker.postponed_moves());
         drop(shared);
         let lease = lease.filter(Lease::is_live);
         let since_renewal = renewal.map(|(at, _)| now.saturating_duration_since(at));
@@ -71,6 +75,7 @@ impl Status {
             since_renewal,
             last_error,
             failing: hub.failures.snapshot(now),
+            postponed_moves,
         }
     }
 
@@ -92,6 +97,9 @@ impl fmt::Display for Status {
         }
         if let Some(age) = self.since_renewal {
             write!(f, ", renewed: {:.1} s ago", age.as_secs_f64())?;
+        }
+        if self.postponed_moves > 0 {
+            write!(f, ", moves waiting for saves: {}", self.postponed_moves)?;
         }
         if let Some(first) = self.failing.first() {
             write!(f, ", failing: {} ({})", self.failing.len(), printable(first))?;

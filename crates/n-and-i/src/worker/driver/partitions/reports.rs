@@ -32,10 +32,16 @@ impl<'a> Reports<'a> {
         Self { hub, profile, meter, without_room: 0 }
     }
 
-    /// Passes the recorded loads and failures to the core, if it is about to take a sample.
+    /// Pins the partitions that cannot be saved, before a renewal can revoke them. Also passes the
+    /// recorded loads and failures to the core, if it is about to take a sample.
     pub(super) fn flush(&self, now: Instant) {
         let hub = self.hub;
-        if hub.with_worker(|worker| worker.wants_sample(now)) != Some(true) {
+        let pinned = hub.unsaved.pinned(now);
+        let wants_sample = hub.with_worker(|worker| {
+            worker.set_pinned(pinned);
+            worker.wants_sample(now)
+        });
+        if wants_sample != Some(true) {
             return;
         }
         let loads = hub.loads.take();
@@ -73,6 +79,7 @@ impl<'a> Reports<'a> {
             Diagnostic::Drain(DrainStep::Resumed) => reporter.drain("resumed"),
             Diagnostic::Drain(DrainStep::Cancelled) => reporter.drain_cancelled(),
             Diagnostic::DrainTimedOut { ref partitions } => reporter.drain_timed_out(partitions),
+            Diagnostic::MovesPostponed { partitions } => reporter.moves_postponed(partitions),
             Diagnostic::NoRoom { partitions } => {
                 self.without_room = partitions;
                 metrics::without_room(&self.hub.group, partitions);

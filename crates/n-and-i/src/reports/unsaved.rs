@@ -1,0 +1,67 @@
+//! The record of the partitions whose state cannot be saved at present.
+//!
+//! A move would lose that state, so the driver pins these partitions at each renewal. The first
+//! failed save counts, and so does a save that hangs: its timeout may come after the rebalance.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use n_and_i_core::Instant;
+use n_and_i_core::partitions::PartitionSet;
+use slab::Slab;
+
+/// The saves of one worker that have not succeeded yet.
+#[derive(Clone, Default)]
+pub(crate) struct Unsaved(Arc<Mutex<Slab<Record>>>);
+
+struct Record {
+    partition: i32,
+    /// From when the partition is pinned. It is compared on read, which saves a timer per save.
+    pinned_from: Instant,
+}
+
+impl Unsaved {
+    /// Records that a save begins. Keep the result through all retries, until one has succeeded.
+    pub(crate) fn begin_save(
+        &self,
+        partition: i32,
+        now: Instant,
+        interval: Duration,
+    ) -> PendingSave {
+        // A worker renews about four times per interval, so a renewal falls into this time. Saves
+        // that are slow but succeed therefore cannot keep a partition from moving forever.
+        let pinned_from = now.saturating_add(interval / 2);
+        let index = self.lock().insert(Record { partition, pinned_from });
+        PendingSave { unsaved: self.clone(), index }
+    }
+
+    /// Returns the partitions whose latest save has failed, or hangs.
+    pub(crate) fn pinned(&self, now: Instant) -> PartitionSet {
+        let records = self.lock();
+        let due = records.iter().filter(|(_, record)| now >= record.pinned_from);
+        due.filter_map(|(_, record)| u16::try_from(record.partition).ok()).collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Slab<Record>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A save that has not succeeded yet. Dropping it lets the partition move.
+pub(crate) struct PendingSave {
+    unsaved: Unsaved,
+    index: usize,
+}
+
+impl PendingSave {
+    /// Pins the partition at once, because an attempt has failed.
+    pub(crate) fn fail(&self) {
+        self.unsaved.lock()[self.index].pinned_from = Instant::ORIGIN;
+    }
+}
+
+impl Drop for PendingSave {
+    fn drop(&mut self) {
+        self.unsaved.lock().remove(self.index);
+    }
+}
