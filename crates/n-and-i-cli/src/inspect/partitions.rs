@@ -4,6 +4,7 @@ mod addresses;
 mod analysis;
 mod limits;
 mod summary;
+mod unsaved;
 
 use std::time::Duration;
 

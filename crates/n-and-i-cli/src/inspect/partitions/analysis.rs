@@ -43,6 +43,7 @@ impl Analyzer {
             report.notes.push(NO_LOSS_DETECTION);
         }
         (report.placement, report.failing) = (leases.placement(), leases.failing());
+        report.findings.extend(leases.unsaved_findings());
         report.findings.extend(placement::findings(&report.failing));
         report.findings.extend(leases.address_findings());
         report.findings.extend(leases.room_finding());

@@ -2,6 +2,7 @@
 
 mod harm;
 mod limits;
+mod unsaved;
 
 use n_and_i_test_support::{RedisServer, eventually};
 use serde_json::Value;
