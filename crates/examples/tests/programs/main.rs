@@ -8,8 +8,10 @@ mod pairs;
 mod postgres;
 mod replica;
 mod rooms;
+mod service;
 mod tutorial;
 mod uptime_monitor;
+mod wallet;
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -19,7 +19,9 @@ impl Replica {
         let port = Port::claim();
         let address = format!("127.0.0.1:{}", port.number());
         ports.push(port);
-        let process = Process::start(command.env("ADDRESS", &address).env("NO_COLOR", "1"));
+        // `PGAPPNAME` lets a test find the replica's connections in `pg_stat_activity`.
+        command.env("ADDRESS", &address).env("PGAPPNAME", &address).env("NO_COLOR", "1");
+        let process = Process::start(command);
         eventually("the replica listens", || http::partitions(&address));
         Self { address, process }
     }

@@ -1,6 +1,5 @@
 //! The rooms example on several processes, with Redis for the leases and PostgreSQL for the messages.
 
-mod service;
 mod writers;
 
 use std::io::{BufRead, BufReader};
@@ -10,31 +9,38 @@ use std::time::Duration;
 use n_and_i_test_support::{eventually, retry_after_stall};
 use rustix::process::Signal;
 
-use self::service::Service;
-use self::writers::Writers;
+use self::writers::{Write, Writers};
 use crate::http;
+use crate::service::{GUIDE, Service};
 
 const SECOND: Duration = Duration::from_secs(1);
 const INTERVAL: Duration = SECOND;
 
-/// Runs a change on three replicas under load. Then stops them all, and compares the database with the replies.
-///
-/// A stall that outlasts a lease is a crash, which may lose unsaved messages. So that failure is retried too.
+/// Runs a scenario on three replicas under load. Then stops them all, and asserts that the database
+/// agrees with the replies. That holds whatever happens, so it is never retried.
+fn under_load(
+    interval: Duration,
+    scenario: impl Fn(&mut Service, &Writers),
+) -> Result<Vec<Write>, String> {
+    let mut service = Service::start("rooms", 3, interval);
+    let writers = Writers::start(&service.replicas);
+    sleep(SECOND);
+    scenario(&mut service, &writers);
+    service.settle();
+    sleep(SECOND / 2);
+    let writes = writers.stop();
+    let stopped = service.stop();
+    writers::assert_stored(&writes, &service);
+    stopped.map(|()| writes)
+}
+
+/// Runs a planned change under load, and checks that no request fails.
 fn change(claim: &str, interval: Duration, scenario: impl Fn(&mut Service, &Writers)) {
     retry_after_stall(claim, interval, |interval| {
-        let mut service = Service::start(3, interval);
-        let writers = Writers::start(&service.replicas);
-        sleep(SECOND);
-        scenario(&mut service, &writers);
-        service.settle();
-        sleep(SECOND / 2);
-        let posted = writers.stop();
-        service.replicas.iter().for_each(|replica| replica.process.signal(Signal::TERM));
-        for replica in service.replicas.iter_mut().chain(&mut service.former) {
-            replica.process.end().success().then_some(()).ok_or("a replica ended with an error")?;
+        match writers::failed(&under_load(interval, &scenario)?).as_slice() {
+            [] => Ok(()),
+            failed => Err(format!("failed: {failed:?}")),
         }
-        let read = |id| service.sql(&format!("SELECT unnest(messages) FROM rooms WHERE id = {id}"));
-        writers::check(&posted, read)
     });
 }
 
@@ -89,7 +95,7 @@ fn no_change_loses_anything_while_storage_is_away_for_two_seconds() {
         sleep(after);
         service.postgres.restart();
     };
-    change("a storage outage loses nothing", INTERVAL, |service, writers| {
+    let scenario = |service: &mut Service, writers: &Writers| {
         service.postgres.stop();
         scale_up(service, writers);
         come_back(service, 2 * SECOND);
@@ -110,6 +116,12 @@ fn no_change_loses_anything_while_storage_is_away_for_two_seconds() {
         sleep(SECOND / 2);
         service.postgres.stop();
         drain(service, writers, |service| come_back(service, 2 * SECOND));
+    };
+    retry_after_stall("a storage outage loses nothing", INTERVAL, |interval| {
+        // The pool waits for the database, so only a request whose query is cut off fails.
+        let writes = under_load(interval, scenario)?;
+        let failed = writers::failed(&writes);
+        (failed.len() < writes.len() / 10).then_some(()).ok_or(format!("failed: {failed:?}"))
     });
 }
 
@@ -118,7 +130,7 @@ fn no_stale_state_answers_after_a_freeze() {
     // Both replicas own some of these.
     const ROOMS: [usize; 8] = [0, 1, 2, 3, 27, 28, 29, 30];
     retry_after_stall("no stale state answers", INTERVAL, |interval| {
-        let mut service = Service::start(2, interval);
+        let mut service = Service::start("rooms", 2, interval);
         let [other, frozen] = [0, 1].map(|index| service.replicas[index].address.clone());
         let all_answer = |address: &str, method, body, expected: &str| {
             ROOMS.iter().try_for_each(|id| {
@@ -131,7 +143,7 @@ fn no_stale_state_answers_after_a_freeze() {
             ROOMS.map(|id| http::send(&frozen, "GET", &format!("/rooms/{id}/events"), ""));
         all_answer(&frozen, "POST", "before", "1")?;
         let saved = "SELECT count(*) FROM rooms WHERE messages = '{before}'";
-        eventually("all is saved", || (service.sql(saved) == "8").then_some(()));
+        assert_eq!(service.sql(saved), "8");
 
         let replica = service.replicas.pop().unwrap();
         replica.process.signal(Signal::STOP);
@@ -159,7 +171,7 @@ fn no_stale_state_answers_after_a_freeze() {
 #[test]
 fn a_room_streams_until_its_owner_stops() {
     retry_after_stall("rooms stream", INTERVAL, |interval| {
-        let service = Service::start(2, interval);
+        let service = Service::start("rooms", 2, interval);
         let [a, b] = [0, 1].map(|index| service.replicas[index].address.as_str());
         let call = |address, method, body| http::call(address, method, "/rooms/7", body).unwrap();
         assert_eq!(call(a, "POST", "nul\0").status, 400);
@@ -184,25 +196,97 @@ fn a_room_streams_until_its_owner_stops() {
 }
 
 #[test]
-fn an_idle_room_is_unloaded_and_a_former_owner_is_fenced_off() {
+fn an_idle_room_is_unloaded_and_a_stale_copy_is_fenced_off() {
     retry_after_stall("rooms unload and are fenced", INTERVAL, |interval| {
-        let service = Service::start(1, interval);
+        let service = Service::start("rooms", 1, interval);
         let address = &service.replicas[0].address;
-        let call = |method, body| http::call(address, method, "/rooms/7", body).unwrap().body;
+        let call = |method, body| http::call(address, method, "/rooms/7", body).unwrap();
         call("POST", "one");
         let edit = "UPDATE rooms SET messages = '{edited}' WHERE messages = '{one}'";
-        eventually("it is saved", || (service.sql(edit) == "UPDATE 1").then_some(()));
+        (service.sql(edit) == "UPDATE 1").then_some(()).ok_or("the message was not stored")?;
         // Each read counts as a use.
         eventually("it is loaded again", || {
             sleep(3 * SECOND);
-            (call("GET", "") == "edited").then_some(())
+            (call("GET", "").body == "edited").then_some(())
         });
 
+        // The stream keeps the room in memory, while another writer gets ahead of it.
         let _in_use = http::send(address, "GET", "/rooms/7/events", "");
-        service.sql("UPDATE rooms SET token = token + 1");
-        (call("POST", "late") == "2").then_some(()).ok_or("the room was not in memory")?;
-        eventually("the save fails", || service.says("room 7 has a newer owner").then_some(()));
-        assert_eq!(service.sql("SELECT messages FROM rooms"), "{edited}");
+        service.sql("UPDATE rooms SET messages = '{edited,other}'");
+        let late = call("POST", "late");
+        (late.status == 503).then_some(()).ok_or(format!("it was not in memory: {late:?}"))?;
+        assert_eq!(service.sql("SELECT messages FROM rooms"), "{edited,other}");
+        (call("POST", "again").body == "3").then_some(()).ok_or("it was not loaded again".into())
+    });
+}
+
+#[test]
+fn a_room_that_the_database_refuses_costs_its_neighbours_nothing() {
+    retry_after_stall("neighbours lose nothing", INTERVAL, |interval| {
+        let mut service = Service::start("rooms", 1, interval);
+        service.sql("ALTER TABLE rooms ADD CHECK (id <> 31)");
+        let address = service.replicas[0].address.clone();
+        // These rooms share a partition. The requests of a round are under way together.
+        let rooms = [0, 31, 62, 93];
+        for position in 1..=20 {
+            let text = position.to_string();
+            let post = |id| http::send(&address, "POST", &format!("/rooms/{id}"), &text).unwrap();
+            for (id, stream) in rooms.into_iter().zip(rooms.map(post)) {
+                let reply = http::receive(stream).unwrap();
+                if id == 31 {
+                    assert_ne!(reply.status, 200, "a refused message was acknowledged");
+                } else if reply.body != text {
+                    return Err(format!("room {id}: {reply:?}"));
+                }
+            }
+        }
+        let refused = http::call(&address, "GET", "/rooms/31", "").unwrap();
+        refused.body.is_empty().then_some(()).ok_or(format!("{refused:?}"))?;
+        service.stop()?;
+        let stored = service.sql("SELECT id, cardinality(messages) FROM rooms ORDER BY id");
+        assert_eq!(stored, "0|20\n62|20\n93|20");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_crash_and_a_freeze_lose_no_acknowledged_message() {
+    retry_after_stall("crashes lose nothing", INTERVAL, |interval| {
+        let writes = under_load(interval, |service, writers| {
+            let _killed = service.interrupt_a_save("rooms", Signal::KILL);
+            scale_up(service, writers);
+            service.settle();
+
+            // The frozen replica keeps getting requests, and answers them when it wakes up.
+            let frozen = service.interrupt_a_save("rooms", Signal::STOP);
+            service.settle();
+            sleep(SECOND);
+            frozen.process.signal(Signal::CONT);
+            service.replicas.push(frozen);
+        })?;
+        assert!(!writers::failed(&writes).is_empty(), "no write was interrupted");
+        Ok(())
+    });
+}
+
+#[test]
+fn the_guide_upgrades_a_table_with_fencing_tokens() {
+    const FORMER: &str = "DROP TABLE rooms;
+        CREATE TABLE rooms (id bigint PRIMARY KEY, token bigint NOT NULL,
+            generation bigint NOT NULL, messages text[] NOT NULL DEFAULT '{}');
+        INSERT INTO rooms VALUES (7, 1234, 1, '{old}'), (8, 1234, 1, '{}')";
+    let upgrade = GUIDE.lines().find(|line| line.starts_with("ALTER TABLE rooms")).unwrap();
+    retry_after_stall("an upgraded table works", INTERVAL, |interval| {
+        let service = Service::start("rooms", 1, interval);
+        service.sql(FORMER);
+        service.sql(upgrade);
+        for id in [7, 8, 9] {
+            let path = format!("/rooms/{id}");
+            let reply = http::call(&service.replicas[0].address, "POST", &path, "new").unwrap();
+            (reply.status == 200).then_some(()).ok_or(format!("room {id}: {reply:?}"))?;
+        }
+        let stored = service.sql("SELECT messages FROM rooms ORDER BY id");
+        assert_eq!(stored, "{old,new}\n{new}\n{new}");
         Ok(())
     });
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::http::{self, Reply};
 use crate::replica::Replica;
+use crate::service::Service;
 
 const SPACING: Duration = Duration::from_millis(20);
 /// A prime, so that round robin sends each room's messages to every replica.
@@ -70,24 +71,47 @@ impl Write {
         let reply = http::call(address, "POST", &format!("/rooms/{room}"), &text);
         Self { room, text, took: sent.elapsed(), reply }
     }
+
+    /// Returns the position that the service acknowledged.
+    fn position(&self) -> Option<usize> {
+        let reply = self.reply.as_ref().ok().filter(|reply| reply.status == 200)?;
+        Some(reply.body.parse().unwrap())
+    }
+
+    /// Returns whether the write failed in a way that leaves open if it is stored.
+    fn is_in_doubt(&self) -> bool {
+        self.reply.as_ref().map_or(true, |reply| [502, 504].contains(&reply.status))
+    }
 }
 
-/// Checks that every write was acknowledged, and that the rooms hold just these, each at its acknowledged position.
-pub(super) fn check(writes: &[Write], read: impl Fn(usize) -> String) -> Result<(), String> {
-    let slowest = writes.iter().map(|write| write.took).max().expect("requests were sent");
-    println!("{} writes; the slowest took {slowest:.1?}", writes.len());
-    let mut rooms = BTreeMap::<usize, Vec<(usize, &str)>>::new();
-    for write in writes {
-        let reply = write.reply.as_ref().ok().filter(|reply| reply.status == 200);
-        let position = reply.ok_or_else(|| format!("failed: {write:?}"))?.body.parse().unwrap();
-        rooms.entry(write.room).or_default().push((position, &write.text));
+/// Returns the writes that were not acknowledged.
+pub(super) fn failed(writes: &[Write]) -> Vec<&Write> {
+    writes.iter().filter(|write| write.position().is_none()).collect()
+}
+
+/// Asserts that each acknowledged write is stored once, at its position. Nothing else may be
+/// stored, except that a write in doubt may be there once.
+pub(super) fn assert_stored(writes: &[Write], service: &Service) {
+    let rows = "SELECT id, position, text FROM rooms,
+        unnest(messages) WITH ORDINALITY AS message (text, position)";
+    let rows = service.sql(rows);
+    let mut stored = BTreeMap::<&str, (usize, usize)>::new();
+    for row in rows.lines() {
+        let columns: Vec<&str> = row.split('|').collect();
+        let place = (columns[0].parse().unwrap(), columns[1].parse().unwrap());
+        assert_eq!(stored.insert(columns[2], place), None, "stored twice: {row}");
     }
-    for (room, mut acknowledged) in rooms {
-        acknowledged.sort_unstable();
-        let stored = read(room);
-        if !(1..).zip(stored.lines()).eq(acknowledged.iter().copied()) {
-            return Err(format!("room {room} acknowledged {acknowledged:?}, but has {stored:?}"));
+    let mut stored_in_doubt = 0;
+    for write in writes {
+        let place = stored.remove(write.text.as_str());
+        if write.is_in_doubt() {
+            stored_in_doubt += usize::from(place.is_some());
+        } else {
+            assert_eq!(place, write.position().map(|position| (write.room, position)), "{write:?}");
         }
     }
-    Ok(())
+    assert!(stored.is_empty(), "nobody wrote {stored:?}");
+    let slowest = writes.iter().map(|write| write.took).max().expect("requests were sent");
+    println!("{} writes; the slowest took {slowest:.1?}", writes.len());
+    println!("{} failed, of which {stored_in_doubt} are stored", failed(writes).len());
 }

@@ -1,0 +1,64 @@
+//! Keeps the accounts' entries in PostgreSQL.
+//!
+//! An account's version is the position of its latest entry, so the primary key is the version
+//! check: only one save can insert the next position. A second unique index, on the idempotency
+//! key, refuses a retry that comes after the account has forgotten the key.
+
+use axum::BoxError;
+use n_and_i_tokio::{Save, SaveError, Storage};
+use sqlx::{PgPool, QueryBuilder};
+
+use crate::account::{Account, Entry, REMEMBERED};
+
+const LOAD: &str = "SELECT position, key, amount, is_accepted, balance FROM ledger
+    WHERE account = $1 ORDER BY position DESC LIMIT $2";
+const INSERT: &str = "INSERT INTO ledger (account, position, key, amount, is_accepted, balance) ";
+
+pub(crate) struct Ledger(pub(crate) PgPool);
+
+impl Storage for Ledger {
+    type Key = i64;
+    type Value = Account;
+    type Version = i64;
+
+    async fn load(&self, id: &i64) -> Result<(Account, i64), BoxError> {
+        let query = sqlx::query_as(LOAD).bind(id).bind(i32::from(REMEMBERED));
+        let rows = query.fetch_all(&self.0).await?.into_iter().rev();
+        let entries = rows.map(|(position, key, amount, is_accepted, balance)| Entry {
+            position,
+            key,
+            amount,
+            is_accepted,
+            balance,
+        });
+        let account = Account { entries: entries.collect() };
+        let version = account.position();
+        Ok((account, version))
+    }
+
+    async fn save(&self, save: Save<'_, Self>) -> Result<i64, SaveError> {
+        let version = save.value.position();
+        if version == *save.from {
+            // Only retries were waiting, and their entries are stored already.
+            return Ok(version);
+        }
+        if version - save.from > REMEMBERED.into() {
+            // The account has forgotten entries that are not stored yet.
+            return Err(SaveError::Rejected("too many changes at once".into()));
+        }
+        let new = save.value.entries.iter().filter(|entry| entry.position > *save.from);
+        let mut insert = QueryBuilder::new(INSERT);
+        insert.push_values(new, |mut row, entry| {
+            row.push_bind(save.key).push_bind(entry.position).push_bind(&*entry.key);
+            row.push_bind(entry.amount).push_bind(entry.is_accepted).push_bind(entry.balance);
+        });
+        let Err(error) = insert.build().persistent(false).execute(&self.0).await else {
+            return Ok(version);
+        };
+        match error.as_database_error().and_then(|error| error.constraint()) {
+            Some("ledger_pkey") => Err(SaveError::Conflict),
+            Some(_) => Err(SaveError::Rejected(error.into())),
+            None => Err(SaveError::Unknown(error.into())),
+        }
+    }
+}

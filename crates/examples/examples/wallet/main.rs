@@ -1,0 +1,80 @@
+//! A wallet service on gRPC. Each account is in the memory of one replica, and a change is in
+//! PostgreSQL before it is acknowledged. `docs/guides/example-services.md` shows how to run it.
+
+mod account;
+mod ledger;
+
+use std::{env, time::Duration};
+
+use axum::http::HeaderMap;
+use axum::{BoxError, Router, routing::get};
+use n_and_i_examples::wallet_api::{ACCOUNT, Balance, Change, Wallet, WalletServer};
+use n_and_i_tokio::{Config, KeyedState, StateError, discover, shutdown_signal};
+use n_and_i_tower::ForwardLayer;
+use sqlx::PgPool;
+use tonic::service::Routes;
+use tonic::transport::{Server, server::TcpIncoming};
+use tonic::{Request, Response, Status};
+
+use self::account::Account;
+use self::ledger::Ledger;
+
+#[tokio::main]
+async fn main() -> Result<(), BoxError> {
+    tracing_subscriber::fmt::init();
+    let var = |name| env::var(name).map_err(|error| format!("{name}: {error}"));
+    let interval = Duration::from_secs(var("INTERVAL_SECONDS").map_or(Ok(5), |text| text.parse())?);
+    let address = var("ADDRESS")?;
+    let ledger = Ledger(PgPool::connect_lazy(&var("POSTGRES_URL")?)?);
+    let incoming = TcpIncoming::bind(address.parse()?)?.with_nodelay(Some(true));
+    let redis = n_and_i_redis::RedisRegistry::connect(var("REDIS_URL")?).await?;
+    let config = Config::new("wallet", interval)?.with_partitions(31)?.with_address(&address)?;
+    let peers = discover(redis, config)?.with_graceful_shutdown(shutdown_signal());
+    let accounts = KeyedState::new(peers.handle(), ledger);
+
+    // Every call is idempotent, so the layer may repeat one whose owner has crashed or frozen.
+    let forward = ForwardLayer::new(accounts.clone(), |request| account_id(&request.headers).ok())
+        .with_retry_if(|_| true);
+    let worker = peers.handle();
+    let health = Router::new().route("/health", get(async move || worker.status().to_string()));
+    let routes = Routes::from(health).add_service(WalletServer::new(Service(accounts.clone())));
+    // The server stops last: it forwards calls until the load balancer has noticed the stop.
+    let stopped = peers.handle().after_stop(Duration::from_secs(5));
+    let server = Server::builder().accept_http1(true).layer(forward).add_routes(routes);
+    let server = server.serve_with_incoming_shutdown(incoming, stopped);
+    let work = peers.run_each(async move |partition| accounts.serve(&partition).await);
+    let (work_result, server_result) = tokio::join!(work, server);
+    work_result?;
+    Ok(server_result?)
+}
+
+struct Service(KeyedState<Ledger>);
+
+#[tonic::async_trait]
+impl Wallet for Service {
+    async fn change(&self, request: Request<Change>) -> Result<Response<Balance>, Status> {
+        let id = account_id(request.metadata().as_ref())?;
+        let entry = self.0.update(&id, |account| account.enter(request.get_ref())).await;
+        entry.map_err(failure)??.answer().map(Response::new)
+    }
+
+    async fn get_balance(&self, request: Request<()>) -> Result<Response<Balance>, Status> {
+        let id = account_id(request.metadata().as_ref())?;
+        self.0.read(&id, Account::balance).await.map(Response::new).map_err(failure)
+    }
+}
+
+/// Reads the id for the layer and for the handlers, so that the two cannot disagree.
+fn account_id(metadata: &HeaderMap) -> Result<i64, Status> {
+    let id = metadata.get(ACCOUNT).and_then(|value| value.to_str().ok()?.parse().ok());
+    id.ok_or_else(|| Status::invalid_argument("the metadata `account` must be an integer"))
+}
+
+/// Answers as the layer does: `UNAVAILABLE` if nothing has changed, `UNKNOWN` if something may have.
+#[expect(clippy::needless_pass_by_value, reason = "it is an argument of `map_err`")]
+fn failure(error: StateError) -> Status {
+    if error.may_be_stored() {
+        return Status::unknown(error.to_string());
+    }
+    Status::unavailable(error.to_string())
+}

@@ -1,0 +1,122 @@
+//! The replicas of `rooms` or `wallet` and their servers, set up as in the guide.
+
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use n_and_i_test_support::{Port, PostgresServer, RedisServer, eventually, example};
+use rustix::process::Signal;
+
+use crate::create_database;
+use crate::replica::{Replica, await_equal_shares};
+
+pub(super) const GUIDE: &str = include_str!("../../../../docs/guides/example-services.md");
+const PARTITIONS: usize = 31;
+
+pub(super) struct Service {
+    pub(super) replicas: Vec<Replica>,
+    /// Replicas that were told to stop or to drain.
+    pub(super) former: Vec<Replica>,
+    pub(super) postgres: PostgresServer,
+    program: &'static str,
+    redis: RedisServer,
+    database: String,
+    interval: Duration,
+    ports: Vec<Port>,
+}
+
+impl Service {
+    /// Starts the replicas, and waits until they have equal shares.
+    pub(super) fn start(program: &'static str, replicas: usize, interval: Duration) -> Self {
+        let postgres = PostgresServer::start();
+        let mut service = Self {
+            replicas: Vec::new(),
+            former: Vec::new(),
+            database: create_database(&postgres, GUIDE),
+            postgres,
+            program,
+            redis: RedisServer::start(),
+            interval,
+            ports: Vec::new(),
+        };
+        (0..replicas).for_each(|_| service.add_replica());
+        service.settle();
+        service
+    }
+
+    /// Starts a replica, and waits until its health endpoint answers.
+    pub(super) fn add_replica(&mut self) {
+        self.replicas.push(Replica::start(&mut self.command(), &mut self.ports));
+    }
+
+    /// Returns the command for a replica, without an address.
+    pub(super) fn command(&self) -> Command {
+        let mut command = Command::new(example(self.program));
+        command.env("REDIS_URL", self.redis.url());
+        command.env("POSTGRES_URL", self.postgres.url(&self.database));
+        command.env("INTERVAL_SECONDS", self.interval.as_secs().to_string());
+        command.env("IDLE_SECONDS", "1");
+        command
+    }
+
+    /// Waits until the replicas have equal shares.
+    pub(super) fn settle(&self) {
+        await_equal_shares(&self.replicas, PARTITIONS);
+    }
+
+    /// Stops all replicas, and waits until they and the former ones have ended.
+    pub(super) fn stop(&mut self) -> Result<(), String> {
+        self.replicas.iter().for_each(|replica| replica.process.signal(Signal::TERM));
+        for replica in self.replicas.iter_mut().chain(&mut self.former) {
+            if !replica.process.end().success() {
+                return Err(format!("a replica ended with {:?}", replica.process.lines().last()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends the oldest replica `SIGKILL` or `SIGSTOP` in the middle of a save, and returns it.
+    ///
+    /// A trigger on `table` holds all saves back until the signal is sent. They then commit, and
+    /// the replica never hears of it, or only after its lease has ended.
+    pub(super) fn interrupt_a_save(&mut self, table: &str, signal: Signal) -> Replica {
+        self.hold_saves(table);
+        let replica = self.replicas.remove(0);
+        self.await_a_save(&replica);
+        replica.process.signal(signal);
+        self.release_saves();
+        replica
+    }
+
+    /// Makes each write to `table` wait, until [`release_saves`](Self::release_saves).
+    pub(super) fn hold_saves(&self, table: &str) {
+        self.sql(&format!(
+            "CREATE TABLE IF NOT EXISTS hold ();
+            INSERT INTO hold DEFAULT VALUES;
+            CREATE OR REPLACE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+                WHILE EXISTS (SELECT FROM hold) LOOP PERFORM pg_sleep(0.02); END LOOP;
+                RETURN NULL;
+            END $$;
+            DROP TRIGGER IF EXISTS wait ON {table};
+            CREATE TRIGGER wait BEFORE INSERT ON {table} EXECUTE FUNCTION wait()"
+        ));
+    }
+
+    pub(super) fn release_saves(&self) {
+        self.sql("DELETE FROM hold");
+    }
+
+    /// Waits until a save of this replica is held back.
+    pub(super) fn await_a_save(&self, replica: &Replica) {
+        let held = "SELECT application_name FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+        let is_saving = || self.sql(held).lines().any(|name| name == replica.address);
+        eventually("the replica saves", || is_saving().then_some(()));
+    }
+
+    /// Runs a statement, and returns its rows.
+    pub(super) fn sql(&self, sql: &str) -> String {
+        let mut psql = self.postgres.client("psql", &self.database);
+        let output = psql.args(["-Atc", sql]).stdout(Stdio::piped()).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap().trim().to_owned()
+    }
+}

@@ -1,0 +1,150 @@
+//! The wallet example on several processes, with Redis for the leases and PostgreSQL for the ledger.
+
+mod customers;
+
+use std::process::Command;
+use std::thread::sleep;
+use std::time::Duration;
+
+use n_and_i_examples::wallet_api::{Change, request};
+use n_and_i_test_support::{Process, eventually, example, retry_after_stall};
+use rustix::process::Signal;
+use tokio::runtime::Runtime;
+use tonic::{Code, Request, Status};
+
+use self::customers::{Customers, Receipt};
+use crate::service::Service;
+
+const SECOND: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = SECOND;
+
+/// Runs a scenario on three replicas under load. Then stops them all, and audits the ledger.
+fn under_load(
+    interval: Duration,
+    scenario: impl Fn(&mut Service, &Customers),
+) -> Result<Vec<Receipt>, String> {
+    let mut service = Service::start("wallet", 3, interval);
+    // The audit must notice a change that is applied twice, so the database must not prevent it.
+    service.sql("ALTER TABLE ledger DROP CONSTRAINT ledger_account_key_key");
+    let customers = Customers::start(&service.replicas);
+    sleep(SECOND);
+    scenario(&mut service, &customers);
+    service.settle();
+    sleep(SECOND);
+    let receipts = customers.stop();
+    let stopped = service.stop();
+    customers::audit(&receipts, &service);
+    stopped.map(|()| receipts)
+}
+
+#[test]
+fn a_rolling_update_fails_no_call_and_overdraws_no_account() {
+    retry_after_stall("a rolling update fails no call", INTERVAL, |interval| {
+        let receipts = under_load(interval, |service, customers| {
+            for _ in 0..3 {
+                service.add_replica();
+                customers.send_to(&service.replicas);
+                // Like Kubernetes, the load balancer notices the stop late.
+                let old = service.replicas.remove(0);
+                old.process.signal(Signal::TERM);
+                sleep(SECOND * 3 / 2);
+                customers.send_to(&service.replicas);
+                service.former.push(old);
+            }
+        })?;
+        match receipts.iter().find(|receipt| !receipt.failures.is_empty()) {
+            Some(receipt) => Err(format!("failed: {receipt:?}")),
+            None => Ok(()),
+        }
+    });
+}
+
+#[test]
+fn crashes_and_a_freeze_lose_no_change_and_apply_none_twice() {
+    retry_after_stall("each change is applied once", INTERVAL, |interval| {
+        under_load(interval, |service, customers| {
+            let _killed = service.interrupt_a_save("ledger", Signal::KILL);
+            sleep(SECOND / 2);
+            service.add_replica();
+            customers.send_to(&service.replicas);
+            service.settle();
+
+            // The others take the frozen replica's accounts, and change them before it wakes up.
+            let frozen = service.interrupt_a_save("ledger", Signal::STOP);
+            customers.send_to(&service.replicas);
+            service.settle();
+            sleep(SECOND);
+            frozen.process.signal(Signal::CONT);
+            service.replicas.push(frozen);
+            customers.send_to(&service.replicas);
+            service.settle();
+
+            service.postgres.kill();
+            service.postgres.restart();
+        })
+    });
+}
+
+#[test]
+fn a_key_gets_its_first_answer_again_and_bad_calls_are_refused() {
+    retry_after_stall("a key has one answer", INTERVAL, |interval| {
+        let service = Service::start("wallet", 1, interval);
+        let runtime = Runtime::new().unwrap();
+        let mut client = runtime.block_on(async { customers::client(&service.replicas[0]) });
+        let no_account = runtime.block_on(client.get_balance(Request::new(())));
+        assert_eq!(no_account.unwrap_err().code(), Code::InvalidArgument);
+        // Account 8 has forgotten its first key.
+        service.sql(
+            "INSERT INTO ledger SELECT 8, n, 'key ' || n, 1, true, n FROM generate_series(1, 1001) n",
+        );
+        for (account, key, amount, expected) in [
+            (7, "a", 10, Ok(10)),
+            (7, "b", -11, Err(Code::FailedPrecondition)),
+            (7, "c", 5, Ok(15)),
+            (7, "a", 10, Ok(10)),
+            (7, "b", -11, Err(Code::FailedPrecondition)),
+            (7, "a", 11, Err(Code::InvalidArgument)),
+            (7, "d", i64::MAX, Err(Code::FailedPrecondition)),
+            (7, "", 1, Err(Code::InvalidArgument)),
+            (7, "nul\0", 1, Err(Code::InvalidArgument)),
+            (-7, "e", 1, Err(Code::InvalidArgument)),
+            (7, "f", -15, Ok(0)),
+            (8, "key 2", 1, Ok(2)),
+            (8, "key 1", 1, Err(Code::Unavailable)),
+            (8, "new", 1, Ok(1002)),
+        ] {
+            let change = Change { idempotency_key: key.to_owned(), amount };
+            let reply = runtime.block_on(client.change(request(account, change)));
+            let answer = reply.as_ref().map(|reply| reply.get_ref().cents).map_err(Status::code);
+            if answer != expected {
+                return Err(format!("{key:?} of account {account}: {reply:?}"));
+            }
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn the_client_retries_a_change_that_was_stored_without_an_answer() {
+    let mut service = Service::start("wallet", 1, INTERVAL);
+    let address = service.replicas[0].address.clone();
+    let call = |arguments: &[&str]| {
+        Process::start(Command::new(example("wallet-client")).arg(&address).args(arguments))
+    };
+    let output = |mut client: Process| {
+        assert!(client.end().success(), "{:?}", client.lines());
+        client.lines()
+    };
+    service.hold_saves("ledger");
+    let deposit = call(&["7", "100", "salary"]);
+    service.await_a_save(&service.replicas[0]);
+    service.replicas.clear();
+    service.release_saves();
+    let entries = || service.sql("SELECT count(*) FROM ledger");
+    eventually("the killed replica's save commits", || (entries() == "1").then_some(()));
+    let _restarted = Process::start(service.command().env("ADDRESS", &address));
+
+    assert_eq!(output(deposit), ["100"]);
+    assert_eq!(output(call(&["7"])), ["100"]);
+    assert_eq!(entries(), "1");
+}
