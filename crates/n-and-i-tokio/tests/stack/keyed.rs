@@ -25,7 +25,7 @@ async fn updates_that_arrive_during_a_save_share_the_next_one() {
 
     assert_eq!(first.await.unwrap().unwrap(), 1);
     let results: Vec<_> = others.into_iter().map(Result::unwrap).collect();
-    assert_eq!(results, Vec::from_iter(2..=64));
+    assert_eq!(results, (2..=64).collect::<Vec<_>>());
     assert_eq!(database.lock().saves, [(1, 0, 1), (1, 1, 64)]);
     assert_eq!(database.loads(1), 1);
 }
@@ -139,7 +139,7 @@ async fn updates_from_many_threads_take_turns() {
     let mut results: Vec<_> =
         join_all(clients).await.into_iter().flat_map(Result::unwrap).collect();
     results.sort_unstable();
-    assert_eq!(results, Vec::from_iter(1..=2000));
+    assert_eq!(results, (1..=2000).collect::<Vec<_>>());
     assert_eq!(database.value(1), 2000);
 }
 
