@@ -28,10 +28,10 @@ fn under_load(
     scenario(&mut service, &writers);
     service.settle();
     sleep(SECOND / 2);
-    let writes = writers.stop();
+    let posted = writers.stop();
     let stopped = service.stop();
-    writers::assert_stored(&writes, &service);
-    stopped.map(|()| writes)
+    writers::assert_stored(&posted, &service);
+    stopped.map(|()| posted)
 }
 
 /// Runs a planned change under load, and checks that no request fails.
