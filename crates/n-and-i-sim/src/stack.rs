@@ -8,6 +8,7 @@
 //! | something that a task does | `task.rs` |
 //! | something that a request handler does | `requests.rs`, or `state.rs` if it uses `Shards` |
 //! | a fault or a check of forwarded requests | `forwarding/network.rs` or `forwarding/callers.rs` |
+//! | a call on `KeyedState`, or a fault of its storage | `keyed/callers.rs` or `keyed/storage.rs` |
 //! | an operation | `OPERATIONS` in `release.rs` |
 //! | damage to plans or notes | `ACTS` in `sabotage.rs` |
 //! | a documented limit of the guarantees | `history.rs` |
@@ -20,6 +21,7 @@ mod deployment;
 mod feedback;
 mod forwarding;
 mod history;
+mod keyed;
 mod ledger;
 mod pod;
 mod profile;
@@ -45,8 +47,8 @@ use ledger::{Coverage, SharedLedger};
 const TASKS: u8 = 8;
 /// The length of a run, in the scenario's intervals of 5 s.
 const INTERVALS: u64 = 150;
-/// The length of a run with HTTP requests, whose intervals take longer to compute.
-const FORWARDING_INTERVALS: u64 = 70;
+/// The length of a run with HTTP requests or `KeyedState`, whose intervals take longer to compute.
+const INTERVALS_WITH_CALLERS: u64 = 70;
 
 /// Faults that also run by themselves, because others tend to repair or exempt their damage.
 const FOCUSED_FAULTS: &[&[Fault]] = &[
@@ -69,6 +71,7 @@ fn simulate(seed: u64, trace: bool) -> Run {
 }
 
 /// With a `network`, the processes also serve HTTP requests through the forwarding layer.
+/// If the `ledger` has a database, they serve `KeyedState`.
 fn simulate_on(
     ledger: &SharedLedger,
     network: Option<SharedNetwork>,
@@ -76,9 +79,13 @@ fn simulate_on(
     trace: bool,
 ) -> Run {
     let mut random = Random::new(!seed);
-    let sizes: &[_] = if network.is_some() { &[2, 3, 5] } else { &[1, 1, 2, 3, 5] };
-    let intervals = if network.is_some() { FORWARDING_INTERVALS } else { INTERVALS };
-    let mut scenario = Scenario::new(random.pick(sizes), faults(&mut random))
+    let has_database = ledger.lock().database.is_some();
+    let has_callers = network.is_some() || has_database;
+    let sizes: &[_] = if has_callers { &[2, 3, 5] } else { &[1, 1, 2, 3, 5] };
+    let intervals = if has_callers { INTERVALS_WITH_CALLERS } else { INTERVALS };
+    let size = random.pick(sizes);
+    let faults = if has_database { keyed::faults(&mut random) } else { faults(&mut random) };
+    let mut scenario = Scenario::new(size, faults)
         .with_intervals(intervals)
         .with_weather(random.pick(&[3, 8, 24]), 1);
     // Later than any shutdown may take, so that the world does not hide one that hangs.

@@ -14,12 +14,18 @@ use tokio::task::JoinSet;
 
 use super::profile::{Consumer, FanOut, Gate, Loop};
 use super::task::{InjectedPanic, Outcome, Worker};
-use super::{TASKS, catalog, state};
+use super::{TASKS, catalog, keyed, state};
 
 /// Runs the consumer of a worker that shares by partitions.
 pub(super) async fn by_partition(peers: Peers<Partitions>, worker: Arc<Worker>) {
     let shared = Arc::clone(&worker);
     let work = move |partition| serve_partition(partition, shared);
+    let database = worker.ledger.lock().database.clone();
+    if let Some(database) = database {
+        let outcome = Box::pin(keyed::host(peers, Arc::clone(&worker), database)).await;
+        worker.note(format_args!("the loop returns {outcome:?}"));
+        return worker.check(worker.is_stopping(), "the loop returned without a stop");
+    }
     let outcome = match worker.release.consumer.main_loop {
         Loop::RunTasks => catalog::run_tasks(peers, Arc::clone(&worker)).await,
         Loop::Singleton if worker.release.partitions == Some(1) => {

@@ -49,8 +49,8 @@ impl Deployment {
         trace: bool,
     ) -> Self {
         let mut current = Release::generate(scenario.workers, &mut random);
-        if network.is_some() {
-            // Pairs have no lookups. An operation may still switch to them.
+        if network.is_some() || ledger.lock().database.is_some() {
+            // Pairs have no lookups and no state. An operation may still switch to them.
             current.partitions.get_or_insert(4);
         }
         let true_time = ledger.lock().history.true_time.clone();
@@ -151,6 +151,10 @@ impl Program for Deployment {
         self.true_time.set(now);
         if let Some(network) = &self.network {
             network.advance_to(Duration::from_nanos(now));
+        }
+        let database = self.ledger.lock().database.clone();
+        if let Some(database) = database {
+            database.advance(&self.ledger);
         }
     }
 

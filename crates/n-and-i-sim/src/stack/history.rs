@@ -94,6 +94,10 @@ impl History {
         self.disturbed_until = self.disturbed_until.max(self.now() + duration);
     }
 
+    pub(super) fn is_undisturbed_since(&self, time: Duration) -> bool {
+        self.disturbed_until < time
+    }
+
     pub(super) fn set_weather(&mut self, is_storming: bool) {
         self.is_storming = is_storming;
         if is_storming {
@@ -170,6 +174,11 @@ impl History {
                 lost >= Some(since) && is_sooner
             })
         })
+    }
+
+    /// Whether [`Self::may_lose_lease`] holds for any running process.
+    pub(super) fn may_have_two_owners(&self) -> bool {
+        self.running().any(|pod| self.may_lose_lease(&pod.release))
     }
 
     /// Whether a token of `next` may be lower than the one that `last` first used at `used`.

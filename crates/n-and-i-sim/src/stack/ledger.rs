@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::TASKS;
 use super::history::History;
+use super::keyed::SharedDatabase;
 
 /// How often each kind of event happened.
 pub(super) type Coverage = BTreeMap<&'static str, u64>;
@@ -27,6 +28,8 @@ pub(super) struct Ledger {
     pub(super) history: History,
     /// Whether all tasks were seen to be served after the latest storm.
     pub(super) has_recovered: bool,
+    /// The storage of `KeyedState` with the history of each key, in the search that uses it.
+    pub(super) database: Option<SharedDatabase>,
     tasks: [TaskRecord; TASKS as usize],
     jobs: u64,
     violation: Option<String>,

@@ -1,0 +1,159 @@
+//! A worker's connection to the database. In storms, its calls are slow, hang and fail.
+
+use std::future::pending;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use n_and_i::{BoxError, Save, SaveError, Storage};
+
+use super::checker::Log;
+use super::database::{SharedDatabase, Write};
+use crate::stack::task::Worker;
+
+/// The longest way to or from a healthy database.
+const LATENCY: Duration = Duration::from_millis(40);
+/// The longest delay of a call, and the longest outage. It outlasts a lease and a takeover.
+const LONGEST_DELAY: Duration = Duration::from_secs(40);
+/// How often a save whose landing is not scheduled looks for its reply.
+const POLL: Duration = Duration::from_millis(500);
+
+pub(super) struct Connection {
+    pub(super) worker: Arc<Worker>,
+    pub(super) database: SharedDatabase,
+    /// The storage timeout of the worker's `KeyedState`.
+    pub(super) timeout: Duration,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Fault {
+    /// The call fails, and says that it has had no effect.
+    Refused,
+    /// The call never arrives, and never returns.
+    Swallowed,
+    SlowRequest,
+    SlowReply,
+    /// The call has its effect, and then fails.
+    LostReply,
+    /// The call fails at once. A save still lands, after the next load.
+    Reset,
+    /// A save lands after the next load, and is then confirmed.
+    Overtaken,
+}
+
+impl Connection {
+    fn draw_fault(&self) -> Option<Fault> {
+        let worker = &self.worker;
+        let mut database = self.database.lock();
+        let now = worker.time.true_time();
+        if worker.chance_in_storm(database.outage_rate) {
+            database.away_until = now + worker.up_to(LONGEST_DELAY);
+            worker.ledger.lock().count("database outages", 1);
+        }
+        let choices: &[_] = if now < database.away_until {
+            worker.disturb(database.away_until.saturating_sub(now) + self.timeout);
+            &[Fault::Refused, Fault::Swallowed]
+        } else if worker.chance_in_storm(database.fault_rate) {
+            worker.disturb(self.timeout);
+            &[
+                Fault::Refused,
+                Fault::Swallowed,
+                Fault::SlowRequest,
+                Fault::SlowReply,
+                Fault::LostReply,
+                Fault::Reset,
+                Fault::Overtaken,
+                Fault::Overtaken,
+            ]
+        } else {
+            return None;
+        };
+        Some(worker.random().pick(choices))
+    }
+
+    fn delay(&self, is_slow: bool) -> Duration {
+        if !is_slow {
+            return self.worker.up_to(LATENCY);
+        }
+        let longest = self.worker.random().pick(&[self.timeout, LONGEST_DELAY]);
+        self.worker.up_to(longest)
+    }
+}
+
+impl Storage for Connection {
+    type Key = u8;
+    type Value = Log;
+    type Version = u64;
+
+    async fn load(&self, &key: &u8) -> Result<(Log, u64), BoxError> {
+        let worker = &self.worker;
+        let fault = self.draw_fault();
+        worker.time.sleep(self.delay(fault == Some(Fault::SlowRequest))).await;
+        match fault {
+            Some(Fault::Swallowed) => return pending().await,
+            Some(Fault::Refused | Fault::Reset | Fault::LostReply) => {
+                return Err("the database is away".into());
+            }
+            _ => {}
+        }
+        let (log, version) =
+            self.database.lock().read(key, worker.owner, &mut worker.ledger.lock());
+        worker.note(format_args!("loads key {key} at version {version}, fault {fault:?}"));
+        worker.time.sleep(self.delay(fault == Some(Fault::SlowReply))).await;
+        self.database.lock().row(key).tell(worker.owner, version);
+        Ok((log, version))
+    }
+
+    async fn save(&self, save: Save<'_, Self>) -> Result<u64, SaveError> {
+        let worker = &self.worker;
+        let key = *save.key;
+        let fault = self.draw_fault();
+        let added = save.value.get(save.previous.len()..);
+        worker.note(format_args!("saves {added:?} to key {key} from {}, {fault:?}", save.from));
+        match fault {
+            Some(Fault::Swallowed) => return pending().await,
+            Some(Fault::Refused) => {
+                worker.time.sleep(self.delay(false)).await;
+                return Err(SaveError::Rejected("the database is away".into()));
+            }
+            _ => {}
+        }
+
+        let follows_load = matches!(fault, Some(Fault::Reset | Fault::Overtaken));
+        let delay = self.delay(fault == Some(Fault::SlowRequest));
+        let sent_at = worker.time.true_time();
+        let reply = Arc::new(OnceLock::new());
+        self.database.lock().send(Write {
+            sender: worker.owner,
+            key,
+            value: save.value.clone(),
+            previous: save.previous.clone(),
+            from: *save.from,
+            sent_at,
+            lands_at: sent_at + if follows_load { LONGEST_DELAY } else { delay },
+            follows_load,
+            reply: Arc::downgrade(&reply),
+        });
+        // The margin covers the drift of the worker's clock.
+        worker.time.sleep(delay.mul_f64(1.01)).await;
+        if fault == Some(Fault::Reset) {
+            return Err(SaveError::Unknown("the connection is reset".into()));
+        }
+        while reply.get().is_none() {
+            worker.time.sleep(POLL).await;
+        }
+        if fault == Some(Fault::SlowReply) || worker.random().chance(0.5) {
+            worker.time.sleep(self.delay(fault == Some(Fault::SlowReply))).await;
+        }
+        if fault == Some(Fault::LostReply) {
+            return Err(SaveError::Unknown("the reply is lost".into()));
+        }
+        let version = reply.get().copied().flatten().ok_or(SaveError::Conflict)?;
+        self.database.lock().row(key).tell(worker.owner, version);
+        Ok(version)
+    }
+
+    /// Varies with the value, and goes down as well as up.
+    fn weight(&self, log: &Log) -> usize {
+        1 + log.len() % 3
+    }
+}
