@@ -94,8 +94,8 @@ async fn serve_partition(partition: Partition, service: Arc<Service>) -> Result<
     }
     let is_saving = AtomicBool::new(false);
     let serve = async {
-        let result =
-            shards.serve(&partition, state, |shard| save(shard, &is_saving, &service)).await;
+        let save = |shard| save(shard, &partition, &is_saving, &service);
+        let result = shards.serve(&partition, state, save).await;
         worker.note(format_args!("has served {partition}: {result:?}"));
         worker
             .ledger
@@ -115,6 +115,7 @@ async fn serve_partition(partition: Partition, service: Arc<Service>) -> Result<
 
 async fn save(
     shard: Shard<State>,
+    partition: &Partition,
     is_saving: &AtomicBool,
     service: &Service,
 ) -> Result<(), BoxError> {
@@ -124,6 +125,12 @@ async fn save(
     check_right_to_save(&shard, service)?;
     let snapshot = shard.with(|state| state.written.lock().unwrap().clone())?;
     service.wake_hung_handler();
+    // An outage of the registry often takes the storage with it. Only a late save can then help.
+    let has_expired = partition.drain_window().remaining() <= worker.release.interval / 4;
+    if has_expired && worker.chance_in_storm(1.0) {
+        worker.expect_backoff();
+        return Err("the storage is away with the registry".into());
+    }
     call_storage(worker).await?;
     for (task, write) in snapshot {
         let mut ledger = worker.ledger.lock();

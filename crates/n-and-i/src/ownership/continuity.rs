@@ -8,6 +8,9 @@
 //!
 //! Everything else counts as a break, except for the partitions that a live lease covers just then.
 //! This is a pure state machine.
+//!
+//! It makes one assumption: a request that was answered is not executed again more than a whole lease
+//! later. A replay of the very request with which the worker joined could rebuild an equal record.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
