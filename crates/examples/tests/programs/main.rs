@@ -9,6 +9,7 @@ mod postgres;
 mod replica;
 mod rooms;
 mod service;
+mod state_guide;
 mod tutorial;
 mod uptime_monitor;
 mod wallet;

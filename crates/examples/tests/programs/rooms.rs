@@ -1,5 +1,6 @@
 //! The rooms example on several processes, with Redis for the leases and PostgreSQL for the messages.
 
+mod outages;
 mod writers;
 
 use std::io::{BufRead, BufReader};
@@ -9,6 +10,7 @@ use std::time::Duration;
 use n_and_i_test_support::{eventually, retry_after_stall};
 use rustix::process::Signal;
 
+use self::outages::Outages;
 use self::writers::{Write, Writers};
 use crate::http;
 use crate::service::{GUIDE, Service};
@@ -91,37 +93,31 @@ fn scaling_and_draining_lose_nothing() {
 
 #[test]
 fn no_change_loses_anything_while_storage_is_away_for_two_seconds() {
-    let come_back = |service: &mut Service, after| {
-        sleep(after);
-        service.postgres.restart();
-    };
-    let scenario = |service: &mut Service, writers: &Writers| {
-        service.postgres.stop();
-        scale_up(service, writers);
-        come_back(service, 2 * SECOND);
-        service.settle();
-
-        // A scale-down, and then a replacement.
-        for is_replaced in [false, true] {
-            sleep(SECOND / 2);
-            service.postgres.stop();
-            if is_replaced {
-                scale_up(service, writers);
-            }
-            terminate(service, writers);
-            come_back(service, SECOND / 2);
-            service.settle();
-        }
-
-        sleep(SECOND / 2);
-        service.postgres.stop();
-        drain(service, writers, |service| come_back(service, 2 * SECOND));
-    };
     retry_after_stall("a storage outage loses nothing", INTERVAL, |interval| {
-        // The pool waits for the database, so only a request whose query is cut off fails.
-        let writes = under_load(interval, scenario)?;
-        let failed = writers::failed(&writes);
-        (failed.len() < writes.len() / 10).then_some(()).ok_or(format!("failed: {failed:?}"))
+        let outages = Outages::default();
+        let writes = under_load(interval, |service, writers| {
+            outages.begin(service);
+            scale_up(service, writers);
+            outages.end_after(service, 2 * SECOND);
+            service.settle();
+
+            // A scale-down, and then a replacement.
+            for is_replaced in [false, true] {
+                sleep(SECOND / 2);
+                outages.begin(service);
+                if is_replaced {
+                    scale_up(service, writers);
+                }
+                terminate(service, writers);
+                outages.end_after(service, SECOND / 2);
+                service.settle();
+            }
+
+            sleep(SECOND / 2);
+            outages.begin(service);
+            drain(service, writers, |service| outages.end_after(service, 2 * SECOND));
+        })?;
+        outages.explain_failures(&writes)
     });
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -23,6 +24,7 @@ pub(super) struct Writers {
 pub(super) struct Write {
     room: usize,
     text: String,
+    sent: Instant,
     took: Duration,
     reply: io::Result<Reply>,
 }
@@ -69,7 +71,25 @@ impl Write {
         let (room, text) = (number % ROOMS, format!("message {number}"));
         let sent = Instant::now();
         let reply = http::call(address, "POST", &format!("/rooms/{room}"), &text);
-        Self { room, text, took: sent.elapsed(), reply }
+        Self { room, text, sent, took: sent.elapsed(), reply }
+    }
+
+    /// Returns whether the request was under way at some time in this period.
+    pub(super) fn overlaps(&self, period: &Range<Instant>) -> bool {
+        self.sent <= period.end && period.start <= self.sent + self.took
+    }
+
+    pub(super) fn took(&self) -> Duration {
+        self.took
+    }
+
+    /// Returns whether the two may have waited for the same load or save. Includes the write itself.
+    pub(super) fn is_beside(&self, other: &Self) -> bool {
+        self.room == other.room && self.overlaps(&(other.sent..other.sent + other.took))
+    }
+
+    pub(super) fn status(&self) -> Option<u16> {
+        self.reply.as_ref().ok().map(|reply| reply.status)
     }
 
     /// Returns the position that the service acknowledged.
