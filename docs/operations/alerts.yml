@@ -62,6 +62,10 @@ groups:
         expr: sum by (group) (increase(n_and_i_state_not_saved_total[1h])) > 0
         labels: { severity: page }
         annotations: { summary: "Writes to {{ $labels.group }} may be lost" }
+      - alert: StorageFails
+        expr: sum by (group) (increase(n_and_i_storage_failures_total[10m])) > 10
+        labels: { severity: warn }
+        annotations: { summary: "Loads or saves of keys of {{ $labels.group }} keep failing" }
       - alert: WorkFails
         expr: sum by (group) (increase(n_and_i_work_failed_total[10m])) > 10
         labels: { severity: warn }
