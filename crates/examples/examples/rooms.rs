@@ -60,8 +60,6 @@ async fn main() -> Result<(), BoxError> {
     let config = Config::new("rooms", interval)?.with_partitions(31)?.with_address(&address)?;
     let peers = discover(redis, config)?.with_graceful_shutdown(shutdown_signal());
     let rooms = KeyedState::new(peers.handle(), table).with_idle_timeout(idle);
-    // After an outage of three seconds, the pool's backoff alone outlasts the default timeout.
-    let rooms = rooms.with_storage_timeout(Duration::from_secs(10));
 
     let forward = ForwardLayer::new(rooms.clone(), |request| {
         request.uri.path().strip_prefix("/rooms/")?.split('/').next()?.parse::<i64>().ok()

@@ -38,7 +38,7 @@ pub use watch::Watch;
 const DEFAULTS: Settings = Settings {
     idle_timeout: Duration::from_secs(300),
     capacity: 100_000,
-    storage_timeout: Duration::from_secs(5),
+    storage_timeout: Duration::from_secs(10),
     counts_calls_as_load: true,
 };
 
@@ -114,9 +114,10 @@ impl<S: Storage> KeyedState<S> {
     }
 
     /// Sets how long a load or a save may take, including any wait for a connection. The default is
-    /// 5 seconds. A hung save delays a hand-off for this long.
+    /// 10 seconds, and zero restores it. A hung save delays a hand-off for this long.
     #[must_use]
     pub fn with_storage_timeout(self, timeout: Duration) -> Self {
+        let timeout = if timeout.is_zero() { DEFAULTS.storage_timeout } else { timeout };
         self.table.settings(|settings| settings.storage_timeout = timeout);
         self
     }

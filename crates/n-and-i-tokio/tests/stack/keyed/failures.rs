@@ -113,3 +113,16 @@ async fn a_storage_that_fails_at_once_is_retried_with_backoff_and_logged_rarely(
     database.lock().load_faults.clear();
     assert_eq!(watch.next().await.as_deref(), Some(&7));
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_timeout_is_ten_seconds_by_default_and_if_it_is_set_to_zero() {
+    for timeout in [None, Some(Duration::ZERO)] {
+        let (mut state, database) = alone().await;
+        if let Some(timeout) = timeout {
+            state = state.with_storage_timeout(timeout);
+        }
+        database.lock().save_faults.extend([(1, Fault::Slow(9.8)), (2, Fault::Slow(10.0))]);
+        assert_eq!(add(&state, 1, 1).await.unwrap(), 1);
+        assert!(add(&state, 2, 1).await.unwrap_err().may_be_stored());
+    }
+}

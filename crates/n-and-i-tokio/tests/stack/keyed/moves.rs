@@ -152,3 +152,51 @@ async fn a_partition_that_comes_back_is_loaded_again() {
     second.handle().shutdown();
     assert_eq!(first_value(&first, 1).await, 2);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_short_outage_of_the_registry_fails_no_call_and_reloads_nothing() {
+    let database = Database::default();
+    let (owner, link, _successor) = owner_and_successor(&database).await;
+    let calls = async {
+        for expected in 1..=150 {
+            assert_eq!(add(&owner, 1, 1).await.unwrap(), expected);
+        }
+    };
+    tokio::join!(link.cut_for(6.5), calls);
+    assert_eq!(database.loads(1), 1);
+}
+
+/// All tasks share one thread, and no storage call ever yields.
+#[tokio::test(start_paused = true)]
+async fn a_hot_key_on_an_instant_storage_starves_no_other_key_no_renewal_and_no_stop() {
+    let database = Database::default();
+    database.lock().is_instant = true;
+    let peers = join(Server::new().link(), partitions(2));
+    let state = KeyedState::new(peers.handle(), database.clone());
+    let own = state.clone();
+    let work = tokio::spawn(peers.run_each(async move |partition| own.serve(&partition).await));
+    pass(15.0).await;
+    let callers = [(); 4].map(|()| {
+        let state = state.clone();
+        tokio::spawn(async move { while add(&state, 0, 1).await.is_ok() {} })
+    });
+
+    // The paused clock does not advance by itself while a task is busy.
+    let step = Duration::from_millis(200);
+    for _ in 0..100 {
+        tokio::time::advance(step).await;
+        let saves_before = database.lock().saves.len();
+        // Key 2 shares the hot key's partition.
+        add(&state, 1, 1).await.unwrap();
+        add(&state, 2, 1).await.unwrap();
+        assert!(database.lock().saves.len() - saves_before < 100);
+    }
+    assert!(!callers.iter().any(tokio::task::JoinHandle::is_finished));
+    assert_eq!(database.loads(0), 1);
+
+    state.handle().shutdown();
+    for _ in 0..10 {
+        tokio::time::advance(step).await;
+    }
+    assert!(work.is_finished());
+}
