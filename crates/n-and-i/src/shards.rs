@@ -70,7 +70,7 @@ impl<S> Shards<S> {
 
     /// Makes [`serve`](Shards::serve) also save while the partition stays, with this pause between two saves. That
     /// bounds what a crash loses. By default, state is saved only when its partition is revoked, or its
-    /// lease is about to expire.
+    /// lease is about to expire. A failed save is retried after at most one interval of the group.
     #[must_use]
     #[doc(alias("write_behind", "flush"))]
     pub fn with_save_interval(self, pause: Duration) -> Self {
@@ -168,9 +168,8 @@ impl<S> Shards<S> {
         let Some(tenure) = self.begin_tenure(partition, state)? else { return Ok(()) };
         let _entry = self.served.open(&self.handle.hub, &tenure, Usage::WriteThrough)?;
         // A process that was frozen beyond its lease cancels the task here.
-        partition.life().set_cancel_safe(true);
+        let _cancel_safe = CancelSafe::begin(partition);
         saver::seal_after(&self.handle.hub, &tenure, partition.ended()).await;
-        partition.life().set_cancel_safe(false);
         Ok(())
     }
 
@@ -220,6 +219,26 @@ impl<S> Shards<S> {
             let (ended, timeout) =
                 (pin!(lease.ended()), pin!(hub.time.clone().sleep_until(deadline)));
             first_of(pin!(loaded), pin!(first_of(ended, timeout))).await;
+        }
+    }
+}
+
+/// Tells the worker that cancelling a partition's task loses nothing, until this is dropped.
+struct CancelSafe<'a>(&'a Partition);
+
+impl<'a> CancelSafe<'a> {
+    fn begin(partition: &'a Partition) -> Self {
+        partition.life().set_cancel_safe(true);
+        Self(partition)
+    }
+}
+
+impl Drop for CancelSafe<'_> {
+    fn drop(&mut self) {
+        // After the drain window, it is the worker that drops the task, and it reads the flag next.
+        // Within the window, the task goes on to other work, which may have something to lose.
+        if self.0.first_drain_window().is_open() {
+            self.0.life().set_cancel_safe(false);
         }
     }
 }

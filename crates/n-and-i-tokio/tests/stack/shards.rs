@@ -13,7 +13,9 @@ use std::time::Duration;
 
 use n_and_i_test_support::paused::{join, pairs, partitions, pass};
 use n_and_i_test_support::{Link, Log, Server};
-use n_and_i_tokio::{Config, Handle, Partition, Shard, ShardError, Shards, spawned};
+use n_and_i_tokio::{
+    Config, Handle, Partition, Partitions, Peers, Shard, ShardError, Shards, spawned,
+};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -102,6 +104,14 @@ impl Replica {
         configure: impl FnOnce(Shards<u64>) -> Shards<u64>,
     ) -> Self {
         let peers = join(registry.clone(), partitions(count).with_announced_stop(true));
+        Self::serve(peers, storage, configure)
+    }
+
+    fn serve(
+        peers: Peers<Partitions>,
+        storage: &Storage,
+        configure: impl FnOnce(Shards<u64>) -> Shards<u64>,
+    ) -> Self {
         let (handle, shards) = (peers.handle(), configure(Shards::new(peers.handle())));
         let (own, storage) = (shards.clone(), storage.clone());
         let result = tokio::spawn(peers.run_each(spawned(async move |partition| {

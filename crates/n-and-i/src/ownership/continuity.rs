@@ -12,7 +12,7 @@
 //! It makes one assumption: a request that was answered is not executed again more than a whole lease
 //! later. A replay of the very request with which the worker joined could rebuild an equal record.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use n_and_i_core::Instant;
@@ -30,7 +30,8 @@ pub(crate) struct Continuity {
     /// The revision in the latest renewal, if seeing it again would be proof.
     revision: Option<u64>,
     latest_answered: u64,
-    unanswered: Option<Unanswered>,
+    /// One entry for each gap in the answered numbers, the oldest first.
+    unanswered: VecDeque<Unanswered>,
     /// `None` before the first answer, and for ever if the registry has no lease table.
     latest_break: Option<Instant>,
     /// The partitions that a live lease carried across the latest break, with their own last break.
@@ -105,7 +106,7 @@ impl Continuity {
     /// one. So later requests cannot reach this revision. An earlier request could, if the network
     /// delivered it after the eviction.
     fn as_proof(&self, revision: u64, number: u64) -> Option<u64> {
-        let lowest_number = match self.unanswered {
+        let lowest_number = match self.unanswered.front() {
             Some(unanswered) => unanswered.lowest_number,
             None => number.saturating_add(1),
         };
@@ -114,13 +115,14 @@ impl Continuity {
     }
 
     fn track_unanswered(&mut self, now: Instant, number: u64) {
-        self.unanswered.take_if(|unanswered| now >= unanswered.until);
+        while self.unanswered.front().is_some_and(|oldest| now >= oldest.until) {
+            self.unanswered.pop_front();
+        }
         let expected = self.latest_answered.saturating_add(1);
         // Requests before the first answer name no era, so they cannot create a record.
         if number > expected && self.latest_answered > 0 {
-            let lowest_number = self.unanswered.map_or(expected, |earlier| earlier.lowest_number);
             let until = now.saturating_add(MAX_REQUEST_DELAY);
-            self.unanswered = Some(Unanswered { lowest_number, until });
+            self.unanswered.push_back(Unanswered { lowest_number: expected, until });
         }
         self.latest_answered = number;
     }

@@ -14,6 +14,9 @@ use super::continuity::Continuity;
 
 /// A lease table expires after this many intervals without a request, and its proof with it.
 const KEPT_INTERVALS: u32 = 6;
+/// The partition has as long again to load. It serves nothing meanwhile, so a worker whose loads
+/// keep failing must not hold it for ever.
+const PINNED_INTERVALS: u32 = 2 * KEPT_INTERVALS;
 
 /// The claim of one partition's state to a late save.
 pub(crate) struct Claim {
@@ -36,6 +39,11 @@ impl Claim {
 
     pub(crate) fn is_settled(&self) -> bool {
         self.is_settled.load(Ordering::Acquire)
+    }
+
+    /// Returns whether a rebalance must spare the partition, so that the late save can begin.
+    pub(crate) fn pins(&self, now: Instant, interval: Duration) -> bool {
+        !self.is_settled() && now < self.exclusive_until.saturating_add(interval * PINNED_INTERVALS)
     }
 
     /// Returns whether the registry has proved the state current, or still may. `leased` are the

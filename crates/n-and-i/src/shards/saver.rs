@@ -86,9 +86,10 @@ impl<'a, S> Saver<'a, S> {
         let mut streak = None::<Streak>;
         let mut pending = None;
         loop {
-            // Without a save interval, nothing else would retry a save that began in an outage.
+            // A failed save pins the partition. So it is retried soon, even if the save interval is
+            // long or there is none. Otherwise the pin would outlast the storage's outage.
             let retry = if failures > 0 { Some(interval) } else { None };
-            self.until_save_is_due(pause.or(retry)).await;
+            self.until_save_is_due(pause.into_iter().chain(retry).min()).await;
             if !partition.is_live() {
                 return;
             }
@@ -118,6 +119,14 @@ impl<'a, S> Saver<'a, S> {
     /// Completes after `pause`, when the lease is at risk, or when the partition has ended.
     async fn until_save_is_due(&self, pause: Option<Duration>) {
         let partition = &self.tenure.partition;
+        if self.hub.with_worker(|_| ()).is_none() {
+            // Without a lease table, even a healthy lease is renewed only just before it expires.
+            // So its remaining time is no warning.
+            return match pause {
+                Some(pause) => partition.pause(pause).await,
+                None => partition.ended().await,
+            };
+        }
         let interval = self.hub.group.interval();
         let due_at = pause.map_or(NEVER, |pause| self.hub.time.now().saturating_add(pause));
         let mut until_at_risk = pause_at_risk(interval);

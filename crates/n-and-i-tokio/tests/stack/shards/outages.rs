@@ -77,6 +77,46 @@ async fn saves_start_when_renewals_fail_and_end_when_they_recover() {
     assert_eq!(increment(&shard), Ok(2));
 }
 
+#[tokio::test(start_paused = true)]
+async fn no_kind_of_healthy_registry_causes_a_save() {
+    let link = || Server::new().link();
+    let kinds = ["slow", "without a lease table", "moving"];
+    let workers = [
+        join(link().with_latency(0.5), partitions(1)),
+        join(link().legacy(), partitions(1)),
+        join(link().moved_from(link()), partitions(1)),
+    ];
+    let mut outcomes = Vec::new();
+    for (kind, peers) in kinds.into_iter().zip(workers) {
+        let storage = Storage::default();
+        let replica = Replica::serve(peers, &storage, |shards| shards);
+        pass(60.0).await;
+        storage.set(|stored| stored.saves.clear());
+        pass(60.0).await;
+        let is_served = replica.shards.local(&0).await.is_ok();
+        outcomes.push((kind, is_served, storage.set(|stored| stored.saves.len())));
+    }
+    assert_eq!(outcomes, kinds.map(|kind| (kind, true, 0)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_whole_group_saves_late_however_long_the_outage_was() {
+    for seconds in [11.0, 13.3, 15.0, 18.7, 22.1, 26.0] {
+        let (link, storage) = (Server::new().link(), Storage::default());
+        let replicas = [(); 5].map(|()| Replica::start(&link, &storage, 31));
+        pass(60.0).await;
+        for replica in &replicas {
+            for partition in replica.handle.status().partitions {
+                increment(&replica.shards.local(&partition).await.unwrap()).unwrap();
+            }
+        }
+        tokio::join!(link.cut_for(seconds), storage.go_away_for(10.5));
+        assert_eq!(storage.total(), 0);
+        pass(10.0).await;
+        assert_eq!(storage.total(), 31, "after {seconds} s");
+    }
+}
+
 /// A worker whose lease has expired while one acknowledged write could not be saved. The storage is
 /// back, but the link is still cut.
 struct Lapsed {
@@ -127,6 +167,60 @@ async fn kept_state_is_saved_only_after_the_proof_and_before_any_request() {
     pass(1.0).await;
     assert_eq!((lapsed.count().await, lapsed.storage.total()), (1, 1));
     assert_eq!(lapsed.log.count("state not saved"), 0);
+}
+
+/// Returns a replica that has started during an outage, which has just ended. The group's other
+/// replica has kept one write for each of the four partitions.
+async fn newcomer_after_outage() -> (Replica, Storage) {
+    let (link, storage) = (Server::new().link(), Storage::default());
+    let first = Replica::start(&link, &storage, 4);
+    pass(15.0).await;
+    for partition in 0..4 {
+        increment(&first.shards.local(&partition).await.unwrap()).unwrap();
+    }
+    link.cut();
+    let second = Replica::start(&link, &storage, 4);
+    storage.go_away_for(15.0).await;
+    assert_eq!(storage.total(), 0);
+    link.restore();
+    (second, storage)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rebalance_right_after_the_outage_waits_for_the_late_saves() {
+    let (newcomer, storage) = newcomer_after_outage().await;
+    // The loads outlast the time for which the newcomer stands by.
+    storage.set(|stored| stored.latency = 9.0);
+    pass(60.0).await;
+    assert_eq!((storage.total(), newcomer.handle.status().partitions.len()), (4, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn kept_state_whose_partition_never_loads_does_not_hold_a_rebalance_back_for_ever() {
+    let (newcomer, storage) = newcomer_after_outage().await;
+    storage.set(|stored| stored.is_away = true);
+    pass(50.0).await;
+    assert_eq!(newcomer.handle.status().partitions.len(), 0);
+    pass(10.0).await;
+    assert_eq!(newcomer.handle.status().partitions.len(), 2);
+}
+
+/// The worker gets a new record after an outage. The requests that were lost in that outage spoil
+/// the proof for 16 minutes, but those that get lost later do not.
+#[tokio::test(start_paused = true)]
+async fn occasional_lost_requests_do_not_spoil_the_proof_for_ever() {
+    let (link, storage) = (Server::new().link(), Storage::default());
+    let replica = Replica::alone(&link, &storage).await;
+    link.cut_for(40.0).await;
+    for _ in 0..2 {
+        pass(600.0).await;
+        link.cut_for(2.0).await;
+    }
+    pass(10.0).await;
+    let lapsed = Lapsed::cut_off(&link, replica, storage).await;
+    link.restore();
+    pass(5.0).await;
+    assert_eq!((lapsed.count().await, lapsed.log.count("state not saved")), (1, 0));
 }
 
 #[tokio::test(start_paused = true)]
@@ -199,14 +293,9 @@ async fn a_registry_without_a_lease_table_proves_nothing() {
 async fn kept_state_is_dropped_while_the_group_moves_between_registries() {
     let (link, storage) = (Server::new().link(), Storage::default());
     let peers = join(link.clone().moved_from(Server::new().link()), partitions(1));
-    let (handle, shards) = (peers.handle(), Shards::new(peers.handle()));
-    let (own, stored) = (shards.clone(), storage.clone());
-    let result = tokio::spawn(peers.run_each(async move |partition| {
-        let count = stored.load(&partition).await?;
-        own.serve(&partition, count, async |shard| stored.save(shard).await).await
-    }));
+    let replica = Replica::serve(peers, &storage, |shards| shards);
     pass(40.0).await;
-    let lapsed = Lapsed::cut_off(&link, Replica { shards, handle, result }, storage).await;
+    let lapsed = Lapsed::cut_off(&link, replica, storage).await;
     link.restore();
     pass(15.0).await;
     assert_eq!(lapsed.count().await, 0);
@@ -259,4 +348,20 @@ async fn a_freeze_loses_nothing_and_is_no_error_without_a_save() {
         assert_eq!([log.count("state not saved"), log.count("work failed")], [0, 0]);
         assert_eq!(log.count("work dropped"), usize::from(has_save));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_that_hangs_after_cancelling_serve_without_save_is_reported() {
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
+    let peers = join(Server::new().link(), partitions(1));
+    let (handle, shards) = (peers.handle(), Shards::new(peers.handle()));
+    tokio::spawn(peers.run_each(async move |partition| {
+        tokio::select! { _ = shards.serve_without_save(&partition, 0) => {}, () = pass(1.0) => {} }
+        std::future::pending::<Result<(), ShardError>>().await
+    }));
+    pass(15.0).await;
+    handle.stop();
+    pass(30.0).await;
+    assert_eq!(log.count("work dropped"), 1);
 }

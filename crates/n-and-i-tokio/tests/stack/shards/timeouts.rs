@@ -61,3 +61,18 @@ async fn the_timeout_can_be_shorter_or_longer() {
     let long = |shards: Shards<u64>| shards.with_save_timeout(Duration::from_secs(18));
     assert_eq!(stop_while_swallowed(0.0, 15.0, long).await.as_secs(), 15);
 }
+
+#[tokio::test(start_paused = true)]
+async fn one_failed_save_does_not_hold_a_rebalance_back_for_a_long_save_interval() {
+    let (link, storage) = (Server::new().link(), Storage::default());
+    let hourly = |shards: Shards<u64>| shards.with_save_interval(Duration::from_hours(1));
+    let _first = Replica::start_with(&link, &storage, 2, hourly);
+    pass(60.0).await;
+    // The renewals fail, which starts saves, and those fail too.
+    tokio::join!(link.cut_for(4.0), storage.go_away_for(8.0));
+    assert!(!storage.set(|stored| stored.saves.is_empty()));
+
+    let second = Replica::start(&link, &storage, 2);
+    pass(20.0).await;
+    assert_eq!(second.handle.status().partitions.len(), 1);
+}

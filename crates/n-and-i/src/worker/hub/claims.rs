@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use n_and_i_core::Instant;
-use n_and_i_core::partitions::Answer;
+use n_and_i_core::partitions::{Answer, PartitionSet};
 
 use super::{Hub, Lease, State};
 use crate::log_target::TARGET;
@@ -29,6 +29,13 @@ impl Hub {
         self.lock().claims.push(claim);
         // After a freeze, the verdict may be in before the claim. And a stopped worker has no driver.
         self.review_claims(self.time.now());
+    }
+
+    /// Returns the partitions that a rebalance must spare, because kept state waits for them.
+    pub(crate) fn pinned_by_claims(&self, now: Instant) -> PartitionSet {
+        let state = self.lock();
+        let pinning = state.claims.iter().filter(|claim| claim.pins(now, self.group.interval()));
+        pinning.filter_map(|claim| u16::try_from(claim.partition).ok()).collect()
     }
 
     /// Settles the claim and returns true, if its state is proven to be current. The caller must then

@@ -36,7 +36,7 @@ impl<'a> Reports<'a> {
     /// recorded loads and failures to the core, if it is about to take a sample.
     pub(super) fn flush(&self, now: Instant) {
         let hub = self.hub;
-        let pinned = hub.unsaved.pinned(now);
+        let pinned = hub.unsaved.pinned(now).union(&hub.pinned_by_claims(now));
         let wants_sample = hub.with_worker(|worker| {
             worker.set_pinned(pinned);
             worker.wants_sample(now)
