@@ -26,6 +26,7 @@ mod connections;
 mod dialer;
 mod error;
 mod limits;
+mod probe;
 mod registry;
 mod request;
 mod schema;

@@ -1,5 +1,7 @@
 //! The [`Registry`] implementation. Each request is one transaction and one round trip.
 
+#[cfg(any(feature = "tokio", feature = "smol"))]
+mod by_url;
 mod check;
 mod check_group;
 mod send;
@@ -26,8 +28,6 @@ use crate::error::ConnectError;
 use crate::template::Template;
 use crate::timeout::{STEP, within};
 use crate::{TARGET, limits, request, schema};
-
-pub(crate) use setup::probe;
 
 /// A [`Registry`] in a PostgreSQL database, for groups that share by partitions.
 ///

@@ -10,7 +10,7 @@ use sqlx::PgConnection;
 
 use crate::dialer::Dialer;
 use crate::error::is_missing;
-use crate::registry::probe;
+use crate::probe::probe;
 use crate::timeout::{STEP, within};
 
 /// The bounds of the time between attempts, which is otherwise the connection's lifetime.

@@ -4,8 +4,9 @@ use sqlx::{AssertSqlSafe, PgConnection, Row};
 
 use super::TARGET;
 use crate::error::{self, ConnectError};
+use crate::probe::probe;
 use crate::schema;
-use crate::transaction::{LOCAL_COMMIT, dry_run};
+use crate::transaction::LOCAL_COMMIT;
 
 /// Prepares the database for workers. Returns whether its default isolation level is strict.
 pub(super) async fn run(connection: &mut PgConnection) -> Result<bool, ConnectError> {
@@ -59,11 +60,4 @@ async fn upgrade(connection: &mut PgConnection) -> Result<(), ConnectError> {
     }
     tracing::warn!(target: TARGET, installed, expected, %error, remedy = REMEDY, sql = %schema::SQL, "PostgreSQL schema is outdated");
     Ok(())
-}
-
-/// Runs a worker's request and rolls it back.
-pub(crate) async fn probe(connection: &mut PgConnection) -> sqlx::Result<()> {
-    const REQUEST: &str =
-        "SELECT n_and_i.renew_1('', 1, 1, '00000000-0000-0000-0000-000000000000', 1, '', 0, 0)";
-    sqlx::raw_sql(AssertSqlSafe(dry_run(REQUEST))).execute(connection).await.map(drop)
 }

@@ -1,0 +1,12 @@
+//! A trial request, which shows whether a connection can serve workers.
+
+use sqlx::{AssertSqlSafe, PgConnection};
+
+use crate::transaction::dry_run;
+
+/// Runs a worker's request and rolls it back.
+pub(crate) async fn probe(connection: &mut PgConnection) -> sqlx::Result<()> {
+    const REQUEST: &str =
+        "SELECT n_and_i.renew_1('', 1, 1, '00000000-0000-0000-0000-000000000000', 1, '', 0, 0)";
+    sqlx::raw_sql(AssertSqlSafe(dry_run(REQUEST))).execute(connection).await.map(drop)
+}
