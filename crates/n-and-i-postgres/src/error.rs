@@ -42,7 +42,7 @@ pub enum ConnectError {
         /// The table of the other version.
         table: String,
     },
-    /// The URL is unusable. Nothing was sent.
+    /// The URL is unusable, or a setting that completes it.
     #[error("the PostgreSQL URL is unusable: {0}")]
     Url(#[from] crate::UrlError),
 }
@@ -218,6 +218,11 @@ pub(crate) fn is_disconnect(error: &Error) -> bool {
 /// Whether only the statement failed: bad data, a rollback, a limit or a timeout on the server.
 pub(crate) fn is_statement_error(error: &Error) -> bool {
     has_class(error, &["22", "23", "40", "54", "55P03", "57014"])
+}
+
+/// Whether the server or a pooler rejected the password.
+pub(crate) fn is_wrong_password(error: &Error) -> bool {
+    code(error) == "28P01" || text(error).contains("authentication failed")
 }
 
 pub(crate) fn is_too_many_connections(error: &Error) -> bool {

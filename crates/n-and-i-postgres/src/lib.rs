@@ -23,6 +23,7 @@
 //! and enable this crate's feature `tokio` or `smol`, and `rustls` for TLS.
 
 mod connections;
+mod database_url;
 mod dialer;
 mod error;
 mod limits;
@@ -37,7 +38,8 @@ mod transaction;
 mod url;
 mod view;
 
-pub use crate::url::{UrlError, parse_url, server_address};
+pub use crate::url::{SettingOrigin, UrlError, parse_url, server_address};
+pub use database_url::DatabaseUrl;
 pub use error::ConnectError;
 pub use registry::PostgresRegistry;
 /// The sqlx version that this crate uses. A pool that you pass in must come from the same version.

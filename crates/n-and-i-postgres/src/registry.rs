@@ -1,6 +1,5 @@
 //! The [`Registry`] implementation. Each request is one transaction and one round trip.
 
-#[cfg(any(feature = "tokio", feature = "smol"))]
 mod by_url;
 mod check;
 mod check_group;

@@ -1,4 +1,5 @@
-//! Handles X.509 version 1 certificates, which rustls refuses even if it need not verify them.
+//! Explains refused certificates, and handles those of X.509 version 1, which rustls refuses even
+//! if it need not verify them.
 
 use std::env;
 use std::sync::Once;
@@ -11,6 +12,8 @@ use crate::{TARGET, server_address};
 
 const CAUSE: &str = "a certificate has X.509 version 1, which rustls does not support";
 const REMEDY: &str = "issue the certificate again as version 3, by giving `openssl x509 -req` an -extfile with a subjectAltName";
+const HOST_REMEDY: &str = "With sslrootcert, even sslmode=require and verify-ca check the host name, because sqlx also \
+    trusts the system's roots: write a name from the certificate as the host, and the server's IP address as hostaddr";
 /// The SQLSTATE with which `pg_hba.conf` rejects a connection.
 const REJECTED: &str = "28000";
 
@@ -36,6 +39,9 @@ where
     static WARNING: Once = Once::new();
     let error = match connect(options.clone()).await {
         Err(error) if is_version_1(&error) => error,
+        Err(error) if is_for_another_host(&error) => {
+            return Err(Error::Tls(format!("{}. {HOST_REMEDY}", text(&error)).into()));
+        }
         opened => return opened,
     };
     // The handshake fails with an I/O error. `Error::Tls` concerns the client's own files.
@@ -69,4 +75,9 @@ fn environment_asks_for_tls() -> bool {
 fn is_version_1(error: &Error) -> bool {
     matches!(error, Error::Io(_) | Error::Tls(_))
         && format!("{error:?}").contains("UnsupportedCertVersion")
+}
+
+/// Whether the certificate is trusted, but lacks the host name. Matches the text for the same reason.
+fn is_for_another_host(error: &Error) -> bool {
+    matches!(error, Error::Io(_)) && format!("{error:?}").contains("NotValidForName")
 }

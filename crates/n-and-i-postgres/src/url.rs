@@ -1,33 +1,45 @@
-//! Connects by URL. sqlx ignores parameters that it does not know, so this module checks them first.
+//! Turns a URL into sqlx's connect options, and fails closed.
+//!
+//! Operators secure a connection with libpq's settings, and test it with `psql`. sqlx knows only a
+//! few of those settings, and silently skips the rest, so it may connect with less security than
+//! was asked for. This module therefore collects the settings as libpq does: from the URL, the
+//! service file, the environment and the default files, in that order of precedence. Each setting
+//! that demands security is then honoured, or refused by name.
 
-mod parameters;
+mod catalog;
+mod encryption;
+mod error;
+mod password_file;
+mod service_file;
+mod settings;
+mod syntax;
 
+use std::net::IpAddr;
 use std::path::Path;
 
 use sqlx::ConnectOptions;
-use sqlx::postgres::PgConnectOptions;
-use url::{ParseError, Url};
+use sqlx::postgres::{PgConnectOptions, PgSslMode};
+use url::Url;
 
-use parameters::Parameters;
+pub use error::{SettingOrigin, UrlError};
+use settings::{Setting, Settings};
+
+use crate::TARGET;
 
 /// Parses `postgres://user:password@host:5432/database?sslmode=verify-full` without connecting.
 ///
-/// Unlike sqlx's parser, this honours or refuses every parameter that asks for security. `ssl=true` requires TLS,
-/// `sslrootcert` verifies the server's certificate, and `channel_binding=require` is refused. `docs/operations/postgres.md` has
-/// the full table. Parts that the URL omits come from the `PG*` variables and the password file, as in sqlx.
+/// Parts that the URL omits come from the service file, the `PG*` variables, the password file and
+/// `~/.postgresql`, as in libpq. Unlike sqlx's parser, this honours or refuses every setting that
+/// asks for security. `docs/operations/postgres.md` has the table.
 /// `postgres://user:password@/database?host=/directory` names a Unix socket.
 ///
+/// A `+` in the parameter `password` is a space here, as in sqlx. Write `%2B` for a plus sign.
+///
 /// # Errors
-/// If the URL is malformed, names an unreadable file, or asks for something that sqlx cannot provide.
+/// If the URL is malformed, or a setting names an unreadable file or asks for something that sqlx
+/// cannot provide.
 pub fn parse_url(url: &str) -> Result<PgConnectOptions, UrlError> {
-    let mut url = parse_syntax(url)?;
-    let mut parameters = Parameters::default();
-    for (name, value) in url.query_pairs() {
-        parameters.add(&name, &value)?;
-    }
-    url.query_pairs_mut().clear().extend_pairs(parameters.for_sqlx());
-    // The parameters are valid by now, so only percent-decoding can fail.
-    parameters.enforce_tls(PgConnectOptions::from_url(&url).map_err(|_| UrlError::Encoding)?)
+    Ok(ParsedUrl::new(url)?.resolve(Plus::Space)?.into_options())
 }
 
 /// Returns where `options` lead, for messages: `host:port`, or the path of a Unix socket.
@@ -41,66 +53,123 @@ pub fn server_address(options: &PgConnectOptions) -> String {
     directory.join(format!(".s.PGSQL.{port}")).display().to_string()
 }
 
-/// Why a URL is unusable. Nothing was sent. No variant holds a value from the URL, because it could be a password.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum UrlError {
-    /// The scheme is missing or belongs to another database.
-    #[error("the scheme must be postgres:// or postgresql://")]
-    Scheme,
-    /// A reserved character cuts the URL short, usually in the password.
-    #[error(
-        "a reserved character is not escaped: in the password, user and database, write # as %23, / as %2F, ? as %3F and @ as %40"
-    )]
-    Unescaped,
-    /// The URL lists several hosts, which sqlx does not support.
-    #[error("multiple hosts are not supported: use one name that leads to the primary")]
-    MultipleHosts,
-    /// A percent-encoded part is not text.
-    #[error("a percent-encoded part is not UTF-8 or contains NUL: write a literal % as %25")]
-    Encoding,
-    /// The host or the port is malformed, for this reason.
-    #[error("{0}")]
-    Syntax(String),
-    /// A parameter is invalid or cannot be honoured.
-    #[error("the parameter {name:?} {problem}")]
-    Parameter {
-        /// The parameter's name.
-        name: String,
-        /// What is wrong, and what would be right.
-        problem: String,
-    },
+/// What a `+` in the parameter `password` stands for.
+#[derive(Clone, Copy)]
+pub(crate) enum Plus {
+    /// A plus sign, as in libpq.
+    Literal,
+    /// A space, as in sqlx and in HTML forms.
+    Space,
 }
 
-/// Refuses URLs in which a part of the password would be taken for the host or the database, and then be logged.
-fn parse_syntax(text: &str) -> Result<Url, UrlError> {
-    let rest = text.strip_prefix("postgres://").or_else(|| text.strip_prefix("postgresql://"));
-    let rest = rest.ok_or(UrlError::Scheme)?;
-    let (authority, tail) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-    if rest.contains('#') {
-        return Err(UrlError::Unescaped);
-    }
-    if rest.contains("%00") || rest.contains('\0') {
-        return Err(UrlError::Encoding);
-    }
-    let has_hosts = authority.rsplit('@').next().is_some_and(|hosts| hosts.contains(','));
-    let parsed = match Url::parse(text) {
-        Err(ParseError::EmptyHost) => parse_without_host(authority, tail),
-        parsed => parsed,
-    };
-    match parsed {
-        Ok(url) if url.path().contains('@') => Err(UrlError::Unescaped),
-        Err(_) if tail.contains('@') => Err(UrlError::Unescaped),
-        _ if has_hosts => Err(UrlError::MultipleHosts),
-        parsed => parsed.map_err(|error| UrlError::Syntax(error.to_string())),
+/// The settings of a URL and of its service. The service file is read only once, because an edit
+/// must not move a running worker to another database.
+#[derive(Clone)]
+pub(crate) struct ParsedUrl {
+    settings: Settings,
+    /// The parameter `password` read as [`Plus::Space`], if that makes a difference.
+    password_with_spaces: Option<String>,
+}
+
+/// The options for one connection.
+pub(crate) struct Resolved {
+    pub(crate) options: PgConnectOptions,
+    /// Why the password file was not used. This is no error yet: the server may need no password.
+    pub(crate) ignored_password_file: Option<UrlError>,
+}
+
+impl Resolved {
+    /// Returns the options, and logs a warning if the password file was not used.
+    pub(crate) fn into_options(self) -> PgConnectOptions {
+        if let Some(error) = self.ignored_password_file {
+            tracing::warn!(target: TARGET, %error, "PostgreSQL password file is ignored");
+        }
+        self.options
     }
 }
 
-/// Accepts a user or a port without a host, as libpq does, if the parameter `host` supplies one.
-fn parse_without_host(authority: &str, tail: &str) -> Result<Url, ParseError> {
-    let (user, port) = authority.split_at(authority.rfind('@').map_or(0, |at| at + 1));
-    // sqlx looks this name up in the password file if the parameter names a socket.
-    let url = Url::parse(&format!("postgres://{user}localhost{port}{tail}"))?;
-    let has_host = url.query_pairs().any(|(name, value)| name == "host" && !value.is_empty());
-    if has_host { Ok(url) } else { Err(ParseError::EmptyHost) }
+impl ParsedUrl {
+    pub(crate) fn new(url: &str) -> Result<Self, UrlError> {
+        let (mut settings, password_with_spaces) = syntax::read(url)?;
+        let service = service_file::read(&settings.with_environment())?;
+        settings.add_fallbacks(service);
+        Ok(Self { settings, password_with_spaces })
+    }
+
+    pub(crate) fn has_ambiguous_password(&self) -> bool {
+        self.password_with_spaces.is_some()
+    }
+
+    /// Completes the settings from the environment and the files as they are now, and checks them.
+    pub(crate) fn resolve(&self, plus: Plus) -> Result<Resolved, UrlError> {
+        let settings = self.settings.with_environment();
+        let options = with_server(session_options(&settings)?, &settings)?;
+        let is_socket = options.get_socket().is_some() || options.get_host().starts_with('/');
+        let options = encryption::configure(options, &settings, is_socket)?;
+        let is_plain = matches!(options.get_ssl_mode(), PgSslMode::Disable | PgSslMode::Allow);
+        settings.refuse_unsupported(is_socket, !is_socket && !is_plain)?;
+
+        let password = match (plus, &self.password_with_spaces) {
+            (Plus::Space, Some(password)) => Ok(Some(password.clone())),
+            _ => match settings.get("password") {
+                Some(password) => Ok(Some(password.value.clone())),
+                None => password_file::find(&options, &settings),
+            },
+        };
+        Ok(match password {
+            Ok(password) => Resolved {
+                options: options.password(&password.unwrap_or_default()),
+                ignored_password_file: None,
+            },
+            Err(ignored) => Resolved { options, ignored_password_file: Some(ignored) },
+        })
+    }
+}
+
+/// Returns options with the user, the database and the settings of the session.
+fn session_options(settings: &Settings) -> Result<PgConnectOptions, UrlError> {
+    // Only sqlx's URL parser accepts `options` as libpq writes them. The empty password keeps that
+    // parser from reading the password file, whose malformed lines it would log.
+    let mut url = Url::parse("postgres:///?password=").map_err(|_| UrlError::Encoding)?;
+    for setting in settings.server_options() {
+        url.query_pairs_mut().append_pair(&setting.name, &setting.value);
+    }
+    let mut options = PgConnectOptions::from_url(&url).map_err(|_| UrlError::Encoding)?;
+    if let Some(user) = settings.get("user") {
+        options = options.username(&user.value);
+    }
+    if let Some(database) = settings.get("dbname") {
+        options = options.database(&database.value);
+    }
+    if let Some(name) = settings.get("application_name") {
+        options = options.application_name(&name.value);
+    }
+    if let Some(capacity) = settings.get("statement-cache-capacity") {
+        options = options.statement_cache_capacity(capacity.parse("must be a number")?);
+    }
+    Ok(options)
+}
+
+/// Sets the server's host, address and port.
+fn with_server(
+    mut options: PgConnectOptions,
+    settings: &Settings,
+) -> Result<PgConnectOptions, UrlError> {
+    let [host, address, port] = ["host", "hostaddr", "port"].map(|name| settings.get(name));
+    let is_list = |setting: &&Setting| setting.value.contains(',');
+    if let Some(list) = [host, address, port].into_iter().flatten().find(is_list) {
+        return Err(list.refuse("lists multiple hosts: use one name that leads to the primary"));
+    }
+    if let Some(port) = port {
+        options = options.port(port.parse("must be a number up to 65535")?);
+    }
+    if let Some(address) = address {
+        options = options.hostaddr(address.parse::<IpAddr>("must be an IP address")?);
+    }
+    // Without a host, sqlx would prefer a local socket to the address.
+    Ok(match host.or(address) {
+        Some(directory) if directory.value.starts_with('/') => options.socket(&directory.value),
+        Some(host) => options.host(&host.value),
+        None => options,
+    })
 }

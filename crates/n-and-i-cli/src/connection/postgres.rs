@@ -1,12 +1,8 @@
 //! PostgreSQL connections.
 
 use std::fmt;
-use std::future::ready;
 
-use n_and_i_postgres::{
-    ConnectError, PostgresRegistry, UrlError, open_connection, parse_url, server_address,
-};
-use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
+use n_and_i_postgres::{ConnectError, DatabaseUrl, PostgresRegistry, UrlError};
 use sqlx::{Error, PgConnection};
 use tokio::time::timeout;
 
@@ -19,8 +15,7 @@ pub(super) const FORMS: &str = "  postgres://user:password@host:5432/database
 /// The address and credentials of a database.
 #[derive(Clone)]
 pub(crate) struct Database {
-    url: String,
-    options: PgConnectOptions,
+    url: DatabaseUrl,
 }
 
 /// Whether the scheme is one of PostgreSQL.
@@ -34,42 +29,36 @@ impl Database {
     /// # Errors
     /// A message with the cause and examples. It does not repeat the URL, which may hold a password.
     pub(crate) fn at(url: &str, source: &str) -> Result<Self, String> {
-        parse_url(url).map(|options| Self { url: url.to_owned(), options }).map_err(|cause| {
-            format!("{source} is no valid URL of PostgreSQL ({cause}), must be like\n{FORMS}")
-        })
+        match DatabaseUrl::parse(url) {
+            Ok(url) => Ok(Self { url }),
+            // The URL itself is fine, so examples of URLs would mislead.
+            Err(cause @ UrlError::Setting { .. }) => {
+                Err(format!("{source} cannot be used: {cause}"))
+            }
+            Err(cause) => Err(format!(
+                "{source} is no valid URL of PostgreSQL ({cause}), must be like\n{FORMS}"
+            )),
+        }
     }
 
     /// Host and port, or the path of a socket.
     pub(crate) fn address(&self) -> String {
-        server_address(&self.options)
+        self.url.address()
     }
 
     pub(super) fn is_same(&self, other: &Self) -> bool {
-        let database = |options: &PgConnectOptions| {
-            options.get_database().unwrap_or(options.get_username()).to_owned()
-        };
-        self.address() == other.address() && database(&self.options) == database(&other.options)
-    }
-
-    /// Parses the URL again, which reads the password file.
-    fn current_options(&self) -> Result<PgConnectOptions, UrlError> {
-        // Keep the host: sqlx's default depends on which sockets exist at the moment.
-        Ok(parse_url(&self.url)?.host(self.options.get_host()))
+        self.address() == other.address() && self.url.database() == other.url.database()
     }
 
     /// Opens one connection. Unlike a pool, this reports why the server is unreachable.
     pub(crate) async fn connect(&self) -> Result<PgConnection, Error> {
-        let options = self.current_options().map_err(|error| Error::Configuration(error.into()))?;
-        let connected = timeout(SERVER_TIMEOUT, open_connection(&options)).await;
+        let connected = timeout(SERVER_TIMEOUT, self.url.open_connection()).await;
         connected.unwrap_or_else(|_| Err(Error::Io(std::io::ErrorKind::TimedOut.into())))
     }
 
     /// Creates a registry for this many workers. Waits for an unavailable server and creates missing tables.
     pub(crate) async fn registry(&self, workers: u32) -> Result<PostgresRegistry, ConnectError> {
-        let pool =
-            PgPoolOptions::new().max_connections(workers).connect_lazy_with(self.options.clone());
-        let database = self.clone();
-        PostgresRegistry::connect_with(&pool, move |_| ready(database.current_options())).await
+        PostgresRegistry::connect_to(&self.url, workers).await
     }
 }
 

@@ -5,6 +5,7 @@ mod connections;
 mod contract;
 mod database;
 mod draining;
+mod environment;
 mod faults;
 mod leases;
 mod limits;

@@ -14,7 +14,7 @@ use crate::Database;
 const LIMIT: Duration = Duration::from_mins(1);
 
 /// Starts a server that accepts only TLS. The directory has its `server.pem` and an unrelated `other.pem`.
-fn tls_only_server() -> (PostgresServer, TempDir) {
+pub(crate) fn tls_only_server() -> (PostgresServer, TempDir) {
     let directory = tempfile::tempdir().unwrap();
     let certify = || rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     let own = certify();
@@ -29,8 +29,11 @@ fn tls_only_server() -> (PostgresServer, TempDir) {
     (server, directory)
 }
 
-async fn connect(url: &str) -> Result<PostgresRegistry, ConnectError> {
-    timeout(LIMIT, PostgresRegistry::connect_url(url)).await.expect(url)
+pub(crate) async fn connect(url: &str) -> Result<PostgresRegistry, ConnectError> {
+    // Spawning shows that the future is `Send`.
+    let owned = url.to_owned();
+    let connecting = tokio::spawn(async move { PostgresRegistry::connect_url(&owned).await });
+    timeout(LIMIT, connecting).await.expect(url).unwrap()
 }
 
 #[tokio::test]
@@ -42,8 +45,6 @@ async fn a_worker_gets_its_lease_over_tls() {
     };
     let error = connect(&url("sslmode=disable")).await.unwrap_err().to_string();
     assert!(error.contains("pg_hba.conf"), "{error}");
-    // In sqlx, `allow` alone never encrypts.
-    connect(&url("sslmode=allow&ssl=true")).await.unwrap();
     connect(&root("require", "server.pem")).await.unwrap();
     connect(&root("verify-full", "server.pem")).await.unwrap();
     for untrusted in [root("require", "other.pem"), url("sslrootcert=system")] {
@@ -51,7 +52,9 @@ async fn a_worker_gets_its_lease_over_tls() {
         assert!(error.contains("certificate"), "{error}");
     }
 
-    let registry = connect(&url("sslmode=require&target_session_attrs=read-write")).await.unwrap();
+    let registry = connect(&(root("require", "server.pem") + "&target_session_attrs=read-write"))
+        .await
+        .unwrap();
     let config = Config::new("tls", Duration::from_secs(1)).unwrap().with_partitions(3).unwrap();
     let peers = n_and_i_tokio::discover(registry, config).unwrap();
     let owned = peers.run(async |lease| Err(lease.partitions().len()));
@@ -81,7 +84,13 @@ async fn each_connection_reads_the_certificate_files() {
 async fn a_url_that_asks_for_tls_never_falls_back_to_plain_text() {
     let database = Database::new().await;
     let url = database.server.url(&database.name);
-    for query in ["sslmode=require", "ssl=true", "requiressl=1", "ssl=true&sslmode=prefer"] {
+    for query in [
+        "sslmode=require",
+        "ssl=true",
+        "requiressl=1",
+        "ssl=true&sslmode=prefer",
+        "sslnegotiation=direct",
+    ] {
         let error = connect(&format!("{url}?{query}")).await.unwrap_err().to_string();
         assert!(error.contains("server does not support TLS"), "{query}: {error}");
     }
@@ -120,6 +129,13 @@ fn parameters_are_refused_by_name() {
         "sslcrl=revoked.pem",
         "sslpassword=hunter2",
         "ssl_min_protocol_version=TLSv1.3",
+        "sslcrldir=revoked",
+        "sslcertmode=require",
+        "sslsni=0",
+        "sslrootcert=",
+        "scram_client_key=hunter2",
+        "oauth_client_secret=hunter2",
+        "min_protocol_version=3.2",
         "sslMode=require",
         "sslmode=no-verify",
         "sslmode=hunter2",

@@ -1,5 +1,7 @@
 //! Passwords, proxies, sockets and certificates of PostgreSQL.
 
+mod libpq;
+
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
 
@@ -41,7 +43,7 @@ fn a_worker_reads_the_password_file_again_and_logs_no_password() {
     wait_for_restart(&worker, starts);
     assert!(!worker.stderr().join("\n").contains("hunter"), "{:?}", worker.stderr());
 
-    // sqlx quotes a malformed line in a warning.
+    // sqlx's own reader would quote a malformed line in a warning.
     fs::write(&file, "*:*:*:hunter2\n*:hunter2\nhunter2\n*:*:*:worker:hunter2").unwrap();
     let mut command = crate::child::program(&["inspect", "--name=x", "--postgres", &url]);
     let output = command.env("PGPASSFILE", file.path()).env("RUST_LOG", "trace").output().unwrap();

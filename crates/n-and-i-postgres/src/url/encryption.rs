@@ -1,0 +1,187 @@
+//! Chooses the TLS mode and the certificates, so that a connection is as secure as with libpq.
+//!
+//! sqlx differs from libpq in two ways that matter. In the mode `require` it verifies nothing, even
+//! if there is a root certificate. And it adds a root certificate to the system's roots, where libpq
+//! replaces them. So sqlx's `verify-ca` accepts anyone who holds a public certificate for any domain.
+//! Wherever libpq verifies the certificate, this module therefore has the host name verified too.
+
+use std::{env, fs};
+
+use sqlx::postgres::{PgConnectOptions, PgSslMode};
+
+use super::error::UrlError;
+use super::settings::{Setting, Settings};
+
+/// Sets the TLS mode, the root certificate and the client's certificate.
+pub(super) fn configure(
+    options: PgConnectOptions,
+    settings: &Settings,
+    is_socket: bool,
+) -> Result<PgConnectOptions, UrlError> {
+    let mode = requested_mode(settings)?;
+    let is_optional = matches!(mode, PgSslMode::Prefer);
+    let mut options = options.ssl_mode(mode);
+    if matches!(mode, PgSslMode::Disable | PgSslMode::Allow) || is_optional && is_socket {
+        refuse_revocation_lists(settings, false)?;
+        return Ok(options);
+    }
+    // Without `require`, libpq answers a failed verification with an unencrypted connection. So a
+    // root certificate demands nothing there.
+    if !is_optional {
+        options = with_verification(options, settings)?;
+    }
+    let verifies = matches!(options.get_ssl_mode(), PgSslMode::VerifyCa | PgSslMode::VerifyFull);
+    refuse_revocation_lists(settings, verifies)?;
+    with_client_certificate(options, settings)
+}
+
+/// Returns `sslmode`, raised to `require` if another setting asks for TLS.
+fn requested_mode(settings: &Settings) -> Result<PgSslMode, UrlError> {
+    const MODES: &str = "must be disable, allow, prefer, require, verify-ca or verify-full; for no-verify, write require";
+    let demand = demand_for_tls(settings)?;
+    let Some(setting) = settings.get("sslmode") else {
+        let is_required = demand.is_some() || has_file_in_url(settings);
+        return Ok(if is_required { PgSslMode::Require } else { PgSslMode::Prefer });
+    };
+    let mode = setting.parse(MODES)?;
+    Ok(match (mode, demand) {
+        (PgSslMode::Require | PgSslMode::VerifyCa | PgSslMode::VerifyFull, _) => mode,
+        (PgSslMode::Disable, Some(demand)) if setting.is_in_url() || !demand.is_in_url() => {
+            return Err(demand.refuse("contradicts sslmode=disable: remove one"));
+        }
+        (PgSslMode::Disable, None) if setting.is_in_url() => mode,
+        (_, None) if !has_file_in_url(settings) => mode,
+        _ => PgSslMode::Require,
+    })
+}
+
+fn has_file_in_url(settings: &Settings) -> bool {
+    let files = ["sslrootcert", "sslcert", "sslkey"].map(|name| settings.get(name));
+    files.into_iter().flatten().any(Setting::is_in_url)
+}
+
+/// Returns a setting other than `sslmode` that rules out an unencrypted connection.
+fn demand_for_tls(settings: &Settings) -> Result<Option<&Setting>, UrlError> {
+    let mut demand = settings.get("sslrootcert").filter(|root| root.value == "system");
+    for switch in ["ssl", "requiressl"].into_iter().filter_map(|name| settings.get(name)) {
+        // `PGREQUIRESSL` is only a default for `sslmode`.
+        if switch.is_in_environment() && settings.get("sslmode").is_some() {
+            continue;
+        }
+        match switch.value.as_str() {
+            "true" | "1" | "require" | "" => demand = Some(switch),
+            "false" | "0" => {}
+            _ => return Err(switch.refuse("must be true or false")),
+        }
+    }
+    if let Some(negotiation) = settings.get("sslnegotiation") {
+        match negotiation.value.as_str() {
+            // sqlx asks the server for TLS first. That costs a round trip, and is just as secure.
+            "direct" => demand = Some(negotiation),
+            "postgres" => {}
+            _ => return Err(negotiation.refuse("must be postgres or direct")),
+        }
+    }
+    Ok(demand)
+}
+
+/// Sets the root certificate of a connection that requires TLS, and the mode that verifies with it.
+fn with_verification(
+    mut options: PgConnectOptions,
+    settings: &Settings,
+) -> Result<PgConnectOptions, UrlError> {
+    let mode = options.get_ssl_mode();
+    let default = default_file("sslrootcert", "root.crt");
+    let root = settings.get("sslrootcert").or(default.as_ref());
+    if root.is_none() && matches!(mode, PgSslMode::Require) {
+        return Ok(options);
+    }
+    let Some(file) = root.filter(|root| root.value != "system") else {
+        // sqlx has taken the variable for a path, even if it is empty, `system` or overridden.
+        if env::var_os("PGSSLROOTCERT").is_some() {
+            options = options.ssl_root_cert_from_pem(Vec::new());
+        }
+        return Ok(options.ssl_mode(PgSslMode::VerifyFull));
+    };
+    check_pem(file, "CERTIFICATE")?;
+    if !is_inline(file) {
+        options = options.ssl_root_cert(file.path());
+    }
+    let checks_host = matches!(mode, PgSslMode::VerifyFull) || !replaces_system_roots(file);
+    Ok(options.ssl_mode(if checks_host { PgSslMode::VerifyFull } else { PgSslMode::VerifyCa }))
+}
+
+/// Whether the file is all that rustls loads as the system's roots.
+fn replaces_system_roots(file: &Setting) -> bool {
+    cfg!(feature = "rustls")
+        && env::var_os("SSL_CERT_FILE").is_some_and(|system| system == file.path())
+        && env::var_os("SSL_CERT_DIR").is_none()
+}
+
+/// Refuses a revocation list that libpq would use, and any in the URL.
+fn refuse_revocation_lists(settings: &Settings, verifies: bool) -> Result<(), UrlError> {
+    const PROBLEM: &str = "is not supported, because sqlx cannot check revocation lists: remove it, and replace the CA if a server's key has leaked";
+    let default = default_file("sslcrl", "root.crl");
+    let lists = [settings.get("sslcrl"), settings.get("sslcrldir"), default.as_ref()];
+    match lists.into_iter().flatten().find(|list| verifies || list.is_in_url()) {
+        Some(list) => Err(list.refuse(PROBLEM)),
+        None => Ok(()),
+    }
+}
+
+/// Sets the client's certificate and key. If only one is named, the other has libpq's default.
+///
+/// If neither is named, none is sent. A certificate in the home directory may be one that rustls
+/// cannot use, and must not break a login by password. A server that needs it says so.
+fn with_client_certificate(
+    mut options: PgConnectOptions,
+    settings: &Settings,
+) -> Result<PgConnectOptions, UrlError> {
+    let Some(named) = settings.get("sslcert").or(settings.get("sslkey")) else {
+        return Ok(options);
+    };
+    let is_disabled = |mode: &Setting| mode.value.eq_ignore_ascii_case("disable");
+    if settings.get("sslcertmode").is_some_and(is_disabled) {
+        return Err(named.refuse("contradicts sslcertmode=disable: remove one"));
+    }
+    let file = |name, default, label| {
+        let file = settings.get(name).cloned().or_else(|| default_file(name, default));
+        let file = file.ok_or_else(|| {
+            named.refuse(&format!("needs {name} too, or the file ~/.postgresql/{default}"))
+        })?;
+        check_pem(&file, label).map(|()| file)
+    };
+    let certificate = file("sslcert", "postgresql.crt", "CERTIFICATE")?;
+    let key = file("sslkey", "postgresql.key", "PRIVATE KEY")?;
+    if !is_inline(&certificate) {
+        options = options.ssl_client_cert(certificate.path());
+    }
+    if !is_inline(&key) {
+        options = options.ssl_client_key(key.path());
+    }
+    Ok(options)
+}
+
+fn default_file(parameter: &str, name: &str) -> Option<Setting> {
+    Setting::default_file(parameter, &format!(".postgresql/{name}"), name)
+}
+
+/// Whether a variable holds the PEM text in place of a path. sqlx has then already taken it.
+fn is_inline(setting: &Setting) -> bool {
+    let text = setting.value.trim();
+    setting.is_in_environment() && text.starts_with("-----BEGIN") && text.ends_with("-----")
+}
+
+/// Refuses a file that is unreadable or has no PEM block with this label. sqlx would report the
+/// first like a transient network failure, and would take the second for an empty list of roots.
+fn check_pem(file: &Setting, label: &str) -> Result<(), UrlError> {
+    if is_inline(file) {
+        return Ok(());
+    }
+    let bytes = fs::read(file.path())
+        .map_err(|error| file.refuse(&format!("must name a readable file: {error}")))?;
+    if !String::from_utf8_lossy(&bytes).contains(&format!("{label}-----")) {
+        return Err(file.refuse(&format!("must name a PEM file with a {}", label.to_lowercase())));
+    }
+    Ok(())
+}

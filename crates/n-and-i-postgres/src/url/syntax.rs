@@ -1,0 +1,105 @@
+//! Splits a URL into settings, and refuses one whose parts could be mistaken for each other.
+
+use percent_encoding::percent_decode_str;
+use url::{ParseError, Url, form_urlencoded};
+
+use super::catalog;
+use super::error::UrlError;
+use super::settings::{Setting, Settings};
+
+/// Returns the settings of the URL, in which a `+` in the password is a plus sign. If the parameter
+/// `password` has one, this also returns that password with spaces instead.
+pub(super) fn read(text: &str) -> Result<(Settings, Option<String>), UrlError> {
+    let (url, has_host) = parse(text)?;
+    let host = if has_host { url.host_str() } else { None };
+    let port = url.port().map(|port| port.to_string());
+    let parts = [
+        ("host", host),
+        ("port", port.as_deref()),
+        ("user", Some(url.username())),
+        ("password", url.password()),
+        ("dbname", Some(url.path().trim_start_matches('/'))),
+    ];
+    let mut settings = Settings::default();
+    for (name, encoded) in parts {
+        settings.set(Setting::in_url(name, &decode(encoded.unwrap_or_default())?));
+    }
+
+    let mut password_with_spaces = None;
+    for pair in url.query().unwrap_or_default().split('&') {
+        let Some((name, value)) = form_urlencoded::parse(pair.as_bytes()).next() else { continue };
+        if name == "password" {
+            let (_, encoded) = pair.split_once('=').unwrap_or_default();
+            settings.set(Setting::in_url(&name, &decode(encoded)?));
+            password_with_spaces = encoded.contains('+').then(|| value.into_owned());
+        } else {
+            let parameter = Setting::in_url(&name, &value);
+            check_parameter(&parameter)?;
+            settings.set(parameter);
+        }
+    }
+    Ok((settings, password_with_spaces))
+}
+
+fn decode(encoded: &str) -> Result<String, UrlError> {
+    let decoded = percent_decode_str(encoded).decode_utf8().map_err(|_| UrlError::Encoding)?;
+    Ok(decoded.into_owned())
+}
+
+/// Refuses a parameter that is cut wrongly, or that is unknown and may ask for security. Other
+/// unknown parameters are tuning for another driver that shares the URL.
+fn check_parameter(parameter: &Setting) -> Result<(), UrlError> {
+    let Setting { name, value, .. } = parameter;
+    let is_known = catalog::find(name).is_some() || name.starts_with("options[");
+    if ["host", "hostaddr", "port"].contains(&name.as_str()) && value.contains(',') {
+        return Err(UrlError::MultipleHosts);
+    }
+    // This is the rest of a password that contains a question mark.
+    if !is_known && (name.contains('@') || value.contains('@')) {
+        return Err(UrlError::Unescaped);
+    }
+    let mut swallowed = value.split(['?', ';']).skip(1).filter_map(|pair| pair.split_once('='));
+    if swallowed.any(|(name, _)| name == "service" || catalog::suggests_security(name)) {
+        return Err(parameter.refuse("contains a security parameter: separate parameters with &"));
+    }
+    if !is_known && catalog::suggests_security(name) {
+        return Err(parameter.refuse(
+            "is not supported: remove it, and configure TLS with sslmode, sslrootcert, sslcert and sslkey",
+        ));
+    }
+    Ok(())
+}
+
+/// Refuses URLs in which a part of the password would be taken for the host or the database, and
+/// then be logged. The flag is false if the host of the result is only a placeholder.
+fn parse(text: &str) -> Result<(Url, bool), UrlError> {
+    let rest = text.strip_prefix("postgres://").or_else(|| text.strip_prefix("postgresql://"));
+    let rest = rest.ok_or(UrlError::Scheme)?;
+    let (authority, tail) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+    if rest.contains('#') {
+        return Err(UrlError::Unescaped);
+    }
+    if rest.contains("%00") || rest.contains('\0') {
+        return Err(UrlError::Encoding);
+    }
+    let has_hosts = authority.rsplit('@').next().is_some_and(|hosts| hosts.contains(','));
+    let parsed = match Url::parse(text) {
+        Err(ParseError::EmptyHost) => parse_without_host(authority, tail).map(|url| (url, false)),
+        parsed => parsed.map(|url| (url, true)),
+    };
+    match parsed {
+        Ok((url, _)) if url.path().contains('@') => Err(UrlError::Unescaped),
+        Err(_) if tail.contains('@') => Err(UrlError::Unescaped),
+        _ if has_hosts => Err(UrlError::MultipleHosts),
+        parsed => parsed.map_err(|error| UrlError::Syntax(error.to_string())),
+    }
+}
+
+/// Accepts a user or a port without a host, as libpq does, if a parameter supplies one.
+fn parse_without_host(authority: &str, tail: &str) -> Result<Url, ParseError> {
+    let (user, port) = authority.split_at(authority.rfind('@').map_or(0, |at| at + 1));
+    let url = Url::parse(&format!("postgres://{user}localhost{port}{tail}"))?;
+    let supplies_host = |name: &str| ["host", "hostaddr", "service"].contains(&name);
+    let has_host = url.query_pairs().any(|(name, value)| supplies_host(&name) && !value.is_empty());
+    if has_host { Ok(url) } else { Err(ParseError::EmptyHost) }
+}
