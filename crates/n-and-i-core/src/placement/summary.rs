@@ -8,7 +8,7 @@ use super::diagnostic::ByCount;
 use super::header::{Header, Mode};
 use super::plan::Move;
 use super::planner::{self, Partition};
-use super::report::Failing;
+use super::report::{Failing, Unit};
 use crate::partitions::{PartitionSet, Phase, View};
 use crate::worker_id::WorkerId;
 
@@ -50,6 +50,9 @@ pub struct WorkerLoad {
     pub planned: Option<PartitionSet>,
     /// Whether the worker [has slowed down](super::Diagnostic::SlowedDown).
     pub is_slow: bool,
+    /// Whether the worker has reported any recorded load since it started. If only other workers
+    /// have, its [`load`](Self::load) is no measurement.
+    pub has_recorded_load: bool,
 }
 
 /// One partition in a [`Summary`].
@@ -120,6 +123,7 @@ fn workers(census: &Census<'_>, partitions: &[Partition], is_planned: bool) -> V
             fair_share: if is_member { level * f64::from(worker.weight()) } else { 0.0 },
             planned: worker.part.as_ref().filter(|_| is_planned).map(|it| it.partitions.clone()),
             is_slow: is_planned && is_member && census.plan.baselines.is_slow(worker.view.id),
+            has_recorded_load: worker.report.unit == Unit::Recorded,
         }
     };
     census.workers().map(summarize).collect()
