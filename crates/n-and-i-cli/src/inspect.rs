@@ -14,6 +14,8 @@ mod partitions;
 mod placement;
 mod report;
 mod similar;
+mod text;
+mod work;
 
 use std::fmt;
 use std::io::{self, Write};
@@ -31,6 +33,7 @@ use crate::inspect::inspector::Inspector;
 use crate::inspect::list::GroupList;
 use crate::inspect::owner::{OwnerOf, Unanswered};
 use crate::inspect::report::Report;
+use crate::inspect::text::Text;
 use crate::signals::Signals;
 
 pub(crate) use crate::inspect::analyzer::trial_config;
@@ -48,6 +51,8 @@ pub(crate) struct Inspection {
     /// Whether to print every change until interrupted.
     pub(crate) watch: bool,
     pub(crate) json: bool,
+    /// Whether the text lists partitions, weights and loads.
+    pub(crate) details: bool,
     /// The task whose owner is printed instead of the report.
     pub(crate) owner_of: Option<String>,
 }
@@ -81,7 +86,8 @@ pub(crate) async fn list(Listing { store, prefix, json }: Listing) -> io::Result
 }
 
 async fn poll_group(inspection: Inspection) -> io::Result<ExitCode> {
-    let Inspection { config, store, partitions, intervals, watch, json, owner_of } = inspection;
+    let Inspection { config, store, partitions, intervals, watch, json, details, owner_of } =
+        inspection;
     let mut inspector = Inspector::new(store, config.clone(), partitions);
     let (mut printed, mut end) = (String::new(), None);
     loop {
@@ -93,24 +99,36 @@ async fn poll_group(inspection: Inspection) -> io::Result<ExitCode> {
                 print_report(&report, json, format_args!("{seconds:5}.{millis:03} s  {summary}"))?;
                 printed = summary;
             }
-        } else if report.open.is_none_or(|open| {
-            // With counters, one more interval may show whether the group has settled.
-            let is_unclear = report.state == Some(State::Starting) && report.size.is_none();
-            let more = intervals.unwrap_or(u32::from(is_unclear));
-            open.interval >= *end.get_or_insert(open.interval + u64::from(more))
-        }) {
+        } else if !report.needs_another_look
+            && report.open.is_none_or(|open| {
+                // With counters, one more interval may show whether the group has settled.
+                let is_unclear = report.state == Some(State::Starting) && report.size.is_none();
+                let more = intervals.unwrap_or(u32::from(is_unclear));
+                open.interval >= *end.get_or_insert(open.interval + u64::from(more))
+            })
+        {
             report.similar = inspector.similar().await;
             return match owner_of {
                 None => {
-                    print_report(&report, json, format_args!("{report}"))?;
+                    let text = Text { report: &report, details };
+                    print_report(&report, json, format_args!("{text}"))?;
                     Ok(verdict(&report))
                 }
                 Some(task) => print_owner(OwnerOf::new(task), &config, report, json),
             };
         }
-        let pause = Duration::from_millis(report.interval_ms.unwrap_or(4000) / 8);
-        tokio::time::sleep(pause.clamp(Duration::from_millis(50), Duration::from_millis(500)))
-            .await;
+        tokio::time::sleep(pause(&report)).await;
+    }
+}
+
+/// Returns the time until the next snapshot.
+fn pause(report: &Report) -> Duration {
+    let interval = Duration::from_millis(report.interval_ms.unwrap_or(4000));
+    if report.needs_another_look {
+        // A live worker that Redis takes for silent is cleared only briefly after each renewal.
+        (interval / 32).clamp(Duration::from_millis(10), Duration::from_millis(500))
+    } else {
+        (interval / 8).clamp(Duration::from_millis(50), Duration::from_millis(500))
     }
 }
 

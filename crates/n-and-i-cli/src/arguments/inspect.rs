@@ -7,7 +7,7 @@ use crate::inspect::{Inspection, Listing, trial_config};
 
 /// Show the state of a group and check its server, without joining
 ///
-/// Reports the number of workers and whether the group has settled. Also detects unsafe server settings and missing
+/// Reports whether work is being done, and the state of each worker. Also detects unsafe server settings and missing
 /// permissions by sending the same requests as a worker. In Redis, these use separate keys that expire within
 /// milliseconds. In PostgreSQL, they are rolled back.
 #[derive(Debug, Args)]
@@ -47,6 +47,9 @@ pub(super) struct InspectArguments {
     /// `Uuid`, which is hashed as 16 bytes.
     #[arg(long, value_name = "TASK", value_hint = ValueHint::Other, allow_negative_numbers = true, conflicts_with = "watch")]
     owner_of: Option<String>,
+    /// Also list each worker's partitions, weight and load, and the partitions without an owner
+    #[arg(long, conflicts_with_all = ["list", "watch", "owner_of"])]
+    details: bool,
     /// Print a JSON object; with --watch, one per change
     #[arg(long)]
     json: bool,
@@ -64,15 +67,16 @@ const MORE: &str = r"States:
 With --json:
   t_ms         milliseconds since the start
   prefix, group
+  work         the first line of the text: status (all, some, none or unknown) and text
   state        one of the above; null if unknown
   similar      for an absent group, groups with similar names: prefix and group
   sharing, interval_ms  null if there is no group
   workers      with partitions: place (slot), name, address, partitions, for_ms (age of the
                assignment), is_spare (more workers than partitions), leaves (shutting down), gives
                (number of partitions to release), is_silent (no request for an interval) and
-               is_drained; with load balancing also weight, load and fair_share (both per second)
-               and is_slow
-  failing      work that keeps failing: partition, worker, count and error
+               is_drained; with load balancing also weight, load and fair_share (both per second),
+               is_slow, lacks_load (only other workers have recorded load) and seems_hung
+  failing      work that keeps failing: partition, worker, count, error and is_down
   placement    null without load balancing. by_count (null, or reason and text), hottest (partition,
                worker, load, is_too_hot) and moves (partition, from, to, ago_ms, reason, text)
   move         only during a move away from here: phase (waiting or guarding) and how many workers
@@ -118,7 +122,7 @@ impl InspectArguments {
             return Err(usage_error("inspect", message));
         }
         let store = self.store.store("inspect")?;
-        let Self { partitions, intervals, watch, json, owner_of, .. } = self;
+        let Self { partitions, intervals, watch, json, details, owner_of, .. } = self;
         Ok(if self.list {
             Task::List(Box::new(Listing { store, prefix: self.keys.prefix, json }))
         } else {
@@ -129,6 +133,7 @@ impl InspectArguments {
                 intervals,
                 watch,
                 json,
+                details,
                 owner_of,
             }))
         })

@@ -7,6 +7,7 @@ use n_and_i::{Config, ConfigError, Terms};
 use crate::inspect::finding::Finding;
 use crate::inspect::group::History;
 use crate::inspect::moving::{Move, is_guard};
+use crate::inspect::partitions::Symptoms;
 use crate::inspect::report::Report;
 
 /// Turns stored data into a state and findings.
@@ -16,11 +17,20 @@ pub(super) struct Analyzer {
     /// The expected partition count. `None` accepts any protocol.
     pub(super) partitions: Option<i32>,
     pub(super) history: History,
+    pub(super) symptoms: Symptoms,
+    /// Whether the store knows the time of each worker's latest request. Redis does not.
+    pub(super) is_silence_exact: bool,
 }
 
 impl Analyzer {
     pub(super) fn new(config: Config, partitions: Option<i32>) -> Self {
-        Self { config, partitions, history: History::default() }
+        Self {
+            config,
+            partitions,
+            history: History::default(),
+            symptoms: Symptoms::default(),
+            is_silence_exact: false,
+        }
     }
 
     /// Whether the stored group is a move's guard. `--partitions 1` declares that it is a real group.

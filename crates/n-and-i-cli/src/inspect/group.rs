@@ -85,3 +85,19 @@ pub(super) fn format_ranges(numbers: &[i32]) -> String {
     });
     rows.collect::<Vec<_>>().join(",")
 }
+
+/// Formats a count with its noun, such as `1 worker` or `3 workers`.
+pub(super) fn format_count(count: usize, noun: &str) -> String {
+    let plural = if count == 1 { "" } else { "s" };
+    format!("{count} {noun}{plural}")
+}
+
+/// Returns the first names in alphabetical order, and the number of the others.
+pub(super) fn format_names(mut names: Vec<String>) -> String {
+    const NAMED: usize = 3;
+    names.sort();
+    let others = names.len().saturating_sub(NAMED);
+    names.truncate(NAMED);
+    let more = if others > 0 { format!(" and {others} more") } else { String::new() };
+    format!("{}{more}", names.join(", "))
+}

@@ -15,8 +15,10 @@ use crate::connection::{SERVER_TIMEOUT, Store};
 use crate::inspect::analyzer::Analyzer;
 use crate::inspect::finding::Finding;
 use crate::inspect::name::GroupName;
+use crate::inspect::partitions::Symptoms;
 use crate::inspect::report::Report;
 use crate::inspect::similar::similar;
+use crate::inspect::work::Work;
 
 /// Polls a group and produces reports.
 #[derive(Debug)]
@@ -72,10 +74,16 @@ impl Source {
             group: group.name().to_owned(),
             ..Report::default()
         };
+        analyzer.is_silence_exact = matches!(self, Self::Postgres(_));
         match self {
             Self::Redis(redis) => redis.snapshot(analyzer, &mut report).await,
             Self::Postgres(postgres) => postgres.snapshot(analyzer, &mut report).await,
         }
+        if report.size.is_none() {
+            // Without a lease table in this snapshot, no symptom is known to have lasted.
+            analyzer.symptoms = Symptoms::default();
+        }
+        report.work = Work::of(&report);
         report
     }
 

@@ -3,7 +3,10 @@
 mod addresses;
 mod analysis;
 mod limits;
+mod no_load;
+mod stalls;
 mod summary;
+mod symptoms;
 mod unsaved;
 
 use std::time::Duration;
@@ -12,8 +15,11 @@ use n_and_i::Terms;
 use n_and_i::partitions::{self, PartitionSet, Phase, View, WorkerView};
 use n_and_i::placement::{Note, Summary};
 
+use self::symptoms::Symptom;
 use crate::inspect::group::RECENT;
 use crate::inspect::report::{Member, Ownerless, OwnerlessReason};
+
+pub(super) use self::symptoms::Symptoms;
 
 /// A snapshot of the lease table.
 #[derive(Debug)]
@@ -108,7 +114,7 @@ impl Leases {
         (since.max(open.saturating_sub(RECENT as u64))..open).collect()
     }
 
-    pub(super) fn members(&self) -> Vec<Member> {
+    fn members(&self, symptoms: &Symptoms) -> Vec<Member> {
         let owners =
             (1..).zip(&self.view.workers).filter(|(_, worker)| worker.phase != Phase::Standby);
         let mut members: Vec<_> = owners
@@ -127,8 +133,8 @@ impl Leases {
                 leaves: worker.phase == Phase::Leaving && !is_drained(worker),
                 is_drained: is_drained(worker),
                 gives: self.surplus(worker),
-                share: self.share_of(worker.id),
-                is_silent: worker.is_silent,
+                share: self.share_of(worker),
+                is_silent: symptoms.is_confirmed(Symptom::Silent(worker.id)),
             })
             .collect();
         members.sort_by(|one, other| one.name.cmp(&other.name));

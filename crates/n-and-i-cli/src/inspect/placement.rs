@@ -10,6 +10,8 @@ use crate::inspect::group::format_ranges;
 
 /// How many hot partitions and moves the text shows.
 const ROWS: usize = 5;
+/// The most failing partitions that a finding lists.
+const LISTED: usize = 8;
 
 /// The state of a group in which some worker balances by load. The field names are public, through `--json`.
 #[derive(Debug, Serialize)]
@@ -54,6 +56,10 @@ pub(super) struct Utilization {
     pub(super) load: f64,
     pub(super) fair_share: f64,
     pub(super) is_slow: bool,
+    /// Whether only other workers have recorded load, so that `load` is no measurement.
+    pub(super) lacks_load: bool,
+    /// Whether neither a recent start nor idle partitions explain the lack of load.
+    pub(super) seems_hung: bool,
 }
 
 /// A partition whose work keeps failing.
@@ -63,6 +69,8 @@ pub(super) struct Failing {
     pub(super) worker: String,
     pub(super) count: u32,
     pub(super) error: String,
+    /// Whether none of the partition's work runs.
+    pub(super) is_down: bool,
 }
 
 impl Placement {
@@ -88,10 +96,14 @@ pub(super) fn findings(failing: &[Failing]) -> impl Iterator<Item = Finding> {
         let mut partitions: Vec<_> = failures.iter().map(|failure| failure.partition).collect();
         partitions.sort_unstable();
         partitions.dedup();
-        let plural = if partitions.len() == 1 { "" } else { "s" };
-        let (partitions, error) = (format_ranges(&partitions), &failures[0].error);
+        let place = match partitions.len() {
+            1 => format!("partition {}", partitions[0]),
+            ..=LISTED => format!("partitions {}", format_ranges(&partitions)),
+            count => format!("{count} partitions"),
+        };
+        let error = &failures[0].error;
         Finding::new(
-            format!("work keeps failing on {worker}, in partition{plural} {partitions}: {error}"),
+            format!("work keeps failing on {worker}, in {place}: {error}"),
             "read that worker's log; if its machine is at fault, n-and-i drain moves its partitions away",
         )
     })
@@ -104,6 +116,14 @@ pub(super) fn slowdown(worker: &str) -> Finding {
             "{worker} has slowed down: nearly all of its loads have fallen, and those of other workers have not"
         ),
         "check that worker for hung work or an overloaded machine; n-and-i drain moves its partitions away",
+    )
+}
+
+/// Returns the finding for a worker that seems hung.
+pub(super) fn no_load(worker: &str) -> Finding {
+    Finding::new(
+        format!("{worker} has never recorded load, while other workers do"),
+        "check whether its work hangs; n-and-i drain moves its partitions away",
     )
 }
 
@@ -132,14 +152,22 @@ impl fmt::Display for Moved {
     }
 }
 
+impl Utilization {
+    /// Returns the load as a percentage of the worker's fair share, if both are known.
+    pub(super) fn percent(&self) -> Option<f64> {
+        (self.fair_share > 0.0 && !self.lacks_load).then(|| 100.0 * self.load / self.fair_share)
+    }
+}
+
 impl fmt::Display for Utilization {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "weight {}, load {}", self.weight, rounded(self.load))?;
-        if self.fair_share > 0.0 {
-            write!(f, " ({:.0} % of its fair share)", 100.0 * self.load / self.fair_share)?;
+        write!(f, "weight {}, ", self.weight)?;
+        if self.lacks_load {
+            return f.write_str("has recorded no load");
         }
-        if self.is_slow {
-            f.write_str(", SLOW")?;
+        write!(f, "load {}", rounded(self.load))?;
+        if let Some(percent) = self.percent() {
+            write!(f, " ({percent:.0} % of its fair share)")?;
         }
         Ok(())
     }

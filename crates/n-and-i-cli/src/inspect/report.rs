@@ -1,18 +1,17 @@
-//! The report on one snapshot, as text or JSON.
+//! The report on one snapshot.
 
-use std::fmt;
 use std::time::Duration;
 
 use n_and_i::Terms;
 use serde::Serialize;
 
-use crate::escape;
 use crate::inspect::finding::Finding;
-use crate::inspect::group::{Closed, Open, RECENT, State, format_ranges};
+use crate::inspect::group::{Closed, Open, RECENT, State};
 use crate::inspect::moving::Move;
 use crate::inspect::name::GroupName;
 use crate::inspect::owner::OwnerOf;
 use crate::inspect::placement::{Failing, Placement, Utilization};
+use crate::inspect::work::Work;
 
 /// Serialized directly for `--json`, so the field names are public.
 #[derive(Debug, Default, Serialize)]
@@ -20,6 +19,10 @@ pub(super) struct Report {
     pub(super) t_ms: u128,
     pub(super) prefix: String,
     pub(super) group: String,
+    pub(super) work: Work,
+    /// Whether only a later snapshot can tell a stall from a routine change.
+    #[serde(skip)]
+    pub(super) needs_another_look: bool,
     /// None if it cannot be known.
     pub(super) state: Option<State>,
     pub(super) sharing: Option<String>,
@@ -84,42 +87,14 @@ pub(super) struct Member {
     pub(super) share: Option<Utilization>,
 }
 
-impl fmt::Display for Member {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: ", self.name)?;
-        match &self.partitions {
-            None => f.write_str("its partitions are changing")?,
-            Some(partitions) if !partitions.is_empty() => {
-                let (count, rows) = (partitions.len(), format_ranges(partitions));
-                write!(f, "{count} partition{}: {rows}", if count == 1 { "" } else { "s" })?;
-            }
-            _ if self.is_drained => f.write_str("drained, until it is resumed")?,
-            _ if self.is_spare && self.share.is_some() => f.write_str("in reserve")?,
-            _ if self.is_spare => {
-                f.write_str("in reserve, there are more workers than partitions")?;
-            }
-            Some(_) => f.write_str("no partitions yet")?,
-        }
-        if let Some(millis) = self.for_ms {
-            write!(f, ", for {} s", millis / 1000)?;
-        }
-        if let Some(share) = &self.share {
-            write!(f, ", {share}")?;
-        }
-        if self.leaves {
-            f.write_str(", leaves when its work there is finished")?;
-        } else if self.gives > 0 {
-            write!(f, ", gives {} to others when its work there is finished", self.gives)?;
-        }
-        if self.is_silent {
-            f.write_str(
-                ", SILENT for over an interval: others get its partitions when its lease is over",
-            )?;
-        }
-        if let Some(address) = &self.address {
-            write!(f, ", address {address}")?;
-        }
-        Ok(())
+impl Member {
+    /// Returns how many partitions the worker is known to own.
+    pub(super) fn count(&self) -> usize {
+        self.partitions.as_ref().map_or(0, Vec::len)
+    }
+
+    pub(super) fn seems_hung(&self) -> bool {
+        self.share.as_ref().is_some_and(|share| share.seems_hung)
     }
 }
 
@@ -140,13 +115,6 @@ pub(super) enum OwnerlessReason {
     /// The workers are at their limits.
     NoRoom,
     Free,
-}
-
-/// `partitions 3,7: free, ...`
-impl fmt::Display for Ownerless {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "partitions {}: {}", format_ranges(&self.partitions), self.reason.as_str())
-    }
 }
 
 impl OwnerlessReason {
@@ -237,52 +205,5 @@ impl Report {
             Some(State::Flapping) => format!("flapping: {what}"),
             _ => format!("changing: {what}"),
         }
-    }
-}
-
-impl fmt::Display for Report {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "group      {}", escape::line(self.title()))?;
-        let mut row =
-            |label: &str, text: &dyn fmt::Display| write!(f, "\n{label:11}{}", escape::line(text));
-        row("state", &self.describe())?;
-        if let Some(phase) = &self.moving {
-            row("move", phase)?;
-        }
-        for other in &self.similar {
-            row("similar", other)?;
-        }
-        for member in &self.workers {
-            row("worker", member)?;
-        }
-        for name in &self.standing_by {
-            row("worker", &format!("{name}: stands by to take the place of one that leaves"))?;
-        }
-        for some in &self.ownerless {
-            row("no owner", some)?;
-        }
-        for (label, text) in self.placement.iter().flat_map(Placement::rows) {
-            row(label, &text)?;
-        }
-        if self.findings.is_empty() {
-            row("findings", &"none")?;
-        }
-        for Finding { problem, remedy } in &self.findings {
-            row("WRONG", problem)?;
-            row("", &format!("-> {remedy}"))?;
-        }
-        for note in &self.notes {
-            row("note", note)?;
-        }
-        for note in &self.unchecked {
-            row("unchecked", note)?;
-        }
-        if let Some(Server { product, version, mode, role }) = &self.server {
-            write!(f, "\nserver     {product}")?;
-            for fact in [version, mode, role].into_iter().flatten() {
-                write!(f, " {}", escape::line(fact))?;
-            }
-        }
-        Ok(())
     }
 }

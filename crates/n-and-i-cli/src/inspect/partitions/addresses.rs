@@ -6,9 +6,8 @@ use n_and_i::placement::{Note, SharedAddress, UnreachableAddress, is_wildcard_ad
 
 use super::{Leases, name};
 use crate::inspect::finding::Finding;
+use crate::inspect::group::format_names;
 
-/// How many workers a finding names.
-const NAMED: usize = 3;
 const REMEDY: &str = "give each worker an address at which others reach only that worker, such as its pod's IP \
     address and port (with_address, or --address)";
 const UNREACHABLE_REMEDY: &str = "check that the worker's server listens on this address and port, and that no \
@@ -44,25 +43,16 @@ impl Leases {
 }
 
 fn finding(address: &str, names: Vec<String>, problem: &str) -> Finding {
-    Finding::new(format!("the address {address:?} of {} {problem}", list(names)), REMEDY)
+    Finding::new(format!("the address {address:?} of {} {problem}", format_names(names)), REMEDY)
 }
 
 fn unreachable_finding(unreachable: &UnreachableAddress<'_>) -> Finding {
     let address = &unreachable.address;
     let owner = name(unreachable.worker);
-    let reporters = list(unreachable.reporters.iter().copied().map(name).collect());
+    let reporters = format_names(unreachable.reporters.iter().copied().map(name).collect());
     let problem = format!(
         "the address {address:?} of {owner} is unreachable from {reporters}: the worker renews and \
          keeps its partitions, but requests that are forwarded to it fail"
     );
     Finding::new(problem, UNREACHABLE_REMEDY)
-}
-
-/// Returns the first names in alphabetical order, and the number of the others.
-fn list(mut names: Vec<String>) -> String {
-    names.sort();
-    let others = names.len().saturating_sub(NAMED);
-    names.truncate(NAMED);
-    let more = if others > 0 { format!(" and {others} more") } else { String::new() };
-    format!("{}{more}", names.join(", "))
 }

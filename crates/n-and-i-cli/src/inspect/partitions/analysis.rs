@@ -8,6 +8,11 @@ use crate::inspect::moving::Move;
 use crate::inspect::placement;
 use crate::inspect::report::Report;
 
+/// Confirming a symptom takes a third of an interval, which may delay a report by at most 30 s.
+const LONGEST_AWAITED_INTERVAL_MILLIS: u64 = 90_000;
+const UNCONFIRMED: &str =
+    "work may have stalled, or workers are just changing: --intervals 2 looks long enough to tell";
+
 impl Analyzer {
     /// Fills in the report from the lease table.
     pub(in crate::inspect) fn analyze_leases(&mut self, report: &mut Report, leases: &Leases) {
@@ -15,7 +20,7 @@ impl Analyzer {
             return;
         }
         if self.is_guarded(leases.terms(), &leases.refused()) {
-            let workers = leases.members().len() + leases.standing_by().len();
+            let workers = leases.members(&self.symptoms).len() + leases.standing_by().len();
             report.state = Some(State::Moved);
             report.moving = Some(Move::Guarding { workers });
             return;
@@ -42,20 +47,26 @@ impl Analyzer {
         if !leases.view.detects_data_loss {
             report.notes.push(NO_LOSS_DETECTION);
         }
+        self.symptoms.observe(leases, self.is_silence_exact);
+        if self.symptoms.are_in_doubt() {
+            if length <= LONGEST_AWAITED_INTERVAL_MILLIS {
+                report.needs_another_look = true;
+            } else {
+                report.unchecked.push(UNCONFIRMED.to_owned());
+            }
+        }
+        report.findings.extend(leases.stall_findings(&self.symptoms));
         (report.placement, report.failing) = (leases.placement(), leases.failing());
         report.findings.extend(leases.unsaved_findings());
         report.findings.extend(placement::findings(&report.failing));
         report.findings.extend(leases.address_findings());
         report.findings.extend(leases.room_finding());
-        report.workers = leases.members();
+        report.workers = leases.members(&self.symptoms);
         let slow =
             report.workers.iter().filter(|it| it.share.as_ref().is_some_and(|it| it.is_slow));
         report.findings.extend(slow.map(|worker| placement::slowdown(&worker.name)));
-        if size == 0 && report.workers.iter().any(|worker| worker.is_drained) {
-            report
-                .notes
-                .push("all workers are drained: no work runs until one is resumed or started");
-        }
+        let hung = report.workers.iter().filter(|worker| worker.seems_hung());
+        report.findings.extend(hung.map(|worker| placement::no_load(&worker.name)));
         report.standing_by = leases.standing_by();
         report.ownerless = leases.ownerless();
     }

@@ -1,7 +1,7 @@
 //! Translates the library's summary of notes and plans for the report.
 
 use n_and_i::WorkerId;
-use n_and_i::partitions::PartitionSet;
+use n_and_i::partitions::{PartitionSet, WorkerView};
 use n_and_i::placement::WorkerLoad;
 
 use super::{Leases, name};
@@ -39,13 +39,16 @@ impl Leases {
             worker: self.name_of(*id).unwrap_or_default(),
             count: failing.count,
             error: failing.error.clone(),
+            is_down: !failing.is_partial && !failing.is_running,
         });
         failing.collect()
     }
 
-    pub(super) fn share_of(&self, id: WorkerId) -> Option<Utilization> {
-        let &WorkerLoad { weight, load, fair_share, is_slow, .. } = self.load_of(id)?;
-        Some(Utilization { weight: weight?, load, fair_share, is_slow })
+    pub(super) fn share_of(&self, worker: &WorkerView) -> Option<Utilization> {
+        let &WorkerLoad { weight, load, fair_share, is_slow, .. } = self.load_of(worker.id)?;
+        let lacks_load = self.lacks_load(worker);
+        let seems_hung = lacks_load && self.should_have_load(worker);
+        Some(Utilization { weight: weight?, load, fair_share, is_slow, lacks_load, seems_hung })
     }
 
     /// Returns the partitions that the worker should own, if the group follows a plan.

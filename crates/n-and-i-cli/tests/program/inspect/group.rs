@@ -42,6 +42,7 @@ fn a_group_is_seen_to_settle() {
         "t_ms": null, "prefix": "", "group": "x", "state": "absent", "similar": [], "sharing": null, "interval_ms": null,
         "open": null, "workers": [], "standing_by": [], "ownerless": [], "closed": [], "server": null,
         "findings": [], "notes": [], "unchecked": null, "placement": null, "failing": [],
+        "work": { "status": "none", "text": "the group has no workers" },
     });
     assert_eq!(absent, expected);
 
@@ -56,16 +57,30 @@ fn a_group_is_seen_to_settle() {
             let (code, text) = look(&url, options);
             (code == Some(0) && text.contains("state      settled: 2 workers")).then_some(text)
         });
-        assert!(text.starts_with(&format!("group      x, {sharing}, interval 500ms\n")), "{text}");
+        assert!(text.starts_with("WORKING: "), "{text}");
+        assert!(text.contains(&format!("\ngroup      x, {sharing}, interval 500ms\n")), "{text}");
         assert!(text.contains("findings   none"), "{text}");
         let refusing = report(&url, &["--partitions", "13"]);
         has_problems(&refusing, &[&format!("the group shares by {sharing}: it refuses")]);
 
         let (_, text) = look(&url, &["--prefix", "prod:"]);
         assert!(
-            text.starts_with("group      x, prefix prod:\nstate      absent: no worker"),
+            text.contains("\ngroup      x, prefix prod:\nstate      absent: no worker"),
             "{text}"
         );
+    }
+}
+
+#[test]
+fn with_pairs_the_first_line_follows_the_counters() {
+    let server = RedisServer::start();
+    for (counts, start) in
+        [(["3", "3"], "WORKING: "), (["2", "3"], "UNKNOWN: "), (["0", "0"], "NOT WORKING: ")]
+    {
+        write_group(&server, None, counts);
+        let (_, text) = look(&server.url(), &[]);
+        assert!(text.starts_with(start), "{text}");
+        assert!(counts[0] != "0" || !text.contains("findings   none"), "{text}");
     }
 }
 

@@ -20,12 +20,11 @@ fn seen(store: &Store) -> Value {
     json!([report["state"], workers, report["standing_by"], report["ownerless"]])
 }
 
-/// Whether a line begins like this, and goes on like that after some number.
-fn has_line(text: &str, start: &str, rest: &str) -> bool {
-    println!("{text}");
-    let mut lines = text.lines().filter_map(|line| line.strip_prefix(start));
-    lines.any(|line| {
-        line.trim_start_matches(|letter: char| letter.is_ascii_digit()).starts_with(rest)
+/// Whether a worker's row has this state, count and name.
+fn has_row(text: &str, expected: [&str; 3]) -> bool {
+    text.lines().any(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        [state, count, _age, name] => [state, count, name] == expected,
+        _ => false,
     })
 }
 
@@ -46,17 +45,18 @@ fn each_worker_has_what_the_table_says() {
         second.ask(Says::StandsBy, "");
         assert_eq!(seen(&store), json!(["settled", [["first", [0, 1, 2, 3]]], ["second"], []]));
         let (_, text) = look(&store.url(), &[]);
-        assert!(text.contains("\nworker     second: stands by to take the place of one"), "{text}");
+        assert!(has_row(&text, ["standby", "0", "second"]), "{text}");
         second.ask(Says::Stays, "");
         first.ask(Says::Stays, "");
         let (_, text) = look(&store.url(), &[]);
         assert!(text.contains("\nstate      changing: 2 workers\n"), "{text}");
-        assert!(has_line(
-            &text,
-            "worker     first: 4 partitions: 0-3, for ",
-            " s, gives 2 to others"
-        ));
-        assert!(text.contains("worker     second: no partitions yet"), "{text}");
+        assert!(has_row(&text, ["releasing", "4", "first"]), "{text}");
+        assert!(has_row(&text, ["waiting", "0", "second"]), "{text}");
+        let (_, text) = look(&store.url(), &["--details"]);
+        assert!(
+            text.contains(" first\n           partitions 0-3\n           releases 2 "),
+            "{text}"
+        );
         first.ask(Says::Stays, "2-3");
         let free = without(&[2, 3], "free");
         assert_eq!(
@@ -69,7 +69,7 @@ fn each_worker_has_what_the_table_says() {
 
         first.ask(Says::Leaves, "");
         let (_, text) = look(&store.url(), &[]);
-        assert!(has_line(&text, "worker     first: 2 partitions: 0-1, for ", " s, leaves when"));
+        assert!(has_row(&text, ["leaving", "2", "first"]), "{text}");
         first.ask(Says::Leaves, "0-1");
         let kept = without(&[0, 1], "place-kept");
         assert_eq!(seen(&store), json!(["changing", [["second", [2, 3]]], [], kept]));
@@ -80,6 +80,9 @@ fn each_worker_has_what_the_table_says() {
         second.ask(Says::Claims, "");
         let lost = without(&[0, 1], "perhaps-leased");
         assert_eq!(seen(&store), json!(["changing", [["second", [2, 3]]], [], lost]));
+        let problem =
+            "lost the group's data: 2 partitions that no worker has reclaimed will be free";
+        has_problems(&report(&store.url(), &[]), &[problem]);
         second.ask(Says::Leaves, "2-3");
     }
 }
@@ -165,8 +168,8 @@ fn a_worker_that_does_not_ask_is_silent() {
         worker.ask(Says::Stays, "");
         eventually("it is silent", || {
             let (code, text) = look(&store.url(), &[]);
-            assert_eq!(code, Some(0), "{text}");
-            let is_silent = text.contains(", SILENT for over an interval: ");
+            let is_silent = has_row(&text, ["SILENT", "4", "first"]);
+            assert_eq!(code, Some(i32::from(is_silent)), "{text}");
             assert_eq!(is_silent, text.contains("state      changing: 1 worker"), "{text}");
             is_silent.then_some(())
         });
@@ -184,7 +187,7 @@ fn workers_without_a_partition_are_in_reserve() {
         workers[0].ask(Says::Stays, "");
         let (code, text) = look(&store.url(), &[]);
         assert!(code == Some(0) && text.contains("\nstate      settled: 2 workers\n"), "{text}");
-        assert_eq!(text.matches(": in reserve, there are more workers than").count(), 1, "{text}");
+        assert_eq!(text.matches("\nreserve ").count(), 1, "{text}");
     }
 }
 
@@ -236,7 +239,7 @@ fn addresses_are_shown_and_escaped() {
         let seen = report(&store.url(), &["--owner-of=a"]);
         assert_eq!(seen["workers"][0]["address"], address);
         assert_eq!(seen["owner_of"]["answers"][0]["address"], address);
-        assert!(look(&store.url(), &[]).1.contains(" s, address é\\u{202e}:80\n"));
+        assert!(look(&store.url(), &[]).1.contains(" first at é\\u{202e}:80\n"));
         assert!(look(&store.url(), &["--owner-of=a"]).1.ends_with(r" of 4, at é\u{202e}:80"));
     }
 }

@@ -1,7 +1,9 @@
 //! Loads, weights and failing work: real programs under `exec`, observed by `inspect`.
 
+mod deployment;
 mod harm;
 mod limits;
+mod stalls;
 mod unsaved;
 
 use n_and_i_test_support::{RedisServer, eventually};
@@ -19,7 +21,11 @@ fn store(url: &str) -> &'static str {
 }
 
 fn exec(url: &str, options: &str, script: &str) -> Program {
-    let group = ["exec", "--name=x", "--interval=1s", store(url), url];
+    exec_at("1s", url, options, script)
+}
+
+fn exec_at(interval: &str, url: &str, options: &str, script: &str) -> Program {
+    let group = ["exec", "--name=x", "--interval", interval, store(url), url];
     let options: Vec<_> = options.split_whitespace().collect();
     Program::start(&[&group[..], &options, &["--", "bash", "-c", script]].concat())
 }
@@ -50,6 +56,12 @@ fn owned(report: &Value) -> Vec<usize> {
     list(&report["workers"]).iter().map(|worker| list(&worker["partitions"]).len()).collect()
 }
 
+/// Returns a worker's row in the table.
+fn row_of<'a>(text: &'a str, name: &str) -> &'a str {
+    let mut table = text.lines().skip_while(|line| !line.starts_with("STATE "));
+    table.find(|line| line.split(' ').any(|word| word == name)).expect(text)
+}
+
 fn is_healthy(report: &Value, workers: usize) -> bool {
     report["state"] == "settled"
         && list(&report["findings"]).is_empty()
@@ -75,7 +87,7 @@ fn each_worker_is_within_12_percent_of_its_weighted_share() {
                 && report["placement"]["by_count"].is_object()
                 && list(&report["workers"]).iter().all(|it| list(&it["partitions"]).len() == 24)
         });
-        let (_, text) = look(url, &[]);
+        let (_, text) = look(url, &["--details"]);
         assert!(text.contains("placement  by count: ") && text.contains("weight 2"), "{text}");
     });
 }
@@ -136,6 +148,7 @@ fn a_crash_loop_is_a_finding_in_every_mode() {
         assert!(report["placement"].is_null(), "{report}");
         let (code, text) = look(url, &[]);
         assert_eq!(code, Some(1), "{text}");
+        assert_eq!(text.matches("\nFAILING ").count(), 3, "{text}");
         assert!(
             text.contains("work keeps failing on ") && text.contains("exit status: 7"),
             "{text}"
@@ -168,7 +181,7 @@ fn a_drained_worker_is_healthy() {
             is_healthy(report, 2) && report["workers"][0]["is_drained"] == true
         });
         let (_, text) = look(url, &[]);
-        assert!(text.contains(&format!("{name}: drained")), "{text}");
+        assert!(row_of(&text, name).starts_with("drained "), "{text}");
     });
 }
 

@@ -85,7 +85,7 @@ impl<'a> Worker<'a> {
 
     pub(crate) fn in_group(config: Config, store: &'a Store, name: &str, partitions: i32) -> Self {
         let config = config.with_partitions(partitions).unwrap().with_worker_name(name).unwrap();
-        let id = name.bytes().fold(1, |id, byte| id * 256 + u128::from(byte));
+        let id = name.bytes().take(15).fold(1, |id, byte| id * 256 + u128::from(byte));
         let request = Request::new(WorkerId::from_u128(id), Says::Stays);
         let mut worker = Self { store, config, request, latest: 0 };
         worker.ask(Says::Stays, "");

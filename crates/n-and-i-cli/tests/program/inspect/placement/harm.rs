@@ -83,7 +83,7 @@ fn a_worker_that_has_slowed_down_is_a_finding_and_gets_no_more_work() {
     assert_eq!(list(&report["findings"]).len(), 1, "{report}");
     let (code, text) = look(&url, &[]);
     assert!(
-        code == Some(1) && text.contains(" has slowed down: ") && text.contains(", SLOW"),
+        code == Some(1) && text.contains(" has slowed down: ") && text.contains("\nSLOW "),
         "{text}"
     );
 }

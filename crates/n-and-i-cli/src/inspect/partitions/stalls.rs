@@ -1,0 +1,120 @@
+//! Findings for partitions on which no worker is working: why, and when that will end.
+
+use n_and_i::partitions::Phase;
+
+use super::symptoms::{Symptom, Symptoms, UNOWNED_INTERVALS};
+use super::{Leases, is_drained, name};
+use crate::inspect::finding::Finding;
+use crate::inspect::group::{format_count, format_names};
+
+/// A lease lasts two intervals. The survivors start to time it with their next request, and report
+/// its expiry with another. So partitions are free at most this long after their owner's last
+/// request, in tenths of an interval.
+const EVICTION_TENTHS: u64 = 26;
+
+impl Leases {
+    pub(super) fn stall_findings(&self, symptoms: &Symptoms) -> Vec<Finding> {
+        if symptoms.is_confirmed(Symptom::NobodyLeft) {
+            return vec![self.nobody_left()];
+        }
+        let unowned = self.long_unowned(symptoms).or_else(|| self.data_loss(symptoms));
+        self.silent_owners(symptoms).into_iter().chain(unowned).collect()
+    }
+
+    fn nobody_left(&self) -> Finding {
+        let workers = &self.view.workers;
+        let silent: Vec<_> = workers.iter().filter(|worker| worker.is_silent).map(name).collect();
+        let drained = workers.iter().filter(|worker| is_drained(worker) && !worker.is_silent);
+        let drained: Vec<_> = drained.map(name).collect();
+        let mut causes = Vec::new();
+        let mut remedy = "start a worker, or resume a drained one with n-and-i resume";
+        if drained.is_empty() {
+            remedy = "check that the workers run, and that they can reach the server";
+        } else {
+            causes.push(format!("{} drained", names_are(drained)));
+        }
+        if !silent.is_empty() {
+            causes.push(format!("{} silent", names_are(silent)));
+        }
+        let mut problem = format!("no worker is left to do the work: {}", causes.join(", and "));
+        if workers.iter().any(|worker| !worker.partitions.is_empty()) {
+            let seconds = self.seconds(EVICTION_TENTHS);
+            problem = format!(
+                "{problem}. The partitions will be free within {seconds} s of a worker's start"
+            );
+        }
+        Finding::new(problem, remedy)
+    }
+
+    /// A silent worker without partitions stops no work, unless some are waiting for it.
+    fn silent_owners(&self, symptoms: &Symptoms) -> Option<Finding> {
+        let mut names = Vec::new();
+        let mut count = 0;
+        for worker in &self.view.workers {
+            let is_awaited = worker.phase == Phase::Member
+                && !self.view.free.is_empty()
+                && !self.has_its_share(worker);
+            let holds_up_work = !worker.partitions.is_empty() || is_awaited;
+            if holds_up_work && symptoms.is_confirmed(Symptom::Silent(worker.id)) {
+                names.push(name(worker));
+                count += worker.partitions.iter().count();
+            }
+        }
+        if names.is_empty() {
+            return None;
+        }
+        // A silent worker has used up over an interval of its lease.
+        let seconds = self.seconds(EVICTION_TENTHS - 10);
+        let outlook = match count {
+            0 => "free partitions will go to others".to_owned(),
+            _ => format!("{} will be free", format_count(count, "partition")),
+        };
+        Some(Finding::new(
+            format!("{} silent: {outlook} within {seconds} s", names_are(names)),
+            "the other workers then take over. Look for a crash or a network fault",
+        ))
+    }
+
+    fn data_loss(&self, symptoms: &Symptoms) -> Option<Finding> {
+        if !symptoms.is_confirmed(Symptom::DataLoss) {
+            return None;
+        }
+        let partitions = format_count(self.view.unknown.iter().count(), "partition");
+        let seconds = self.seconds(EVICTION_TENTHS);
+        Some(Finding::new(
+            format!(
+                "the server has lost the group's data: {partitions} that no worker has reclaimed \
+                 will be free within {seconds} s"
+            ),
+            "the group recovers by itself. Look for a restart or a failover of the server",
+        ))
+    }
+
+    fn long_unowned(&self, symptoms: &Symptoms) -> Option<Finding> {
+        let unowned = self.view.free.iter().chain(self.view.unknown.iter());
+        let lasting =
+            unowned.filter(|&partition| symptoms.is_confirmed(Symptom::Unowned(partition)));
+        let count = lasting.count();
+        // The workers' limits have a finding of their own.
+        if count <= self.summary.without_room as usize {
+            return None;
+        }
+        let partitions = format_count(count, "partition");
+        let seconds = self.seconds(10 * UNOWNED_INTERVALS);
+        Some(Finding::new(
+            format!("no worker has taken {partitions} for over {seconds} s"),
+            "read the workers' logs: they may keep restarting, or fail to publish a plan",
+        ))
+    }
+
+    /// Converts tenths of an interval to seconds, rounded up.
+    fn seconds(&self, tenths: u64) -> u64 {
+        (tenths * self.terms().interval_millis()).div_ceil(10_000)
+    }
+}
+
+/// Returns `a is` or `a, b are`.
+fn names_are(names: Vec<String>) -> String {
+    let verb = if names.len() == 1 { "is" } else { "are" };
+    format!("{} {verb}", format_names(names))
+}

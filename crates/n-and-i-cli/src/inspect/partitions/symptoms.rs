@@ -1,0 +1,106 @@
+//! Tells a stall from a routine change, by how long its symptom lasts.
+//!
+//! One snapshot of a deployment can look like an outage. A worker that shuts down may look drained
+//! for a moment, and partitions are free between two owners. Redis estimates silence from the
+//! number of the others' requests, so it can take a live worker for silent while they poll eagerly.
+//! So each symptom has a grace period, and is confirmed once every snapshot in that period has
+//! shown it. `inspect` waits for the short grace periods before it reports.
+
+use std::collections::BTreeMap;
+
+use n_and_i::WorkerId;
+use n_and_i::partitions::{Phase, WorkerView};
+
+use super::{Leases, is_drained};
+
+/// No routine change leaves a partition without an owner for this many intervals.
+pub(super) const UNOWNED_INTERVALS: u64 = 5;
+
+/// A sign in one snapshot that work is not being done.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Symptom {
+    Silent(WorkerId),
+    /// Every worker is drained or silent.
+    NobodyLeft,
+    /// Some partitions were reclaimed in a new era, and others were not. In a new group, no
+    /// partition has an owner until all are free.
+    DataLoss,
+    Unowned(u16),
+}
+
+/// The symptoms of the latest snapshot.
+#[derive(Debug, Default)]
+pub(in crate::inspect) struct Symptoms {
+    current: BTreeMap<Symptom, Observation>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Observation {
+    /// The server's time of the first snapshot with the symptom, in microseconds.
+    since: u64,
+    is_confirmed: bool,
+}
+
+impl Symptoms {
+    /// Records the symptoms of a snapshot, and forgets those that have ended.
+    pub(super) fn observe(&mut self, leases: &Leases, is_silence_exact: bool) {
+        let now = leases.now();
+        let observed = leases.symptoms(is_silence_exact).into_iter().map(|(symptom, grace)| {
+            let since = self.current.get(&symptom).map_or(now, |earlier| earlier.since.min(now));
+            (symptom, Observation { since, is_confirmed: now - since >= grace })
+        });
+        self.current = observed.collect();
+    }
+
+    pub(super) fn is_confirmed(&self, symptom: Symptom) -> bool {
+        self.current.get(&symptom).is_some_and(|observation| observation.is_confirmed)
+    }
+
+    /// Returns whether a symptom is within a grace period of less than an interval.
+    pub(super) fn are_in_doubt(&self) -> bool {
+        self.current.iter().any(|(symptom, observation)| {
+            !observation.is_confirmed && !matches!(symptom, Symptom::Unowned(_))
+        })
+    }
+}
+
+impl Leases {
+    /// Returns each symptom with its grace period in microseconds.
+    fn symptoms(&self, is_silence_exact: bool) -> Vec<(Symptom, u64)> {
+        let view = &self.view;
+        // A live worker sends a request every quarter of an interval.
+        let one_renewal = self.micros() / 3;
+        let are_all_silent = view.is_overdue(Phase::Member, view.last_request);
+        let mut symptoms = Vec::new();
+
+        let grace = if is_silence_exact || are_all_silent { 0 } else { one_renewal };
+        for worker in &view.workers {
+            if worker.is_silent && worker.phase != Phase::Standby {
+                symptoms.push((Symptom::Silent(worker.id), grace));
+            }
+        }
+        if !view.workers.iter().any(can_work) {
+            let grace = if are_all_silent { 0 } else { one_renewal };
+            symptoms.push((Symptom::NobodyLeft, grace));
+        }
+        if !view.unknown.is_empty() && !self.is_starting() {
+            // Redis is read in pages, so one snapshot can mix the times before and after the first
+            // grant of a new group. Any later snapshot settles that.
+            symptoms.push((Symptom::DataLoss, 1));
+        }
+
+        let grace = UNOWNED_INTERVALS * self.micros();
+        symptoms.extend(view.free.iter().map(|partition| (Symptom::Unowned(partition), grace)));
+        // These have had no owner since the era began.
+        let grace =
+            if self.now().saturating_sub(view.era.at.as_micros()) > grace { 0 } else { grace };
+        symptoms.extend(view.unknown.iter().map(|partition| (Symptom::Unowned(partition), grace)));
+        symptoms
+    }
+}
+
+/// Returns whether the worker has partitions or would take some. A standby joins with its next
+/// request if the group has no member.
+fn can_work(worker: &WorkerView) -> bool {
+    !worker.is_silent && !is_drained(worker)
+}

@@ -1,0 +1,89 @@
+//! The first line of a report: whether work is being done, as far as the store can tell.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use serde::Serialize;
+
+use crate::inspect::group::State;
+use crate::inspect::report::Report;
+
+/// The field names are public, through `--json`.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Work {
+    pub(super) status: Status,
+    text: String,
+}
+
+/// How much of the work is being done.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Status {
+    All,
+    Some,
+    None,
+    #[default]
+    Unknown,
+}
+
+impl Work {
+    pub(super) fn of(report: &Report) -> Self {
+        match report.state {
+            None => Self::new(Status::Unknown, "the group cannot be read"),
+            Some(State::Absent) => Self::new(Status::None, "the group has no workers"),
+            Some(State::Moved) => Self::new(Status::Unknown, "the group has moved"),
+            Some(_) if report.size.is_some() => Self::of_leases(report),
+            Some(state) => Self::of_counters(report, state),
+        }
+    }
+
+    fn new(status: Status, text: impl Into<String>) -> Self {
+        Self { status, text: text.into() }
+    }
+
+    fn of_leases(report: &Report) -> Self {
+        let down = report.failing.iter().filter(|failure| failure.is_down);
+        let down: BTreeSet<_> = down.map(|failure| failure.partition).collect();
+        let mut total: usize = report.ownerless.iter().map(|some| some.partitions.len()).sum();
+        let mut served = 0;
+        for worker in &report.workers {
+            total += worker.count();
+            if !worker.is_silent && !worker.seems_hung() {
+                let owned = worker.partitions.iter().flatten();
+                served += owned.filter(|partition| !down.contains(partition)).count();
+            }
+        }
+        let status = match served {
+            0 => Status::None,
+            _ if served < total => Status::Some,
+            _ => Status::All,
+        };
+        let remark = if report.state == Some(State::Starting) { " yet" } else { "" };
+        Self::new(status, format!("{served} of {total} partitions served{remark}"))
+    }
+
+    /// Counters only tell how many workers have registered. While that number changes, workers
+    /// keep those tasks on which two intervals agree.
+    fn of_counters(report: &Report, state: State) -> Self {
+        let is_deserted = report.closed.last().is_some_and(|closed| closed.count == 0);
+        if is_deserted {
+            Self::new(Status::None, "no worker registered in the last interval")
+        } else if state == State::Settled {
+            Self::new(Status::All, "all tasks had an owner in the last interval")
+        } else {
+            Self::new(Status::Unknown, "tasks may pause until the number of workers is steady")
+        }
+    }
+}
+
+impl fmt::Display for Work {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let verdict = match self.status {
+            Status::All => "WORKING",
+            Status::Some => "PARTLY WORKING",
+            Status::None => "NOT WORKING",
+            Status::Unknown => "UNKNOWN",
+        };
+        write!(f, "{verdict}: {}", self.text)
+    }
+}
