@@ -123,9 +123,7 @@ impl OwnerlessReason {
             Self::Free => "free, given out when the next worker asks",
             Self::NoRoom => "free, as workers are at their limit of partitions",
             Self::PlaceKept => "kept for a worker that starts, as one has left",
-            Self::PerhapsLeased => {
-                "kept for two intervals, as a worker may have them since before the group began or the server lost its data"
-            }
+            Self::PerhapsLeased => "kept until any earlier lease has expired",
         }
     }
 }

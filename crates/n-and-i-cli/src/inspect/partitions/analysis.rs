@@ -1,5 +1,7 @@
 //! Derives a group's state from its lease table.
 
+use std::time::Duration;
+
 use super::Leases;
 use crate::inspect::analyzer::{Analyzer, FLAPPING_REMEDY, NO_LOSS_DETECTION};
 use crate::inspect::finding::Finding;
@@ -8,8 +10,8 @@ use crate::inspect::moving::Move;
 use crate::inspect::placement;
 use crate::inspect::report::Report;
 
-/// Confirming a symptom takes a third of an interval, which may delay a report by at most 30 s.
-const LONGEST_AWAITED_INTERVAL_MILLIS: u64 = 90_000;
+/// How long a report may be delayed to confirm a symptom.
+const LONGEST_WAIT: Duration = Duration::from_secs(30);
 const UNCONFIRMED: &str =
     "work may have stalled, or workers are just changing: --intervals 2 looks long enough to tell";
 
@@ -48,12 +50,10 @@ impl Analyzer {
             report.notes.push(NO_LOSS_DETECTION);
         }
         self.symptoms.observe(leases, self.is_silence_exact);
-        if self.symptoms.are_in_doubt() {
-            if length <= LONGEST_AWAITED_INTERVAL_MILLIS {
-                report.needs_another_look = true;
-            } else {
-                report.unchecked.push(UNCONFIRMED.to_owned());
-            }
+        match self.symptoms.next_confirmation() {
+            Some(wait) if wait <= LONGEST_WAIT => report.needs_another_look = true,
+            Some(_) => report.unchecked.push(UNCONFIRMED.to_owned()),
+            None => {}
         }
         report.findings.extend(leases.stall_findings(&self.symptoms));
         (report.placement, report.failing) = (leases.placement(), leases.failing());

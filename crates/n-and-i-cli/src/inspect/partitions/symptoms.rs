@@ -7,6 +7,7 @@
 //! shown it. `inspect` waits for the short grace periods before it reports.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use n_and_i::WorkerId;
 use n_and_i::partitions::{Phase, WorkerView};
@@ -38,7 +39,8 @@ pub(in crate::inspect) struct Symptoms {
 struct Observation {
     /// The server's time of the first snapshot with the symptom, in microseconds.
     since: u64,
-    is_confirmed: bool,
+    /// What is left of its grace period, in microseconds.
+    remaining: u64,
 }
 
 impl Symptoms {
@@ -47,20 +49,22 @@ impl Symptoms {
         let now = leases.now();
         let observed = leases.symptoms(is_silence_exact).into_iter().map(|(symptom, grace)| {
             let since = self.current.get(&symptom).map_or(now, |earlier| earlier.since.min(now));
-            (symptom, Observation { since, is_confirmed: now - since >= grace })
+            (symptom, Observation { since, remaining: grace.saturating_sub(now - since) })
         });
         self.current = observed.collect();
     }
 
     pub(super) fn is_confirmed(&self, symptom: Symptom) -> bool {
-        self.current.get(&symptom).is_some_and(|observation| observation.is_confirmed)
+        self.current.get(&symptom).is_some_and(|observation| observation.remaining == 0)
     }
 
-    /// Returns whether a symptom is within a grace period of less than an interval.
-    pub(super) fn are_in_doubt(&self) -> bool {
-        self.current.iter().any(|(symptom, observation)| {
-            !observation.is_confirmed && !matches!(symptom, Symptom::Unowned(_))
-        })
+    /// Returns the time until the next symptom would be confirmed. Ignores unowned partitions,
+    /// which every rebalance has.
+    pub(super) fn next_confirmation(&self) -> Option<Duration> {
+        let pending = self.current.iter().filter(|(symptom, observation)| {
+            observation.remaining > 0 && !matches!(symptom, Symptom::Unowned(_))
+        });
+        pending.map(|(_, observation)| Duration::from_micros(observation.remaining)).min()
     }
 }
 
