@@ -1,13 +1,12 @@
 //! Creates Redis and PostgreSQL clients from URLs.
 
-mod nodes;
 mod postgres;
 
 use std::time::Duration;
 
-use redis::Client;
+use n_and_i_redis::{ConnectError, Locator};
+use redis::AsyncConnectionConfig;
 
-pub(crate) use crate::connection::nodes::{Nodes, redis_registry};
 pub(crate) use crate::connection::postgres::{Database, code};
 
 const FORMS: &str = "\
@@ -15,7 +14,8 @@ must be like
   redis://127.0.0.1:6379
   redis://user:password@host:6379/0
   rediss://host:6379          (TLS)
-  redis+unix:///path/to/socket";
+  redis+unix:///path/to/socket
+  redis+sentinel://user:password@host1:26379,host2:26379/service/0";
 
 /// The timeout for connecting, and for the queries of `inspect`.
 pub(crate) const SERVER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -23,7 +23,7 @@ pub(crate) const SERVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The server that stores a group.
 #[derive(Clone, Debug)]
 pub(crate) enum Store {
-    Redis(Client),
+    Redis(Locator),
     Postgres(Database),
 }
 
@@ -44,11 +44,7 @@ impl Store {
     /// Returns whether both stores have the same address.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Redis(one), Self::Redis(other)) => {
-                let [one, other] = [one, other].map(Client::get_connection_info);
-                one.addr() == other.addr()
-                    && one.redis_settings().db() == other.redis_settings().db()
-            }
+            (Self::Redis(one), Self::Redis(other)) => one.is_same(other),
             (Self::Postgres(one), Self::Postgres(other)) => one.is_same(other),
             _ => false,
         }
@@ -59,13 +55,18 @@ impl Store {
 ///
 /// # Errors
 /// A message with the expected format. It omits the URL, which may hold a password.
-pub(crate) fn client(url: &str, source: &str) -> Result<Client, String> {
-    Client::open(url).map_err(|error| {
-        // Keep only the description. The rest may quote the URL.
-        let error = error.to_string();
-        let description = error.split(['-', ':']).next().unwrap_or_default().trim();
-        format!("{source} is no valid URL ({description}), {FORMS}")
+pub(crate) fn client(url: &str, source: &str) -> Result<Locator, String> {
+    Locator::new(url).map_err(|error| match error {
+        ConnectError::Url { reason } => format!("{source} is no valid URL ({reason}), {FORMS}"),
+        error => format!("{source} is no valid URL: {error}"),
     })
+}
+
+/// Returns the timeouts of a Redis connection that no worker uses.
+pub(crate) fn redis_timeouts() -> AsyncConnectionConfig {
+    AsyncConnectionConfig::new()
+        .set_connection_timeout(Some(SERVER_TIMEOUT))
+        .set_response_timeout(Some(SERVER_TIMEOUT))
 }
 
 /// Installs the rustls crypto provider that `rediss://` needs.
@@ -88,6 +89,7 @@ mod tests {
             "redis://127.0.0.1:6379",
             "redis://user:password@localhost:6379/1?protocol=resp3",
             "rediss://localhost",
+            "rediss+sentinel://:password@one,two:5000/service/1?sentinel_password=other",
             #[cfg(unix)]
             "redis+unix:///run/redis.sock",
         ] {
@@ -106,6 +108,7 @@ mod tests {
             "redis://:hunter2@localhost:port",
             "rediss://:hunter2@localhost#hunter2",
             "redis://localhost?protocol=hunter2",
+            "redis+sentinel://:hunter2@localhost",
         ] {
             let message = client(url, "redis").unwrap_err();
             assert!(message.contains("redis://127.0.0.1:6379"), "{message}");

@@ -16,12 +16,11 @@ use std::time::Duration;
 use n_and_i::{Config, Lease, MemoryRegistry, Registry};
 use n_and_i_redis::RedisRegistry;
 use n_and_i_tokio::Tokio;
-use redis::AsyncConnectionConfig;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{interval, sleep, timeout};
 
-use crate::connection::{SERVER_TIMEOUT, Store};
+use crate::connection::{Store, redis_timeouts};
 use crate::demo::board::{Board, Tasks};
 use crate::demo::view::View;
 use crate::signals::Signals;
@@ -76,11 +75,10 @@ pub(crate) async fn run(Demo { store, script }: Demo) -> io::Result<ExitCode> {
             let registry = MemoryRegistry::new();
             share("demo", script, move || registry.clone()).await
         }
-        Some(Store::Redis(client)) => {
-            let config = AsyncConnectionConfig::new().set_connection_timeout(Some(SERVER_TIMEOUT));
-            let connected = client.get_multiplexed_async_connection_with_config(&config).await;
+        Some(Store::Redis(locator)) => {
+            let connected = locator.connect(None, &redis_timeouts()).await;
             connected.map_err(|error| unreachable("Redis", &error))?;
-            share(&name, script, move || RedisRegistry::from_client(client.clone())).await
+            share(&name, script, move || RedisRegistry::from_locator(locator.clone())).await
         }
         Some(Store::Postgres(database)) => {
             let registry = database.registry(WORKERS).await;

@@ -10,9 +10,10 @@ use std::time::{Duration, Instant};
 use n_and_i::partitions::{View, ViewReply, ViewRequest};
 use n_and_i::{Group, RegistrationError, Registry};
 use n_and_i_postgres::PostgresRegistry;
+use n_and_i_redis::RedisRegistry;
 use tokio::time::{sleep, timeout};
 
-use crate::connection::{Database, SERVER_TIMEOUT, Store, code, redis_registry};
+use crate::connection::{Database, SERVER_TIMEOUT, Store, code};
 use crate::drain::progress::{Progress, Step};
 use crate::escape;
 
@@ -36,7 +37,7 @@ pub(crate) struct Order {
 /// Runs the command. `drain --help` lists the exit codes.
 pub(crate) async fn run(order: Order) -> io::Result<ExitCode> {
     match &order.store {
-        Store::Redis(client) => order.run_on(&redis_registry(client, &order.group)).await,
+        Store::Redis(locator) => order.run_on(&RedisRegistry::from_locator(locator.clone())).await,
         // Creating a registry would install the schema in a mistyped database.
         Store::Postgres(database) if !has_group(database, &order.group).await? => {
             order.report_no_group()

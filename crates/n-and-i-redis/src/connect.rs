@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 use redis::{AsyncConnectionConfig, Client, ConnectionInfo, RedisResult};
 
 use crate::error::{self, ConnectError};
+use crate::locator::{self, ANY_KEY, Locator};
+use crate::time::{STEP_TIMEOUT, sleep};
 
 /// The target of every event of n-and-i.
 const TARGET: &str = "n_and_i";
@@ -14,26 +16,42 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const REMINDER: Duration = Duration::from_secs(30);
 
 /// Runs a test script, retrying while Redis is unavailable.
-pub(crate) async fn connect(client: &Client) -> Result<(), ConnectError> {
-    let info = client.get_connection_info();
-    let client = first_client(info)?;
+pub(crate) async fn connect(locator: &Locator) -> Result<(), ConnectError> {
     // Recently logged errors.
     let (mut logged, mut since) = (Vec::new(), Instant::now());
-    while let Err(error) = run_script(&client).await {
-        if !error::is_transient(&error) {
-            return Err(ConnectError::at(info.addr(), error));
-        }
+    while let Err(failure) = Box::pin(check(locator)).await {
+        let (address, error) = match failure {
+            ConnectError::Refused { address, source }
+            | ConnectError::Unreachable { address, source }
+                if error::is_transient(&source) =>
+            {
+                (address, source)
+            }
+            permanent => return Err(permanent),
+        };
         if since.elapsed() >= REMINDER {
             (logged, since) = (Vec::new(), Instant::now());
         }
         let error = error.to_string();
         if !logged.contains(&error) {
-            tracing::warn!(target: TARGET, address = %info.addr(), error, "waiting for Redis");
+            tracing::warn!(target: TARGET, %address, error, "waiting for Redis");
             logged.push(error);
         }
-        pause().await;
+        sleep(RETRY_DELAY).await;
     }
     Ok(())
+}
+
+async fn check(locator: &Locator) -> Result<(), ConnectError> {
+    let config = AsyncConnectionConfig::new()
+        .set_connection_timeout(Some(STEP_TIMEOUT))
+        .set_response_timeout(Some(STEP_TIMEOUT));
+    let server = locator.server(&config).await?;
+    if let Err(error) = run_script(&first_client(&server)?, &config).await {
+        return Err(locator::explain(&server, error, &config).await);
+    }
+    // Learn a cluster's nodes now, because the URL's node may be gone by the first request.
+    locator.connect(None, &config).await.map(drop)
 }
 
 /// Returns a client that can report why the server closes a connection, as Redis does in protected mode.
@@ -50,27 +68,10 @@ fn first_client(info: &ConnectionInfo) -> Result<Client, ConnectError> {
 }
 
 /// Opens a connection and runs a script on it that does nothing.
-async fn run_script(client: &Client) -> RedisResult<()> {
-    /// For each of the two steps.
-    const LIMIT: Duration = Duration::from_secs(5);
-    /// Some services refuse scripts without keys. This one does not touch it.
-    const KEY: &str = "n-and-i";
-    #[cfg(not(feature = "smol"))]
-    crate::connection::needs_tokio()?;
-    let config = AsyncConnectionConfig::new()
-        .set_connection_timeout(Some(LIMIT))
-        .set_response_timeout(Some(LIMIT));
-    let mut opened = client.get_multiplexed_async_connection_with_config(&config).await?;
-    match redis::cmd("EVAL").arg("return 1").arg(1).arg(KEY).query_async(&mut opened).await {
+async fn run_script(client: &Client, config: &AsyncConnectionConfig) -> RedisResult<()> {
+    let mut opened = client.get_multiplexed_async_connection_with_config(config).await?;
+    match redis::cmd("EVAL").arg("return 1").arg(1).arg(ANY_KEY).query_async(&mut opened).await {
         Err(error) if error::is_about_the_key(&error) => Ok(()),
         answer => answer,
     }
-}
-
-async fn pause() {
-    // smol's timer has its own thread, so it also works under Tokio.
-    #[cfg(feature = "smol")]
-    smol::Timer::after(RETRY_DELAY).await;
-    #[cfg(not(feature = "smol"))]
-    tokio::time::sleep(RETRY_DELAY).await;
 }

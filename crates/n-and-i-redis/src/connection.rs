@@ -3,18 +3,22 @@
 use std::any::Any;
 use std::future::{poll_fn, ready};
 use std::pin::Pin;
-use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
-use n_and_i::BoxError;
+use n_and_i::{BoxError, Group, scripts};
 use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::{AsyncConnectionConfig, Client, Cmd};
 
 use crate::error::NotOpened;
+use crate::locator::Locator;
 
 /// The lower bound of the connect timeout for one server.
 const MIN_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Stands in for a group's interval, from which the connect timeout derives.
+const LISTING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The number of a spare connection, which no shared connection has.
 const SPARE: u64 = u64::MAX;
@@ -51,20 +55,41 @@ impl<C: ConnectionLike + Clone + Send + Sync + 'static> Shared for C {
 type Opened = Result<Box<dyn Shared>, NotOpened>;
 type Opening = Pin<Box<dyn Future<Output = Opened> + Send>>;
 
-/// A connection factory. Its argument is the worker's interval.
-pub(crate) type Open = Box<dyn Fn(Duration) -> Opening + Send + Sync>;
+/// A connection factory. Its argument is the group that needs the connection, if there is one.
+pub(crate) type Open = Box<dyn Fn(Option<&Group>) -> Opening + Send + Sync>;
+
+fn interval_of(group: Option<&Group>) -> Duration {
+    group.map_or(LISTING_INTERVAL, Group::interval)
+}
+
+/// Returns the timeouts of a connection to one server.
+pub(crate) fn timeouts(group: Option<&Group>) -> AsyncConnectionConfig {
+    AsyncConnectionConfig::new()
+        .set_connection_timeout(Some((interval_of(group) / 4).max(MIN_CONNECT_TIMEOUT)))
+        // The worker enforces its own response timeout.
+        .set_response_timeout(None)
+}
+
+/// Opens connections to the server that has the group at that moment.
+pub(crate) fn from_locator(locator: Locator) -> Open {
+    Box::new(move |group| {
+        let locator = locator.clone();
+        let key = group.map(scripts::guard_key);
+        let config = timeouts(group);
+        Box::pin(async move {
+            let opened = locator.connect(key.as_deref(), &config).await?;
+            Ok(Box::new(opened) as Box<dyn Shared>)
+        })
+    })
+}
 
 /// Opens connections from a client.
 pub(crate) fn from_client(client: Client) -> Open {
-    Box::new(move |interval| {
+    Box::new(move |group| {
         let client = client.clone();
+        let config = timeouts(group);
         Box::pin(async move {
-            let config = AsyncConnectionConfig::new()
-                .set_connection_timeout(Some((interval / 4).max(MIN_CONNECT_TIMEOUT)))
-                // The worker enforces its own response timeout.
-                .set_response_timeout(None);
-            #[cfg(not(feature = "smol"))]
-            needs_tokio()?;
+            check_runtime()?;
             match client.get_multiplexed_async_connection_with_config(&config).await {
                 Ok(opened) => Ok(Box::new(opened) as Box<dyn Shared>),
                 Err(error) => Err(NotOpened::at(client.get_connection_info().addr(), error)),
@@ -74,8 +99,9 @@ pub(crate) fn from_client(client: Client) -> Open {
 }
 
 /// Fails outside a Tokio runtime if redis-rs supports only Tokio, where it would panic.
-#[cfg(not(feature = "smol"))]
-pub(crate) fn needs_tokio() -> Result<(), redis::RedisError> {
+#[cfg_attr(feature = "smol", expect(clippy::unnecessary_wraps, reason = "smol runs anywhere"))]
+pub(crate) fn check_runtime() -> Result<(), redis::RedisError> {
+    #[cfg(not(feature = "smol"))]
     if tokio::runtime::Handle::try_current().is_err() {
         return Err(redis::RedisError::from((
             redis::ErrorKind::InvalidClientConfig,
@@ -89,14 +115,14 @@ pub(crate) fn needs_tokio() -> Result<(), redis::RedisError> {
 /// Opens connections to a cluster.
 #[cfg(feature = "cluster")]
 pub(crate) fn from_cluster_client(client: redis::cluster::ClusterClient) -> Open {
-    Box::new(move |interval| {
+    Box::new(move |group| {
         let client = client.clone();
+        let interval = interval_of(group);
         Box::pin(async move {
             // The client connects to the seed nodes, then to the discovered nodes. Both rounds must fit into an
             // interval even if a node is unresponsive.
             let config = redis::cluster::ClusterConfig::new().set_connection_timeout(interval / 4);
-            #[cfg(not(feature = "smol"))]
-            needs_tokio()?;
+            check_runtime()?;
             let opened = client.get_async_connection_with_config(config).await?;
             Ok(Box::new(opened) as Box<dyn Shared>)
         })
@@ -146,7 +172,7 @@ impl Connections {
     }
 
     /// Returns the connection, opening it if necessary.
-    pub(crate) async fn get(&self, interval: Duration) -> Result<Borrowed<'_>, NotOpened> {
+    pub(crate) async fn get(self: Arc<Self>, group: Option<&Group>) -> Result<Borrowed, NotOpened> {
         if let Some(borrowed) = self.borrow() {
             return Ok(borrowed);
         }
@@ -159,14 +185,14 @@ impl Connections {
         if let Some(error) = self.failed_since(failed) {
             return Err(error);
         }
-        let opened = (self.open)(interval).await;
+        let opened = (self.open)(group).await;
         let mut current = self.current();
         match opened {
             Ok(connection) => {
                 current.opened += 1;
                 let number = current.opened;
                 current.connection = Some(connection.share());
-                Ok(Borrowed { connections: self, connection, number, keep: false })
+                Ok(Borrowed { connections: Arc::clone(&self), connection, number, keep: false })
             }
             Err(error) => {
                 current.failed += 1;
@@ -177,23 +203,33 @@ impl Connections {
     }
 
     /// Opens a further connection, which stays private unless it is [adopted](Self::adopt).
-    pub(crate) async fn open_spare(&self, interval: Duration) -> Option<Borrowed<'_>> {
+    pub(crate) async fn open_spare(self: &Arc<Self>, group: &Group) -> Option<Borrowed> {
         let _opening = self.opening.lock().await;
-        let connection = (self.open)(interval).await.ok()?;
-        Some(Borrowed { connections: self, connection, number: SPARE, keep: false })
+        let connection = (self.open)(Some(group)).await.ok()?;
+        Some(Borrowed { connections: Arc::clone(self), connection, number: SPARE, keep: false })
     }
 
     /// Replaces the shared connection. Calls in flight finish on the previous one.
-    pub(crate) fn adopt(&self, spare: &Borrowed<'_>) {
+    pub(crate) fn adopt(&self, spare: &Borrowed) {
         let mut current = self.current();
         current.opened += 1;
         current.connection = Some(spare.connection.share());
     }
 
-    fn borrow(&self) -> Option<Borrowed<'_>> {
+    /// Drops the shared connection. Calls in flight finish on it.
+    pub(crate) fn close(&self) {
+        self.current().connection = None;
+    }
+
+    fn borrow(self: &Arc<Self>) -> Option<Borrowed> {
         let current = self.current();
         let connection = current.connection.as_ref()?.share();
-        Some(Borrowed { connections: self, connection, number: current.opened, keep: false })
+        Some(Borrowed {
+            connections: Arc::clone(self),
+            connection,
+            number: current.opened,
+            keep: false,
+        })
     }
 
     fn failed_since(&self, failed: u64) -> Option<NotOpened> {
@@ -209,14 +245,14 @@ impl Connections {
 
 /// A guard for one call. Dropping it without [`keep`](Borrowed::keep), including by cancellation, discards the
 /// shared connection.
-pub(crate) struct Borrowed<'a> {
-    connections: &'a Connections,
+pub(crate) struct Borrowed {
+    connections: Arc<Connections>,
     connection: Box<dyn Shared>,
     number: u64,
     keep: bool,
 }
 
-impl Borrowed<'_> {
+impl Borrowed {
     pub(crate) fn connection(&mut self) -> &mut dyn Shared {
         &mut *self.connection
     }
@@ -227,7 +263,7 @@ impl Borrowed<'_> {
     }
 }
 
-impl Drop for Borrowed<'_> {
+impl Drop for Borrowed {
     fn drop(&mut self) {
         if !self.keep {
             let mut current = self.connections.current();

@@ -14,7 +14,7 @@ use redis::{ErrorKind, RedisError};
 pub enum ConnectError {
     /// The URL is invalid.
     #[error(
-        "the URL of Redis is not valid ({reason}), must be like redis://user:password@host:6379/0, with %23 for a # in the password"
+        "the URL of Redis is not valid ({reason}), must be like redis://user:password@host:6379/0 or redis+sentinel://user:password@host1:26379,host2:26379/service/0, with %23 for a # in the password"
     )]
     Url {
         /// The parse error. It omits the URL, which may hold a password.
@@ -36,6 +36,26 @@ pub enum ConnectError {
         /// The client's error.
         source: RedisError,
     },
+    /// The URL names a server, but a sentinel answers there.
+    #[error(
+        "{address} is a sentinel, not a server: use a URL like {url}, with commas between several sentinels"
+    )]
+    IsSentinel {
+        /// Host and port.
+        address: String,
+        /// A URL for this sentinel, without credentials.
+        url: String,
+    },
+    /// No sentinel names a primary, and one rejected the credentials or the service name.
+    #[error(
+        "the sentinel at {address} refuses ({source}): check the address, the service name, sentinel_username and sentinel_password in the URL"
+    )]
+    SentinelRefused {
+        /// Host and port.
+        address: String,
+        /// The sentinel's error.
+        source: RedisError,
+    },
 }
 
 /// Prints the message, because an error returned from `main` is shown with `Debug`.
@@ -52,7 +72,7 @@ impl ConnectError {
         Self::Url { reason }
     }
 
-    pub(crate) fn at(address: &redis::ConnectionAddr, source: RedisError) -> Self {
+    pub(crate) fn at(address: &impl fmt::Display, source: RedisError) -> Self {
         let address = address.to_string();
         if line(&source).is_some() || source.kind() == ErrorKind::AuthenticationFailed {
             Self::Refused { address, source }
@@ -68,12 +88,24 @@ pub(crate) enum NotOpened {
     Client(RedisError),
     /// The client's error with the server's address.
     At(Arc<str>, RedisError),
+    /// The URL does not fit the servers.
+    Url(Arc<str>),
     Application(Arc<dyn Error + Send + Sync>),
 }
 
 impl NotOpened {
     pub(crate) fn at(address: &redis::ConnectionAddr, error: RedisError) -> Self {
         Self::At(address.to_string().into(), error)
+    }
+}
+
+impl From<ConnectError> for NotOpened {
+    fn from(error: ConnectError) -> Self {
+        match error {
+            ConnectError::Refused { address, source }
+            | ConnectError::Unreachable { address, source } => Self::At(address.into(), source),
+            mistake => Self::Url(mistake.to_string().into()),
+        }
     }
 }
 
@@ -103,6 +135,7 @@ impl From<NotOpened> for RegistrationError {
                     _ => Self::NotExecuted(located),
                 }
             }
+            NotOpened::Url(message) => Self::Configuration(BoxError::from(&*message)),
             NotOpened::Application(error) => Self::NotExecuted(error.into()),
         }
     }

@@ -10,8 +10,8 @@
 //! # }
 //! ```
 //!
-//! A request is one round trip. [Running Redis][redis] lists the required ACL permissions, and has examples for
-//! Redis Cluster and Sentinel.
+//! The URL may name a server, any node of a cluster, or sentinels: see [`RedisRegistry::connect`].
+//! A request is one round trip. [Running Redis][redis] lists the required ACL permissions.
 //!
 #![doc = concat!("[redis]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/HEAD/docs/operations/redis.md")]
 //!
@@ -24,7 +24,7 @@
 //! |---|---|
 //! | `tokio` (default), `smol` | the runtime of the connections. With both, it is Tokio wherever a Tokio runtime is current, unless `main` first calls `redis::aio::prefer_smol()` |
 //! | `tokio-rustls`, `smol-rustls` | TLS. The application installs a crypto provider. With both runtimes, enable TLS for both or for neither: redis-rs 1.8 does not compile otherwise |
-//! | `cluster` | `RedisRegistry::from_cluster` |
+//! | `cluster` | `RedisRegistry::from_cluster`, for a cluster client with your own settings |
 //!
 //! For other options, such as native TLS, enable features of the `redis` crate and pass your own client to
 //! [`RedisRegistry::from_client`].
@@ -41,10 +41,19 @@ mod error;
 #[cfg(any(feature = "tokio", feature = "smol"))]
 mod listing;
 #[cfg(any(feature = "tokio", feature = "smol"))]
+mod locator;
+#[cfg(any(feature = "tokio", feature = "smol"))]
 mod registry;
+#[cfg(any(feature = "tokio", feature = "smol"))]
+mod routes;
+#[cfg(any(feature = "tokio", feature = "smol"))]
+mod time;
 
 #[cfg(any(feature = "tokio", feature = "smol"))]
 pub use error::ConnectError;
+#[cfg(any(feature = "tokio", feature = "smol"))]
+#[doc(hidden)]
+pub use locator::Locator;
 /// The client, for [`RedisRegistry::from_client`].
 pub use redis;
 #[cfg(any(feature = "tokio", feature = "smol"))]

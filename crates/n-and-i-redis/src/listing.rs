@@ -7,12 +7,13 @@ use redis::cluster_async::ClusterConnection;
 use redis::cluster_routing::{Route, RoutingInfo, SingleNodeRoutingInfo, SlotAddr};
 use redis::{Cmd, RedisResult, Value};
 
-use crate::connection::{Borrowed, Shared};
-use crate::error;
+use crate::connection::{self, Borrowed, Shared};
+use crate::error::{self, NotOpened};
+use crate::locator::Locator;
 
 /// Returns the sorted names of the groups with this prefix.
 pub(crate) async fn groups(
-    mut borrowed: Borrowed<'_>,
+    mut borrowed: Borrowed,
     prefix: &str,
 ) -> Result<Vec<String>, RegistrationError> {
     match scan_primaries(borrowed.connection(), &scripts::guard_pattern(prefix)).await {
@@ -26,6 +27,26 @@ pub(crate) async fn groups(
             Err(scripts::server_error(line))
         }
     }
+}
+
+/// Returns the sorted names of the groups with this prefix, from all primaries that `locator` finds.
+pub(crate) async fn groups_in_cluster(
+    locator: &Locator,
+    prefix: &str,
+) -> Result<Vec<String>, RegistrationError> {
+    let primaries = locator.connect_to_primaries(&connection::timeouts(None)).await;
+    let pattern = scripts::guard_pattern(prefix);
+    let mut keys = Vec::new();
+    for mut primary in primaries.map_err(NotOpened::from)? {
+        match scan_primaries(&mut primary, &pattern).await {
+            Ok(found) => keys.extend(found),
+            Err(error) => {
+                let line = error::line(&error).ok_or_else(|| error::after_sending(error))?;
+                return Err(scripts::server_error(line));
+            }
+        }
+    }
+    Ok(scripts::group_names(prefix, keys))
 }
 
 async fn scan_primaries(connection: &mut dyn Shared, pattern: &str) -> RedisResult<Vec<Vec<u8>>> {

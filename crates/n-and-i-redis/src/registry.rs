@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+#[cfg(feature = "cluster")]
 use std::time::Duration;
 
 use n_and_i::scripts::{self, Answer, Call, Client};
@@ -13,12 +14,11 @@ use n_and_i::{
 use redis::Cmd;
 use redis::aio::ConnectionLike;
 
-use crate::connection::{self, Borrowed, Connections};
+use crate::connection::{self, Borrowed};
 use crate::error::{self, ConnectError};
+use crate::locator::Locator;
+use crate::routes::Routes;
 use crate::{connect, listing};
-
-/// Stands in for a group's interval, from which the connect timeout derives.
-const LISTING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// An effectively infinite response timeout.
 #[cfg(feature = "cluster")]
@@ -27,20 +27,31 @@ const UNLIMITED: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 /// A [`Registry`] backed by Redis.
 ///
 /// Clones share one connection. It opens on the first request and is replaced whenever its state is uncertain, so
-/// workers recover from restarts, failovers behind the same address, and half-open connections.
+/// workers recover from restarts, failovers and half-open connections.
 ///
 /// If a firewall or load balancer has an idle timeout shorter than the interval, enable TCP keepalive
 /// (`redis::io::tcp::TcpSettings::set_keepalive`). Otherwise workers detect the dropped connection only when a
 /// request hangs.
 #[derive(Clone)]
 pub struct RedisRegistry {
-    connections: Arc<Connections>,
+    routes: Arc<Routes>,
     recheck: Arc<Recheck>,
 }
 
 impl RedisRegistry {
-    /// Connects to a URL such as `redis://user:password@host:6379/0` and checks that the user may run scripts, so
-    /// that a wrong password fails at startup.
+    /// Connects to a server, a cluster or sentinels, and checks that the user may run scripts, so
+    /// that a wrong password fails at startup. The registry follows failovers and slot migrations.
+    ///
+    /// | URL | |
+    /// |---|---|
+    /// | `redis://user:password@host:6379/0` | a server, or any node of a cluster |
+    /// | `redis+unix:///path/to/socket` | a server |
+    /// | `redis+sentinel://user:password@host1:26379,host2:26379/service/0` | sentinels |
+    ///
+    /// In a URL of sentinels, the user, the password and the database are the servers'. Add
+    /// `?sentinel_username=…&sentinel_password=…` if the sentinels need credentials. With `rediss`
+    /// in place of `redis`, every connection uses TLS. In a cluster, each group has a connection of
+    /// its own.
     ///
     /// Retries indefinitely while Redis refuses connections, is unresponsive or is loading its data. The event
     /// `waiting for Redis` logs the cause immediately and every 30 seconds. To limit the wait, wrap the call in a
@@ -53,20 +64,25 @@ impl RedisRegistry {
     /// On a permanent failure: a malformed URL, an unknown host, an untrusted certificate or rejected credentials.
     /// The error never contains the password.
     pub async fn connect(url: impl AsRef<str>) -> Result<Self, ConnectError> {
-        let client =
-            redis::Client::open(url.as_ref()).map_err(|error| ConnectError::url(&error))?;
-        connect::connect(&client).await?;
-        Ok(Self::from_client(client))
+        let locator = Locator::new(url.as_ref())?;
+        connect::connect(&locator).await?;
+        Ok(Self::from_locator(locator))
+    }
+
+    /// Like [`connect`](Self::connect) without the check, for the command line. Nothing is sent yet.
+    #[doc(hidden)]
+    pub fn from_locator(locator: Locator) -> Self {
+        Self::new(Routes::located(locator))
     }
 
     /// Registers through connections that are opened from `client`. Nothing is sent yet.
     ///
     /// The connect timeout is a quarter of the interval, and at least one second.
     pub fn from_client(client: redis::Client) -> Self {
-        Self::new(Connections::new(connection::from_client(client)))
+        Self::new(Routes::new(connection::from_client(client)))
     }
 
-    /// Creates a registry that gets its connections from `factory`. Use it for Sentinel, a pool or rotating
+    /// Creates a registry that gets its connections from `factory`. Use it for a pool or rotating
     /// credentials.
     ///
     /// Clones share a connection until its state is uncertain, and then call the factory again, one call at a time.
@@ -97,7 +113,7 @@ impl RedisRegistry {
         C: ConnectionLike + Clone + Send + Sync + 'static,
         E: Into<BoxError> + 'static,
     {
-        Self::new(Connections::new(connection::from_factory(factory)))
+        Self::new(Routes::new(connection::from_factory(factory)))
     }
 
     /// Registers in a cluster. Nothing is sent yet.
@@ -120,23 +136,26 @@ impl RedisRegistry {
             .response_timeout(UNLIMITED)
             .overall_response_timeout(None)
             .build()?;
-        Ok(Self::new(Connections::new(connection::from_cluster_client(client))))
+        Ok(Self::new(Routes::new(connection::from_cluster_client(client))))
     }
 
-    fn new(connections: Connections) -> Self {
-        Self { connections: Arc::new(connections), recheck: Arc::default() }
+    fn new(routes: Routes) -> Self {
+        Self { routes: Arc::new(routes), recheck: Arc::default() }
     }
 
-    async fn connection(&self, group: &Group) -> Result<Borrowed<'_>, RegistrationError> {
-        self.connection_for(group.interval()).await
+    fn connection(
+        &self,
+        group: &Group,
+    ) -> impl Future<Output = Result<Borrowed, RegistrationError>> {
+        self.connection_for(Some(group))
     }
 
     /// Returns a connection, replacing one that is known to be closed.
-    async fn connection_for(&self, interval: Duration) -> Result<Borrowed<'_>, RegistrationError> {
-        let mut borrowed = self.connections.get(interval).await?;
+    async fn connection_for(&self, group: Option<&Group>) -> Result<Borrowed, RegistrationError> {
+        let mut borrowed = self.routes.of(group).get(group).await?;
         if borrowed.connection().is_closed().await {
             drop(borrowed);
-            borrowed = self.connections.get(interval).await?;
+            borrowed = self.routes.of(group).get(group).await?;
         }
         Ok(borrowed)
     }
@@ -148,12 +167,13 @@ impl RedisRegistry {
         group: &Group,
         request: &partitions::ViewRequest,
     ) -> Option<partitions::ViewReply> {
-        let mut spare = self.connections.open_spare(group.interval()).await?;
+        let connections = self.routes.of(Some(group));
+        let mut spare = connections.open_spare(group).await?;
         let reply = scripts::view(&mut spare, group, request).await.ok()?;
         if Recheck::is_silent(&reply) {
             return None;
         }
-        self.connections.adopt(&spare);
+        connections.adopt(&spare);
         Some(reply)
     }
 }
@@ -204,7 +224,10 @@ impl Registry for RedisRegistry {
     }
 
     async fn groups(&self, prefix: &str) -> Result<Vec<String>, RegistrationError> {
-        listing::groups(self.connection_for(LISTING_INTERVAL).await?, prefix).await
+        if let Some(locator) = self.routes.cluster() {
+            return listing::groups_in_cluster(locator, prefix).await;
+        }
+        listing::groups(self.connection_for(None).await?, prefix).await
     }
 
     async fn hand_off(
@@ -230,7 +253,7 @@ impl fmt::Debug for RedisRegistry {
     }
 }
 
-impl Client for Borrowed<'_> {
+impl Client for Borrowed {
     async fn run(
         &mut self,
         command: &'static str,
@@ -281,6 +304,8 @@ fn command_of(command: &str, script: &str, call: &Call) -> Cmd {
 
 #[cfg(all(test, feature = "tokio", not(feature = "smol")))]
 mod tests {
+    use std::time::Duration;
+
     use n_and_i::{Config, Stamp};
 
     use super::*;

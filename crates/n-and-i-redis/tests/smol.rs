@@ -5,7 +5,16 @@ use std::thread;
 
 use futures_lite::future::block_on;
 use n_and_i_redis::RedisRegistry;
-use n_and_i_test_support::{Log, RedisServer, eventually};
+use n_and_i_test_support::{Log, RedisServer, Sentinel, eventually};
+
+#[test]
+fn a_frozen_sentinel_is_passed_over() {
+    let server = RedisServer::start();
+    let [frozen, live] = [(); 2].map(|()| Sentinel::watching(server.port(), ""));
+    frozen.suspend();
+    block_on(RedisRegistry::connect(Sentinel::url_of(&[&frozen, &live]))).unwrap();
+    assert_eq!(server.calls("eval"), 1);
+}
 
 #[test]
 fn a_redis_that_is_away_is_waited_for() {

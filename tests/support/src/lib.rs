@@ -13,7 +13,7 @@
 //! | run workers on Tokio's paused clock | [`paused`] |
 //! | run workers in real time, and check their leases | [`Members`], or [`Group`] on Tokio |
 //! | run workers as real processes | [`Processes`], or one [`Process`] |
-//! | start real servers | [`RedisServer`], [`RedisCluster`], [`SentinelSetup`], [`PostgresServer`], [`FaultProxy`] |
+//! | start real servers | [`RedisServer`], [`RedisCluster`], [`SentinelSetup`], [`Sentinel`], [`PostgresServer`], [`FaultProxy`] |
 //! | wait in real time | [`eventually`], [`retry_after_stall`] |
 //! | read `tracing` events | [`Log`] |
 //! | repeat a scenario on each registry or runtime | [`any_runtime!`], [`changing_tasks`], the `check_` functions |

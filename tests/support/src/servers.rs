@@ -14,4 +14,4 @@ pub use port::Port;
 pub use postgres_server::PostgresServer;
 pub use proxy::FaultProxy;
 pub use redis_server::RedisServer;
-pub use sentinel::SentinelSetup;
+pub use sentinel::{Sentinel, SentinelSetup};

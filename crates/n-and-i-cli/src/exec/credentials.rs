@@ -3,10 +3,11 @@
 use std::io;
 use std::time::Duration;
 
-use redis::{AsyncConnectionConfig, Client, RedisConnectionInfo, RedisError, RedisResult};
+use n_and_i_redis::{ConnectError, Locator};
+use redis::{Client, ConnectionInfo, RedisConnectionInfo, RedisError, RedisResult};
 use tokio::time::sleep;
 
-use crate::connection::{SERVER_TIMEOUT, Store};
+use crate::connection::{Store, redis_timeouts};
 use crate::exec::Place;
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -21,29 +22,44 @@ pub(super) async fn check_credentials(place: &Place) -> io::Result<()> {
 }
 
 async fn check(store: &Store, source: &str) -> io::Result<()> {
-    let Store::Redis(client) = store else { return Ok(()) };
-    while let Err(error) = authenticate(client).await {
-        if is_refusal(&error) {
-            let address = client.get_connection_info().addr();
-            return Err(io::Error::other(format!(
-                "Redis at {address} refuses the credentials ({error}): check the user and the password in {source}"
-            )));
+    let Store::Redis(locator) = store else { return Ok(()) };
+    loop {
+        match locator.server(&redis_timeouts()).await {
+            Ok(server) => match authenticate(&server).await {
+                Ok(()) => return refuse_sentinel(locator).await,
+                Err(error) if is_refusal(&error) => {
+                    refuse_sentinel(locator).await?;
+                    let address = server.addr();
+                    return Err(io::Error::other(format!(
+                        "Redis at {address} refuses the credentials ({error}): check the user and the password in {source}"
+                    )));
+                }
+                Err(_) => {}
+            },
+            Err(error @ ConnectError::SentinelRefused { .. }) => {
+                return Err(io::Error::other(error));
+            }
+            Err(_) => {}
         }
         // The worker logs an outage itself.
         sleep(RETRY_DELAY).await;
     }
-    Ok(())
+}
+
+/// Fails if the URL of a server leads to a sentinel.
+async fn refuse_sentinel(locator: &Locator) -> io::Result<()> {
+    match locator.connect(None, &redis_timeouts()).await {
+        Err(error @ ConnectError::IsSentinel { .. }) => Err(io::Error::other(error)),
+        _ => Ok(()),
+    }
 }
 
 /// Sends `AUTH` as an ordinary command. The client's own handshake reports every error reply as a wrong password,
 /// even a transient one such as too many clients.
-async fn authenticate(client: &Client) -> RedisResult<()> {
-    let info = client.get_connection_info();
+async fn authenticate(info: &ConnectionInfo) -> RedisResult<()> {
     let anonymous = RedisConnectionInfo::default().set_skip_set_lib_name();
     let anonymous = Client::open(info.clone().set_redis_settings(anonymous))?;
-    let config = AsyncConnectionConfig::new()
-        .set_connection_timeout(Some(SERVER_TIMEOUT))
-        .set_response_timeout(Some(SERVER_TIMEOUT));
+    let config = redis_timeouts();
     let mut connection = anonymous.get_multiplexed_async_connection_with_config(&config).await?;
     let settings = info.redis_settings();
     let result = match settings.password() {

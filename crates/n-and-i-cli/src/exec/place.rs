@@ -7,10 +7,11 @@ use n_and_i::{
     Registry,
 };
 use n_and_i_postgres::PostgresRegistry;
+use n_and_i_redis::RedisRegistry;
 use n_and_i_tokio::discover;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use crate::connection::{Database, Store, redis_registry};
+use crate::connection::{Database, Store};
 use crate::logging::NOTICE;
 
 /// The group's location.
@@ -56,8 +57,8 @@ impl Place {
     /// Joins the group. Waits while PostgreSQL is unreachable.
     pub(super) async fn discover<S>(&self, config: Config<S>) -> io::Result<Peers<S>> {
         match &self.store {
-            Store::Redis(client) => {
-                self.discover_in(redis_registry(client, config.group()), config).await
+            Store::Redis(locator) => {
+                self.discover_in(RedisRegistry::from_locator(locator.clone()), config).await
             }
             Store::Postgres(database) => {
                 let registry = postgres(database, config.group()).await?;
@@ -75,8 +76,8 @@ impl Place {
             return discover(registry, config).map_err(io::Error::other);
         };
         match &old.store {
-            Store::Redis(client) => {
-                let from = redis_registry(client, old.config.group());
+            Store::Redis(locator) => {
+                let from = RedisRegistry::from_locator(locator.clone());
                 discover(old.named(registry.moved_from(from))?, config)
             }
             Store::Postgres(database) => {

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod postgres;
+mod sentinels;
 
 use n_and_i_test_support::{RedisServer, eventually};
 
@@ -25,6 +26,16 @@ fn wait_for_owner(place: &[&str]) {
     eventually("the worker owns a task", || {
         let (_, output) = run("inspect", &[place, &["--owner-of=1"]].concat());
         (output.contains("at a:80") && !output.contains("SILENT")).then_some(())
+    });
+}
+
+/// Waits until `inspect --list` shows the group x.
+fn wait_for_listing(place: &[&str]) {
+    eventually("the group is listed", || {
+        let mut program = Program::start(&[&["inspect", "--list", "--json"], place].concat());
+        program.end();
+        let list: serde_json::Value = serde_json::from_str(&program.stdout().join("\n")).ok()?;
+        (list["groups"][0]["group"] == "x").then_some(())
     });
 }
 

@@ -6,6 +6,7 @@ mod connections;
 #[cfg(unix)]
 mod devices;
 mod factories;
+mod failovers;
 mod fencing;
 mod interoperation;
 mod leases;

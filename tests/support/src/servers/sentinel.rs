@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::fs::{self, File};
 use std::process::{Child, Command, Stdio};
 
+use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use super::port::Port;
@@ -22,9 +23,9 @@ pub struct SentinelSetup {
     servers: Vec<RedisServer>,
 }
 
-/// A running sentinel.
+/// A running sentinel. It is gone when this is dropped.
 #[derive(Debug)]
-struct Sentinel {
+pub struct Sentinel {
     child: Child,
     port: Port,
     _directory: TempDir,
@@ -52,7 +53,7 @@ impl SentinelSetup {
         for replica in &servers[1..] {
             replica.command::<String>(&["REPLICAOF", "127.0.0.1", &port]);
         }
-        let sentinels = (0..3).map(|_| Sentinel::start(servers[0].port())).collect();
+        let sentinels = (0..3).map(|_| Sentinel::watching(servers[0].port(), "")).collect();
         let setup = Self { sentinels, servers };
         eventually("replicas and sentinels know the primary", || {
             (setup.replicas() == 2 && setup.sentinels.iter().all(Sentinel::knows_all)).then_some(())
@@ -68,6 +69,11 @@ impl SentinelSetup {
     /// The addresses of the sentinels as URLs.
     pub fn urls(&self) -> Vec<String> {
         self.sentinels.iter().map(Sentinel::url).collect()
+    }
+
+    /// The URL of all sentinels, for `RedisRegistry::connect` and the command line.
+    pub fn url(&self) -> String {
+        Sentinel::url_of(&Vec::from_iter(&self.sentinels))
     }
 
     /// A server.
@@ -118,17 +124,51 @@ impl SentinelSetup {
 }
 
 impl Sentinel {
-    fn start(primary: u16) -> Self {
+    /// Starts a sentinel for the primary at this port, with more lines for its configuration file.
+    /// Alone it lacks the quorum for a failover.
+    pub fn watching(primary: u16, settings: &str) -> Self {
         // Somebody who is no test can take the port before the sentinel does.
         for _ in 0..10 {
-            if let Some(sentinel) = Self::launch(primary) {
+            if let Some(sentinel) = Self::launch(primary, settings) {
                 return sentinel;
             }
         }
         panic!("no sentinel started");
     }
 
-    fn launch(primary: u16) -> Option<Self> {
+    /// The URL of these sentinels, for `RedisRegistry::connect` and the command line.
+    pub fn url_of(sentinels: &[&Self]) -> String {
+        let addresses: Vec<_> = sentinels.iter().map(|sentinel| sentinel.address()).collect();
+        format!("redis+sentinel://{}/{NAME}", addresses.join(","))
+    }
+
+    /// Host and port.
+    pub fn address(&self) -> String {
+        format!("127.0.0.1:{}", self.port.number())
+    }
+
+    /// Runs one command on a connection of its own.
+    pub fn command(&self, words: &[&str]) {
+        self.try_command::<()>(words).unwrap_or_else(|error| panic!("{words:?}: {error}"));
+    }
+
+    /// Forgets the primary and its epoch, and names the server at this port from now on.
+    pub fn watch_instead(&self, primary: u16) {
+        self.command(&["SENTINEL", "REMOVE", NAME]);
+        self.command(&["SENTINEL", "MONITOR", NAME, "127.0.0.1", &primary.to_string(), "2"]);
+    }
+
+    /// Suspends the sentinel with SIGSTOP: connections stay open, nothing is answered.
+    pub fn suspend(&self) {
+        kill_process(Pid::from_child(&self.child), Signal::STOP).expect("the sentinel runs");
+    }
+
+    /// Lets the suspended sentinel go on.
+    pub fn resume(&self) {
+        kill_process(Pid::from_child(&self.child), Signal::CONT).expect("the sentinel runs");
+    }
+
+    fn launch(primary: u16, settings: &str) -> Option<Self> {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let port = Port::claim();
         // Sentinels keep what they learn in this file.
@@ -137,7 +177,7 @@ impl Sentinel {
             "bind 127.0.0.1\nport {}\ndir {}\n\
              sentinel monitor {NAME} 127.0.0.1 {primary} 2\n\
              sentinel down-after-milliseconds {NAME} 1000\n\
-             sentinel failover-timeout {NAME} 3000\n",
+             sentinel failover-timeout {NAME} 3000\n{settings}\n",
             port.number(),
             directory.path().display(),
         );
@@ -161,7 +201,7 @@ impl Sentinel {
     }
 
     fn url(&self) -> String {
-        format!("redis://127.0.0.1:{}", self.port.number())
+        format!("redis://{}", self.address())
     }
 
     fn primary(&self) -> Option<u16> {

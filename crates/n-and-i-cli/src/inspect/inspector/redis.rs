@@ -7,14 +7,15 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use n_and_i::{Terms, scripts};
+use n_and_i_redis::{ConnectError, Locator};
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, Client, ErrorKind, FromRedisValue, InfoDict, RedisError};
+use redis::{ErrorKind, FromRedisValue, InfoDict, RedisError};
 use redis::{RedisResult, ServerErrorKind, cmd};
 
 use self::table::Table;
+use super::server;
 use super::trial::{Protocol, Trial, is_server_error, permissions};
-use super::{SERVER_TIMEOUT, server};
-use crate::connection::Nodes;
+use crate::connection::redis_timeouts;
 use crate::inspect::analyzer::{Analyzer, NO_LOSS_DETECTION};
 use crate::inspect::finding::Finding;
 use crate::inspect::group::State;
@@ -28,7 +29,7 @@ const BOUNDED_SCAN: usize = 20;
 /// A Redis client and its cached connection.
 #[derive(Debug)]
 pub(in crate::inspect) struct RedisSource {
-    nodes: Nodes,
+    locator: Locator,
     connection: Option<MultiplexedConnection>,
     trial: Option<Trial>,
 }
@@ -47,8 +48,8 @@ type RawSnapshot = (
 );
 
 impl RedisSource {
-    pub(super) fn new(client: Client) -> Self {
-        Self { nodes: Nodes::new(client), connection: None, trial: None }
+    pub(super) fn new(locator: Locator) -> Self {
+        Self { locator, connection: None, trial: None }
     }
 
     pub(super) async fn snapshot(&mut self, analyzer: &mut Analyzer, report: &mut Report) {
@@ -69,12 +70,18 @@ impl RedisSource {
         scan(connection, BOUNDED_SCAN).await.unwrap_or_default()
     }
 
-    /// Connects, and returns the tags of all groups on this server.
+    /// Connects, and returns the tags of all groups, from every primary of a cluster.
     pub(super) async fn all_tags(&mut self) -> Result<Vec<String>, Finding> {
-        let opened =
-            self.nodes.seed.get_multiplexed_async_connection_with_config(&timeouts()).await;
-        let connection = opened.map_err(|error| self.unreachable(&error))?;
-        match scan(self.connection.insert(connection), usize::MAX).await {
+        let opened = self.locator.connect_to_primaries(&redis_timeouts()).await;
+        let mut tags = Vec::new();
+        for primary in opened.map_err(|error| self.unreachable(&cause(error)))? {
+            tags.extend(self.tags_on(primary).await?);
+        }
+        Ok(tags)
+    }
+
+    async fn tags_on(&mut self, primary: MultiplexedConnection) -> Result<Vec<String>, Finding> {
+        match scan(self.connection.insert(primary), usize::MAX).await {
             Err(error) if is_server_error(&error) => Err(Finding::new(
                 format!("Redis refuses to list the groups: {error}"),
                 "connect as a user who may run SCAN: ACL SETUSER with +scan",
@@ -88,7 +95,7 @@ impl RedisSource {
         // An error drops the connection, so the next snapshot reconnects.
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => Box::pin(self.nodes.connect(&key, &timeouts())).await?,
+            None => self.locator.connect(Some(&key), &redis_timeouts()).await.map_err(cause)?,
         };
         let notes = &mut report.unchecked;
         let script = ["EVAL", include_str!("redis.lua"), "1", &key];
@@ -155,7 +162,10 @@ impl RedisSource {
     }
 
     fn unreachable(&self, error: &RedisError) -> Finding {
-        let address = self.nodes.address();
+        if let (ErrorKind::InvalidClientConfig, Some(mistake)) = (error.kind(), error.detail()) {
+            return Finding::new(mistake.to_owned(), "correct the URL of Redis");
+        }
+        let address = &self.locator;
         let remedy = match error.kind() {
             ErrorKind::AuthenticationFailed => "see that the user and the password are right",
             _ => {
@@ -166,10 +176,12 @@ impl RedisSource {
     }
 }
 
-fn timeouts() -> AsyncConnectionConfig {
-    AsyncConnectionConfig::new()
-        .set_connection_timeout(Some(SERVER_TIMEOUT))
-        .set_response_timeout(Some(SERVER_TIMEOUT))
+/// Returns the client's error behind a failure to connect.
+fn cause(error: ConnectError) -> RedisError {
+    match error {
+        ConnectError::Refused { source, .. } | ConnectError::Unreachable { source, .. } => source,
+        mistake => (ErrorKind::InvalidClientConfig, "wrong URL", mistake.to_string()).into(),
+    }
 }
 
 /// Returns the group tags that at most `rounds` calls of `SCAN` find.

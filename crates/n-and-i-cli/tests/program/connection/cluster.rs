@@ -2,7 +2,7 @@
 
 use n_and_i_test_support::RedisCluster;
 
-use super::{run, wait_for_owner, wait_for_restart, worker};
+use super::{run, wait_for_listing, wait_for_owner, wait_for_restart, worker};
 use crate::child::Program;
 
 #[test]
@@ -13,6 +13,7 @@ fn drain_and_inspect_find_the_group_through_any_node() {
     worker.wait_for("working");
     let other = ["--redis", &cluster.node((home + 1) % 3).url()];
     wait_for_owner(&other);
+    wait_for_listing(&other);
     let (code, output) = run("drain", &[&other[..], &["a:80", "--force"]].concat());
     assert!(code == Some(0) && output.contains("have no owner"), "{output}");
 }

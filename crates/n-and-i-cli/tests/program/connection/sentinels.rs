@@ -1,0 +1,81 @@
+//! Commands that are given sentinels.
+
+use std::fs;
+
+use n_and_i_test_support::{Port, RedisServer, Sentinel, SentinelSetup, eventually};
+
+use super::{run, wait_for_listing, wait_for_owner, wait_for_restart, worker};
+use crate::child::Program;
+
+#[test]
+fn a_worker_and_inspect_follow_a_failover() {
+    let mut setup = SentinelSetup::start();
+    let place = ["--redis", &setup.url()];
+    let worker = Program::run(&mut worker(&place));
+    worker.wait_for("working");
+    wait_for_owner(&place);
+
+    let first = eventually("the sentinels agree on a primary", || setup.primary());
+    let starts = worker.stdout().len();
+    setup.server_mut(first).kill();
+    setup.failed_over(first);
+    wait_for_restart(&worker, starts);
+    wait_for_owner(&place);
+    wait_for_listing(&place);
+}
+
+#[test]
+fn a_url_that_does_not_fit_the_sentinel_ends_the_command() {
+    let server = RedisServer::start();
+    let sentinel = Sentinel::watching(server.port(), "");
+    let right = Sentinel::url_of(&[&sentinel]);
+    for (url, advice) in [
+        (format!("redis://{}", sentinel.address()), right.as_str()),
+        (format!("redis://:sesame@{}", sentinel.address()), right.as_str()),
+        (right.replace("primary", "other"), "the service name"),
+    ] {
+        let place = ["--redis", &url];
+        let mut worker = Program::run(&mut worker(&place));
+        assert!(!worker.end().success());
+        let (code, of_inspect) = run("inspect", &place);
+        assert_ne!(code, Some(0));
+        for output in [worker.stderr().join("\n"), of_inspect] {
+            // A long finding may be wrapped.
+            let output = output.split_whitespace().collect::<Vec<_>>().join(" ");
+            assert!(output.contains(advice) && !output.contains("sesame"), "{output}");
+        }
+    }
+}
+
+#[test]
+fn tls_covers_the_sentinel_and_the_server_that_it_names() {
+    let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let [certificate, key] =
+        ["certificate", "key"].map(|name| directory.path().join(name).display().to_string());
+    fs::write(&certificate, identity.cert.pem()).unwrap();
+    fs::write(&key, identity.signing_key.serialize_pem()).unwrap();
+    let settings = |port: &Port| {
+        format!(
+            "tls-port {}\ntls-cert-file {certificate}\ntls-key-file {key}\ntls-auth-clients no\n",
+            port.number()
+        )
+    };
+    let [server_port, sentinel_port] = [(); 2].map(|()| Port::claim());
+    let file = directory.path().join("tls.conf");
+    fs::write(&file, settings(&server_port)).unwrap();
+    let server = RedisServer::start_with(&["--include", file.to_str().unwrap()]);
+    let sentinel = Sentinel::watching(server.port(), &settings(&sentinel_port));
+
+    // The sentinel names the server's plaintext port, where a downgrade would succeed.
+    let url = format!("rediss+sentinel://127.0.0.1:{}/primary", sentinel_port.number());
+    let worker = Program::run(worker(&["--redis", &url]).env("SSL_CERT_FILE", &certificate));
+    eventually("requests keep failing", || {
+        let failures = worker.stderr().into_iter().filter(|line| line.contains("failed"));
+        (failures.count() >= 3).then_some(())
+    });
+    assert_eq!(server.calls("eval") + server.calls("evalsha"), 0);
+
+    sentinel.watch_instead(server_port.number());
+    worker.wait_for("working");
+}

@@ -1,0 +1,276 @@
+//! Finds a key's server from the URL of a single server, or of any node of a cluster.
+//!
+//! Each new connection follows `MOVED` and records the cluster's nodes, which stand in for the
+//! URL's node when that one fails. The cluster client of redis-rs does not fit: it refuses a single
+//! server, and each new client knows only its seed nodes.
+
+use std::collections::VecDeque;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::{Either, select};
+use n_and_i::scripts;
+use redis::aio::MultiplexedConnection;
+use redis::{AsyncConnectionConfig, ConnectionAddr, ConnectionInfo, ErrorKind, RedisError};
+use redis::{RedisResult, ServerErrorKind, Value, cmd, from_redis_value_ref};
+
+use super::{ANY_KEY, explain, open, optional, sibling};
+use crate::error::{self, ConnectError};
+use crate::time::{limited, timeout};
+
+/// How long the URL's node has before another node is asked too.
+const HEAD_START: Duration = Duration::from_millis(50);
+/// Nodes that disagree during a failover can redirect in a circle.
+const MAX_REDIRECTS: usize = 3;
+
+/// Returns 1 in a cluster, 0 on a single server, and nil if `INFO` is denied. A node that lacks the
+/// key redirects instead. It is a script because some proxies hang up on a direct `INFO`.
+const PROBE: &str = "\
+local info = redis.pcall('INFO', 'cluster')
+if type(info) ~= 'string' then return nil end
+return string.find(info, 'cluster_enabled:1', 1, true) and 1 or 0";
+
+/// The server in the URL, and the nodes that its cluster had at the latest connection.
+#[derive(Debug)]
+pub(super) struct Nodes {
+    seed: ConnectionInfo,
+    is_cluster: AtomicBool,
+    /// The next node to ask comes first.
+    known: Mutex<VecDeque<Node>>,
+}
+
+#[derive(Clone, Debug)]
+struct Node {
+    id: String,
+    address: ConnectionAddr,
+    is_primary: bool,
+}
+
+impl Nodes {
+    pub(super) fn new(seed: ConnectionInfo) -> Self {
+        Self { seed, is_cluster: AtomicBool::new(false), known: Mutex::default() }
+    }
+
+    pub(super) fn seed(&self) -> &ConnectionInfo {
+        &self.seed
+    }
+
+    pub(super) fn is_cluster(&self) -> bool {
+        self.is_cluster.load(Ordering::Relaxed)
+    }
+
+    /// Returns the cluster's primaries, or nothing if no node has listed them.
+    pub(super) fn primaries(&self) -> Vec<ConnectionInfo> {
+        let known = self.known();
+        let primaries = known.iter().filter(|node| node.is_primary);
+        primaries.map(|node| self.server_at(&node.address)).collect()
+    }
+
+    /// Connects to the server that has `key`. If the URL's node fails or is slow, each call also
+    /// asks one other node.
+    pub(super) async fn connect(
+        &self,
+        key: Option<&str>,
+        config: &AsyncConnectionConfig,
+    ) -> Result<MultiplexedConnection, ConnectError> {
+        let mut by_seed = pin!(self.follow(self.seed.addr().clone(), key, config));
+        if self.known().is_empty() {
+            return by_seed.await;
+        }
+        let by_other = pin!(async { self.follow(self.next_known()?, key, config).await.ok() });
+        let first = match timeout(HEAD_START, &mut by_seed).await {
+            Some(opened) => Either::Left((opened, by_other)),
+            None => select(by_seed, by_other).await,
+        };
+        match first {
+            Either::Left((Ok(connection), _)) | Either::Right((Some(connection), _)) => {
+                Ok(connection)
+            }
+            Either::Left((Err(error), by_other)) => by_other.await.ok_or(error),
+            Either::Right((None, by_seed)) => by_seed.await,
+        }
+    }
+
+    /// Starts at `address`, and follows redirects.
+    async fn follow(
+        &self,
+        mut address: ConnectionAddr,
+        key: Option<&str>,
+        config: &AsyncConnectionConfig,
+    ) -> Result<MultiplexedConnection, ConnectError> {
+        let mut redirects = 0;
+        loop {
+            let server = self.server_at(&address);
+            let mut connection = match open(server.clone(), config).await {
+                Ok(connection) => connection,
+                Err(error) => return Err(explain(&server, error, config).await),
+            };
+            let is_remembered = redirects == 0 && address != *self.seed.addr();
+            let asked = limited(self.ask(&mut connection, &address, is_remembered, key)).await;
+            let refusal = match asked {
+                Ok(None) => return Ok(connection),
+                Ok(Some(refusal)) => refusal,
+                Err(error) => return Err(ConnectError::at(&address, error)),
+            };
+            if key.is_none() && refusal.redirect_node().is_some() {
+                return Ok(connection);
+            }
+            if redirects < MAX_REDIRECTS
+                && let Some(target) = moved_to(&refusal, &address)
+            {
+                address = target;
+                redirects += 1;
+                continue;
+            }
+            let is_useless = self.is_useless(&refusal);
+            return match explain(&server, refusal, config).await {
+                // The real request reports other refusals, and `inspect` looks for their cause.
+                ConnectError::Refused { .. } if !is_useless => Ok(connection),
+                error => Err(error),
+            };
+        }
+    }
+
+    /// Returns whether a refusal rules out this connection. In a cluster, another node may help.
+    fn is_useless(&self, refusal: &RedisError) -> bool {
+        let code = refusal.code().unwrap_or_default();
+        code == "NOAUTH" || (self.is_cluster() && scripts::is_of_another_server(code))
+    }
+
+    /// Learns the cluster's nodes. Returns the server's refusal to run a script on `key`, if any.
+    async fn ask(
+        &self,
+        connection: &mut MultiplexedConnection,
+        address: &ConnectionAddr,
+        is_remembered: bool,
+        key: Option<&str>,
+    ) -> RedisResult<Option<RedisError>> {
+        let mut probe = cmd("EVAL");
+        probe.arg(PROBE).arg(1).arg(key.unwrap_or(ANY_KEY));
+        let (is_cluster, refusal) = match probe.query_async::<Option<bool>>(connection).await {
+            Err(error) if error.redirect_node().is_some() => (Some(true), Some(error)),
+            Err(error) if error.code() == Some("CLUSTERDOWN") => (Some(true), Some(error)),
+            Err(error) if error::line(&error).is_some() => (None, Some(error)),
+            reply => (optional(reply)?.flatten(), None),
+        };
+        let mut listed = VecDeque::new();
+        if is_cluster != Some(false)
+            && let Some(slots) =
+                optional(cmd("CLUSTER").arg("SLOTS").query_async(connection).await)?
+        {
+            listed = nodes_in(&slots, address);
+        }
+        if is_cluster == Some(true) || !listed.is_empty() {
+            self.is_cluster.store(true, Ordering::Relaxed);
+        }
+        self.learn(listed, is_remembered)?;
+        Ok(refusal)
+    }
+
+    /// Records the nodes that a server lists.
+    ///
+    /// Fails if a remembered address now belongs to an unrelated server, where the worker would
+    /// start a second group.
+    fn learn(&self, listed: VecDeque<Node>, is_remembered: bool) -> RedisResult<()> {
+        let mut known = self.known();
+        let is_related = listed.iter().any(|node| known.iter().any(|old| old.id == node.id));
+        if is_remembered && !is_related {
+            return Err((ErrorKind::Client, "the node has left the cluster").into());
+        }
+        // Keep the rotation's position, or a node that cannot help would be asked again and again.
+        known.retain(|old| listed.is_empty() || listed.iter().any(|node| node.id == old.id));
+        for node in listed {
+            match known.iter_mut().find(|old| old.id == node.id) {
+                Some(old) => *old = node,
+                None => known.push_back(node),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the known nodes in turn.
+    fn next_known(&self) -> Option<ConnectionAddr> {
+        let mut known = self.known();
+        let next = known.iter().position(|node| node.address != *self.seed.addr())?;
+        known.rotate_left(next + 1);
+        known.back().map(|node| node.address.clone())
+    }
+
+    /// Returns a node's address with the URL's credentials.
+    fn server_at(&self, address: &ConnectionAddr) -> ConnectionInfo {
+        self.seed.clone().set_addr(address.clone())
+    }
+
+    fn known(&self) -> MutexGuard<'_, VecDeque<Node>> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Parses the reply to `CLUSTER SLOTS`. Each range has its first and last slot, its primary, and
+/// then its replicas.
+fn nodes_in(slots: &Value, asked: &ConnectionAddr) -> VecDeque<Node> {
+    let parse = |(position, node): (usize, &Value)| {
+        let [host, port, id, ..] = node.as_sequence()? else { return None };
+        let host: String = from_redis_value_ref(host).unwrap_or_default();
+        let address = sibling(asked, &host, from_redis_value_ref(port).ok()?);
+        Some(Node { id: from_redis_value_ref(id).ok()?, address, is_primary: position == 0 })
+    };
+    let ranges = slots.as_sequence().unwrap_or_default().iter().filter_map(Value::as_sequence);
+    ranges.flat_map(|range| range.iter().skip(2).enumerate()).filter_map(parse).collect()
+}
+
+/// Returns the target of a `MOVED`. An `ASK` is not followed, because the group's keys are then
+/// split between two nodes.
+fn moved_to(error: &RedisError, asked: &ConnectionAddr) -> Option<ConnectionAddr> {
+    if error.kind() != ErrorKind::Server(ServerErrorKind::Moved) {
+        return None;
+    }
+    let (host, port) = error.redirect_node()?.0.rsplit_once(':')?;
+    Some(sibling(asked, host, port.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn address(host: &str, port: u16) -> ConnectionAddr {
+        ConnectionAddr::TcpTls { host: host.into(), port, insecure: false, tls_params: None }
+    }
+
+    #[test]
+    fn a_redirect_keeps_tls_and_may_omit_the_host() {
+        for (line, host) in [
+            ("MOVED 1 b:7001", Some("b")),
+            ("MOVED 1 :7001", Some("a")),
+            ("MOVED 1 ::1:7001", Some("::1")),
+            ("MOVED 1 b", None),
+            ("ASK 1 b:7001", None),
+        ] {
+            let reply = redis::parse_redis_value(format!("-{line}\r\n").as_bytes()).unwrap();
+            let error = reply.extract_error().unwrap_err();
+            let target = host.map(|host| address(host, 7001));
+            assert_eq!(moved_to(&error, &address("a", 6379)), target, "{line}");
+        }
+    }
+
+    #[test]
+    fn nodes_take_turns_and_a_reused_address_is_refused() {
+        let [a, b, c] = ["a", "b", "c"].map(|host| address(host, 6379));
+        let node = |id: &str, at: &ConnectionAddr| Node {
+            id: id.into(),
+            address: at.clone(),
+            is_primary: true,
+        };
+        let cluster = VecDeque::from([node("a", &a), node("b", &b), node("c", &c)]);
+        let nodes = Nodes::new(redis::IntoConnectionInfo::into_connection_info(a).unwrap());
+        for expected in [&b, &c, &b] {
+            nodes.learn(cluster.clone(), false).unwrap();
+            assert_eq!(nodes.next_known().as_ref(), Some(expected));
+        }
+        nodes.learn(VecDeque::new(), true).unwrap_err();
+        nodes.learn([node("stranger", &b)].into(), true).unwrap_err();
+        nodes.learn(cluster, true).unwrap();
+    }
+}

@@ -1,0 +1,170 @@
+//! Parses `redis+sentinel://user:password@host:26379,host:26379/service/0?sentinel_password=…`.
+//!
+//! A list of hosts is no valid URL authority, so this module splits the URL, and redis-rs parses
+//! the parts. No error quotes a part: an unescaped character can push a password into any of them.
+
+use std::fmt;
+
+use percent_encoding::percent_decode_str;
+use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisConnectionInfo};
+
+use crate::error::ConnectError;
+
+const DEFAULT_PORT: u16 = 26379;
+
+#[derive(Debug)]
+pub(super) struct SentinelUrl {
+    /// At least one, each with the sentinels' credentials.
+    pub(super) sentinels: Vec<ConnectionInfo>,
+    /// What the sentinels call the primary.
+    pub(super) service: String,
+    /// The servers' credentials, database and protocol.
+    pub(super) servers: RedisConnectionInfo,
+}
+
+impl SentinelUrl {
+    /// Returns `None` if the scheme is not that of sentinels.
+    pub(super) fn parse(url: &str) -> Result<Option<Self>, ConnectError> {
+        let Some((scheme, rest)) = url.trim().split_once("://") else { return Ok(None) };
+        let scheme = match scheme.to_ascii_lowercase().as_str() {
+            "redis+sentinel" => "redis",
+            "rediss+sentinel" => "rediss",
+            "redis-sentinel" | "rediss-sentinel" | "sentinel" => {
+                return Err(invalid(
+                    "the scheme of sentinels is redis+sentinel or rediss+sentinel",
+                ));
+            }
+            _ => return Ok(None),
+        };
+        if rest.contains('#') {
+            return Err(invalid("it contains a #"));
+        }
+        let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+        if path.contains('@') {
+            return Err(invalid("an @ follows the hosts: write %2F for a / in the password"));
+        }
+        let (credentials, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
+        let (service, database) = path.split_once('/').unwrap_or((path, ""));
+        if service.is_empty() {
+            return Err(invalid("the service name is missing after the sentinels"));
+        }
+
+        let mut of_sentinels = RedisConnectionInfo::default();
+        let mut protocol = "resp2";
+        for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
+            match parameter.split_once('=') {
+                Some(("sentinel_username", name)) => {
+                    of_sentinels = of_sentinels.set_username(decode(name)?);
+                }
+                Some(("sentinel_password", password)) => {
+                    of_sentinels = of_sentinels.set_password(decode(password)?);
+                }
+                Some(("protocol", version)) => protocol = version,
+                _ => {
+                    return Err(invalid(
+                        "the only parameters are sentinel_username, sentinel_password and protocol",
+                    ));
+                }
+            }
+        }
+        if of_sentinels.username().is_some() && of_sentinels.password().is_none() {
+            return Err(invalid("sentinel_username needs sentinel_password"));
+        }
+
+        let mut sentinels: Vec<ConnectionInfo> = Vec::new();
+        for host in hosts.split(',') {
+            let sentinel = parse_host(scheme, host)?.set_redis_settings(of_sentinels.clone());
+            // A repeated sentinel must not count twice towards a majority.
+            if sentinels.iter().all(|known| known.addr() != sentinel.addr()) {
+                sentinels.push(sentinel);
+            }
+        }
+        let server = format!("redis://{credentials}@primary/{database}?protocol={protocol}");
+        let server = server.into_connection_info().map_err(|error| ConnectError::url(&error))?;
+        let servers = server.redis_settings().clone();
+        Ok(Some(Self { sentinels, service: decode(service)?, servers }))
+    }
+
+    /// Returns whether both name the same database of the same service, at a common sentinel.
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        let is_common = |address| other.addresses().any(|theirs| theirs == address);
+        self.service == other.service
+            && self.servers.db() == other.servers.db()
+            && self.addresses().any(is_common)
+    }
+
+    fn addresses(&self) -> impl Iterator<Item = &ConnectionAddr> {
+        self.sentinels.iter().map(ConnectionInfo::addr)
+    }
+}
+
+/// Shows the sentinels and the service, without credentials.
+impl fmt::Display for SentinelUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let addresses: Vec<_> = self.addresses().map(ToString::to_string).collect();
+        write!(f, "{}/{}", addresses.join(","), self.service)
+    }
+}
+
+fn parse_host(scheme: &str, host: &str) -> Result<ConnectionInfo, ConnectError> {
+    let has_port = host.contains(':') && !host.ends_with(']');
+    let url = if has_port {
+        format!("{scheme}://{host}")
+    } else {
+        format!("{scheme}://{host}:{DEFAULT_PORT}")
+    };
+    if host.ends_with(':') || redis::parse_redis_url(&url).is_none() {
+        return Err(invalid("a sentinel is not written as host or host:port"));
+    }
+    url.into_connection_info().map_err(|error| ConnectError::url(&error))
+}
+
+fn decode(text: &str) -> Result<String, ConnectError> {
+    match percent_decode_str(text).decode_utf8() {
+        Ok(decoded) => Ok(decoded.into_owned()),
+        Err(_) => Err(invalid("a percent-encoded value is not UTF-8")),
+    }
+}
+
+fn invalid(reason: &str) -> ConnectError {
+    ConnectError::Url { reason: reason.to_owned() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(url: &str) -> SentinelUrl {
+        SentinelUrl::parse(url).unwrap().unwrap()
+    }
+
+    #[test]
+    fn sentinels_and_servers_have_separate_credentials() {
+        let url = parse(
+            "redis+sentinel://worker:a,%2F@one,two:5000,[::1],one:26379/my%20service/3\
+             ?sentinel_username=watcher&sentinel_password=b+%26@&protocol=resp3",
+        );
+        assert_eq!(url.to_string(), "one:26379,two:5000,::1:26379/my service");
+        assert_eq!(url.servers.username(), Some("worker"));
+        assert_eq!(url.servers.password(), Some("a,/"));
+        assert_eq!(url.servers.db(), 3);
+        assert_eq!(url.servers.protocol(), redis::ProtocolVersion::RESP3);
+        let sentinel = url.sentinels[1].redis_settings();
+        assert_eq!(sentinel.username(), Some("watcher"));
+        assert_eq!(sentinel.password(), Some("b+&@"));
+        assert_eq!(sentinel.db(), 0);
+
+        let url = parse("redis+sentinel://:secret@one/service");
+        assert_eq!(url.sentinels[0].redis_settings().password(), None);
+    }
+
+    #[test]
+    fn urls_are_the_same_if_they_share_a_sentinel() {
+        let url = parse("redis+sentinel://one,two/service");
+        assert!(url.is_same(&parse("redis+sentinel://three,two/service/0")));
+        for other in ["three/service", "one/other", "one/service/1"] {
+            assert!(!url.is_same(&parse(&format!("redis+sentinel://{other}"))), "{other}");
+        }
+    }
+}

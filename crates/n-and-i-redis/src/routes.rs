@@ -1,0 +1,68 @@
+//! Which connection carries a group's requests.
+//!
+//! All groups share one connection, except in a cluster that a [`Locator`] has found. There, groups
+//! live on different nodes, so each group has a connection that follows its slot.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use n_and_i::Group;
+
+use crate::connection::{self, Connections, Open};
+use crate::locator::Locator;
+
+/// After how many intervals without a request a group's connection may be closed.
+const IDLE_INTERVALS: u32 = 10;
+
+pub(crate) struct Routes {
+    shared: Arc<Connections>,
+    locator: Option<Locator>,
+    /// By the group's tag.
+    by_group: Mutex<HashMap<String, Route>>,
+}
+
+struct Route {
+    connections: Arc<Connections>,
+    last_used: Instant,
+    idle_timeout: Duration,
+}
+
+impl Routes {
+    pub(crate) fn new(open: Open) -> Self {
+        Self { shared: Arc::new(Connections::new(open)), locator: None, by_group: Mutex::default() }
+    }
+
+    pub(crate) fn located(locator: Locator) -> Self {
+        let open = connection::from_locator(locator.clone());
+        Self { locator: Some(locator), ..Self::new(open) }
+    }
+
+    /// Returns the locator if it has found a cluster.
+    pub(crate) fn cluster(&self) -> Option<&Locator> {
+        self.locator.as_ref().filter(|locator| locator.is_cluster())
+    }
+
+    pub(crate) fn of(&self, group: Option<&Group>) -> Arc<Connections> {
+        let (Some(locator), Some(group)) = (self.cluster(), group) else {
+            return Arc::clone(&self.shared);
+        };
+        let mut by_group = self.by_group.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(route) = by_group.get_mut(group.tag()) {
+            route.last_used = Instant::now();
+            return Arc::clone(&route.connections);
+        }
+        // A program that keeps creating groups must not collect their connections.
+        by_group.retain(|_, route| route.last_used.elapsed() < route.idle_timeout);
+        // Requests may have used the shared connection before the cluster was recognized.
+        self.shared.close();
+        let connections = Arc::new(Connections::new(connection::from_locator(locator.clone())));
+        let route = Route {
+            connections: Arc::clone(&connections),
+            last_used: Instant::now(),
+            idle_timeout: group.interval() * IDLE_INTERVALS,
+        };
+        by_group.insert(group.tag().to_owned(), route);
+        connections
+    }
+}

@@ -1,0 +1,33 @@
+//! Timers on whichever runtime the features select.
+
+use std::io;
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::future::{Either, select};
+use redis::RedisResult;
+
+/// The limit for one step of finding a server. A worker's connection has no response timeout.
+pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(crate) async fn sleep(duration: Duration) {
+    // smol's timer has its own thread, so it also works under Tokio.
+    #[cfg(feature = "smol")]
+    smol::Timer::after(duration).await;
+    #[cfg(not(feature = "smol"))]
+    tokio::time::sleep(duration).await;
+}
+
+/// Returns `None` if `future` takes longer than `limit`.
+pub(crate) async fn timeout<T>(limit: Duration, future: impl Future<Output = T>) -> Option<T> {
+    match select(pin!(future), pin!(sleep(limit))).await {
+        Either::Left((output, _)) => Some(output),
+        Either::Right(_) => None,
+    }
+}
+
+/// Fails if `step` takes longer than [`STEP_TIMEOUT`].
+pub(crate) async fn limited<T>(step: impl Future<Output = RedisResult<T>>) -> RedisResult<T> {
+    let result = timeout(STEP_TIMEOUT, step).await;
+    result.unwrap_or_else(|| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
+}

@@ -1,0 +1,236 @@
+//! `RedisRegistry::connect` finds a group through any node of a cluster or through sentinels, and
+//! follows it.
+
+use n_and_i::{RegistrationError, Registry, Request, Stamp, Timing, scripts};
+use n_and_i_redis::{ConnectError, RedisRegistry};
+use n_and_i_test_support::{RedisCluster, RedisServer, Scene, Sentinel, SentinelSetup};
+use n_and_i_test_support::{eventually, unique_name};
+
+use super::{group, register};
+
+/// Settles a group whose workers have connected to `url`.
+async fn settled(name: &str, url: &str) -> Scene {
+    let mut registries = Vec::new();
+    for _ in 0..2 {
+        registries.push(RedisRegistry::connect(url).await.unwrap());
+    }
+    Scene::settled(name, || registries.pop().unwrap()).await
+}
+
+async fn register_in(registry: &RedisRegistry, name: &str) -> Result<u32, RegistrationError> {
+    let group = group(name, Timing::MAX_INTERVAL, None);
+    let request = Request::new(&group, Stamp::from_u128(1), None);
+    registry.register(request).await.map(|registered| registered.reply.index)
+}
+
+/// Returns the error of `connect`, which must not show a password.
+async fn refused(url: &str) -> ConnectError {
+    let error = RedisRegistry::connect(url).await.expect_err(url);
+    assert!(!error.to_string().contains("sesame"), "{error}");
+    error
+}
+
+/// Closes the clients' connections, so that a registry looks for its server again.
+async fn disconnect(registry: &RedisRegistry, server: &RedisServer) {
+    server.command::<u64>(&["CLIENT", "KILL", "TYPE", "normal"]);
+    // This request may be the one that notices.
+    let _ = register_in(registry, "notices").await;
+}
+
+fn has_group(server: &RedisServer) -> bool {
+    server.command(&["EXISTS", "{by-hand}:guard"])
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_registry_serves_groups_on_all_nodes_and_follows_a_migration() {
+    let cluster = RedisCluster::start();
+    let registry = RedisRegistry::connect(cluster.node(0).url()).await.unwrap();
+    let mut names: Vec<_> = (0..3).map(|node| cluster.name_served_by(node, "spread")).collect();
+    for index in 0..2 {
+        for name in &names {
+            assert_eq!(register_in(&registry, name).await.unwrap(), index);
+        }
+    }
+
+    let name = &names[1];
+    let migration = cluster.begin_migration(cluster.slot(name), 2);
+    assert!(migration.move_key(&scripts::guard_key(&group(name, Timing::MAX_INTERVAL, None))));
+    // First on the open connection, then on a new one.
+    for _ in 0..2 {
+        let error = register_in(&registry, name).await.unwrap_err();
+        let RegistrationError::NotExecuted(cause) = error else { panic!("{error:?}") };
+        assert!(cause.to_string().to_uppercase().contains("ASK"), "{cause}");
+    }
+    migration.finish();
+    cluster.settled();
+    assert_eq!(register_in(&registry, name).await.unwrap(), 2);
+
+    names.sort_unstable();
+    assert_eq!(registry.groups("").await.unwrap(), names);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_user_who_cannot_see_the_cluster_follows_redirects() {
+    let cluster = RedisCluster::start();
+    let rules = "ACL SETUSER worker on >secret ~{narrow*}:* -@all +eval +evalsha +time +info +get \
+                 +set +setrange +incr +pexpire";
+    let rules: Vec<&str> = rules.split(' ').collect();
+    for node in 0..3 {
+        cluster.node(node).command::<String>(&rules);
+    }
+    let url = cluster.node(0).url().replace("//", "//worker:secret@");
+    let registry = RedisRegistry::connect(url).await.unwrap();
+    let names = [1, 2].map(|node| cluster.name_served_by(node, "narrow"));
+    for index in 0..2 {
+        for name in &names {
+            assert_eq!(register_in(&registry, name).await.unwrap(), index);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn workers_outlive_the_node_in_their_url() {
+    let mut cluster = RedisCluster::with_replicas(1);
+    let scene = settled(&cluster.name_served_by(0, "seed"), &cluster.node(0).url()).await;
+    let slot = cluster.slot(scene.name());
+    let killed = scene.present_interval(cluster.node(0));
+    cluster.kill(0);
+    let promoted = cluster.failed_over(slot, 0);
+    scene.owns_again(killed).await;
+
+    cluster.restart(0);
+    eventually("it comes back as a replica", || cluster.replicates(0).then_some(()));
+    let handed_back = scene.present_interval(cluster.node(promoted));
+    cluster.promote(0);
+    scene.owns_again(handed_back).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn workers_follow_sentinels_away_from_a_frozen_primary() {
+    let setup = SentinelSetup::start();
+    let scene = settled(&unique_name("watched"), &setup.url()).await;
+    let first = eventually("the sentinels agree on a primary", || setup.primary());
+    let suspended = scene.present_interval(setup.server(first));
+    setup.server(first).suspend();
+    let second = setup.failed_over(first);
+    scene.owns_again(suspended).await;
+
+    // It wakes up as a primary.
+    setup.server(first).resume();
+    let resumed = scene.present_interval(setup.server(second));
+    scene.no_ghosts(setup.server(second), resumed).await;
+}
+
+#[tokio::test]
+async fn dead_and_frozen_sentinels_are_passed_over_and_a_demoted_primary_is_left() {
+    let [old, new] = [(); 2].map(|()| RedisServer::start());
+    let [dead, frozen, live] = [(); 3].map(|()| Sentinel::watching(old.port(), ""));
+    let url = Sentinel::url_of(&[&dead, &frozen, &live]);
+    drop(dead);
+    frozen.suspend();
+    let registry = RedisRegistry::connect(url).await.unwrap();
+    register(&registry).await.unwrap();
+    assert!(has_group(&old));
+
+    old.command::<()>(&["REPLICAOF", "127.0.0.1", &new.port().to_string()]);
+    register(&registry).await.unwrap_err();
+    let error = register(&registry).await.unwrap_err();
+    let RegistrationError::NotExecuted(cause) = error else { panic!("{error:?}") };
+    assert!(cause.to_string().contains("it is a replica"), "{cause}");
+
+    live.watch_instead(new.port());
+    register(&registry).await.unwrap();
+    assert!(has_group(&new));
+}
+
+#[tokio::test]
+async fn a_sentinel_that_missed_a_failover_is_not_believed() {
+    // Both are primaries, and accept writes.
+    let [old, new] = [(); 2].map(|()| RedisServer::start());
+    let outdated = Sentinel::watching(old.port(), "");
+    let current = Sentinel::watching(new.port(), "sentinel config-epoch primary 1");
+    let url = Sentinel::url_of(&[&outdated, &current]);
+    outdated.suspend();
+    let registry = RedisRegistry::connect(url).await.unwrap();
+    outdated.resume();
+    register(&registry).await.unwrap();
+    assert!(has_group(&new));
+
+    current.suspend();
+    disconnect(&registry, &new).await;
+    let error = register(&registry).await.unwrap_err();
+    assert!(format!("{error:?}").contains("missed a failover"), "{error:?}");
+    current.resume();
+    register(&registry).await.unwrap();
+    assert!(!has_group(&old));
+
+    // Sentinels that are set up again start from epoch 0.
+    current.watch_instead(old.port());
+    disconnect(&registry, &new).await;
+    register(&registry).await.unwrap();
+    assert!(has_group(&old));
+}
+
+#[tokio::test]
+async fn sentinels_and_servers_have_their_own_credentials() {
+    let server = RedisServer::start();
+    server.command::<()>(&["ACL", "SETUSER", "worker", "on", ">sesame-1", "~*", "+@all"]);
+    let sentinel = Sentinel::watching(server.port(), "");
+    let address = sentinel.address();
+    let commands = ["+sentinel|master", "+sentinel|get-master-addr-by-name"];
+    sentinel.command(&[&["ACL", "SETUSER", "watcher", "on", ">sesame&2"], &commands[..]].concat());
+    sentinel.command(&["ACL", "SETUSER", "default", "off"]);
+    let url = format!(
+        "redis+sentinel://worker:sesame-1@{address}/primary/5\
+         ?sentinel_username=watcher&sentinel_password=sesame%262"
+    );
+    register(&RedisRegistry::connect(&url).await.unwrap()).await.unwrap();
+    let keyspace: String = server.command(&["INFO", "keyspace"]);
+    assert!(keyspace.contains("db5:") && !keyspace.contains("db0:"), "{keyspace}");
+
+    for (wrong, answer) in [
+        (url.replace("%262", "-3"), "WRONGPASS"),
+        (url.split_once('?').unwrap().0.to_owned(), "NOAUTH"),
+        (url.replace("primary", "other"), "No such master"),
+    ] {
+        let error = refused(&wrong).await;
+        assert!(matches!(error, ConnectError::SentinelRefused { .. }), "{error}");
+        assert!(error.to_string().contains(answer), "{error}");
+    }
+    let error = refused(&url.replace("sesame-1", "sesame-3")).await;
+    assert!(matches!(error, ConnectError::Refused { .. }), "{error}");
+}
+
+#[tokio::test]
+async fn a_plain_url_of_a_sentinel_says_what_to_write() {
+    let server = RedisServer::start();
+    let sentinel = Sentinel::watching(server.port(), "");
+    let address = sentinel.address();
+    for plain in [address.clone(), format!("{address}/1"), format!(":sesame@{address}")] {
+        let error = refused(&format!("redis://{plain}")).await;
+        let ConnectError::IsSentinel { url, .. } = error else { panic!("{plain}: {error}") };
+        RedisRegistry::connect(url).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_malformed_url_of_sentinels_names_the_mistake() {
+    for (url, mistake) in [
+        ("redis+sentinel://:sesame@localhost", "service name is missing"),
+        ("redis+sentinel://:sesame@/primary", "host or host:port"),
+        ("redis+sentinel://localhost,/primary", "host or host:port"),
+        ("redis+sentinel://worker:sesame/primary", "host or host:port"),
+        ("redis+sentinel://worker:1/sesame@localhost", "%2F"),
+        ("redis+sentinel://:open#sesame@localhost/primary", "contains a #"),
+        ("redis+sentinel://localhost/primary/sesame", "database"),
+        ("redis+sentinel://localhost/primary?password=sesame", "sentinel_password"),
+        ("redis+sentinel://localhost/primary?sentinel_password=sesame%ff", "UTF-8"),
+        ("redis+sentinel://localhost/primary?sentinel_username=a", "needs sentinel_password"),
+        ("redis+sentinel://localhost/primary?protocol=sesame", "protocol"),
+        ("redis-sentinel://:sesame@localhost?sentinelServiceName=primary", "the scheme"),
+    ] {
+        let error = refused(url).await;
+        let ConnectError::Url { reason } = &error else { panic!("{url}: {error}") };
+        assert!(reason.contains(mistake), "{url}: {error}");
+    }
+}
