@@ -118,24 +118,24 @@ impl Setup {
         self.start(&EXEC, case).wait_for("working");
     }
 
-    fn assert_command_refuses(&self, arguments: &[&str], case: &str, cause: &str) {
+    fn assert_command_refuses(&self, arguments: &[&str], case: &str, reason: &str) {
         let mut program = self.start(arguments, case);
         let status = program.end();
         let output = [program.stdout(), program.stderr()].concat().join("\n");
-        let is_explained = output.contains(&self.expand(cause));
+        let is_explained = output.contains(&self.expand(reason));
         assert!(!status.success() && is_explained, "{arguments:?} {case}: {output}");
         assert!(!output.contains("hunter"), "{arguments:?} {case}: {output}");
     }
 
     /// Checks both ways to connect: a worker's registry, and a tool's single connection.
-    fn assert_refuses(&self, case: &str, cause: &str) {
-        self.assert_command_refuses(&EXEC, case, cause);
-        self.assert_command_refuses(&["inspect"], case, cause);
+    fn assert_refuses(&self, case: &str, reason: &str) {
+        self.assert_command_refuses(&EXEC, case, reason);
+        self.assert_command_refuses(&["inspect"], case, reason);
     }
 
-    fn assert_both_refuse(&self, case: &str, cause: &str) {
+    fn assert_both_refuse(&self, case: &str, reason: &str) {
         assert!(!self.psql_connects(case), "psql accepts {case}");
-        self.assert_refuses(case, cause);
+        self.assert_refuses(case, reason);
     }
 }
 
