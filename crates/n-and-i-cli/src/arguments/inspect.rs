@@ -12,6 +12,7 @@ use crate::inspect::{Inspection, Listing, trial_config};
 /// milliseconds. In PostgreSQL, they are rolled back.
 #[derive(Debug, Args)]
 #[command(after_long_help = MORE)]
+#[expect(clippy::struct_excessive_bools, reason = "they are the flags of the command")]
 pub(super) struct InspectArguments {
     /// The group's name
     #[arg(long, value_hint = ValueHint::Other, required_unless_present = "list")]
