@@ -69,8 +69,8 @@ pub(super) struct ExecArguments {
     json_lines: bool,
     /// Create this file once the worker has reached its store, for a readiness probe
     ///
-    /// With --socket, the program must have connected too. The file stays through outages. It is removed at the start
-    /// and at the exit.
+    /// With --socket, the program must have connected too. The file stays through outages. It is removed at the start,
+    /// at the exit, and from the program's third crash in a row until it has worked for a minute.
     #[arg(long, value_name = "PATH", value_hint = ValueHint::FilePath)]
     ready_file: Option<PathBuf>,
     /// With --partitions, the program's grace period when partitions move; defaults to 20s

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep_until};
 /// A run of this length resets the backoff.
 const HEALTHY: Duration = Duration::from_secs(10);
 const MIN_BACKOFF: Duration = Duration::from_millis(200);
-const MAX_BACKOFF: Duration = Duration::from_secs(30);
+pub(super) const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(super) struct Backoff {

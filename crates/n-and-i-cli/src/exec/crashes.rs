@@ -1,12 +1,16 @@
-//! Reports a program that keeps crashing as failing work on each of its partitions.
+//! Reports a program that keeps crashing as failing work on each of its partitions, and to the
+//! worker's [health](super::health).
 
 use std::collections::BTreeMap;
 use std::process::ExitStatus;
 use std::time::Duration;
 
 use n_and_i::placement::Streak;
-use n_and_i::{FailureReport, Handle};
+use n_and_i::{FailureReport, Handle, boot_time};
 use serde::{Deserialize, Serialize};
+
+use crate::exec::health::{Input, ProgramId};
+use crate::exec::readiness::SharedHealth;
 
 /// How many of the program's earlier crashes count against a partition that the worker has just been granted.
 const MAX_INHERITED: u32 = 10;
@@ -32,6 +36,8 @@ impl RunEvent {
 /// The consecutive crashes of one program.
 pub(super) struct Crashes {
     handle: Handle,
+    health: SharedHealth,
+    program: ProgramId,
     partitions: BTreeMap<i32, Option<FailureReport>>,
     count: u32,
     /// The latest error, while the program waits for its restart.
@@ -39,12 +45,26 @@ pub(super) struct Crashes {
 }
 
 impl Crashes {
-    pub(super) fn new(handle: Handle) -> Self {
-        Self { handle, partitions: BTreeMap::new(), count: 0, error: None }
+    pub(super) fn new(handle: Handle, health: SharedHealth, program: ProgramId) -> Self {
+        Self { handle, health, program, partitions: BTreeMap::new(), count: 0, error: None }
+    }
+
+    pub(super) fn has_partitions(&self) -> bool {
+        !self.partitions.is_empty()
+    }
+
+    /// Notes a change that no [`RunEvent`] tells: a connection, or a stop that `exec` asked for.
+    pub(super) fn set_running(&self, is_running: bool) {
+        self.tell_health(if is_running { Input::Running } else { Input::Stopped });
+    }
+
+    fn tell_health(&self, input: Input) {
+        self.health.lock().handle(boot_time(), self.program, input);
     }
 
     /// Adds a partition. If the program is in a crash loop, the partition fails at once, not several backoffs later.
     pub(super) fn add(&mut self, partition: i32) {
+        self.tell_health(Input::Gained(partition));
         let report = self.partitions.entry(partition).or_default();
         if let Some(error) = self.error.as_ref().filter(|_| report.is_none()) {
             let report = report.insert(self.handle.record_failure(partition, error));
@@ -53,18 +73,29 @@ impl Crashes {
     }
 
     pub(super) fn remove(&mut self, partition: i32) {
+        self.tell_health(Input::Lost(partition));
         self.partitions.remove(&partition);
     }
 
     /// Replaces the program's partitions by these, which are sorted.
     pub(super) fn assign(&mut self, partitions: &[i32]) {
-        self.partitions.retain(|partition, _| partitions.binary_search(partition).is_ok());
+        let owned = self.partitions.keys().copied();
+        let lost: Vec<_> = owned.filter(|old| partitions.binary_search(old).is_err()).collect();
+        for partition in lost {
+            self.remove(partition);
+        }
         for &partition in partitions {
+            self.tell_health(Input::Gained(partition));
             self.partitions.entry(partition).or_default();
         }
     }
 
     pub(super) fn record(&mut self, event: RunEvent) {
+        self.tell_health(match event {
+            RunEvent::Started => Input::Running,
+            RunEvent::Succeeded => Input::Succeeded,
+            RunEvent::Crashed { .. } => Input::Crashed,
+        });
         for (&partition, report) in &mut self.partitions {
             match (&event, &mut *report) {
                 (RunEvent::Started, Some(report)) => report.restarted(),
@@ -81,5 +112,11 @@ impl Crashes {
             RunEvent::Crashed { error, after } if after >= Streak::RECOVERY => (1, Some(error)),
             RunEvent::Crashed { error, .. } => (self.count.saturating_add(1), Some(error)),
         };
+    }
+}
+
+impl Drop for Crashes {
+    fn drop(&mut self) {
+        self.tell_health(Input::Removed);
     }
 }

@@ -35,7 +35,7 @@ pub(super) async fn run(exec: &Exec, config: Config<Partitions>) -> io::Result<E
     let processes = RefCell::new(Processes::adopt()?);
     let (poll_interval, time_to_finish) =
         (config.group().interval() / 16, config.group().time_to_finish());
-    let Some(peers) = exec.place.join(config, &mut orders).await? else {
+    let Some(peers) = exec.place.join(config, &exec.readiness, &mut orders).await? else {
         return Ok(ExitCode::SUCCESS);
     };
     exec.readiness.follow(peers.handle());
@@ -177,7 +177,8 @@ impl Keepers<'_> {
             end: Some(KILLED),
             is_done: false,
         };
-        let mut crashes = Crashes::new(self.handle.clone());
+        let health = self.exec.readiness.health.clone();
+        let mut crashes = Crashes::new(self.handle.clone(), health, Some(number));
         crashes.add(number);
         let mut last_sent = None;
         loop {

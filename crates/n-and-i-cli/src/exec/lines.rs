@@ -10,6 +10,7 @@ mod absence;
 mod machine;
 mod messages;
 mod output;
+mod patience;
 mod runner;
 mod shared;
 mod socket;
@@ -107,14 +108,14 @@ async fn hold_partitions(
             tracing::info!(target: NOTICE, group = group.name(), "worker joins when the program has connected to N_AND_I_SOCKET");
             shared.wait_until(|stage| stage.is_connected).await;
         }
-        exec.place.discover(config).await
+        exec.place.discover(config, &exec.readiness).await
     };
     let Some(peers) = shared.unless_stopping(join).await.transpose()? else { return Ok(()) };
     let handle = peers.handle();
-    shared.join(group, &handle);
+    shared.join(group, &handle, exec.readiness.health.clone());
     exec.readiness.follow(handle.clone());
     tokio::select! {
         _ = peers.run_each(|partition| shared.hold(partition)) => Ok(()),
-        never = drain_while_away(shared, &handle, group.interval()), if has_socket => match never {},
+        never = drain_while_away(shared, &handle), if has_socket => match never {},
     }
 }

@@ -25,7 +25,7 @@ pub(super) async fn run<S>(
     let (mut orders, notices) = socket.split();
     let is_stopping = Cell::new(false);
     let mut program = Program::new(exec, Notices::new(notices), &is_stopping)?;
-    let Some(mut peers) = exec.place.join(config, &mut orders).await? else {
+    let Some(mut peers) = exec.place.join(config, &exec.readiness, &mut orders).await? else {
         return Ok(ExitCode::SUCCESS);
     };
     let handle = peers.handle();
@@ -37,7 +37,8 @@ pub(super) async fn run<S>(
         handle.stop();
     };
     let work = async {
-        let end = serve(&mut program, &mut peers, partitions, owned).await;
+        let crashes = Crashes::new(handle.clone(), exec.readiness.health.clone(), None);
+        let end = serve(&mut program, &mut peers, crashes, partitions, owned).await;
         let code = end.map_or(ExitCode::SUCCESS, |end| conclude(exec, &end));
         // Leave the group, unless already stopping: a second request would cut the shutdown short.
         if !is_stopping.get() {
@@ -67,13 +68,14 @@ pub(super) async fn forward_stop_requests(mut orders: ReadHalf<'_>, stop: impl F
 async fn serve<S>(
     program: &mut Program<'_>,
     peers: &mut Peers<S>,
+    mut crashes: Crashes,
     partitions: fn(&Lease<S>) -> &[i32],
     owned: impl Fn(&Lease<S>) -> Variables,
 ) -> Option<End> {
-    let mut crashes = Crashes::new(peers.handle());
     while let Some(change) = peers.next().await {
         // No program runs.
         peers.finished();
+        crashes.set_running(false);
         let lease = change.lease();
         crashes.assign(lease.as_ref().map_or(&[], partitions));
         if let Some(lease) = lease

@@ -1,24 +1,21 @@
 //! Moves the partitions to other workers while a restarted program has not connected.
 
 use std::convert::Infallible;
-use std::time::Duration;
 
 use n_and_i::{Handle, WorkerState};
 use tokio::time::timeout;
 
 use super::shared::Shared;
 
-/// Drains the worker whenever its program has been away for `grace`, and resumes it when the program is back.
+/// Drains the worker whenever its program has been away for [too long](super::patience), and resumes
+/// it when the program is back.
 ///
 /// A drain keeps the worker's identity and failure history, which leaving and joining again would lose.
-pub(super) async fn drain_while_away(
-    shared: &Shared,
-    handle: &Handle,
-    grace: Duration,
-) -> Infallible {
+pub(super) async fn drain_while_away(shared: &Shared, handle: &Handle) -> Infallible {
     loop {
         shared.wait_until(|stage| !stage.is_connected).await;
         let mut has_drained = false;
+        let mut grace = shared.patience().grace();
         // The group's last worker cannot drain, so retry: another worker may join.
         while timeout(grace, shared.wait_until(|stage| stage.is_connected)).await.is_err() {
             // An operator's drain must outlast the restart.
@@ -28,6 +25,7 @@ pub(super) async fn drain_while_away(
                 tracing::warn!("worker drains until its program has connected again");
                 has_drained = true;
             }
+            grace = shared.patience().interval();
         }
         if has_drained {
             handle.resume();

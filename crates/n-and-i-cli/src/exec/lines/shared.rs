@@ -8,13 +8,16 @@ use n_and_i::{Group, Handle, Instant, Partition, boot_time};
 use tokio::sync::{Notify, oneshot, watch};
 
 use super::machine::{Grant, Machine};
+use super::patience::Patience;
 use crate::exec::alarm::{earlier, kill_margin};
 use crate::exec::crashes::{Crashes, RunEvent};
 use crate::exec::load::LoadReports;
+use crate::exec::readiness::SharedHealth;
 
 /// The machine, shared by the partition tasks and the runner.
 pub(super) struct Shared {
     machine: RefCell<Machine<Leased>>,
+    patience: RefCell<Patience>,
     /// Set when the worker joins.
     member: OnceCell<Member>,
     stage: watch::Sender<Stage>,
@@ -44,6 +47,7 @@ impl Shared {
         let drain_window = group.interval() / 4;
         Self {
             machine: RefCell::new(Machine::new(group.time_to_finish())),
+            patience: RefCell::new(Patience::new(group.interval())),
             member: OnceCell::new(),
             stage: watch::Sender::default(),
             changed: Notify::new(),
@@ -55,23 +59,39 @@ impl Shared {
         self.machine.borrow_mut()
     }
 
+    pub(super) fn patience(&self) -> RefMut<'_, Patience> {
+        self.patience.borrow_mut()
+    }
+
     /// Applies an input, and wakes the runner.
     pub(super) fn update(&self, input: impl FnOnce(&mut Machine<Leased>)) {
         input(&mut self.machine());
         self.changed.notify_one();
     }
 
-    pub(super) fn join(&self, group: &Group, handle: &Handle) {
+    pub(super) fn join(&self, group: &Group, handle: &Handle, health: SharedHealth) {
         self.member.get_or_init(|| Member {
             handle: handle.clone(),
-            crashes: RefCell::new(Crashes::new(handle.clone())),
+            crashes: RefCell::new(Crashes::new(handle.clone(), health, None)),
             loads: RefCell::new(LoadReports::new(handle.clone(), group.partitions().unwrap_or(0))),
         });
         self.stage.send_modify(|stage| stage.has_joined = true);
+        self.report_connection();
     }
 
     pub(super) fn set_connected(&self, is_connected: bool) {
+        if self.stage.borrow().is_connected && !is_connected {
+            self.with_crashes(|crashes| {
+                self.patience().handle_end(boot_time(), crashes.has_partitions());
+            });
+        }
         self.stage.send_modify(|stage| stage.is_connected = is_connected);
+        self.report_connection();
+    }
+
+    /// Tells the worker's health that the program runs only while it is connected.
+    fn report_connection(&self) {
+        self.with_crashes(|crashes| crashes.set_running(self.stage.borrow().is_connected));
     }
 
     /// Requests a shutdown. A second call speeds it up.
@@ -106,6 +126,7 @@ impl Shared {
 
     pub(super) fn record_run(&self, event: RunEvent) {
         self.with_crashes(|crashes| crashes.record(event));
+        self.report_connection();
     }
 
     pub(super) fn record_load(&self, partition: i32, amount: f64) {

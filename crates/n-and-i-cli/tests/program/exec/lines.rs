@@ -1,6 +1,8 @@
 //! `--json-lines` and `--socket`, with programs that break the protocol.
 
+mod deployment;
 mod example;
+mod harm;
 mod rollout;
 mod socket;
 

@@ -182,3 +182,33 @@ fn a_ready_file_that_cannot_be_created_is_an_error_at_the_start() {
     }
     assert_eq!(server.command::<usize>(&["DBSIZE"]), 0);
 }
+
+#[test]
+fn a_worker_is_not_ready_from_its_third_crash_until_its_program_succeeds() {
+    let (server, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());
+    let ready = directory.path().join("ready");
+    // Each run waits for the file of its number, and exits with the code in it.
+    let script = format!(
+        "cd {:?}; echo >>runs; run=$(wc -l <runs); echo run $run
+        until [ -s $run ]; do sleep 0.05; done; exit $(cat $run)",
+        directory.path()
+    );
+    let options = ["--partitions=2", "--ready-file", ready.to_str().unwrap()];
+    // An expired lease would end a run too, so the interval is long.
+    let worker = start_shell(&server, "3s", &options, &script);
+    let end_run = |run: u32, code: &str| {
+        worker.wait_for(&format!("run {run}"));
+        fs::write(directory.path().join(run.to_string()), code).unwrap();
+    };
+    wait_until_ready(&ready);
+    end_run(1, "1");
+    end_run(2, "1");
+    worker.wait_for("run 3");
+    assert!(ready.exists());
+    end_run(3, "1");
+    worker.wait_for_error("worker is not ready, its program keeps crashing");
+    worker.wait_for("run 4");
+    assert!(!ready.exists());
+    end_run(4, "0");
+    wait_until_ready(&ready);
+}

@@ -1,0 +1,109 @@
+use std::time::Duration;
+
+use super::Input::{Crashed, Gained, Lost, Removed, Running, Stopped, Succeeded};
+use super::*;
+
+#[derive(Default)]
+struct Worker {
+    health: Health,
+    now: Instant,
+}
+
+impl Worker {
+    fn tell(&mut self, id: ProgramId, inputs: &[Input]) {
+        for &input in inputs {
+            self.health.handle(self.now, id, input);
+        }
+    }
+
+    fn is_failing_after(&mut self, seconds: u64) -> bool {
+        self.now = self.now.saturating_add(Duration::from_secs(seconds));
+        self.health.is_failing(self.now)
+    }
+
+    /// Lets a program crash after each of several runs. Returns whether the worker is failing.
+    fn crash(&mut self, id: ProgramId, times: u32, run_seconds: u64) -> bool {
+        for _ in 0..times {
+            self.tell(id, &[Running]);
+            self.is_failing_after(run_seconds);
+            self.tell(id, &[Stopped, Crashed]);
+        }
+        self.is_failing_after(0)
+    }
+}
+
+#[test]
+fn a_worker_fails_from_the_third_crash_until_its_program_has_run_for_a_minute() {
+    for work in [&[][..], &[Gained(0)]] {
+        let mut worker = Worker::default();
+        worker.tell(None, work);
+        assert!(!worker.crash(None, 2, 59));
+        assert!(worker.crash(None, 1, 59));
+        assert!(worker.is_failing_after(3_600));
+        worker.tell(None, &[Running]);
+        assert!(worker.is_failing_after(59));
+        assert!(!worker.is_failing_after(1));
+        assert!(!worker.crash(None, 2, 0));
+    }
+}
+
+#[test]
+fn crashes_between_long_or_successful_runs_do_not_add_up() {
+    let mut worker = Worker::default();
+    worker.tell(None, &[Gained(0)]);
+    assert!(!worker.crash(None, 100, 60));
+    assert!(worker.crash(None, 2, 0));
+    worker.tell(None, &[Running, Succeeded]);
+    assert!(!worker.crash(None, 2, 0));
+}
+
+#[test]
+fn a_program_that_crashed_on_work_does_not_recover_without_work() {
+    let mut worker = Worker::default();
+    worker.tell(None, &[Gained(0)]);
+    assert!(worker.crash(None, 3, 0));
+    worker.tell(None, &[Running, Lost(0)]);
+    assert!(worker.is_failing_after(3_600));
+    worker.tell(None, &[Gained(1)]);
+    assert!(worker.is_failing_after(59));
+    assert!(!worker.is_failing_after(1));
+}
+
+#[test]
+fn a_partition_that_failed_elsewhere_is_excused_until_it_has_run_here() {
+    let mut worker = Worker::default();
+    worker.health.handle_known_failures([7]);
+    worker.tell(None, &[Gained(0), Running]);
+    worker.is_failing_after(3_600);
+    worker.tell(None, &[Gained(7)]);
+    assert!(!worker.crash(None, 100, 1));
+    assert!(!worker.crash(None, 1, 60));
+    assert!(worker.crash(None, 2, 1));
+}
+
+#[test]
+fn neither_other_partitions_nor_its_own_report_excuse_a_worker() {
+    let mut worker = Worker::default();
+    worker.health.handle_known_failures([7]);
+    worker.tell(None, &[Gained(0)]);
+    assert!(worker.crash(None, 3, 0));
+    worker.health.handle_known_failures([0]);
+    assert!(worker.health.known_failures.iter().eq(&[7]));
+}
+
+#[test]
+fn a_worker_with_several_programs_fails_only_if_all_keep_crashing() {
+    let mut worker = Worker::default();
+    worker.tell(Some(0), &[Gained(0)]);
+    worker.tell(Some(1), &[Gained(1), Running]);
+    assert!(!worker.crash(Some(0), 100, 1));
+    assert!(worker.crash(Some(1), 3, 1));
+
+    // Neither the loss of the failing partitions nor the start of another proves anything.
+    worker.tell(Some(0), &[Removed]);
+    worker.tell(Some(1), &[Removed]);
+    assert!(worker.is_failing_after(3_600));
+    worker.tell(Some(2), &[Gained(2), Running]);
+    assert!(worker.is_failing_after(59));
+    assert!(!worker.is_failing_after(1));
+}

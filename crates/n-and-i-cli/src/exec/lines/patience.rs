@@ -1,0 +1,85 @@
+//! Decides how long a program may be away before its worker drains. Sans-IO.
+//!
+//! A drain helps if the program is gone or slow to restart. But if one of its partitions crashes
+//! it, the drain hands that partition to the next worker, whose program crashes in turn. A drain
+//! also ends the worker's probation. So a program that ends twice within ten minutes while it has
+//! partitions keeps them through its backoff and its start. What moves then is up to failover,
+//! which tries a partition on another worker before it moves the rest.
+
+use std::time::Duration;
+
+use n_and_i::Instant;
+
+use crate::exec::backoff::MAX_BACKOFF;
+
+/// How long the end of a program that had partitions is remembered.
+const MEMORY: Duration = Duration::from_secs(600);
+/// How long a program that keeps crashing may take to connect, before it counts as gone.
+const LONGEST_START: Duration = Duration::from_secs(60);
+
+pub(super) struct Patience {
+    interval: Duration,
+    /// When the program last ended while it had partitions.
+    ended_on_work_at: Option<Instant>,
+    /// Whether its latest end repeated such an end.
+    has_relapsed: bool,
+}
+
+impl Patience {
+    pub(super) fn new(interval: Duration) -> Self {
+        Self { interval, ended_on_work_at: None, has_relapsed: false }
+    }
+
+    /// Notes the end of a run that had connected.
+    pub(super) fn handle_end(&mut self, now: Instant, had_partitions: bool) {
+        let is_recent = |then| now.saturating_duration_since(then) < MEMORY;
+        self.has_relapsed = had_partitions && self.ended_on_work_at.is_some_and(is_recent);
+        if had_partitions {
+            self.ended_on_work_at = Some(now);
+        }
+    }
+
+    /// Returns how long after the latest end the worker drains, unless the program has connected.
+    pub(super) fn grace(&self) -> Duration {
+        if self.has_relapsed {
+            self.interval.max(MAX_BACKOFF + LONGEST_START)
+        } else {
+            self.interval
+        }
+    }
+
+    /// Returns the time between two attempts to drain.
+    pub(super) fn interval(&self) -> Duration {
+        self.interval
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the grace period in seconds after each end, given as its second and whether it had work.
+    fn graces<const N: usize>(ends: [(u64, bool); N]) -> [u64; N] {
+        let mut patience = Patience::new(Duration::from_secs(5));
+        ends.map(|(second, had_partitions)| {
+            let now = Instant::ORIGIN.saturating_add(Duration::from_secs(second));
+            patience.handle_end(now, had_partitions);
+            patience.grace().as_secs()
+        })
+    }
+
+    #[test]
+    fn a_program_that_keeps_crashing_on_work_outlasts_its_backoff_but_not_for_ever() {
+        assert_eq!(graces([(0, true), (1, true), (31, true), (630, true)]), [5, 90, 90, 90]);
+    }
+
+    #[test]
+    fn a_rare_crash_hands_the_work_over_after_an_interval() {
+        assert_eq!(graces([(0, true), (600, true), (1_200, true)]), [5, 5, 5]);
+    }
+
+    #[test]
+    fn a_crash_without_work_blames_no_partition_and_clears_none() {
+        assert_eq!(graces([(0, false), (1, true), (2, false), (3, true)]), [5, 5, 5, 90]);
+    }
+}
