@@ -14,8 +14,9 @@ use tokio::time::{sleep, timeout};
 use crate::exec::readiness::SharedHealth;
 
 /// How often the view is read, half an interval apart. One read is not enough: a rollout stops the
-/// failing worker just as this one starts, and the next owner takes a moment to fail too.
-const READS: u32 = 4;
+/// failing worker just as this one starts, and the next owner takes a while to fail too. The reads
+/// span more than one step of the documented rollout.
+const READS: u32 = 24;
 
 /// Reads the group's failures during the worker's first intervals. An error excuses nothing.
 pub(super) async fn read_known_failures(
