@@ -100,9 +100,13 @@ fn a_poisonous_partition_does_not_stall_a_healthy_release() {
             deployment.old.iter().any(|pod| crashes(&pod.worker) > 3 && !pod.is_ready())
         });
         deployment.roll_out(&crashes_on("5"));
-        deployment.run_until("all pods are replaced, or a new one fails", |deployment| {
-            let has_crashed = deployment.new.iter().any(|pod| crashes(&pod.worker) > 3);
-            has_failing_pod(deployment) || (deployment.old.is_empty() && has_crashed)
+        for left in (0..REPLICAS).rev() {
+            deployment.run_until("an old pod is replaced, or a new one fails", |deployment| {
+                deployment.old.len() <= left || has_failing_pod(deployment)
+            });
+        }
+        deployment.run_until("the partition crashes a new pod too", |deployment| {
+            deployment.new.iter().any(|pod| crashes(&pod.worker) > 3) || has_failing_pod(deployment)
         });
         if has_failing_pod(&deployment) { Err(deployment.logs()) } else { Ok(()) }
     });
