@@ -76,12 +76,17 @@ impl Deployment {
     /// Starts all replicas of a release, and waits until they are available.
     pub(super) fn start(interval: Duration, options: &[&'static str], script: &str) -> Self {
         assert!(PAGE.contains(&format!("--interval={MANIFEST_INTERVAL_SECONDS}s")));
+        let mut options = options.to_vec();
+        // Pairs have no such option.
+        if !options.is_empty() && PAGE.contains("--announced-stop=true]") {
+            options.push("--announced-stop=true");
+        }
         let mut deployment = Self {
             old: Vec::new(),
             new: Vec::new(),
             terminated: Vec::new(),
             interval,
-            options: options.to_vec(),
+            options,
             release: None,
             started: 0,
             directory: tempfile::tempdir().unwrap(),
