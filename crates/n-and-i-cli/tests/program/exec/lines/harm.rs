@@ -94,7 +94,8 @@ fn a_release_that_crashes_on_work_stalls_with_pairs() {
 
 #[test]
 fn a_poisonous_partition_does_not_stall_a_healthy_release() {
-    retry_after_stall("every new pod stays ready", INTERVAL, |interval| {
+    // When the owner leaves, the next one must crash three times within a new pod's standby period.
+    retry_after_stall("every new pod stays ready", Duration::from_secs(3), |interval| {
         let mut deployment = Deployment::start(interval, &SOCKET, &crashes_on("5"));
         deployment.run_until("the owner is not ready", |deployment| {
             deployment.old.iter().any(|pod| crashes(&pod.worker) > 3 && !pod.is_ready())
