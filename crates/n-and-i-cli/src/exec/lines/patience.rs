@@ -13,9 +13,9 @@ use n_and_i::Instant;
 use crate::exec::backoff::MAX_BACKOFF;
 
 /// How long the end of a program that had partitions is remembered.
-const MEMORY: Duration = Duration::from_secs(600);
+const MEMORY: Duration = Duration::from_mins(10);
 /// How long a program that keeps crashing may take to connect, before it counts as gone.
-const LONGEST_START: Duration = Duration::from_secs(60);
+const LONGEST_START: Duration = Duration::from_mins(1);
 
 pub(super) struct Patience {
     interval: Duration,
