@@ -74,9 +74,21 @@ fn slowdowns(
     let now = census.view.at.as_micros();
     let all = census.members.iter().zip(&trends.members).enumerate();
     let slow = all.filter_map(|(index, (member, trend))| {
-        let Trend { high, is_significant, is_certain, .. } = (*trend)?;
-        let mut slowdown = match baselines.slowdowns.get(&member.view.id).copied() {
-            Some(known) if high < ENDS * trends.floor => Slowdown { seen_at: now, ..known },
+        let known = baselines.slowdowns.get(&member.view.id).copied();
+        let new = Slowdown { since: now, seen_at: now, is_reported: false };
+        // A member that has never recorded a load may be idle, or hung from its start. It has a trend
+        // as soon as it owns a partition that has had load elsewhere, and then one partition is
+        // evidence enough. Shedding may take that partition away again, so only the member's first
+        // load ends the slowdown.
+        let has_never_recorded =
+            member.report.unit != Unit::Recorded && !member.report.loads.is_empty();
+        let ongoing = Slowdown { seen_at: now, ..known.unwrap_or(new) };
+        let Some(Trend { high, is_significant, is_certain, .. }) = *trend else {
+            return (has_never_recorded && known.is_some()).then_some((member.view.id, ongoing));
+        };
+        let mut slowdown = match known {
+            _ if has_never_recorded => ongoing,
+            Some(_) if high < ENDS * trends.floor => ongoing,
             // The smoothed loads of a worker that has recovered are still rising.
             Some(known)
                 if is_lasting(census, known)
@@ -84,9 +96,7 @@ fn slowdowns(
             {
                 known
             }
-            None if is_significant && high < BEGINS * trends.floor => {
-                Slowdown { since: now, seen_at: now, is_reported: false }
-            }
+            None if is_significant && high < BEGINS * trends.floor => new,
             _ => return None,
         };
         let depth = if member.report.is_time { IS_HUNG } else { IS_REPORTED };

@@ -80,6 +80,44 @@ fn a_worker_that_has_never_recorded_a_load_is_idle_and_takes_a_hot_partition() {
 }
 
 #[test]
+fn a_worker_that_hangs_from_its_start_soon_has_no_more_than_by_count() {
+    for (partitions, workers, joins_after) in
+        [(12, 3, 0.0), (12, 3, 600.0), (9, 3, 0.0), (4, 2, 0.0), (48, 4, 0.0), (48, 4, 600.0)]
+    {
+        let mut group = Group::new(vec![1.0; partitions]);
+        (1..workers).for_each(|_| group.start(1));
+        group.run(joins_after);
+        group.start(1);
+        let hung = group.workers.last_mut().unwrap();
+        hung.speed = 0.0;
+        hung.unit = Unit::Tasks;
+        let by_count = u32::try_from(partitions / workers).unwrap();
+        let minutes_above = (0..120).filter(|_| {
+            group.run(60.0);
+            group.counts()[workers - 1] > by_count
+        });
+        let minutes_above: Vec<_> = minutes_above.collect();
+        let case = format!("{partitions} partitions, after {joins_after} s: {minutes_above:?}");
+        println!("{case}");
+        assert!(minutes_above.len() <= 5, "{case}");
+        assert!(minutes_above.iter().all(|minute| *minute < 15), "{case}");
+
+        // Its first load shows that it works, so it can take more than that again.
+        let repaired = group.workers.last_mut().unwrap();
+        repaired.speed = 1.0;
+        repaired.unit = Unit::Recorded;
+        group.run(600.0);
+        group.workers[0]
+            .owned
+            .lowest(1)
+            .iter()
+            .for_each(|hot| group.loads[usize::from(hot)] = 100.0);
+        group.run(900.0);
+        assert!(group.counts()[workers - 1] > by_count, "{case}: {:?}", group.counts());
+    }
+}
+
+#[test]
 fn periodic_jobs_are_no_slowdown() {
     for (period, lag) in [(300, 60), (900, 30), (3_600, 900)] {
         let mut group = Group::new(vec![1.0; 64]).settle(&[1; 4], 20.0);
