@@ -164,3 +164,41 @@ async fn hot_partitions_leave_a_broken_worker_by_exchange_while_the_others_are_f
     pass(1_800.0).await;
     assert!(fleet.workload.hot_count(&fleet.workers[0]) <= 1);
 }
+
+/// Replaces four workers by workers with another interval, `at_once` of them every 30 s. Returns
+/// the seconds of the group's work that are lost.
+async fn work_lost_by_a_change_of_parameters(by_load: bool, at_once: usize) -> f64 {
+    let registry = Server::new().link().with_views();
+    let mut fleet = Fleet::start(registry.clone(), vec![limited(4, by_load); 4], 1.0).await;
+    let changed = Config::new("feeds", Duration::from_secs(4)).unwrap();
+    let changed = changed.with_partitions(12).unwrap().with_max_partitions(4).unwrap();
+    let changed = if by_load { changed.with_load_balancing() } else { changed };
+    let mut lost = 0.0;
+    for first in (0..4).step_by(at_once) {
+        for _ in 0..at_once {
+            let peers = join(registry.clone(), changed.clone());
+            fleet.workers.push(peers.handle());
+            tokio::spawn(fleet.workload.clone().run(fleet.workers.len() - 1, peers));
+        }
+        pass(3.0).await;
+        let (old, new) = (first..first + at_once, 4..);
+        assert!(fleet.workers[new].iter().all(|worker| worker.status().is_ready));
+        fleet.workers[old].iter().for_each(Handle::shutdown);
+        for _ in 0..270 {
+            let owned: usize = fleet.counts_after(0.1).await.iter().sum();
+            lost += 0.1 * f64::from(u8::try_from(12 - owned).unwrap()) / 12.0;
+        }
+    }
+    assert_eq!(fleet.counts_after(30.0).await, [0, 0, 0, 0, 3, 3, 3, 3]);
+    lost
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_of_parameters_costs_only_its_pause_if_all_workers_are_replaced_at_once() {
+    for by_load in [false, true] {
+        let one_by_one = work_lost_by_a_change_of_parameters(by_load, 1).await;
+        let at_once = work_lost_by_a_change_of_parameters(by_load, 4).await;
+        println!("by load: {by_load}, one by one: {one_by_one:.1} s, at once: {at_once:.1} s");
+        assert!(one_by_one > 25.0 && at_once < 13.0);
+    }
+}
