@@ -2,6 +2,7 @@
 //!
 //! Each case runs twice, by count and by load, and the checks compare how much of the demand was served.
 
+mod bounds;
 mod case;
 mod checks;
 mod consumer;
@@ -56,6 +57,11 @@ impl Run {
 
     fn moves(&self, from: u64, until: u64) -> u32 {
         self.during(from, until).iter().map(|second| second.moves).sum()
+    }
+
+    /// Returns the greatest number of partitions that one worker has owned.
+    fn most_owned(&self, from: u64, until: u64) -> usize {
+        self.during(from, until).iter().map(|second| second.most_owned).max().unwrap_or(0)
     }
 
     fn at(&self, time: u64) -> &Second {

@@ -117,6 +117,8 @@ pub(super) enum Victim {
     Busiest,
     /// The n-th of the other workers.
     Other(usize),
+    /// The n-th of the running workers, whatever it owns. The count wraps around.
+    Nth(usize),
 }
 
 impl Case {
@@ -150,5 +152,22 @@ impl Case {
     pub(super) fn then(mut self, delay: u64, event: Event) -> Self {
         self.events.push((Self::SETTLED + delay, event));
         self
+    }
+
+    /// Adds an event at `delay` after the group has settled, and then every `period` until `end`.
+    pub(super) fn recurring(mut self, delay: u64, period: u64, end: u64, event: Event) -> Self {
+        let times = (Self::SETTLED + delay..end).step_by(period.try_into().unwrap());
+        self.events.extend(times.map(|time| (time, event)));
+        self
+    }
+
+    /// Returns how many partitions a worker has by count at first, rounded up.
+    pub(super) fn share(&self) -> usize {
+        usize::from(self.partitions).div_ceil(self.workers)
+    }
+
+    /// Returns how many of the events match.
+    pub(super) fn count_events(&self, matches: impl Fn(&Event) -> bool) -> usize {
+        self.events.iter().filter(|(_, event)| matches(event)).count()
     }
 }

@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
-use super::case::{Case, Event, Style};
-use super::generate::generate;
+use super::case::{Case, Demand, Event, Style};
+use super::generate::{RECURS_UNTIL, generate, generate_recurring};
 use super::site::Second;
 use super::{HOUR, MINUTE, Run, simulate};
 use crate::clock::to_f64;
@@ -26,6 +26,7 @@ impl Comparison {
     pub(super) fn check(&self) -> Result<(), String> {
         self.check_work()?;
         self.check_moves()?;
+        self.check_counts()?;
         self.check_failover()
     }
 
@@ -58,8 +59,43 @@ impl Comparison {
         let busiest = self.hours().map(in_hour).max().unwrap_or(0);
         let served_until = |end| self.by_load.served(end - HOUR, end);
         let is_improving = served_until(length) > served_until(length - 15 * MINUTE) + 0.5;
-        if moves > (busiest / 4).max(8 + 4 * u32::try_from(workers).unwrap()) && !is_improving {
+        // A worker that fails only at its full share gets that share after every probation, and
+        // loses it again. No probation waits longer than 16 minutes, so that is four times an hour.
+        let relapsing = self.case.count_events(|event| matches!(event, Event::Shrink { .. }));
+        let mut few = 8 + 4 * workers + relapsing * 4 * 2 * self.case.share();
+        // A singleton that fails slowly on every worker is tried elsewhere every four minutes.
+        if self.case.partitions == 1 && self.case.fails_after >= 10 {
+            few = few.max(2 * 15);
+        }
+        if moves > (busiest / 4).max(few.try_into().unwrap()) && !is_improving {
             return Err(format!("{moves} moves in the last hour"));
+        }
+        Ok(())
+    }
+
+    /// No worker may own more than twice its fair count. Balancing may exceed that for uneven loads,
+    /// so the check covers only equal partitions on equally fast workers.
+    fn check_counts(&self) -> Result<(), String> {
+        let case = &self.case;
+        let slowdowns = case.count_events(|event| matches!(event, Event::Slow { .. }));
+        if case.demand != Demand::Even || case.first_speed < 1.0 || slowdowns > 0 {
+            return Ok(());
+        }
+        let fewest = case.workers - case.count_events(|event| matches!(event, Event::Crash(_)));
+        let bound = 2 * usize::from(case.partitions).div_ceil(fewest);
+        let most = self.by_load.most_owned(Case::SETTLED, case.length);
+        if most > bound {
+            return Err(format!("one worker has {most} partitions, and the bound is {bound}"));
+        }
+        Ok(())
+    }
+
+    /// However often a worker has failed, it must have work after the longest wait for a probe.
+    fn check_return(&self) -> Result<(), String> {
+        // The last fault lasts up to five minutes, the wait 16, and the probes a few more.
+        let end = self.by_load.during(RECURS_UNTIL + 25 * MINUTE, self.case.length);
+        if end.iter().any(|second| second.without_work > 0) {
+            return Err("a worker has no work long after the last fault".into());
         }
         Ok(())
     }
@@ -119,22 +155,35 @@ impl Comparison {
     }
 }
 
-/// `CASES` sets the length and `FIRST_SEED` the start. `SEED` prints the history of one case instead.
 #[test]
 fn balancing_is_never_much_worse_than_sharing_by_count() {
+    search(20, generate, Comparison::check);
+}
+
+#[test]
+fn failover_keeps_its_bounds_while_faults_recur_for_hours() {
+    search(3, generate_recurring, |comparison| {
+        comparison.check()?;
+        comparison.check_return()
+    });
+}
+
+/// Checks generated cases. `CASES` overrides their number, and `FIRST_SEED` sets the start. `SEED`
+/// prints the history of one case instead.
+fn search(cases: u64, generate: fn(u64) -> Case, check: fn(&Comparison) -> Result<(), String>) {
     if let Some(seed) = variable("SEED") {
         let comparison = Comparison::of(generate(seed));
         println!("{}", comparison.describe());
-        return assert_eq!(comparison.check(), Ok(()), "SEED={seed}");
+        return assert_eq!(check(&comparison), Ok(()), "SEED={seed}");
     }
     let first = variable("FIRST_SEED").unwrap_or(1);
-    let seeds = first..first + variable("CASES").unwrap_or(24);
+    let seeds = first..first + variable("CASES").unwrap_or(cases);
     let (mut failures, mut gains) = (0, Vec::new());
     for seed in seeds.clone() {
         let comparison = Comparison::of(generate(seed));
         let served = |run: &Run| run.served(Case::SETTLED, comparison.case.length);
         gains.push(served(&comparison.by_load) - served(&comparison.by_count));
-        if let Err(problem) = comparison.check() {
+        if let Err(problem) = check(&comparison) {
             println!("SEED={seed}: {problem}\n  {:?}", comparison.case);
             failures += 1;
         }

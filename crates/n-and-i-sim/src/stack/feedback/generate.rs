@@ -1,9 +1,13 @@
-//! Random cases. All their events are over or permanent after two hours, and the last hour is left to settle.
+//! Random cases. The last hour of each is left to settle.
 
 use super::case::{Bottleneck, Case, Demand, Event, LASTING, Style, Unit, Victim};
 use super::{HOUR, MINUTE};
 use crate::random::Random;
 
+/// The latest start of a recurring fault.
+pub(super) const RECURS_UNTIL: u64 = 6 * HOUR + 30 * MINUTE;
+
+/// Returns a case of four hours, whose events are over or permanent after two.
 pub(super) fn generate(seed: u64) -> Case {
     let random = &mut Random::new(seed);
     let workers = random.pick(&[2, 3, 3, 4, 4, 6, 10]);
@@ -32,7 +36,7 @@ pub(super) fn generate(seed: u64) -> Case {
         }
         // The guide also lists slow failures on workers without room for a further share.
         if random.chance(0.3) && case.fails_after < MINUTE {
-            case.limit = share(&case) * random.pick(&[12, 16]) / 10 + 1;
+            case.limit = case.share() * random.pick(&[12, 16]) / 10 + 1;
         }
     }
     for _ in 0..random.pick(&[1, 1, 2, 3]) {
@@ -45,14 +49,48 @@ pub(super) fn generate(seed: u64) -> Case {
     case.knows_limit = case.limit < usize::MAX && random.chance(0.5);
     if case.knows_limit && random.chance(0.5) {
         // Workers that are full can only exchange partitions.
-        case.limit = share(&case);
+        case.limit = case.share();
     }
     case.events.sort_by_key(|(time, _)| *time);
     case
 }
 
-fn share(case: &Case) -> usize {
-    usize::from(case.partitions).div_ceil(case.workers)
+/// Returns a case of eight hours, in which short faults recur until [`RECURS_UNTIL`], and an operator
+/// acts during some of them.
+pub(super) fn generate_recurring(seed: u64) -> Case {
+    let random = &mut Random::new(seed);
+    let workers = random.pick(&[2, 3, 4, 6]);
+    let mut case = Case {
+        seed,
+        length: 8 * HOUR,
+        style: random.pick(&[Style::RunEach, Style::RunTasks, Style::Program]),
+        unit: random.pick(&[Unit::Nothing, Unit::ItemsDone, Unit::TimeSpent]),
+        bottleneck: Bottleneck::Capacity(random.pick(&[1.25, 1.5, 3.0])),
+        fails_after: random.pick(&[0, 0, 1, 10]),
+        ..Case::new(workers, random.pick(&[24, 64]))
+    };
+    let period = random.pick(&[20, 45, 70]) * MINUTE;
+    let lasts = random.pick(&[30, 2 * MINUTE, 5 * MINUTE]);
+    if random.chance(0.25) {
+        case = case.recurring(0, period, RECURS_UNTIL, Event::Outage { every: 1, lasts });
+    }
+    // The workers fail together, or in turn.
+    let stagger = random.pick(&[0, period / workers as u64]);
+    for index in 0..=random.index(workers) {
+        let event = Event::Break { victim: Victim::Nth(index), lasts };
+        case = case.recurring(stagger * index as u64, period, RECURS_UNTIL, event);
+    }
+    let faults: Vec<_> = case.events.iter().map(|(time, _)| *time).collect();
+    let update = Event::RollingUpdate { warm_up: random.pick(&[0, 8]) };
+    for operation in [update, Event::Add(1), Event::Crash(Victim::Busiest)] {
+        // Early in a fault, late in it, or just after its end.
+        let time = random.pick(&faults) + random.pick(&[10, lasts - 5, lasts + 2]);
+        if random.chance(0.7) {
+            case.events.push((time, operation));
+        }
+    }
+    case.events.sort_by_key(|(time, _)| *time);
+    case
 }
 
 fn event(case: &Case, random: &mut Random) -> Event {
@@ -66,7 +104,7 @@ fn event(case: &Case, random: &mut Random) -> Event {
             let (speed, ramp) = random.pick(&[(0.0, 0), (0.1, 0), (0.5, 0), (0.3, 70 * MINUTE)]);
             Event::Slow { victim, speed, ramp, lasts: lasts.max(HOUR) }
         }
-        5 => Event::Shrink { victim, limit: share(case) * 2 / 3 },
+        5 => Event::Shrink { victim, limit: case.share() * 2 / 3 },
         6 => {
             // Which programs a third of the partitions happen to spare is luck.
             let every = if case.style == Style::Program { 1 } else { 3 };

@@ -129,12 +129,13 @@ fn choose(victim: Victim, site: &mut Site, replicas: &[Replica]) -> usize {
     let mut hosts: Vec<_> = (0..site.hosts.len()).filter(is_running).collect();
     let busiest = site.partitions[0].owner.map(|(host, _)| host);
     // A first worker that is slow must be the same victim, or no victim, in both runs.
-    if site.case.first_speed >= 1.0 {
+    if site.case.first_speed >= 1.0 && !matches!(victim, Victim::Nth(_)) {
         hosts.sort_by_key(|host| Some(*host) != busiest);
     }
     let host = match victim {
         Victim::Busiest => hosts[0],
         Victim::Other(index) => hosts[(1 + index).min(hosts.len() - 1)],
+        Victim::Nth(index) => hosts[index % hosts.len()],
     };
     site.hosts[host].is_victim = true;
     host

@@ -78,6 +78,8 @@ pub(super) struct Second {
     pub(super) victims_share: f64,
     /// The greatest number of partitions on one worker.
     pub(super) most_owned: usize,
+    /// How many workers own no partition.
+    pub(super) without_work: usize,
     /// What the plans of this second have moved, and why.
     pub(super) planned: Vec<String>,
     /// How many workers a plan of this second reports as slow.
@@ -246,6 +248,7 @@ impl Site {
             second.victims_share += if is_victim { shard.mean } else { 0.0 };
         }
         second.most_owned = second.most_owned.max(owned.len());
+        second.without_work += usize::from(owned.is_empty());
         self.hosts[host].owned = owned;
     }
 

@@ -6,6 +6,10 @@ use super::Draft;
 use crate::placement::census::Census;
 use crate::placement::planner::{self, Outcome, Worker};
 
+/// Failover fills no worker beyond this multiple of its fair count. Two is the least that lets one
+/// of two workers take over from the other.
+const MAX_FAIR_COUNTS: usize = 2;
+
 impl Draft {
     /// Reads the members' limits, and takes from each member the partitions beyond its limit.
     pub(super) fn apply_limits(&mut self, census: &Census<'_>) {
@@ -35,6 +39,28 @@ impl Draft {
     pub(crate) fn rooms(&self) -> Vec<usize> {
         let counts = self.counts().into_iter();
         self.limits.iter().zip(counts).map(|(limit, count)| limit.saturating_sub(count)).collect()
+    }
+
+    /// Returns how many more partitions each worker can take from workers that are in trouble: as
+    /// many as its limit allows, up to twice its fair count.
+    pub(crate) fn bounded_rooms(&self) -> Vec<usize> {
+        let workers = self.rooms().into_iter().zip(self.counts()).zip(self.fair_counts());
+        let bounded = workers.map(|((room, count), fair_count)| {
+            room.min((MAX_FAIR_COUNTS * fair_count).saturating_sub(count))
+        });
+        bounded.collect()
+    }
+
+    /// Keeps the planner within the [bounded rooms](Self::bounded_rooms) too.
+    pub(crate) fn bound_planner(&mut self) {
+        let rooms = self.bounded_rooms();
+        let unowned = self.partitions.iter().filter(|partition| partition.owner.is_none()).count();
+        // If most workers have low limits, the others need more than twice their fair count even
+        // in a healthy group. The bound must not leave a partition without an owner.
+        if rooms.iter().sum::<usize>() >= unowned {
+            self.limits =
+                self.counts().iter().zip(rooms).map(|(count, room)| count + room).collect();
+        }
     }
 
     /// Runs the planner. In the outcome, a partition that nobody has room for has an owner beyond the last worker.

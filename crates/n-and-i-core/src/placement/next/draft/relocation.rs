@@ -36,10 +36,16 @@ impl Draft {
 
     /// Returns how many partitions a worker would have by count and weight, rounded up.
     pub(crate) fn fair_count(&self, worker: usize) -> usize {
-        let weight = |index: usize| u64::from(self.workers[index].weight.max(1));
-        let total = (0..self.workers.len()).map(weight).sum();
-        let count = (self.partitions.len() as u64 * weight(worker)).div_ceil(total);
-        usize::try_from(count).unwrap_or(usize::MAX)
+        self.fair_counts()[worker]
+    }
+
+    /// Returns each worker's [fair count](Self::fair_count).
+    pub(super) fn fair_counts(&self) -> Vec<usize> {
+        let weights = || self.workers.iter().map(|worker| u64::from(worker.weight.max(1)));
+        let total = weights().sum();
+        let counts =
+            weights().map(|weight| (self.partitions.len() as u64 * weight).div_ceil(total));
+        counts.map(|count| usize::try_from(count).unwrap_or(usize::MAX)).collect()
     }
 
     /// Returns the fraction of the group's work that a worker should have.
@@ -62,9 +68,10 @@ impl Draft {
     }
 
     /// Returns a new owner for each partition: the least busy of the `targets`, and an open one if there is any.
-    /// Leaves out the partitions that no target has room for.
+    /// Leaves out the partitions that no target has [room](Self::bounded_rooms) for.
     pub(crate) fn distribute(&self, partitions: &[u16], targets: &[usize]) -> Vec<(u16, usize)> {
-        let (mut carried, mut rooms) = (self.carried(), self.rooms());
+        let mut carried = self.carried();
+        let mut rooms = self.bounded_rooms();
         let moves = partitions.iter().filter_map(|&partition| {
             let cost = self.cost(partition);
             let target =

@@ -1,4 +1,8 @@
 //! Moves failing work away from a worker, in growing batches for as long as that helps.
+//!
+//! The failure may travel with the work, as with an input that crashes its program. So the first
+//! trial risks one partition, and only a success allows a larger batch. A trial whose work fails on
+//! the target too is a *miss*. After a miss the batch is one partition again, with a backoff.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -7,29 +11,31 @@ use super::{Failover, seconds, whole_seconds};
 use crate::partitions::PartitionSet;
 use crate::placement::incidents::Suspect;
 use crate::placement::periods::elapsed;
-use crate::worker_id::WorkerId;
 
-/// Long enough for three quick failures and their report. Restart delays do not depend on the interval.
+/// Long enough for three quick failures and their report. Restart delays do not depend on the
+/// interval.
 pub(super) const MIN_TRIAL: Duration = Duration::from_secs(15);
 const MAX_TRIAL: Duration = Duration::from_secs(1_920);
 /// The factor by which the batch grows after a successful trial.
 const GROWTH: u16 = 8;
-/// A failed trial is undone, so waiting is no worse than sharing by count.
+/// The longest wait after a miss. The missed trial was undone, so the work waits where it was.
 const MAX_BACKOFF: Duration = Duration::from_secs(3_840);
-/// Unless an earlier trial has put all work on a worker that only seemed healthy, because it fails slowly.
+/// The longest wait of a member that [is stranded](Failover::is_stranded).
 const MAX_BACKOFF_IF_STRANDED: Duration = Duration::from_secs(240);
-/// Workers recover from a shared outage up to a restart delay apart. The first must not get everything.
+/// Workers recover from a shared outage up to a restart delay apart. For this long, a difference
+/// between them is no reason for a trial.
 const AFTER_OUTAGE: Duration = Duration::from_secs(120);
-/// How long the plan remembers a worker whose work no longer fails.
-const MEMORY: Duration = Duration::from_secs(3_600);
 
 impl Failover<'_> {
+    /// Returns the member's record, and opens one if there is none.
     pub(super) fn suspect(&mut self, member: usize) -> &mut Suspect {
         let new = Suspect { trial_length: whole_seconds(MIN_TRIAL), ..Suspect::default() };
         self.incidents.suspects.entry(self.evidence.members[member].id).or_insert(new)
     }
 
-    /// Opens a record for each member with failures. What its trials have shown holds until conditions change.
+    /// Keeps a record for each member with failures, and drops the records of recovered members.
+    ///
+    /// A record holds what the member's trials have shown. It starts over when that is outdated.
     pub(super) fn track_suspects(&mut self) {
         let now = self.now;
         // Before the first trial, the other workers get time to report the same failure.
@@ -38,25 +44,29 @@ impl Failover<'_> {
         for member in 0..self.evidence.members.len() {
             let health = &self.evidence.members[member];
             let (id, failing) = (health.id, health.failing.len());
-            let trial = self.incidents.trials.get(&id).map(|it| it.is_probe);
-            if health.unhealthy.is_empty() && trial.is_none() {
+            let is_probe = self.incidents.trials.get(&id).map(|trial| trial.is_probe);
+            if health.unhealthy.is_empty() && is_probe.is_none() {
                 continue;
             }
+            // The onset spans two failed runs. On its target, the work needs three to be reported.
             let length = health.onset.min(MAX_TRIAL) * 5 / 2 + self.periods.interval;
             let length = whole_seconds(length.clamp(MIN_TRIAL, MAX_TRIAL));
             let suspect = self.suspect(member);
-            // Work that returns from a trial needs as long as the trial to be reported again.
-            let had_recovered = elapsed(suspect.failed_at, now)
-                > seconds(suspect.trial_length).max(AFTER_OUTAGE) + MIN_TRIAL;
             let has_spread = failing > 2 * u32::from(suspect.failing);
-            let starts_over = match trial {
-                None => had_recovered || has_newcomer || (has_spread && suspect.misses > 0),
+            let starts_over = match is_probe {
+                // No trial runs. A backoff must not delay the answer to a new fault, or keep the
+                // work from a new worker on which it has not been tried.
+                None => {
+                    has_recovered(suspect, now)
+                        || has_newcomer
+                        || (has_spread && suspect.misses > 0)
+                }
                 // The long trial of a slow failure must not hold up a worker that has broken since.
-                Some(is_probe) => !is_probe && has_spread && 2 * length < suspect.trial_length,
+                Some(false) => has_spread && 2 * length < suspect.trial_length,
+                Some(true) => false,
             };
             if starts_over {
-                let strikes = suspect.strikes;
-                *suspect = Suspect { since: now, wait: first_wait, strikes, ..Suspect::default() };
+                *suspect = Suspect { since: now, wait: first_wait, ..Suspect::default() };
             }
             suspect.trial_length = suspect.trial_length.max(length);
             suspect.failed_at = now;
@@ -64,26 +74,35 @@ impl Failover<'_> {
                 self.incidents.trials.remove(&id);
             }
         }
+        // A member on probation may have no work that could fail, but its probes need the record's
+        // trial length.
         let probations = &self.incidents.probations;
-        let is_recent = |suspect: &Suspect| elapsed(suspect.failed_at, now) < MEMORY;
-        self.incidents.suspects.retain(|id, it| is_recent(it) || probations.contains_key(id));
+        self.incidents
+            .suspects
+            .retain(|id, suspect| !has_recovered(suspect, now) || probations.contains_key(id));
     }
 
+    /// Starts a trial for each member whose work fails, if a healthier member has room for it.
     pub(super) fn start_evacuations(&mut self) {
         for member in 0..self.evidence.members.len() {
             let health = &self.evidence.members[member];
             if !health.needs_help() || self.incidents.trials.contains_key(&health.id) {
                 continue;
             }
-            let (mut targets, rooms) = (self.evidence.healthier_than(member), self.draft.rooms());
+            let mut targets = self.evidence.healthier_than(member);
             let has_healthier = !targets.is_empty();
+            let rooms = self.draft.bounded_rooms();
             targets.retain(|&target| rooms[target] > 0);
             let Suspect { since, wait, misses, .. } = *self.suspect(member);
-            // A worker gets no more work until a trial has shown that it is not at fault. Full workers can run no trial,
-            // but balancing could still exchange their busiest work for failing work.
+            // Failing work records little load, so balancing would send more. The member is closed
+            // until a miss has shown that it is not at fault. That also goes for a member whose
+            // healthier peers are full: they can run no trial, but balancing could still exchange
+            // their busiest work for failing work.
             let may_be_at_fault =
                 !targets.is_empty() || (has_healthier && self.is_failing_below_share(member));
-            self.draft.workers[member].is_closed |= may_be_at_fault && misses == 0;
+            if may_be_at_fault && misses == 0 {
+                self.draft.workers[member].is_closed = true;
+            }
             if targets.is_empty() {
                 self.postpone(member, AFTER_OUTAGE);
                 continue;
@@ -96,16 +115,18 @@ impl Failover<'_> {
         }
     }
 
-    /// Returns whether the member has all partitions, all of them fail, and another member has lost work by a trial.
+    /// Returns whether all of the group's work fails on the member, and too slowly for a short trial
+    /// to notice.
+    ///
+    /// The member may then have got the work by a trial that only seemed to succeed, and the previous
+    /// owner may recover at any time. The bound on counts does not prevent this for a singleton, or
+    /// with two workers. Frequent trials cost nothing here, because no work runs.
     fn is_stranded(&self, member: usize) -> bool {
-        let (health, incidents) = (&self.evidence.members[member], &self.incidents);
-        let has_lost_work = |(id, suspect): (&WorkerId, &Suspect)| {
-            *id != health.id && (suspect.strikes > 0 || incidents.probations.contains_key(id))
-        };
-        health.failing.len() == self.census.view.terms.partitions
-            && incidents.suspects.iter().any(has_lost_work)
+        let health = &self.evidence.members[member];
+        health.failing.len() == self.census.view.terms.partitions && health.onset > MIN_TRIAL / 2
     }
 
+    /// Starts the trial of the member's next batch, heaviest partitions first.
     fn evacuate(&mut self, member: usize, mut targets: Vec<usize>) {
         let mut failing = self.draft.heaviest_first(&self.evidence.members[member].failing);
         let suspect = self.suspect(member);
@@ -137,7 +158,8 @@ impl Failover<'_> {
             // Work that recovers on another worker does not fail because it is concentrated.
             self.incidents.harmful_since = None;
         } else {
-            // A trial may take a healthy worker down for its length, so the backoff is a multiple of that.
+            // A trial may take a healthy worker down for its length, so the backoff is a multiple
+            // of that length.
             let backoff = seconds(suspect.trial_length)
                 .saturating_mul(4_u32.saturating_pow(suspect.misses.into()));
             suspect.batch = 1;
@@ -147,7 +169,10 @@ impl Failover<'_> {
         }
     }
 
-    /// Gives a member time to recover after a partition on trial has failed on it, and perhaps its other work too.
+    /// Keeps a trial's target from becoming a suspect because the trial's `partition` has failed on it.
+    ///
+    /// The partition may have taken the target's other work down, as by crashing their program. That
+    /// work gets time to restart before the target starts a trial of its own.
     pub(super) fn excuse(&mut self, member: usize, partition: u16) {
         let failing = &mut self.evidence.members[member].failing;
         *failing = failing.difference(&[partition].into_iter().collect());
@@ -163,4 +188,12 @@ impl Failover<'_> {
             suspect.wait = whole_seconds(wait);
         }
     }
+}
+
+/// Returns whether the suspect's fault is over, so that its next failure is a new incident.
+///
+/// A pause in the reports does not show that. Work that returns from a trial or after a probation
+/// needs as long as a trial to be reported again.
+fn has_recovered(suspect: &Suspect, now: u64) -> bool {
+    elapsed(suspect.failed_at, now) > seconds(suspect.trial_length).max(AFTER_OUTAGE) + MIN_TRIAL
 }

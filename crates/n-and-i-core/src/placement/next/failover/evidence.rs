@@ -1,4 +1,8 @@
 //! What the members' notes say about failing work.
+//!
+//! A failure says something about a worker only if other workers do better. So members are compared
+//! by the proportion of their partitions that fail. Notes lag behind the plan, so a failure counts
+//! only while the plan leaves the partition with the member that reports it.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -32,8 +36,8 @@ pub(super) struct Health {
 }
 
 impl Health {
-    /// Returns whether work fails now, and the worker is not recovering anyway. Restarts are staggered, so after a
-    /// blip some work waits for its turn while most runs again.
+    /// Returns whether work fails now, and the worker is not recovering anyway. Restarts are
+    /// staggered, so after a blip some work waits for its turn while most runs again.
     pub(super) fn needs_help(&self) -> bool {
         2 * self.failing.len() > self.unhealthy.len()
     }
@@ -43,33 +47,40 @@ impl Evidence {
     pub(super) fn new(census: &Census<'_>, draft: &Draft) -> Self {
         let members = census.members.iter().enumerate().map(|(index, member)| {
             let failures = || {
-                let whole = member.failing().filter(|it| !it.is_partial);
-                whole.filter(move |it| draft.owner(it.partition) == Some(index))
+                let whole = member.failing().filter(|failure| !failure.is_partial);
+                whole.filter(move |failure| draft.owner(failure.partition) == Some(index))
+            };
+            let partitions = |is_running: bool| {
+                let matching = failures().filter(|failure| failure.is_running == is_running);
+                matching.map(|failure| failure.partition).collect()
             };
             Health {
                 id: member.view.id,
-                failing: failures().filter(|it| !it.is_running).map(|it| it.partition).collect(),
-                running: failures().filter(|it| it.is_running).map(|it| it.partition).collect(),
-                unhealthy: failures().map(|it| it.partition).collect(),
-                onset: failures().map(|it| it.onset).max().unwrap_or_default(),
+                failing: partitions(false),
+                running: partitions(true),
+                unhealthy: failures().map(|failure| failure.partition).collect(),
+                onset: failures().map(|failure| failure.onset).max().unwrap_or_default(),
                 reportable: (member.view.partitions.len() as usize).clamp(1, MAX_FAILING),
                 is_silent: member.view.is_silent,
             }
         });
-        let indices = census.members.iter().map(|it| it.view.id).zip(0..).collect();
+        let indices = census.members.iter().map(|member| member.view.id).zip(0..).collect();
         Self { indices, members: members.collect() }
     }
 
     pub(super) fn is_mostly_unhealthy(&self, member: usize) -> bool {
-        self.members.get(member).is_some_and(|it| 2 * it.unhealthy.len() as usize > it.reportable)
+        self.members
+            .get(member)
+            .is_some_and(|health| 2 * health.unhealthy.len() as usize > health.reportable)
     }
 
-    /// Returns the members on which less than half as much of the work fails as on `suspect`. In a shared outage
-    /// there are none. A silent member's note may be outdated, so it takes no part.
+    /// Returns the members on which less than half as much of the work fails as on `suspect`. In a
+    /// shared outage there are none. A silent member's note may be outdated, so it takes no part.
     pub(super) fn healthier_than(&self, suspect: usize) -> Vec<usize> {
         let own = &self.members[suspect];
         let is_healthier = |index: &usize| {
             let other = &self.members[*index];
+            // Both proportions are multiplied by both denominators.
             let failing = own.failing.len() as usize * other.reportable;
             let unhealthy = other.unhealthy.len() as usize * own.reportable;
             2 * unhealthy < failing && !other.is_silent && !own.is_silent

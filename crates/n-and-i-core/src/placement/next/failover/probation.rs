@@ -1,4 +1,11 @@
 //! Keeps work away from a worker that was at fault, and gives it back in steps.
+//!
+//! A worker without work reports no failures, so only work can show whether it has been repaired.
+//! After a wait it gets one partition as a *probe*, then four more, and then its share. A failed
+//! probe is a *strike*, which doubles the wait. So is a relapse right after the probation.
+//!
+//! Meanwhile the other workers carry its share, perhaps beyond their capacity. So the wait is
+//! bounded, and a probation that seems to make the others fail is lifted.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -10,16 +17,18 @@ use crate::placement::incidents::Probation;
 
 /// The wait before the first probe. It doubles with each further strike.
 const FIRST_WAIT: Duration = Duration::from_secs(120);
-/// A failed probe costs one partition a few seconds, so probes come at least every 16 minutes.
-const MAX_STRIKES_BY_PROBES: u8 = 4;
-/// A relapse after the end of a probation may cost a whole share, so the wait grows to about four hours.
-const MAX_STRIKES: u8 = 8;
+/// Bounds the wait at 16 minutes.
+const MAX_STRIKES: u8 = 4;
 /// How many partitions return before the worker gets its share: one, and then the others.
 const PROBES: usize = 5;
 
 impl Failover<'_> {
-    /// Starts or prolongs a probation. The `recovered` partitions have failed on the member and run elsewhere.
+    /// Starts or prolongs a probation. The `recovered` partitions have failed on the member, and
+    /// run elsewhere.
     pub(super) fn begin_probation(&mut self, member: usize, recovered: &PartitionSet) {
+        // A worker can pass its probes and still fail at its full share, as when it lacks memory.
+        // Its record then still has the strikes, so it relapses ever less often. The record of a
+        // worker that has recovered in between has started over, without strikes.
         let new = Probation {
             strikes: self.suspect(member).strikes.min(MAX_STRIKES - 1) + 1,
             failing_before: self.failing_except(member),
@@ -40,17 +49,19 @@ impl Failover<'_> {
         }
     }
 
+    /// Starts the probes that are due. Ends a probation that has nothing left to probe with.
     pub(super) fn start_probes(&mut self) {
         for (id, probation) in self.incidents.probations.clone() {
             let member = self.evidence.indices[&id];
+            // Planners of earlier releases store up to eight strikes.
             let wait = FIRST_WAIT * (1 << (probation.strikes.clamp(1, MAX_STRIKES) - 1));
             // A probe shows nothing while the work fails on its present owner too.
-            let mut owners = probation.probes.iter().filter_map(|it| self.draft.owner(it));
+            let mut owners = probation.probes.iter().filter_map(|probe| self.draft.owner(probe));
             // A full member can take no probe, so its own work has to show that it has recovered.
             let room = self.draft.rooms()[member];
             let is_busy = self.incidents.trials.contains_key(&id)
                 || (room == 0 && self.is_failing_below_share(member))
-                || owners.any(|it| it != member && self.evidence.is_mostly_unhealthy(it))
+                || owners.any(|owner| owner != member && self.evidence.is_mostly_unhealthy(owner))
                 || self.census.members[member].view.is_silent;
             if is_busy || !(probation.has_passed || self.has_elapsed(probation.since, wait)) {
                 continue;
@@ -68,16 +79,19 @@ impl Failover<'_> {
         }
     }
 
-    /// Returns the moves of those `candidates` that run on a member with at least two partitions more. So a singleton
-    /// is never put at risk.
+    /// Returns the moves of those `candidates` that run on a member with at least two partitions
+    /// more. So a singleton is never put at risk.
     fn probes(&self, member: usize, candidates: &PartitionSet) -> Vec<(u16, usize)> {
         let (mut counts, mut moves) = (self.draft.counts(), Vec::new());
         for partition in self.draft.heaviest_first(candidates) {
             let Some(owner) = self.draft.owner(partition) else { continue };
             let health = self.evidence.members.get(owner);
-            let runs = health.is_some_and(|it| !it.unhealthy.contains(partition));
-            let is_on_trial =
-                self.incidents.trials.values().any(|it| it.partitions.contains_key(&partition));
+            let runs = health.is_some_and(|health| !health.unhealthy.contains(partition));
+            let is_on_trial = self
+                .incidents
+                .trials
+                .values()
+                .any(|trial| trial.partitions.contains_key(&partition));
             if runs && !is_on_trial && counts[owner] > counts[member] + 1 {
                 counts[owner] -= 1;
                 counts[member] += 1;
@@ -87,7 +101,11 @@ impl Failover<'_> {
         moves
     }
 
-    /// Stops probing with the `failed` partitions if they are all that fails on a member with much other work.
+    /// Stops probing with the `failed` partitions if they are all that fails on a member with over
+    /// half of its share.
+    ///
+    /// Such a member works, except for these partitions. Probing with them again would keep it on
+    /// probation for ever.
     pub(super) fn retire_probes(&mut self, member: usize, failed: &PartitionSet) {
         let health = &self.evidence.members[member];
         if !failed.is_empty()
@@ -99,20 +117,26 @@ impl Failover<'_> {
         }
     }
 
+    /// Applies the verdict of a probe. The second success in a row ends the probation.
     pub(super) fn end_probe(&mut self, member: usize, has_succeeded: bool) {
         let id = self.evidence.members[member].id;
         let Some(probation) = self.incidents.probations.get_mut(&id) else { return };
         if !has_succeeded {
             probation.since = self.now;
             probation.has_passed = false;
-            probation.strikes += u8::from(probation.strikes < MAX_STRIKES_BY_PROBES);
-        } else if core::mem::replace(&mut probation.has_passed, true) {
+            probation.strikes = probation.strikes.min(MAX_STRIKES - 1) + 1;
+        } else if probation.has_passed {
             self.end_probation(member);
+        } else {
+            probation.has_passed = true;
         }
     }
 
-    /// Ends the probations if more work has begun to fail elsewhere than they keep away from the suspects. The
-    /// concentration of work may be the cause, as when each worker has room for only so many partitions.
+    /// Ends each probation during which more work has begun to fail elsewhere than it keeps away
+    /// from its member.
+    ///
+    /// The concentration of work may be the cause, as when a worker runs out of memory well below
+    /// twice its share. Giving the work back then loses less, even if the member is still broken.
     pub(super) fn lift_harmful_probations(&mut self) {
         let harmful = self.incidents.probations.iter().filter_map(|(id, probation)| {
             let member = self.evidence.indices[id];
@@ -126,7 +150,8 @@ impl Failover<'_> {
         }
         // Workers that a trial has overloaded recover by themselves once it is undone.
         let since = *self.incidents.harmful_since.get_or_insert(self.now);
-        let longest_trial = self.incidents.suspects.values().map(|it| it.trial_length).max();
+        let longest_trial =
+            self.incidents.suspects.values().map(|suspect| suspect.trial_length).max();
         if self.has_elapsed(since, 2 * MIN_TRIAL + seconds(longest_trial.unwrap_or(0))) {
             self.incidents.harmful_since = None;
             for member in harmful {
@@ -140,8 +165,10 @@ impl Failover<'_> {
         let Some(probation) = self.incidents.probations.remove(&health.id) else { return };
         let worker = &mut self.draft.workers[member];
         worker.is_closed = self.census.members[member].view.is_silent;
+        // The planner gives a new worker its share at once, even in an idle group.
         worker.is_new = true;
         let suspect = self.suspect(member);
+        // The record stays until the member has shown that it can run that share.
         suspect.strikes = probation.strikes;
         suspect.failed_at = now;
         suspect.batch = 1;

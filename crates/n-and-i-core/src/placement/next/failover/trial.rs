@@ -1,4 +1,8 @@
 //! Runs a trial: moves a batch, watches it, and moves back what fails.
+//!
+//! Workers report failures, but not successes. So a partition has passed if it has been on its
+//! target for the trial's length without a report. Evacuations and probes are both trials, and
+//! differ only in their direction and in what follows from the verdict.
 
 use alloc::vec::Vec;
 
@@ -13,7 +17,8 @@ impl Failover<'_> {
         let mut trial =
             Trial { arrived_at: None, size: moves.len(), is_probe, partitions: [].into() };
         for &(partition, to) in moves {
-            let home = self.draft.owner(partition).and_then(|it| self.evidence.members.get(it));
+            let home =
+                self.draft.owner(partition).and_then(|owner| self.evidence.members.get(owner));
             trial.partitions.extend(home.map(|home| (partition, home.id)));
             self.draft.relocate(partition, to, if is_probe { Cause::Load } else { Cause::Failure });
         }
@@ -21,7 +26,8 @@ impl Failover<'_> {
         self.is_pending = true;
     }
 
-    /// A trial succeeds if at least half of its partitions run to its end.
+    /// Undoes the moves that have failed, and applies the verdict of each trial that has ended. A
+    /// trial succeeds if at least half of its partitions run to its end.
     pub(super) fn judge_trials(&mut self) {
         for (id, mut trial) in core::mem::take(&mut self.incidents.trials) {
             let failed = self.undo_failures(&mut trial);
@@ -50,12 +56,15 @@ impl Failover<'_> {
     fn undo_failures(&mut self, trial: &mut Trial) -> PartitionSet {
         let mut failed = Vec::new();
         trial.partitions.retain(|&partition, home| {
-            let owner = self.draft.owner(partition).filter(|it| *it < self.evidence.members.len());
+            // If the target has left without a successor, the partition can show nothing.
+            let members = self.evidence.members.len();
+            let owner = self.draft.owner(partition).filter(|owner| *owner < members);
             let Some(owner) = owner else { return false };
             if !self.evidence.members[owner].unhealthy.contains(partition) {
                 return true;
             }
             if let Some(&home) = self.evidence.indices.get(home) {
+                // An undo only restores what was, so just the worker's own limit applies.
                 if self.draft.rooms()[home] > 0 {
                     self.draft.relocate(partition, home, Cause::Failure);
                 }
@@ -67,10 +76,15 @@ impl Failover<'_> {
         failed.into_iter().collect()
     }
 
+    /// Returns whether the trial has run for its length. The time counts from the arrival of the
+    /// whole batch, because the previous owners may take long to drain.
     fn has_ended(&mut self, suspect: usize, trial: &mut Trial) -> bool {
         let has_arrived = |partition: &u16| {
-            let owner = self.draft.owner(*partition).and_then(|it| self.census.members.get(it));
-            owner.is_some_and(|it| it.view.partitions.contains(*partition) && !it.view.is_silent)
+            let owner =
+                self.draft.owner(*partition).and_then(|owner| self.census.members.get(owner));
+            owner.is_some_and(|owner| {
+                owner.view.partitions.contains(*partition) && !owner.view.is_silent
+            })
         };
         if !trial.partitions.keys().all(has_arrived) {
             trial.arrived_at = None;
@@ -80,16 +94,23 @@ impl Failover<'_> {
         self.has_elapsed(*trial.arrived_at.get_or_insert(self.now), length)
     }
 
-    /// Suspends balancing during trials, because it would answer each move and each undo with moves of healthy work.
-    /// A new member still gets its share. Work that runs despite a failure might not start elsewhere, so it stays too.
+    /// Keeps the planner, which runs next, from working against failover.
     pub(super) fn restrict_balancing(&mut self) {
+        // The planner avoids closed workers. If most are closed and a healthy one leaves, it would
+        // put all of that worker's partitions on the few that are open.
+        if !self.incidents.suspects.is_empty() {
+            self.draft.bound_planner();
+        }
+        // Work that runs despite a failure might not start elsewhere.
         for health in &self.evidence.members {
             health.running.iter().for_each(|partition| self.draft.pin(partition));
         }
+        // Balancing would answer each move of a trial, and each undo, with moves of healthy work.
+        // So it waits, unless a new member needs its share.
         if !self.incidents.trials.is_empty() && !self.draft.has_new_worker() {
             self.draft.pin_all();
         }
-        for partition in self.incidents.trials.values().flat_map(|it| it.partitions.keys()) {
+        for partition in self.incidents.trials.values().flat_map(|trial| trial.partitions.keys()) {
             self.draft.pin(*partition);
         }
     }
