@@ -76,10 +76,10 @@ fn slowdowns(
     let slow = all.filter_map(|(index, (member, trend))| {
         let known = baselines.slowdowns.get(&member.view.id).copied();
         let new = Slowdown { since: now, seen_at: now, is_reported: false };
-        // A member that has never recorded a load may be idle, or hung from its start. It has a trend
-        // as soon as it owns a partition that has had load elsewhere, and then one partition is
-        // evidence enough. Shedding may take that partition away again, so only the member's first
-        // load ends the slowdown.
+        // A member that has never recorded a load may be idle, or hung from its start. It has a
+        // trend as soon as it owns a partition that has had load elsewhere, and then one partition
+        // is evidence enough. Shedding may take that partition away again, so only the member's
+        // first load ends the slowdown.
         let has_never_recorded =
             member.report.unit != Unit::Recorded && !member.report.loads.is_empty();
         let ongoing = Slowdown { seen_at: now, ..known.unwrap_or(new) };

@@ -174,7 +174,8 @@ fn a_second_broken_worker_does_not_end_the_probation_of_the_first() {
     }
     for _ in 0..120 {
         group.run(5.0);
-        // The healthy worker is filled to twice its fair count, less a probe for each of the others.
+        // The healthy worker is filled to twice its fair count, less a probe for each of the
+        // others.
         let counts = group.counts();
         assert!(counts[0] <= 1 && (682..=684).contains(&counts[2]), "{counts:?}");
     }

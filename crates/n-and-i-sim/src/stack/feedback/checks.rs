@@ -73,8 +73,8 @@ impl Comparison {
         Ok(())
     }
 
-    /// No worker may own more than twice its fair count. Balancing may exceed that for uneven loads,
-    /// so the check covers only equal partitions on equally fast workers.
+    /// No worker may own more than twice its fair count. Balancing may exceed that for uneven
+    /// loads, so the check covers only equal partitions on equally fast workers.
     fn check_counts(&self) -> Result<(), String> {
         let case = &self.case;
         let slowdowns = case.count_events(|event| matches!(event, Event::Slow { .. }));

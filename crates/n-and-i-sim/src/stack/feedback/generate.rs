@@ -55,8 +55,8 @@ pub(super) fn generate(seed: u64) -> Case {
     case
 }
 
-/// Returns a case of eight hours, in which short faults recur until [`RECURS_UNTIL`], and an operator
-/// acts during some of them.
+/// Returns a case of eight hours, in which short faults recur until [`RECURS_UNTIL`], and an
+/// operator acts during some of them.
 pub(super) fn generate_recurring(seed: u64) -> Case {
     let random = &mut Random::new(seed);
     let workers = random.pick(&[2, 3, 4, 6]);

@@ -115,12 +115,12 @@ impl Failover<'_> {
         }
     }
 
-    /// Returns whether all of the group's work fails on the member, and too slowly for a short trial
-    /// to notice.
+    /// Returns whether all of the group's work fails on the member, and too slowly for a short
+    /// trial to notice.
     ///
-    /// The member may then have got the work by a trial that only seemed to succeed, and the previous
-    /// owner may recover at any time. The bound on counts does not prevent this for a singleton, or
-    /// with two workers. Frequent trials cost nothing here, because no work runs.
+    /// The member may then have got the work by a trial that only seemed to succeed, and the
+    /// previous owner may recover at any time. The bound on counts does not prevent this for a
+    /// singleton, or with two workers. Frequent trials cost nothing here, because no work runs.
     fn is_stranded(&self, member: usize) -> bool {
         let health = &self.evidence.members[member];
         health.failing.len() == self.census.view.terms.partitions && health.onset > MIN_TRIAL / 2
@@ -169,10 +169,11 @@ impl Failover<'_> {
         }
     }
 
-    /// Keeps a trial's target from becoming a suspect because the trial's `partition` has failed on it.
+    /// Keeps a trial's target from becoming a suspect because the trial's `partition` has failed on
+    /// it.
     ///
-    /// The partition may have taken the target's other work down, as by crashing their program. That
-    /// work gets time to restart before the target starts a trial of its own.
+    /// The partition may have taken the target's other work down, as by crashing their program.
+    /// That work gets time to restart before the target starts a trial of its own.
     pub(super) fn excuse(&mut self, member: usize, partition: u16) {
         let failing = &mut self.evidence.members[member].failing;
         *failing = failing.difference(&[partition].into_iter().collect());
