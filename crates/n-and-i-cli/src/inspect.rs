@@ -125,7 +125,7 @@ async fn poll_group(inspection: Inspection) -> io::Result<ExitCode> {
 fn pause(report: &Report) -> Duration {
     let interval = Duration::from_millis(report.interval_ms.unwrap_or(4000));
     if report.needs_another_look {
-        // A live worker that Redis takes for silent is cleared only briefly after each renewal.
+        // The report is due as soon as a suspected worker renews.
         (interval / 32).clamp(Duration::from_millis(10), Duration::from_millis(500))
     } else {
         (interval / 8).clamp(Duration::from_millis(50), Duration::from_millis(500))

@@ -34,6 +34,8 @@ pub use error::{is_of_another_server, server_error};
 pub use listing::{group_names, guard_pattern};
 pub use pairs::{counter_key, hand_off, parse, parse_hand_off, register, release};
 pub use partitions::{lease, parse_lease};
+#[doc(hidden)]
+pub use view::answer_numbers;
 pub use view::{ViewExchange, view};
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ mod addresses;
 mod analysis;
 mod limits;
 mod no_load;
+mod silence;
 mod stalls;
 mod summary;
 mod symptoms;
@@ -19,6 +20,7 @@ use self::symptoms::Symptom;
 use crate::inspect::group::RECENT;
 use crate::inspect::report::{Member, Ownerless, OwnerlessReason};
 
+pub(super) use self::silence::{AnswerNumbers, Silence};
 pub(super) use self::symptoms::Symptoms;
 
 /// A snapshot of the lease table.
@@ -26,11 +28,13 @@ pub(super) use self::symptoms::Symptoms;
 pub(super) struct Leases {
     view: View,
     summary: Summary,
+    /// Whether a worker counts as silent whose latest request may be less than an interval old.
+    has_early_suspect: bool,
 }
 
 impl Leases {
     pub(super) fn new(view: View) -> Self {
-        Self { summary: Summary::of(&view), view }
+        Self { summary: Summary::of(&view), view, has_early_suspect: false }
     }
 
     pub(super) fn terms(&self) -> Terms {

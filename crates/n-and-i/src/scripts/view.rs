@@ -10,6 +10,7 @@ use super::error::server_error;
 use crate::config::Group;
 use crate::registry::{RegistrationError, wire};
 use pages::Pages;
+pub use pages::answer_numbers;
 
 /// Reading uses TIME and HMGET. Writing also uses HGET, HSET and HDEL.
 pub(super) const VIEW: Script = Script {

@@ -21,6 +21,7 @@ use crate::inspect::finding::Finding;
 use crate::inspect::group::State;
 use crate::inspect::legacy::members::members;
 use crate::inspect::pairs::counters::Guard;
+use crate::inspect::partitions::Silence;
 use crate::inspect::report::{Report, Server};
 
 /// How many calls of `SCAN` a search may take that the user has not asked for.
@@ -32,6 +33,7 @@ pub(in crate::inspect) struct RedisSource {
     locator: Locator,
     connection: Option<MultiplexedConnection>,
     trial: Option<Trial>,
+    silence: Silence,
 }
 
 /// The return value of `redis.lua`, which documents the fields.
@@ -49,7 +51,7 @@ type RawSnapshot = (
 
 impl RedisSource {
     pub(super) fn new(locator: Locator) -> Self {
-        Self { locator, connection: None, trial: None }
+        Self { locator, connection: None, trial: None, silence: Silence::default() }
     }
 
     pub(super) async fn snapshot(&mut self, analyzer: &mut Analyzer, report: &mut Report) {
@@ -101,7 +103,9 @@ impl RedisSource {
         let script = ["EVAL", include_str!("redis.lua"), "1", &key];
         let raw: Option<RawSnapshot> = optional(&mut connection, &script, notes).await?;
         let table = match raw {
-            Some((.., true)) => Some(Table::read(&mut connection, analyzer.config.group()).await?),
+            Some((.., true)) => Some(
+                Table::read(&mut connection, analyzer.config.group(), &mut self.silence).await?,
+            ),
             _ => None,
         };
         let mut about_server = Vec::new();

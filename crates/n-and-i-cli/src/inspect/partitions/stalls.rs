@@ -63,8 +63,10 @@ impl Leases {
         if names.is_empty() {
             return None;
         }
-        // A silent worker has used up over an interval of its lease.
-        let seconds = self.seconds(EVICTION_TENTHS - 10);
+        // A silent worker has used up over an interval of its lease. Of an early suspect, only its
+        // grace period is certain.
+        let used_tenths = if self.has_early_suspect { 3 } else { 10 };
+        let seconds = self.seconds(EVICTION_TENTHS - used_tenths);
         let outlook = match count {
             0 => "free partitions will go to others".to_owned(),
             _ => format!("{} will be free", format_count(count, "partition")),

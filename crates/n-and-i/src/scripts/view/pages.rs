@@ -4,10 +4,10 @@ use std::collections::HashSet;
 use std::mem;
 use std::str::Lines;
 
-use n_and_i_core::ServerTime;
 use n_and_i_core::partitions::{
     Era, Note, PartitionSet, Phase, Stamped, Terms, View, ViewVersion, WorkerView,
 };
+use n_and_i_core::{ServerTime, WorkerId};
 
 use crate::registry::wire::{Receipt, next, parse_stamped, parse_worker};
 
@@ -115,6 +115,12 @@ impl Record {
         let WorkerView { phase, target, partitions, .. } = &self.worker;
         if *phase == Phase::Member && *target == Some(partitions.len()) { 5 } else { 18 }
     }
+}
+
+/// Returns the number of the latest answer to each worker on a page. `inspect` compares these
+/// numbers over time, which shows silence sooner than one view can.
+pub fn answer_numbers(page: &str) -> impl Iterator<Item = (WorkerId, u64)> {
+    page.lines().filter_map(Record::parse).map(|record| (record.worker.id, record.answer))
 }
 
 /// Returns a page's era, the number of unread slots, and its other lines.

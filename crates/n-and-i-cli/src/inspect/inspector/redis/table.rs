@@ -7,7 +7,7 @@ use redis::aio::MultiplexedConnection;
 use redis::{RedisError, RedisResult, cmd};
 
 use crate::inspect::inspector::trial::is_server_error;
-use crate::inspect::partitions::Leases;
+use crate::inspect::partitions::{AnswerNumbers, Leases, Silence};
 
 /// The outcome of reading a lease table.
 pub(super) enum Table {
@@ -23,11 +23,16 @@ impl Table {
     pub(super) async fn read(
         connection: &mut MultiplexedConnection,
         group: &Group,
+        silence: &mut Silence,
     ) -> RedisResult<Self> {
-        let mut client = Eval { connection, error: None };
+        let mut client = Eval { connection, error: None, numbers: AnswerNumbers::new() };
         let reply = scripts::view(&mut client, group, &ViewRequest::Read).await;
         Ok(match (reply, client.error) {
-            (Ok(ViewReply::View(view)), _) => Self::Read(Box::new(Leases::new(*view))),
+            (Ok(ViewReply::View(view)), _) => {
+                let mut leases = Leases::new(*view);
+                silence.observe(&mut leases, &client.numbers);
+                Self::Read(Box::new(leases))
+            }
             (Ok(_), _) => Self::Gone,
             (_, Some(error)) if !is_server_error(&error) => return Err(error),
             (_, Some(error)) if error.to_string().contains("BADGUARD") => Self::UnknownFormat,
@@ -44,6 +49,7 @@ impl Table {
 struct Eval<'a> {
     connection: &'a mut MultiplexedConnection,
     error: Option<RedisError>,
+    numbers: AnswerNumbers,
 }
 
 impl Client for Eval<'_> {
@@ -55,8 +61,10 @@ impl Client for Eval<'_> {
     ) -> Result<Answer, RegistrationError> {
         let mut eval = cmd("EVAL");
         eval.arg(call.script.text).arg(1).arg(&call.key).arg(&call.arguments);
-        eval.query_async(self.connection).await.map(Answer::Text).map_err(|error| {
+        let page: String = eval.query_async(self.connection).await.map_err(|error| {
             RegistrationError::Unknown(self.error.insert(error).to_string().into())
-        })
+        })?;
+        self.numbers.extend(scripts::answer_numbers(&page));
+        Ok(Answer::Text(page))
     }
 }

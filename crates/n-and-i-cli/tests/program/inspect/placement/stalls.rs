@@ -1,6 +1,6 @@
 //! Each state in which work is not being done shows in the first line, and is a finding.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use n_and_i::partitions::Says;
 use n_and_i_test_support::{RedisServer, eventually};
@@ -43,6 +43,73 @@ fn a_killed_worker_is_a_finding_until_others_have_its_partitions() {
         assert!(rows.iter().all(|row| row.len() <= 80));
         wait_until(url, "the others take over", |report| is_healthy(report, 2));
     });
+}
+
+/// Stops the requests of some workers, while the others renew four times per interval. Nobody is
+/// evicted, because scripted workers report no expiry.
+fn first_line_after_a_crash(plans: &[&str], crashed: usize) -> String {
+    let store = Store::Redis(RedisServer::start());
+    let interval = Duration::from_secs(8);
+    let mut workers = Vec::new();
+    for plan in plans {
+        let mut worker = Worker::at_interval(interval, &store, &format!("owns-{plan}"), 6);
+        worker.request.over = 1;
+        worker.request.planned = Some(plan.parse().unwrap());
+        workers.push(worker);
+    }
+    let renew = |workers: &mut [Worker], rounds| {
+        for _ in 0..rounds {
+            for worker in &mut *workers {
+                worker.ask(Says::Stays, "");
+            }
+        }
+    };
+    renew(&mut workers, 3);
+    let (_, text) = look(&store.url(), &[]);
+    assert!(text.starts_with("WORKING: 6 of 6 "), "{text}");
+
+    // These are the requests of one and a half intervals.
+    let survivors = &mut workers[crashed..];
+    renew(survivors, 6);
+    let mut last_renewal = Instant::now();
+    let renew_when_due = || {
+        if last_renewal.elapsed() >= interval / 4 {
+            last_renewal = Instant::now();
+            renew(survivors, 1);
+        }
+    };
+    let (_, text) = renewing(renew_when_due, || look(&store.url(), &[]));
+    text.lines().next().unwrap().to_owned()
+}
+
+#[test]
+fn on_redis_a_crash_shows_although_shares_are_uneven() {
+    let line = first_line_after_a_crash(&["0-1", "2", "3-5"], 1);
+    assert_eq!(line, "PARTLY WORKING: 4 of 6 partitions served; 1 finding");
+}
+
+#[test]
+fn on_redis_a_crash_of_most_workers_shows() {
+    let line = first_line_after_a_crash(&["0-1", "2-3", "4-5"], 2);
+    assert_eq!(line, "PARTLY WORKING: 2 of 6 partitions served; 1 finding");
+}
+
+#[test]
+fn on_redis_a_drained_worker_does_not_hide_a_crash() {
+    let server = RedisServer::start();
+    let url = server.url();
+    let start = || exec_at("4s", &url, "--partitions=4", IDLE);
+    let _drained = start();
+    let seen = wait_until(&url, "the first worker settles", |report| is_healthy(report, 1));
+    let name = seen["workers"][0]["name"].as_str().unwrap();
+    let members = [start(), start()];
+    wait_until(&url, "the group settles", |report| is_healthy(report, 3));
+    assert!(Program::start(&["drain", name, "--name=x", "--redis", &url]).end().success());
+    wait_until(&url, "the others take over", |report| is_healthy(report, 3));
+
+    members[0].signal(Signal::KILL);
+    let text = wait_for_finding(&url, " is silent: 2 partitions will be free within ");
+    assert!(text.starts_with("PARTLY WORKING: 2 of 4 partitions served; 1 finding\n"));
 }
 
 #[test]

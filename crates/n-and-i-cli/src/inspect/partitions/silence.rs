@@ -1,0 +1,85 @@
+//! Finds silent workers on Redis, which numbers its answers but does not keep their times.
+//!
+//! The library judges from one view, so it must assume that all other workers ask as often as they
+//! can. If they have weights, are drained or have crashed too, they ask far less often, and a
+//! crashed worker is evicted before it counts as silent. `inspect` can look again. So it suspects a
+//! worker early, and clears it as soon as its number changes. From then on, it times the silence.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use n_and_i::WorkerId;
+use n_and_i::partitions::Phase;
+
+use super::Leases;
+
+/// The most answers that a worker gets in one interval while no partition moves.
+const CALM_RATE: u64 = 5;
+
+/// The number of the latest answer to each worker.
+pub(in crate::inspect) type AnswerNumbers = BTreeMap<WorkerId, u64>;
+
+/// What the snapshots so far have shown about each worker's requests.
+#[derive(Debug, Default)]
+pub(in crate::inspect) struct Silence {
+    sightings: BTreeMap<WorkerId, Sighting>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Sighting {
+    number: u64,
+    /// The server's time of the first snapshot with this number, in microseconds.
+    since: u64,
+    /// Whether an earlier snapshot had another number. If not, the answer may be of any age.
+    was_fresh: bool,
+}
+
+impl Silence {
+    /// Records a snapshot, and corrects which of its workers are silent.
+    pub(in crate::inspect) fn observe(&mut self, leases: &mut Leases, numbers: &AnswerNumbers) {
+        let now = leases.now();
+        let interval = leases.micros();
+        self.record(numbers, now);
+        // In the first case the numbers are times, so the library is exact in both.
+        let view = &mut leases.view;
+        if !view.detects_data_loss || view.is_overdue(Phase::Member, view.last_request) {
+            return;
+        }
+        let latest_suspect = latest_suspect(numbers);
+        // The table does keep the time of a standby's request.
+        for worker in view.workers.iter_mut().filter(|worker| worker.phase != Phase::Standby) {
+            let Some(sighting) = self.sightings.get(&worker.id) else { continue };
+            if now.saturating_sub(sighting.since) > interval {
+                worker.is_silent = true;
+            } else if sighting.was_fresh {
+                worker.is_silent = false;
+            } else if !worker.is_silent && Some(sighting.number) <= latest_suspect {
+                worker.is_silent = true;
+                leases.has_early_suspect = true;
+            }
+        }
+    }
+
+    fn record(&mut self, numbers: &AnswerNumbers, now: u64) {
+        let sightings = numbers.iter().map(|(&worker, &number)| {
+            let sighting = match self.sightings.get(&worker) {
+                Some(&earlier) if earlier.number == number => earlier,
+                earlier => Sighting { number, since: now, was_fresh: earlier.is_some() },
+            };
+            (worker, sighting)
+        });
+        self.sightings = sightings.collect();
+    }
+}
+
+/// Returns the highest number since which the workers that were answered later have had an
+/// interval's worth of answers. Any worker with a lower number has been silent for even longer.
+fn latest_suspect(numbers: &AnswerNumbers) -> Option<u64> {
+    let mut numbers: Vec<_> = numbers.values().copied().collect();
+    numbers.sort_unstable_by_key(|&number| Reverse(number));
+    let newest = *numbers.first()?;
+    let mut ranked = numbers.into_iter().zip(0..);
+    let suspect =
+        ranked.find(|&(number, later_workers)| newest - number > CALM_RATE * later_workers);
+    suspect.map(|(number, _)| number)
+}
