@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use tracing::callsite::Identifier;
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Metadata, Subscriber};
-use tracing_subscriber::filter::{Targets, filter_fn};
+use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::{Context, Filter, Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 
@@ -33,15 +33,9 @@ pub(crate) fn start(verbosity: u8) {
     let lines = tracing_subscriber::fmt::layer()
         .with_ansi(false)
         .with_writer(|| Output)
-        .with_filter(filter_fn(|event| !may_quote_password(event)))
         .with_filter(throttle)
         .with_filter(asked.unwrap_or_else(|| levels(LevelFilter::WARN)));
     tracing_subscriber::registry().with(lines).init();
-}
-
-/// sqlx quotes malformed lines of the password file.
-fn may_quote_password(event: &Metadata<'_>) -> bool {
-    event.target().ends_with("::pgpass") && event.fields().field("line").is_some()
 }
 
 fn levels(own: LevelFilter) -> Targets {
