@@ -13,7 +13,8 @@ use crate::{TARGET, server_address};
 const CAUSE: &str = "a certificate has X.509 version 1, which rustls does not support";
 const REMEDY: &str = "issue the certificate again as version 3, by giving `openssl x509 -req` an -extfile with a subjectAltName";
 const HOST_REMEDY: &str = "With sslrootcert, even sslmode=require and verify-ca check the host name, because sqlx also \
-    trusts the system's roots: write a name from the certificate as the host, and the server's IP address as hostaddr";
+    trusts the system's roots: write a name from the certificate as the host, and the server's IP address as hostaddr. \
+    Or use verify-ca and trust only your file: set SSL_CERT_FILE to the same path as sslrootcert, and unset SSL_CERT_DIR";
 /// The SQLSTATE with which `pg_hba.conf` rejects a connection.
 const REJECTED: &str = "28000";
 

@@ -82,6 +82,7 @@ impl Setting {
     fn is_unset(&self) -> bool {
         let must_have_value = match self.parameter {
             Some("sslmode") => true,
+            Some("service") => self.is_in_url(),
             Some("sslcert" | "sslkey") if self.is_in_environment() => true,
             _ => self.is_in_url() && catalog::suggests_security(&self.name),
         };

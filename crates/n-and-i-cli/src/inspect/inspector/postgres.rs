@@ -120,15 +120,22 @@ impl PostgresSource {
         }
         let address = self.database.address();
         let remedy = match code(error).get(..2) {
-            _ if matches!(error, Error::Tls(_)) => {
-                "see that sslmode and the certificates are right"
-            }
+            _ if matches!(error, Error::Configuration(_)) => "correct that setting",
+            _ if is_about_tls(error) => "see that sslmode and the certificates are right",
             Some("28") => "see that the user and the password are right",
             Some("3D") => "create the database, or see that its name is right",
             Some("42") => "GRANT CONNECT ON DATABASE to this user",
             _ => "see that PostgreSQL runs there, and that this computer can reach it",
         };
         Finding::new(format!("PostgreSQL at {address} cannot be asked: {error}"), remedy)
+    }
+}
+
+fn is_about_tls(error: &Error) -> bool {
+    match error {
+        // This is how rustls reports a rejected certificate.
+        Error::Io(cause) => cause.kind() == std::io::ErrorKind::InvalidData,
+        _ => matches!(error, Error::Tls(_)),
     }
 }
 

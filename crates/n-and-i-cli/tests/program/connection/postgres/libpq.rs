@@ -38,8 +38,15 @@ struct Setup {
 
 impl Setup {
     fn new() -> Self {
-        let certify = |name: &str| generate_simple_self_signed([name.to_owned()]).unwrap();
-        let [own, other, client] = ["127.0.0.1", "127.0.0.1", "certified"].map(certify);
+        Self::with_server_names(&["127.0.0.1"])
+    }
+
+    fn with_server_names(names: &[&str]) -> Self {
+        let certify = |names: &[&str]| {
+            let names: Vec<_> = names.iter().map(ToString::to_string).collect();
+            generate_simple_self_signed(names).unwrap()
+        };
+        let [own, other, client] = [names, names, &["certified"]].map(certify);
         let files = [
             ("server.crt", &*own.cert.pem()),
             ("server.key", &own.signing_key.serialize_pem()),
@@ -180,6 +187,28 @@ fn a_public_certificate_for_another_host_does_not_pass_verify_ca() {
     setup.assert_both_connect("sslmode=verify-ca&sslrootcert=~/right.pem");
 }
 
+/// Such certificates have only a common name, which rustls ignores.
+#[test]
+fn the_remedy_works_for_a_certificate_without_host_names() {
+    let setup = Setup::with_server_names(&[]);
+    let private = "sslmode=verify-ca&sslrootcert=~/right.pem";
+    assert!(setup.psql_connects(private));
+    setup.assert_refuses(private, "set SSL_CERT_FILE to the same path as sslrootcert");
+    setup.assert_both_work(&format!("{private} SSL_CERT_FILE=~/right.pem"));
+    setup.assert_refuses(&format!("{private} SSL_CERT_FILE=~/right.pem SSL_CERT_DIR=~"), "unset");
+    let wrong = "sslmode=verify-ca&sslrootcert=~/wrong.pem SSL_CERT_FILE=~/wrong.pem";
+    setup.assert_both_refuse(wrong, "certificate");
+    setup.assert_command_refuses(&["inspect"], wrong, "-> see that sslmode and the certificates");
+}
+
+#[test]
+fn the_remedy_works_for_a_certificate_with_another_host_name() {
+    let setup = Setup::with_server_names(&["db.invalid"]);
+    let private = "sslmode=verify-ca&sslrootcert=~/right.pem";
+    setup.assert_refuses(private, "write a name from the certificate as the host");
+    setup.assert_both_work(&format!("{private}&host=db.invalid&hostaddr=127.0.0.1"));
+}
+
 #[test]
 fn variables_that_cannot_be_honoured_are_refused_by_name() {
     let setup = Setup::new();
@@ -246,6 +275,7 @@ fn a_service_comes_after_the_url_and_before_the_environment() {
         "service=bound",
         r#"channel_binding="require" from the service file ~/.pg_service.conf"#,
     );
+    setup.assert_both_refuse("service=", r#""service" must name a service"#);
     setup.assert_both_refuse("service=spaced", "line 9 in ~/.pg_service.conf");
     setup.assert_both_refuse("service=prod PGSERVICEFILE=~/missing", "PGSERVICEFILE=");
 
@@ -286,6 +316,8 @@ fn passwords_are_found_as_psql_finds_them() {
         "user=filed PGPASSFILE=~/passwords",
         r#": PGPASSFILE="~/passwords" from the environment names a file with mode 0640"#,
     );
+    let ignored = "user=filed PGPASSFILE=~/passwords";
+    setup.assert_command_refuses(&["inspect"], ignored, "-> correct that setting");
     // This user needs no password.
     setup.assert_both_connect(" PGPASSFILE=~/passwords");
     setup.write(".pgpass", lines);
