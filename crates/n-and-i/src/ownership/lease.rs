@@ -27,6 +27,9 @@ pub struct Lease<S = Pairs> {
     sharing: PhantomData<fn() -> S>,
 }
 
+/// A lease without the `Pairs` or `Partitions` marker, as the library handles it internally.
+pub(crate) type UntypedLease = Lease<()>;
+
 /// A grant from either protocol's state machine.
 pub(crate) struct Granted {
     pub(crate) tasks: Tasks,

@@ -59,41 +59,47 @@ pub fn discover<R: Registry, T: Runtime, S>(
     config: Config<S>,
 ) -> (Peers<S>, impl Future<Output = ()> + Send + 'static) {
     let runtime = Arc::new(runtime);
-    let (time, is_partitioned) = (Time::of(&runtime), config.group.partitions().is_some());
-    let settings = (is_partitioned && registry.keeps_leases()).then(|| config.settings());
-    // A gateway takes the lookups until the driver runs, and starts the real worker.
+    let time = Time::of(&runtime);
+    let is_partitioned = config.group.partitions().is_some();
+    let has_lease_table = is_partitioned && registry.keeps_leases();
+    let settings = if has_lease_table { Some(config.settings()) } else { None };
     let core = settings.clone().map(|settings| Worker::gateway(settings, time.now()));
-    let loads = config.profile.balancing.map(|_| Loads::new(&config.group)).unwrap_or_default();
+    let loads = if config.profile.balancing.is_some() {
+        Loads::new(&config.group)
+    } else {
+        Loads::default()
+    };
     let hub = Hub::new(config.group, time, loads, core);
-    if is_partitioned && !registry.keeps_leases() {
+    if is_partitioned && !has_lease_table {
         // The legacy protocol records no owners.
         hub.close_lookups(LookupError::NoView { registry: registry.kind() });
     }
     if !is_partitioned {
         hub.close_lookups(LookupError::Pairs);
     }
-    let (peers, lookups) = (Peers::new(&hub), OpenLookups(Arc::clone(&hub)));
+    let peers = Peers::new(&hub);
+    let lookups = OpenLookups(Arc::clone(&hub));
     let parts = Parts { registry, runtime, publisher: Publisher::new(hub) };
     (peers, drive(parts, Box::new(ForPartitions { profile: config.profile, settings, lookups })))
 }
 
-/// Runs the protocol that fits the group and the registry. `rest` is boxed, because pairs have no use for it.
+/// Runs the protocol that fits the group and the registry. `for_partitions` is boxed, because pairs have no use for it.
 #[expect(clippy::manual_async_fn, reason = "an `async fn` would keep its arguments twice")]
 fn drive<R: Registry, T: Runtime>(
     mut parts: Parts<R, T>,
-    rest: Box<ForPartitions>,
+    for_partitions: Box<ForPartitions>,
 ) -> impl Future<Output = ()> + Send + 'static {
     async move {
         parts.publisher.set_polled(true);
         parts.publisher.start(parts.registry.kind());
-        if rest.settings.is_some() {
+        if for_partitions.settings.is_some() {
             // Boxed, so that this large future adds nothing to the size of a pairs worker.
-            Box::pin(partitions::drive(parts, rest)).await;
+            Box::pin(partitions::drive(parts, for_partitions)).await;
         } else if parts.publisher.hub.group.partitions().is_none() && !parts.registry.serves_pairs()
         {
             parts.publisher.refuse_pairs(parts.registry.kind());
         } else {
-            if rest.profile.asks_for_balancing() {
+            if for_partitions.profile.asks_for_balancing() {
                 parts.publisher.reporter().placement(&Diagnostic::SharesByCount(ByCount::NoView));
             }
             pairs::drive(&mut parts).await;

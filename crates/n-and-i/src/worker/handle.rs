@@ -54,7 +54,8 @@ impl Handle {
     pub fn after_stop(&self, delay: Duration) -> impl Future<Output = ()> + Send + use<> {
         let hub = Arc::clone(&self.hub);
         async move {
-            let (mut listener, is_running) = (None, || hub.lock().stopped_at.is_none());
+            let mut listener = None;
+            let is_running = || hub.lock().stopped_at.is_none();
             poll_fn(|cx| poll_while(cx, &hub.stopped, &mut listener, is_running)).await;
             let stopped_at = hub.lock().stopped_at.unwrap_or_default();
             hub.time.clone().sleep_until(stopped_at.saturating_add(delay)).await;
@@ -127,8 +128,8 @@ impl Handle {
         if self.hub.mailbox.is_stopping() {
             return Err(DrainError::Stopped);
         }
-        let result = self.hub.drain(is_forced);
-        result.ok_or(DrainError::Unsupported)?.map_err(|error| match error {
+        let Some(result) = self.hub.drain(is_forced) else { return Err(DrainError::Unsupported) };
+        result.map_err(|error| match error {
             worker::DrainError::LastWorker => DrainError::LastWorker,
             _ => DrainError::Stopped,
         })

@@ -16,14 +16,12 @@ use n_and_i_core::Instant;
 use n_and_i_core::partitions::Worker;
 
 use crate::config::{Group, Migration};
-use crate::ownership::{Claim, Continuity, Reason, Running};
+use crate::ownership::{Claim, Continuity, Reason, Running, UntypedLease};
 use crate::registry::RegistrationError;
 use crate::reports::{Failures, Loads, Unsaved};
 use crate::runtime::{Time, WorkerClock};
 use crate::worker::mailbox::Mailbox;
 use lookups::Lookups;
-
-type Lease = crate::ownership::Lease<()>;
 
 /// The core's [`Worker`] behind a lock, with the clock and the wake-ups. It decides nothing.
 pub(crate) struct Hub {
@@ -44,13 +42,13 @@ pub(crate) struct Hub {
     /// False only if the core knows of no failed attempt to reach a peer. It changes under the lock.
     may_have_failed_attempts: AtomicBool,
     users: AtomicUsize,
-    state: Mutex<State>,
+    state: Mutex<HubState>,
 }
 
 /// One lock covers the lease and its holds, so that no work starts after a revocation. Wakers, logging and planning run
 /// outside it.
 #[derive(Default)]
-pub(crate) struct State {
+pub(crate) struct HubState {
     /// `None` unless the group has a lease table.
     pub(crate) worker: Option<Box<Worker>>,
     /// Whether the driver has put the real worker in place of a gateway.
@@ -58,11 +56,11 @@ pub(crate) struct State {
     /// A drain that was requested before the start, and whether it is forced.
     early_drain: Option<bool>,
     /// The current lease, even if the consumer has not read it yet.
-    pub(crate) lease: Option<Lease>,
+    pub(crate) lease: Option<UntypedLease>,
     /// Set if the consumer is `run_each`.
     running: Option<Running>,
     /// The lease on which the work of `run` is running or draining.
-    in_work: Option<Lease>,
+    in_work: Option<UntypedLease>,
     continuity: Continuity,
     /// The claims of unsaved states that wait for their partition to come back.
     claims: Vec<Arc<Claim>>,
@@ -98,11 +96,11 @@ impl Hub {
             is_manual_loop: AtomicBool::new(false),
             may_have_failed_attempts: AtomicBool::new(false),
             users: AtomicUsize::new(0),
-            state: Mutex::new(State { worker: worker.map(Box::new), ..State::default() }),
+            state: Mutex::new(HubState { worker: worker.map(Box::new), ..HubState::default() }),
         })
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, HubState> {
         // Only a bug can poison it, and the worker's lease then expires by itself.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -114,7 +112,7 @@ impl Hub {
 
     /// Applies the new assignment to permits and partition tasks. Call this before revoking the previous lease, so
     /// that retained partitions see no interruption.
-    pub(crate) fn apply_ownership(&self, owned: Result<&Lease, Reason>) {
+    pub(crate) fn apply_ownership(&self, owned: Result<&UntypedLease, Reason>) {
         let mut state = self.lock();
         state.lease = owned.ok().cloned();
         let lives = state.running.as_ref().map(Running::lives);
@@ -125,10 +123,10 @@ impl Hub {
     }
 
     /// Returns the current lease if it is live.
-    pub(crate) fn live_lease(&self) -> Option<Lease> {
+    pub(crate) fn live_lease(&self) -> Option<UntypedLease> {
         let lease = self.lock().lease.clone();
         // Checked without the lock, because `is_live` may wake a task.
-        lease.filter(Lease::is_live)
+        lease.filter(UntypedLease::is_live)
     }
 
     /// Returns the partitions of the current lease if it is live.
@@ -144,14 +142,15 @@ impl Hub {
     /// Returns how long the consumer asks for to finish in a rebalance.
     pub(crate) fn time_to_finish(&self) -> Duration {
         let limit = self.group.time_to_finish();
-        let is_short =
-            self.is_manual_loop.load(Ordering::SeqCst) && !self.group.has_time_to_finish();
+        let is_manual_loop = self.is_manual_loop.load(Ordering::SeqCst);
+        let is_short = is_manual_loop && !self.group.has_time_to_finish();
         if is_short { limit.min(self.group.interval()) } else { limit }
     }
 
     /// Records a successful renewal, and clears the error.
     pub(crate) fn set_renewed(&self, members: Option<u32>) {
-        let (now, mut state) = (self.time.now(), self.lock());
+        let now = self.time.now();
+        let mut state = self.lock();
         state.renewal = Some((now, members.filter(|members| *members > 0)));
         state.is_ready = true;
         // The error's destructor is foreign code.

@@ -6,19 +6,18 @@ use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-use crate::ownership::{Reason, StopReason};
+use crate::ownership::{Change, Reason, StopReason};
 
-type Change = crate::ownership::Change<()>;
 pub(crate) type Signal = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Carries changes to the consumer, and commands and acknowledgements to the driver. A new change replaces an unread
 /// one, so a slow consumer never delays the driver.
 #[derive(Default)]
-pub(crate) struct Mailbox(Mutex<State>);
+pub(crate) struct Mailbox(Mutex<MailboxState>);
 
 #[derive(Default)]
-struct State {
-    unread: Option<Change>,
+struct MailboxState {
+    unread: Option<Change<()>>,
     /// The latest change that the consumer read: `Ok` for a lease, or the idle reason.
     delivered: Option<Result<(), Reason>>,
     /// Whether the consumer has drained the tasks that this change revoked.
@@ -50,7 +49,7 @@ impl Mailbox {
     // ---- the driver's side ----
 
     /// Sends a change to the consumer, replacing any unread change.
-    pub(crate) fn post(&self, mut change: Change) {
+    pub(crate) fn post(&self, mut change: Change<()>) {
         let mut state = self.lock();
         let replaced = state.unread.take();
         if state.delivered == Some(Ok(())) {
@@ -81,7 +80,8 @@ impl Mailbox {
             state.end = Some(StopReason::Panicked);
         }
         let end = *state.end.get_or_insert(StopReason::Stopped);
-        let (signals, driver) = (mem::take(&mut state.signals), state.driver.take());
+        let signals = mem::take(&mut state.signals);
+        let driver = state.driver.take();
         wake(state.consumer.take(), state);
         // Drop these outside the lock: their destructors are user code, which may call `stop`.
         drop((signals, driver));
@@ -105,9 +105,10 @@ impl Mailbox {
             }
             command => command,
         };
-        command
-            .filter(|&command| Some(command) > last_command)
-            .map_or_else(|| park(state, cx), Poll::Ready)
+        match command {
+            Some(command) if Some(command) > last_command => Poll::Ready(command),
+            _ => park(state, cx),
+        }
     }
 
     /// Is ready once after any number of calls to [`notify_driver`](Self::notify_driver).
@@ -125,7 +126,11 @@ impl Mailbox {
 
     /// Polls for the unread change, or `None` at the end of the stream. `has_drained` acknowledges that no
     /// work runs on revoked tasks.
-    pub(crate) fn poll_take(&self, cx: &Context<'_>, has_drained: bool) -> Poll<Option<Change>> {
+    pub(crate) fn poll_take(
+        &self,
+        cx: &Context<'_>,
+        has_drained: bool,
+    ) -> Poll<Option<Change<()>>> {
         let mut state = self.lock();
         if let Some(change) = state.unread.take() {
             state.is_acknowledged = false;
@@ -204,7 +209,7 @@ impl Mailbox {
         self.lock().end == Some(StopReason::Panicked)
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, MailboxState> {
         // Poisoning is harmless: no critical section can leave the state inconsistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -221,19 +226,19 @@ impl fmt::Debug for Mailbox {
     }
 }
 
-impl State {
+impl MailboxState {
     fn has_drained(&self) -> bool {
         self.is_acknowledged && self.unread.is_none()
     }
 }
 
-fn notify(mut state: MutexGuard<'_, State>) {
+fn notify(mut state: MutexGuard<'_, MailboxState>) {
     state.has_news = true;
     wake(state.driver.take(), state);
 }
 
 /// Makes the driver wait.
-fn park<T>(mut state: MutexGuard<'_, State>, cx: &Context<'_>) -> Poll<T> {
+fn park<T>(mut state: MutexGuard<'_, MailboxState>, cx: &Context<'_>) -> Poll<T> {
     let replaced = register_waker(&mut state.driver, cx);
     drop(state);
     drop(replaced);
@@ -250,7 +255,7 @@ fn register_waker(waker: &mut Option<Waker>, cx: &Context<'_>) -> Option<Waker> 
 }
 
 /// Unlocks before waking, because a waker runs arbitrary code that may need the lock.
-fn wake(waker: Option<Waker>, state: MutexGuard<'_, State>) {
+fn wake(waker: Option<Waker>, state: MutexGuard<'_, MailboxState>) {
     drop(state);
     if let Some(waker) = waker {
         waker.wake();

@@ -143,6 +143,8 @@ impl<S> Drop for Peers<S> {
         self.hub.mailbox.request_stop(StopReason::Dropped);
         // Revoke outside the lock, because it calls wakers.
         let lease = self.hub.lock().lease.clone();
-        lease.inspect(Lease::revoke);
+        if let Some(lease) = lease {
+            lease.revoke();
+        }
     }
 }

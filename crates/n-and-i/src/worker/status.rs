@@ -40,13 +40,19 @@ pub struct Status {
 impl Status {
     pub(super) fn of(hub: &Hub) -> Self {
         let now = hub.time.now();
-        let (is_stopping, is_stopped) = (hub.mailbox.is_stopping(), hub.mailbox.is_closed());
+        let is_stopping = hub.mailbox.is_stopping();
+        let is_stopped = hub.mailbox.is_closed();
         let shared = hub.lock();
-        let (lease, renewal, last_error) =
-            (shared.lease.clone(), shared.renewal, shared.error.clone());
-        let drain = shared.worker.as_ref().filter(|worker| worker.wants_drain());
-        let drain = drain
-            .map(|it| if it.is_drained() { WorkerState::Drained } else { WorkerState::Draining });
+        let lease = shared.lease.clone();
+        let renewal = shared.renewal;
+        let last_error = shared.error.clone();
+        let drain = match &shared.worker {
+            Some(worker) if worker.wants_drain() && worker.is_drained() => {
+                Some(WorkerState::Drained)
+            }
+            Some(worker) if worker.wants_drain() => Some(WorkerState::Draining),
+            _ => None,
+        };
         let is_ready = shared.is_ready;
         let postponed_moves = shared.worker.as_ref().map_or(0, |worker| worker.postponed_moves());
         drop(shared);

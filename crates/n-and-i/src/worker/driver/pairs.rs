@@ -1,13 +1,12 @@
 //! The driver of the pairs protocol, on which the [legacy protocol](crate::legacy) also runs.
 
-mod event;
 mod exchange;
 
 use std::future::poll_fn;
 use std::num::NonZeroU128;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Context, Poll};
 
 use n_and_i_core::{
     AttemptId, Diagnostic, Failure, HandOffReply, Instant, Machine, News, Output, Rejected,
@@ -21,8 +20,8 @@ use crate::registry::{IdempotencyKey, Registered, RegistrationError, Registry, W
 use crate::runtime::{Runtime, first_of};
 use crate::telemetry::events::HandOffRole;
 use crate::worker::mailbox::Command;
-use event::{Event, next_event};
-use exchange::{Answer, PendingRequest, Sender, send};
+
+use exchange::{PairsReply, PendingRequest, Sender, send};
 
 /// Runs the worker until it has stopped.
 #[expect(clippy::manual_async_fn, reason = "an `async fn` would keep its arguments twice")]
@@ -34,17 +33,20 @@ pub(super) fn drive<R: Registry, T: Runtime>(
         let mut state = DriverState { drain_by: NEVER, ..DriverState::default() };
         let left;
         {
-            let (group, start) = (&hub.group, hub.time.now());
+            let group = &hub.group;
+            let start = hub.time.now();
             let mut machine = Machine::standing_by(group.timing(), start, group.standby());
             let mut in_flight = pin!(None);
-            let (mut wake_at, mut sleep) = (Instant::ORIGIN, pin!(None));
+            let mut wake_at = Instant::ORIGIN;
+            let mut sleep = pin!(None);
             loop {
                 while let Some(output) = machine.poll_output() {
                     if let Output::ScheduleAt(time) = output {
                         sleep.set(None);
                         wake_at = time;
                     } else if matches!(output, Output::Expire(_)) && machine.lease().is_some() {
-                        // A `Yield` follows, and the tasks of its share keep running.
+                        // The machine already has the next lease, and its `Yield` follows.
+                        // Publishing this expiry would stop the tasks that both leases cover.
                     } else if state.handle_output(&mut parts.publisher, output) {
                         in_flight.set(None);
                     }
@@ -60,17 +62,17 @@ pub(super) fn drive<R: Registry, T: Runtime>(
                 }
                 {
                     let until = state.drain_by.min(wake_at);
-                    let left = until.saturating_duration_since(hub.time.now());
+                    let remaining = until.saturating_duration_since(hub.time.now());
                     // The timer may have stopped during a system suspend.
-                    if sleep.is_none() || left.is_zero() {
-                        sleep.set(Some(parts.runtime.sleep(left)));
+                    if sleep.is_none() || remaining.is_zero() {
+                        sleep.set(Some(parts.runtime.sleep(remaining)));
                     }
                 }
 
                 let event = poll_fn(|cx| {
                     parts.publisher.set_polled(true);
                     if let Poll::Ready(command) = parts.publisher.poll_command(cx) {
-                        return Poll::Ready(Event::Command(command));
+                        return Poll::Ready(PairsEvent::Command(command));
                     }
                     // Send only after checking for commands: a worker that is stopping must not register.
                     if let Some(pending) = state.pending.take() {
@@ -79,7 +81,7 @@ pub(super) fn drive<R: Registry, T: Runtime>(
                             Ok(sender) => {
                                 in_flight.set(Some(send(registry, &hub.group, sender, pending)));
                             }
-                            Err(error) => return Poll::Ready(Event::Answer(Err(error))),
+                            Err(error) => return Poll::Ready(PairsEvent::Answer(Err(error))),
                         }
                     }
                     let event = next_event(cx, in_flight.as_mut(), sleep.as_mut());
@@ -90,15 +92,16 @@ pub(super) fn drive<R: Registry, T: Runtime>(
                 // Read the clock after the wait, because the process may have been frozen meanwhile.
                 let now = hub.time.now();
                 match event {
-                    Event::Timeout => {
+                    PairsEvent::Timeout => {
                         sleep.set(None);
                         machine.handle_timeout(now);
                         if state.drain_by <= now {
-                            (state.draining, state.drain_by) = (None, NEVER);
+                            state.draining = None;
+                            state.drain_by = NEVER;
                             machine.handle_drained(now);
                         }
                     }
-                    Event::Answer(answer) => {
+                    PairsEvent::Answer(answer) => {
                         in_flight.set(None);
                         parts.publisher.meter.answered(now);
                         if let Some(attempt) = machine.in_flight() {
@@ -106,12 +109,12 @@ pub(super) fn drive<R: Registry, T: Runtime>(
                             machine.handle_timeout(now);
                         }
                     }
-                    Event::Command(Command::Leave) => machine.handle_leave(now),
-                    Event::Command(Command::Drained) => {
+                    PairsEvent::Command(Command::Leave) => machine.handle_leave(now),
+                    PairsEvent::Command(Command::Drained) => {
                         state.end_drain(now);
                         machine.handle_drained(now);
                     }
-                    Event::Command(Command::Stop) => machine.handle_stop(now),
+                    PairsEvent::Command(Command::Stop) => machine.handle_stop(now),
                 }
             }
             left = machine.left();
@@ -126,6 +129,30 @@ pub(super) fn drive<R: Registry, T: Runtime>(
             parts.publisher.hand_off(HandOffRole::HandedOver);
         }
     }
+}
+
+enum PairsEvent {
+    Answer(Result<PairsReply, RegistrationError>),
+    Timeout,
+    Command(Command),
+}
+
+fn next_event(
+    cx: &mut Context<'_>,
+    in_flight: Pin<&mut Option<impl Future<Output = Result<PairsReply, RegistrationError>>>>,
+    sleep: Pin<&mut Option<impl Future<Output = ()>>>,
+) -> Poll<PairsEvent> {
+    if let Some(in_flight) = in_flight.as_pin_mut()
+        && let Poll::Ready(answer) = in_flight.poll(cx)
+    {
+        return Poll::Ready(PairsEvent::Answer(answer));
+    }
+    if let Some(sleep) = sleep.as_pin_mut()
+        && sleep.poll(cx).is_ready()
+    {
+        return Poll::Ready(PairsEvent::Timeout);
+    }
+    Poll::Pending
 }
 
 /// A deadline that never passes.
@@ -253,8 +280,9 @@ impl DriverState {
             publisher.hand_off(HandOffRole::TookOver);
         } else if matches!(reply.news, News::NoPlace { .. })
             && machine.in_flight().is_none()
-            && !std::mem::replace(&mut self.stands_by, true)
+            && !self.stands_by
         {
+            self.stands_by = true;
             publisher.hand_off(HandOffRole::StandingBy);
         }
     }
@@ -265,23 +293,15 @@ impl DriverState {
         machine: &mut Machine,
         now: Instant,
         attempt: AttemptId,
-        answer: Result<Answer, RegistrationError>,
+        answer: Result<PairsReply, RegistrationError>,
     ) {
         let error = match answer {
-            Ok(Answer::HandOff(reply)) => {
+            Ok(PairsReply::HandOff(reply)) => {
                 return self.handle_hand_off(publisher, machine, now, attempt, reply);
             }
-            Ok(Answer::Counted(Registered { reply, refused, warning })) => {
+            Ok(PairsReply::Counted(Registered { reply, refused, warning })) => {
                 if let Some(warning) = warning {
-                    // Log each kind once.
-                    let kind = match warning {
-                        Warning::ClockSetBack { .. } => 1,
-                        Warning::TwoPrimaries => 2,
-                    };
-                    if self.warned & kind == 0 {
-                        self.warned |= kind;
-                        publisher.reporter().warn(warning);
-                    }
+                    self.warn_once(publisher, warning);
                 }
                 publisher.refuses(refused);
                 match machine.handle_reply(now, attempt, reply) {
@@ -306,6 +326,17 @@ impl DriverState {
         let should_report = !self.is_hand_off || matches!(failure, Failure::Mismatch { .. });
         if machine.handle_failure(now, attempt, failure).is_ok() && should_report {
             self.error = Some(Arc::new(error));
+        }
+    }
+
+    fn warn_once(&mut self, publisher: &Publisher, warning: Warning) {
+        let bit = match warning {
+            Warning::ClockSetBack { .. } => 0b01,
+            Warning::TwoPrimaries => 0b10,
+        };
+        if self.warned & bit == 0 {
+            self.warned |= bit;
+            publisher.reporter().warn(warning);
         }
     }
 
@@ -338,7 +369,8 @@ impl DriverState {
     /// Closes the drain window, because another worker may take the tasks from now on.
     fn end_drain(&mut self, now: Instant) {
         self.extend_drain(now);
-        (self.draining, self.drain_by) = (None, NEVER);
+        self.draining = None;
+        self.drain_by = NEVER;
     }
 
     /// Extends the consumer's lease, or replaces it if the consumer has already seen it expire.

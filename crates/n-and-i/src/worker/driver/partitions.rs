@@ -21,9 +21,9 @@ use crate::runtime::Runtime;
 use crate::worker::hub::Hub;
 use crate::worker::mailbox::Command;
 use crate::worker::random_worker_id;
-use io::{Event, Io};
+use io::{DriverEvent, Io};
 use leases::Leases;
-use reports::Reports;
+use reports::Reporting;
 
 /// How long lookups work after the worker has stopped: the default termination grace period of Kubernetes.
 const LINGER: Duration = Duration::from_secs(30);
@@ -31,17 +31,20 @@ const LINGER: Duration = Duration::from_secs(30);
 /// Runs the worker until it has stopped, and then serves its last lookups.
 pub(super) async fn drive<R: Registry, T: Runtime>(
     mut parts: Parts<R, T>,
-    rest: Box<ForPartitions>,
+    for_partitions: Box<ForPartitions>,
 ) {
-    let ForPartitions { profile, settings: Some(settings), lookups } = *rest else { return };
+    let ForPartitions { profile, settings: Some(settings), lookups } = *for_partitions else {
+        return;
+    };
     let hub: &Hub = &lookups.0;
-    let (start, has_address) = (hub.time.now(), profile.address.is_some());
+    let start = hub.time.now();
+    let has_address = profile.address.is_some();
     let id = new_id(&*parts.runtime, &mut parts.publisher).await;
     let mut driver = Driver {
         io: Io::new(hub, &parts.registry, &*parts.runtime),
         publisher: &mut parts.publisher,
         leases: Leases::new(start),
-        reports: Reports::new(hub, profile),
+        reports: Reporting::new(hub, profile),
         id,
     };
     hub.start(partitions::Worker::new(id, settings, start), start);
@@ -89,14 +92,14 @@ struct Driver<'a, 'b, R, T> {
     io: Io<'a, R, T>,
     publisher: &'b mut Publisher,
     leases: Leases,
-    reports: Reports<'a>,
+    reports: Reporting<'a>,
     id: WorkerId,
 }
 
 impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
-    fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Event> {
+    fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<DriverEvent> {
         self.publisher.set_polled(true);
-        let mut event = self.publisher.poll_command(cx).map(Event::Command);
+        let mut event = self.publisher.poll_command(cx).map(DriverEvent::Command);
         if event.is_pending() {
             if self.io.send_pending() {
                 self.publisher.meter.sent(&self.io.hub.time);
@@ -107,11 +110,13 @@ impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
         event
     }
 
-    fn handle(&mut self, now: Instant, event: Event) {
+    fn handle(&mut self, now: Instant, event: DriverEvent) {
         match event {
-            Event::Answer(number, answer) => self.handle_answer(now, number, answer),
-            Event::Command(Command::Leave) => self.step(now, |worker| worker.handle_leave(now)),
-            Event::Command(Command::Stop) => self.step(now, |worker| worker.handle_stop(now)),
+            DriverEvent::Answer(number, answer) => self.handle_answer(now, number, answer),
+            DriverEvent::Command(Command::Leave) => {
+                self.step(now, |worker| worker.handle_leave(now))
+            }
+            DriverEvent::Command(Command::Stop) => self.step(now, |worker| worker.handle_stop(now)),
             other => self.step(now, |worker| other.apply(now, worker)),
         }
         self.io.hub.review_claims(now);

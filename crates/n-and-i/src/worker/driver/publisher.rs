@@ -139,7 +139,9 @@ impl Publisher {
 
     /// Reports workers that the registry rejects, unless the report is a duplicate.
     pub(super) fn refuses(&mut self, refused: Option<Refused>) {
-        if let Some(latest) = refused.filter(|_| refused != self.refused) {
+        if let Some(latest) = refused
+            && refused != self.refused
+        {
             self.refused = refused;
             self.meter.refuses(&latest);
             self.reporter().refuses(&latest);
@@ -237,11 +239,8 @@ impl Drop for Publisher {
         let end = self.hub.mailbox.close(panicked);
         self.hub.apply_ownership(Err(Reason::Stopped));
         // After a panic in the runtime's clock, reading it again would abort the process.
-        self.hub.set_stopped(if std::thread::panicking() {
-            Instant::ORIGIN
-        } else {
-            self.hub.time.now()
-        });
+        let now = if std::thread::panicking() { Instant::ORIGIN } else { self.hub.time.now() };
+        self.hub.set_stopped(now);
         if panicked || self.started {
             self.meter.stopped(end);
             self.reporter().stopped(end);

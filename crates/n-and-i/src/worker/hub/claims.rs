@@ -5,7 +5,7 @@ use std::sync::Arc;
 use n_and_i_core::Instant;
 use n_and_i_core::partitions::{Answer, PartitionSet};
 
-use super::{Hub, Lease, State};
+use super::{Hub, HubState, UntypedLease};
 use crate::log_target::TARGET;
 use crate::ownership::Claim;
 use crate::telemetry::metrics;
@@ -14,7 +14,7 @@ impl Hub {
     /// Records the answer to a lease request. Call this before the core acts on it.
     pub(crate) fn record_answer(&self, now: Instant, number: u64, answer: &Answer) {
         let mut state = self.lock();
-        let State { lease, continuity, .. } = &mut *state;
+        let HubState { lease, continuity, .. } = &mut *state;
         let leased = leased_at(lease.as_ref(), now);
         if self.group.migration.is_under_way() {
             // Workers in the old registry may have owned the partitions, which this one cannot know.
@@ -50,7 +50,7 @@ impl Hub {
     pub(crate) fn review_claims(&self, now: Instant) {
         let is_stopping = self.mailbox.is_stopping();
         let mut state = self.lock();
-        let State { lease, continuity, claims, stopped_at, .. } = &mut *state;
+        let HubState { lease, continuity, claims, stopped_at, .. } = &mut *state;
         let leased = leased_at(lease.as_ref(), now);
         let is_over = |claim: &mut Arc<Claim>| {
             is_stopping
@@ -77,7 +77,7 @@ impl Hub {
 }
 
 /// Returns the partitions of the lease if it is live. Wakes no task, so the caller may hold the lock.
-fn leased_at(lease: Option<&Lease>, now: Instant) -> &[i32] {
+fn leased_at(lease: Option<&UntypedLease>, now: Instant) -> &[i32] {
     match lease {
         Some(lease) if now < lease.ends() => {
             lease.tasks().partitions.as_deref().unwrap_or_default()

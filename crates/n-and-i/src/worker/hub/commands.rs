@@ -34,7 +34,8 @@ impl Hub {
         let result = if is_started {
             worker.handle_drain(now, is_forced)
         } else {
-            state.early_drain = Some(is_forced || state.early_drain == Some(true));
+            let was_forced = state.early_drain == Some(true);
+            state.early_drain = Some(is_forced || was_forced);
             Ok(())
         };
         drop(state);

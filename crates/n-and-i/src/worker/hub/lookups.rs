@@ -10,7 +10,7 @@ use n_and_i_core::Instant;
 use n_and_i_core::partitions::Worker;
 use n_and_i_core::partitions::worker::{Hold, Lookup, MAX_WAIT, Miss, Owner, Peer, Ticket};
 
-use super::{Hub, State};
+use super::{Hub, HubState};
 use crate::registry::LookupError;
 use crate::runtime::{first_of, poll_while};
 
@@ -37,9 +37,11 @@ impl Hub {
     pub(crate) fn begin_request(&self, now: Instant, partition: i32) -> Option<Hold> {
         let state = self.lock();
         // The core may own more than is published, as while the guard of a move holds it back.
-        let lease = state.lease.as_ref().filter(|lease| now < lease.ends());
-        let lease_token =
-            lease.filter(|lease| lease.tasks().contains_partition(partition))?.token();
+        let lease = state.lease.as_ref()?;
+        if now >= lease.ends() || !lease.tasks().contains_partition(partition) {
+            return None;
+        }
+        let lease_token = lease.token();
         let work = state.work_on(partition);
         let number = u16::try_from(partition).ok()?;
         let owner = self.ask_worker(state, |worker| worker.owner_of(now, number))?;
@@ -100,7 +102,8 @@ impl Hub {
 
     /// Waits until a refresh has ended, for at most [`MAX_WAIT`].
     pub(crate) async fn wait_for(&self, ticket: Ticket) {
-        let (deadline, mut listener) = (self.time.now().saturating_add(MAX_WAIT), None);
+        let deadline = self.time.now().saturating_add(MAX_WAIT);
+        let mut listener = None;
         let is_pending = || self.outcome(ticket).is_none();
         let ended = poll_fn(|cx| poll_while(cx, &self.refreshed, &mut listener, is_pending));
         first_of(pin!(ended), pin!(self.time.clone().sleep_until(deadline))).await;
@@ -142,8 +145,13 @@ impl Hub {
         if let Some(error) = &state.lookups.closed {
             return Some(Err(error.clone()));
         }
-        let has_ended = state.worker.as_ref()?.has_refreshed(ticket);
-        has_ended.then(|| state.lookups.error.clone().map_or(Ok(()), Err))
+        if !state.worker.as_ref()?.has_refreshed(ticket) {
+            return None;
+        }
+        match &state.lookups.error {
+            Some(error) => Some(Err(error.clone())),
+            None => Some(Ok(())),
+        }
     }
 
     fn begin_refresh(&self) -> Result<Ticket, LookupError> {
@@ -159,7 +167,7 @@ impl Hub {
     #[inline]
     fn ask_worker<T>(
         &self,
-        mut state: MutexGuard<'_, State>,
+        mut state: MutexGuard<'_, HubState>,
         lookup: impl FnOnce(&mut Worker) -> T,
     ) -> Option<T> {
         let worker = state.worker.as_deref_mut()?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use n_and_i_core::Instant;
 use n_and_i_core::partitions::worker::{Hold, TaskCount};
 
-use super::{Hub, Lease, State};
+use super::{Hub, HubState, UntypedLease};
 use crate::ownership::{Running, SharedLife};
 
 impl Hub {
@@ -16,7 +16,7 @@ impl Hub {
     }
 
     /// Returns the live lease that covers this partition.
-    pub(crate) fn lease_on(&self, number: i32) -> Option<Lease> {
+    pub(crate) fn lease_on(&self, number: i32) -> Option<UntypedLease> {
         self.live_lease().filter(|lease| lease.tasks().contains_partition(number))
     }
 
@@ -31,7 +31,8 @@ impl Hub {
             let mut state = self.lock();
             if state.lease.as_ref().is_some_and(|latest| latest.is(&lease)) {
                 let running = state.running.get_or_insert_default();
-                let (time, loads) = (self.time.clone(), self.loads.clone());
+                let time = self.time.clone();
+                let loads = self.loads.clone();
                 let life = SharedLife::new(number, running.next_generation(), lease, time, loads);
                 running.insert(Arc::clone(&life), is_working);
                 return Some(life);
@@ -80,34 +81,30 @@ impl Hub {
     }
 
     /// Records the lease whose work `run` has started, or that this work has ended.
-    pub(crate) fn set_lease_in_work(&self, lease: Option<Lease>) {
+    pub(crate) fn set_lease_in_work(&self, lease: Option<UntypedLease>) {
         self.lock().in_work = lease;
     }
 }
 
-impl State {
+impl HubState {
     pub(super) fn work_on(&self, partition: i32) -> Work {
-        Work {
-            task: self.running.as_ref().and_then(|running| running.life(partition)),
-            lease: self
-                .in_work
-                .as_ref()
-                .filter(|it| it.tasks().contains_partition(partition))
-                .cloned(),
-        }
+        let task = self.running.as_ref().and_then(|running| running.life(partition));
+        let lease =
+            self.in_work.as_ref().filter(|lease| lease.tasks().contains_partition(partition));
+        Work { task, lease: lease.cloned() }
     }
 }
 
 /// The consumer's work on one partition.
 pub(super) struct Work {
     task: Option<Arc<SharedLife>>,
-    lease: Option<Lease>,
+    lease: Option<UntypedLease>,
 }
 
 impl Work {
     /// Returns its token, if it may be running. Call this outside the lock, because it may wake a task.
     pub(super) fn token(self) -> Option<i64> {
-        let of_lease = || self.lease.filter(Lease::may_finish).map(|lease| lease.token());
+        let of_lease = || self.lease.filter(UntypedLease::may_finish).map(|lease| lease.token());
         self.task.and_then(|task| task.token_in_use()).or_else(of_lease)
     }
 }

@@ -13,7 +13,7 @@ pub(super) enum PendingRequest {
 }
 
 /// The registry's reply.
-pub(super) enum Answer {
+pub(super) enum PairsReply {
     Counted(Registered),
     HandOff(HandOffReply),
 }
@@ -33,7 +33,7 @@ pub(super) fn send<R: Registry>(
     group: &Group,
     sender: Sender,
     pending: PendingRequest,
-) -> impl Future<Output = Result<Answer, RegistrationError>> + Send {
+) -> impl Future<Output = Result<PairsReply, RegistrationError>> + Send {
     async move {
         match pending {
             PendingRequest::Register { .. }
@@ -56,10 +56,10 @@ pub(super) fn send<R: Registry>(
                     })
                 }
                 .await
-                .map(Answer::Counted)
+                .map(PairsReply::Counted)
             }
             PendingRequest::HandOff(message) => {
-                registry.hand_off(group, sender.worker, message).await.map(Answer::HandOff)
+                registry.hand_off(group, sender.worker, message).await.map(PairsReply::HandOff)
             }
         }
     }

@@ -18,18 +18,18 @@ use crate::worker::hub::Hub;
 use crate::worker::mailbox::Command;
 
 /// A request's number, and its reply.
-type InFlight<'a, T> = (u64, BoxFuture<'a, Result<T, RegistrationError>>);
+type NumberedRequest<'a, T> = (u64, BoxFuture<'a, Result<T, RegistrationError>>);
 
-pub(super) enum Event {
+pub(super) enum DriverEvent {
     Command(Command),
     Answer(u64, Result<Answer, RegistrationError>),
-    /// The reply to a view request, or `None` if it has failed.
+    /// The reply to a view request, or `None` if deadline has failed.
     View(u64, Option<ViewReply>),
     /// The timer has fired, or the user's code has changed something.
     Wake,
 }
 
-impl Event {
+impl DriverEvent {
     /// Feeds an event that needs no help of the driver.
     pub(super) fn apply(self, now: Instant, worker: &mut Worker) {
         match self {
@@ -42,7 +42,7 @@ impl Event {
 
 /// The core's state after its latest outputs.
 #[derive(Default)]
-pub(super) struct Snapshot {
+pub(super) struct CoreSnapshot {
     pub(super) assignment: Option<Assignment>,
     pub(super) is_stopped: bool,
     pub(super) in_flight: Option<u64>,
@@ -67,18 +67,24 @@ impl ViewError {
     }
 }
 
+struct Fed {
+    outputs: Vec<Output>,
+    wake_at: Option<Instant>,
+    failed_refresh: Option<(LookupError, u32)>,
+}
+
 pub(super) struct Io<'a, R, T> {
     pub(super) hub: &'a Hub,
     pub(super) registry: &'a R,
     runtime: &'a T,
-    pub(super) state: Snapshot,
+    pub(super) state: CoreSnapshot,
     pub(super) view_error: ViewError,
     /// The job that the driver must run outside the lock.
     pub(super) planning: Option<Planning>,
     /// A lease request waits until the commands are checked, so that a worker that is stopped at once sends nothing.
     pending: Option<Request>,
-    lease: Option<InFlight<'a, Answer>>,
-    views: Vec<InFlight<'a, ViewReply>>,
+    lease: Option<NumberedRequest<'a, Answer>>,
+    views: Vec<NumberedRequest<'a, ViewReply>>,
     wake_at: Option<Instant>,
     timer: Option<BoxFuture<'a, ()>>,
     unreachable_peers: UnreachablePeers,
@@ -90,7 +96,7 @@ impl<'a, R: Registry, T: Runtime> Io<'a, R, T> {
             hub,
             registry,
             runtime,
-            state: Snapshot::default(),
+            state: CoreSnapshot::default(),
             view_error: ViewError::default(),
             planning: None,
             pending: None,
@@ -102,28 +108,25 @@ impl<'a, R: Registry, T: Runtime> Io<'a, R, T> {
         }
     }
 
-    /// Runs `input` on the core, and starts the I/O that it asks for. Returns its other outputs.
+    /// Runs `input` on the core, and starts the I/O that deadline asks for. Returns its other outputs.
     pub(super) fn feed(&mut self, input: impl FnOnce(&mut Worker)) -> Vec<Output> {
         let shortenings = self.state.shortenings;
-        let (mut outputs, wake_at, lookup_error) = self.run_locked(input);
-        if let Some((error, attempt)) =
-            lookup_error.filter(|(_, attempt)| attempt.is_power_of_two())
+        let Fed { outputs, wake_at, failed_refresh } = self.run_locked(input);
+        if let Some((error, attempt)) = failed_refresh
+            && attempt.is_power_of_two()
         {
             Reporter(&self.hub.group).owners_not_refreshed(&error, attempt);
         }
         if self.state.shortenings != shortenings {
             self.hub.shortened.notify(usize::MAX);
         }
-        outputs = outputs.into_iter().filter_map(|output| self.perform(output)).collect();
+        let outputs = outputs.into_iter().filter_map(|output| self.perform(output)).collect();
         self.schedule(wake_at);
         outputs
     }
 
     /// Also returns the next deadline, and the error of a refresh that has failed.
-    fn run_locked(
-        &mut self,
-        input: impl FnOnce(&mut Worker),
-    ) -> (Vec<Output>, Option<Instant>, Option<(LookupError, u32)>) {
+    fn run_locked(&mut self, input: impl FnOnce(&mut Worker)) -> Fed {
         let mut state = self.hub.lock();
         let worker = state.worker.as_deref_mut().expect("the group has a lease table");
         input(worker);
@@ -136,7 +139,7 @@ impl<'a, R: Registry, T: Runtime> Io<'a, R, T> {
             outputs.push(output);
         }
         let wake_at = worker.poll_timeout();
-        self.state = Snapshot {
+        self.state = CoreSnapshot {
             assignment: worker.assignment(),
             is_stopped: worker.is_stopped(),
             in_flight: worker.machine().in_flight(),
@@ -145,7 +148,7 @@ impl<'a, R: Registry, T: Runtime> Io<'a, R, T> {
         };
         let abandoned: Vec<_> =
             self.views.extract_if(.., |(number, _)| !worker.awaits_view(*number)).collect();
-        let failure = outputs.iter().find_map(|output| match *output {
+        let failed_refresh = outputs.iter().find_map(|output| match *output {
             Output::Report(Diagnostic::ViewFailed {
                 number,
                 purpose: Purpose::Lookup,
@@ -155,23 +158,28 @@ impl<'a, R: Registry, T: Runtime> Io<'a, R, T> {
         });
         // A caller that sees the refresh end must see its result.
         let has_ended = outputs.iter().any(|output| matches!(output, Output::OwnersRefreshed));
-        let error = failure.as_ref().map(|(error, _)| error.clone());
-        let replaced = has_ended.then(|| std::mem::replace(&mut state.lookups.error, error));
+        let error = failed_refresh.as_ref().map(|(error, _)| error.clone());
+        let replaced =
+            if has_ended { std::mem::replace(&mut state.lookups.error, error) } else { None };
         drop(state);
         // These destructors are foreign code.
         drop((abandoned, replaced));
-        (outputs, wake_at, failure)
+        Fed { outputs, wake_at, failed_refresh }
     }
 
     fn perform(&mut self, output: Output) -> Option<Output> {
         match output {
-            Output::Ask(request) => (self.lease, self.pending) = (None, Some(request)),
+            Output::Ask(request) => {
+                self.lease = None;
+                self.pending = Some(request);
+            }
             Output::AskView { number, request } => {
-                let (registry, mut group) = (self.registry, self.hub.group.clone());
+                let registry = self.registry;
+                let mut group = self.hub.group.clone();
                 group.purpose.is_lookup = self.state.lookup_in_flight == Some(number);
                 // The lease goes first, so the call waits for the first poll.
-                self.views
-                    .push((number, async move { registry.view(&group, request).await }.boxed()));
+                let reply = async move { registry.view(&group, request).await };
+                self.views.push((number, reply.boxed()));
             }
             Output::OwnersRefreshed => _ = self.hub.refreshed.notify(usize::MAX),
             // Logged here, because a gateway has no other part of the driver.
@@ -195,9 +203,10 @@ impl<'a, R: Registry, T: Runtime> Io<'a, R, T> {
     fn schedule(&mut self, wake_at: Option<Instant>) {
         // The timer may have stopped during a system suspend.
         let is_overdue = wake_at.is_some_and(|time| time <= self.hub.time.now());
-        if std::mem::replace(&mut self.wake_at, wake_at) != wake_at || is_overdue {
+        if self.wake_at != wake_at || is_overdue {
             self.timer = None;
         }
+        self.wake_at = wake_at;
     }
 
     /// Sends the lease request that the core has asked for. Returns whether there was one.
@@ -207,11 +216,11 @@ impl<'a, R: Registry, T: Runtime> Io<'a, R, T> {
         true
     }
 
-    pub(super) fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Event> {
+    pub(super) fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<DriverEvent> {
         if let Some((number, request)) = &mut self.lease
             && let Poll::Ready(answer) = request.poll_unpin(cx)
         {
-            let event = Event::Answer(*number, answer);
+            let event = DriverEvent::Answer(*number, answer);
             self.lease = None;
             return Poll::Ready(event);
         }
@@ -219,34 +228,40 @@ impl<'a, R: Registry, T: Runtime> Io<'a, R, T> {
             return Poll::Ready(event);
         }
         if self.hub.mailbox.poll_news(cx).is_ready() {
-            return Poll::Ready(Event::Wake);
+            return Poll::Ready(DriverEvent::Wake);
         }
         let Some(wake_at) = self.wake_at else { return Poll::Pending };
         let sleep =
             || self.runtime.sleep(wake_at.saturating_duration_since(self.hub.time.now())).boxed();
         let polled = self.timer.get_or_insert_with(sleep).poll_unpin(cx);
-        self.timer.take_if(|_| polled.is_ready());
-        polled.map(|()| Event::Wake)
+        if polled.is_ready() {
+            self.timer = None;
+        }
+        polled.map(|()| DriverEvent::Wake)
     }
 
-    fn poll_views(&mut self, cx: &mut Context<'_>) -> Option<Event> {
+    fn poll_views(&mut self, cx: &mut Context<'_>) -> Option<DriverEvent> {
         let (index, result) =
             self.views.iter_mut().enumerate().find_map(|(index, (_, request))| {
                 let Poll::Ready(result) = request.poll_unpin(cx) else { return None };
                 Some((index, result))
             })?;
         let (number, _) = self.views.remove(index);
-        let (reply, error) =
-            result.map_or_else(|error| (None, Some(error)), |reply| (Some(reply), None));
+        let (reply, error) = match result {
+            Ok(reply) => (Some(reply), None),
+            Err(error) => (None, Some(error)),
+        };
         self.view_error = ViewError(Some((number, error)));
-        Some(Event::View(number, reply))
+        Some(DriverEvent::View(number, reply))
     }
 
     /// Serves the lookups of a stopped worker or a gateway, until the deadline or until nobody is left to ask.
     pub(super) async fn serve_lookups(mut self, deadline: Option<Instant>) {
-        (self.pending, self.lease) = (None, None);
-        let mut event = Event::Wake;
-        while self.hub.has_users() && deadline.is_none_or(|it| self.hub.time.now() < it) {
+        self.pending = None;
+        self.lease = None;
+        let mut event = DriverEvent::Wake;
+        while self.hub.has_users() && deadline.is_none_or(|deadline| self.hub.time.now() < deadline)
+        {
             let now = self.hub.time.now();
             self.feed(|worker| event.apply(now, worker));
             self.schedule(self.wake_at.into_iter().chain(deadline).min());

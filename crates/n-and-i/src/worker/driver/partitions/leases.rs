@@ -8,7 +8,7 @@ use n_and_i_core::Instant;
 use n_and_i_core::partitions::worker::{Assignment, DrainWindow, Hold};
 use n_and_i_core::partitions::{self, Answer, Diagnostic};
 
-use super::io::Snapshot;
+use super::io::CoreSnapshot;
 use crate::config::{Group, Refused, Terms};
 use crate::ownership::{Ended, Granted, Lease, Reason, Tasks};
 use crate::registry::RegistrationError;
@@ -45,9 +45,14 @@ impl Leases {
     ) -> Result<Answer, bool> {
         let group = &publisher.hub.group;
         let terms = group.terms().into();
-        let answer = answer.map_err(|error| {
-            matches!(self.error.insert(error), RegistrationError::Configuration(_))
-        })?;
+        let answer = match answer {
+            Ok(answer) => answer,
+            Err(error) => {
+                let is_persistent = matches!(error, RegistrationError::Configuration(_));
+                self.error = Some(error);
+                return Err(is_persistent);
+            }
+        };
         let is_repeated = mem::replace(&mut self.saw_new_era, false);
         match &answer {
             Answer::Renewed(renewed) => {
@@ -66,7 +71,11 @@ impl Leases {
                 self.saw_new_era = true;
                 let reason = "the registry has lost its data again before it answered; see that it keeps them, and that all \
                               requests reach the same one";
-                self.error = is_repeated.then(|| RegistrationError::NotExecuted(reason.into()));
+                self.error = if is_repeated {
+                    Some(RegistrationError::NotExecuted(reason.into()))
+                } else {
+                    None
+                };
             }
             _ => {}
         }
@@ -96,7 +105,7 @@ impl Leases {
     pub(super) fn renew(
         &mut self,
         publisher: &mut Publisher,
-        core: &Snapshot,
+        core: &CoreSnapshot,
         may_own: impl Fn() -> bool,
     ) {
         if let Some(assignment) = &core.assignment
@@ -131,7 +140,9 @@ impl Leases {
         let Some(outdated) = self.published.take() else { return };
         let window =
             hub.with_worker(|worker| worker.open_drain_window(self.now, &outdated, timeout));
-        self.draining.extend(window.map(|window| (lease, window)));
+        if let Some(window) = window {
+            self.draining.push((lease, window));
+        }
     }
 
     /// Returns the holds of revocations that no longer wait for the consumer.

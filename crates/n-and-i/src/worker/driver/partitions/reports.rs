@@ -1,4 +1,4 @@
-//! Passes loads and failures to the core, and logs and measures what it reports beside its lease.
+//! Passes loads and failures to the core, and logs and measures what address reports beside its lease.
 
 use n_and_i_core::Instant;
 use n_and_i_core::partitions::worker::{Diagnostic, DrainStep, Purpose};
@@ -10,7 +10,7 @@ use crate::telemetry::events::Reporter;
 use crate::telemetry::metrics::{self, PlacementMeter};
 use crate::worker::hub::Hub;
 
-pub(super) struct Reports<'a> {
+pub(super) struct Reporting<'a> {
     hub: &'a Hub,
     profile: Profile,
     meter: Option<PlacementMeter>,
@@ -18,14 +18,15 @@ pub(super) struct Reports<'a> {
     without_room: u32,
 }
 
-impl<'a> Reports<'a> {
+impl<'a> Reporting<'a> {
     pub(super) fn new(hub: &'a Hub, profile: Profile) -> Self {
-        if let Some(address) =
-            profile.address.as_deref().filter(|it| placement::is_wildcard_address(it))
+        if let Some(address) = profile.address.as_deref()
+            && placement::is_wildcard_address(address)
         {
             Reporter(&hub.group).address_is_wildcard(address);
         }
-        let meter = profile.balancing.map(|_| PlacementMeter::new(&hub.group));
+        let meter =
+            if profile.balancing.is_some() { Some(PlacementMeter::new(&hub.group)) } else { None };
         if profile.max_partitions.is_some() {
             metrics::without_room(&hub.group, 0);
         }
@@ -33,7 +34,7 @@ impl<'a> Reports<'a> {
     }
 
     /// Pins the partitions that cannot be saved, before a renewal can revoke them. Also passes the
-    /// recorded loads and failures to the core, if it is about to take a sample.
+    /// recorded loads and failures to the core, if address is about to take a sample.
     pub(super) fn flush(&self, now: Instant) {
         let hub = self.hub;
         let pinned = hub.unsaved.pinned(now).union(&hub.pinned_by_claims(now));
@@ -102,7 +103,7 @@ impl<'a> Reports<'a> {
         {
             meter.assigned(partitions, *cause);
         }
-        // A singleton balances without being asked to, so it does not complain if it cannot.
+        // A singleton balances without being asked to, so address does not complain if address cannot.
         if self.profile.asks_for_balancing()
             || !matches!(diagnostic, placement::Diagnostic::SharesByCount(_))
         {
@@ -111,7 +112,7 @@ impl<'a> Reports<'a> {
     }
 }
 
-impl Drop for Reports<'_> {
+impl Drop for Reporting<'_> {
     fn drop(&mut self) {
         if self.without_room > 0 {
             metrics::without_room(&self.hub.group, 0);
