@@ -1,4 +1,9 @@
 //! The driver connects a sans-IO state machine to the registry, the timer and the consumer.
+//!
+//! The state machines of the core decide everything, but do no I/O. A driver is the future that
+//! sends their requests, sleeps until their deadlines, and feeds the results back. There is one
+//! driver for each protocol, [`pairs`] and [`partitions`]. Both pass their leases to the consumer
+//! through a [`Publisher`].
 
 mod pairs;
 mod partitions;
@@ -21,12 +26,12 @@ use publisher::Publisher;
 
 /// Creates a worker. Returns its stream of changes, and the driver future that renews its lease.
 ///
-/// Spawn the driver, as the adapter crates' `discover` do. The worker is a member of its group as long as
-/// the driver runs. If you drop the driver, the worker stops.
+/// Spawn the driver, as the adapter crates' `discover` do. The worker is a member of its group as
+/// long as the driver runs. If you drop the driver, the worker stops.
 ///
-/// If the worker has an [address](Config::with_address) or has [looked up an owner](crate::Handle::owner_of), the
-/// driver serves lookups for 30 seconds after the worker has stopped. It ends earlier once the `Peers` and all
-/// handles are dropped.
+/// If the worker has an [address](Config::with_address) or has [looked up an
+/// owner](crate::Handle::owner_of), the driver serves lookups for 30 seconds after the worker has
+/// stopped. It ends earlier once the `Peers` and all handles are dropped.
 ///
 /// ```
 /// use std::time::Duration;
@@ -63,6 +68,8 @@ pub fn discover<R: Registry, T: Runtime, S>(
     let is_partitioned = config.group.partitions().is_some();
     let has_lease_table = is_partitioned && registry.keeps_leases();
     let settings = if has_lease_table { Some(config.settings()) } else { None };
+    // The real worker is created when the driver is first polled, but a handle can look up owners
+    // before that. Until then a gateway, which only caches owners, stands in for the worker.
     let core = settings.clone().map(|settings| Worker::gateway(settings, time.now()));
     let loads = if config.profile.balancing.is_some() {
         Loads::new(&config.group)
@@ -83,7 +90,9 @@ pub fn discover<R: Registry, T: Runtime, S>(
     (peers, drive(parts, Box::new(ForPartitions { profile: config.profile, settings, lookups })))
 }
 
-/// Runs the protocol that fits the group and the registry. `for_partitions` is boxed, because pairs have no use for it.
+/// Runs the protocol that fits the group and the registry.
+///
+/// `for_partitions` is boxed, so that it adds only a pointer to the future of a pairs worker.
 #[expect(clippy::manual_async_fn, reason = "an `async fn` would keep its arguments twice")]
 fn drive<R: Registry, T: Runtime>(
     mut parts: Parts<R, T>,

@@ -14,33 +14,38 @@ use crate::reports::{FailureReport, Load};
 use crate::runtime::poll_while;
 use crate::worker::hub::User;
 
-/// A handle that stops a worker, reads its status or looks up owners, from any thread. Cheap to clone.
+/// A handle that stops a worker, reads its status or looks up owners, from any thread. Cheap to
+/// clone.
 #[derive(Clone, Debug)]
 pub struct Handle {
     pub(crate) hub: User,
 }
 
 impl Handle {
-    /// Starts a graceful shutdown and returns at once. Calling it again, or during a shutdown, does nothing.
+    /// Starts a graceful shutdown and returns at once. Calling it again, or during a shutdown, does
+    /// nothing.
     ///
-    /// The worker finishes its running jobs and hands its tasks over. Then [`run_each`](crate::Peers::run_each) and the
-    /// other loops return.
+    /// The worker finishes its running jobs and hands its tasks over. Then
+    /// [`run_each`](crate::Peers::run_each) and the other loops return.
     pub fn shutdown(&self) {
         self.hub.mailbox.request_shutdown();
     }
 
-    /// Starts a graceful shutdown. A second call, or a call and a [signal](crate::Peers::with_graceful_shutdown), force the
-    /// stop: the worker then hands nothing over, and its tasks wait until the lease has expired.
+    /// Starts a graceful shutdown. A second call, or a call and a
+    /// [signal](crate::Peers::with_graceful_shutdown), force the stop: the worker then hands
+    /// nothing over, and its tasks wait until the lease has expired.
     ///
     /// Prefer [`shutdown`](Handle::shutdown), which is safe to repeat.
     pub fn stop(&self) {
         self.hub.mailbox.request_stop(StopReason::Stopped);
     }
 
-    /// Completes once the worker has been stopped for `delay`. Use it as the shutdown signal of your server.
+    /// Completes once the worker has been stopped for `delay`. Use it as the shutdown signal of
+    /// your server.
     ///
-    /// The server must outlive the worker. It forwards requests while the partitions move, and then until the load
-    /// balancer and the other workers have noticed. Five seconds are usually enough. Lookups work for 30.
+    /// The server must outlive the worker. It forwards requests while the partitions move, and then
+    /// until the load balancer and the other workers have noticed. Five seconds are usually enough.
+    /// Lookups work for 30.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -62,10 +67,12 @@ impl Handle {
         }
     }
 
-    /// Returns the error of the latest request, or `None` if it succeeded or none has completed yet.
+    /// Returns the error of the latest request, or `None` if it succeeded or none has completed
+    /// yet.
     ///
-    /// The worker retries failed requests. The exception is a pairs configuration on a registry that [serves
-    /// no pairs](crate::Registry::serves_pairs): the stream ends, and the error stays here.
+    /// The worker retries failed requests. The exception is a pairs configuration on a registry
+    /// that [serves no pairs](crate::Registry::serves_pairs): the stream ends, and the error stays
+    /// here.
     pub fn last_error(&self) -> Option<Arc<RegistrationError>> {
         self.hub.error()
     }
@@ -76,8 +83,9 @@ impl Handle {
         Status::of(&self.hub)
     }
 
-    /// Adds to the load of one of this worker's partitions, like [`Partition::record_load`](crate::Partition::record_load).
-    /// Use it with [`run`](crate::Peers::run) or your own loop.
+    /// Adds to the load of one of this worker's partitions, like
+    /// [`Partition::record_load`](crate::Partition::record_load). Use it with
+    /// [`run`](crate::Peers::run) or your own loop.
     pub fn record_load(&self, partition: i32, load: impl Load) {
         self.hub.loads.record(partition, load);
     }
@@ -85,8 +93,8 @@ impl Handle {
     /// Reports a failure of work that you retry yourself. [`run_each`](crate::Peers::run_each) and
     /// [`run_tasks`](crate::Peers::run_tasks) report the errors that their work returns.
     ///
-    /// Repeated failures show in `n-and-i inspect`. With [load balancing](crate::Config::with_load_balancing), they
-    /// move the partition to another worker.
+    /// Repeated failures show in `n-and-i inspect`. With [load
+    /// balancing](crate::Config::with_load_balancing), they move the partition to another worker.
     pub fn record_failure(&self, partition: i32, error: impl Display) -> FailureReport {
         let streak = self.hub.failures.streak(partition, None);
         let report = FailureReport::new(streak, self.hub.time.clone());
@@ -94,23 +102,24 @@ impl Handle {
         report
     }
 
-    /// Moves all partitions of this worker to the others, and takes no more until [`resume`](Handle::resume). Work
-    /// goes on for a quarter of an interval, until the others expect the partitions, and then drains as in a rebalance.
-    /// The worker keeps running.
+    /// Moves all partitions of this worker to the others, and takes no more until
+    /// [`resume`](Handle::resume). Work goes on for a quarter of an interval, until the others
+    /// expect the partitions, and then drains as in a rebalance. The worker keeps running.
     ///
-    /// Returns at once. The [status](Handle::status) becomes [`Drained`](crate::WorkerState::Drained) when all work
-    /// has ended.
+    /// Returns at once. The [status](Handle::status) becomes
+    /// [`Drained`](crate::WorkerState::Drained) when all work has ended.
     ///
     /// # Errors
-    /// See [`DrainError`]. The check for the last worker uses the latest renewal. If the drain shows that no
-    /// member is left, as when all drain at once, the worker resumes and logs a warning. A worker that has just
-    /// crashed still counts as a member.
+    /// See [`DrainError`]. The check for the last worker uses the latest renewal. If the drain
+    /// shows that no member is left, as when all drain at once, the worker resumes and logs a
+    /// warning. A worker that has just crashed still counts as a member.
     #[doc(alias = "cordon")]
     pub fn drain(&self) -> Result<(), DrainError> {
         self.request_drain(false)
     }
 
-    /// Like [`drain`](Handle::drain), but also drains the last worker, which pauses all work of the group.
+    /// Like [`drain`](Handle::drain), but also drains the last worker, which pauses all work of the
+    /// group.
     ///
     /// # Errors
     /// If the group has no lease table, or the worker is stopping.

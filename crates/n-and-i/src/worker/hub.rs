@@ -1,4 +1,9 @@
 //! What a worker's driver shares with the user's code.
+//!
+//! The driver renews on its own task, while handles, permits and partition tasks ask about
+//! ownership from any thread. They meet in the [`Hub`], which keeps the core's worker and the
+//! published lease behind one lock. User code can run in a waker or a destructor and call back into
+//! the hub, so neither may run under that lock.
 
 mod claims;
 mod commands;
@@ -23,7 +28,7 @@ use crate::runtime::{Time, WorkerClock};
 use crate::worker::mailbox::Mailbox;
 use lookups::Lookups;
 
-/// The core's [`Worker`] behind a lock, with the clock and the wake-ups. It decides nothing.
+/// The core's [`Worker`] behind a lock, with the clock and the wake-ups.
 pub(crate) struct Hub {
     pub(crate) group: Group,
     pub(crate) time: Time,
@@ -39,14 +44,18 @@ pub(crate) struct Hub {
     pub(crate) stopped: Event,
     /// Whether user code reads the stream directly, and so might never acknowledge a drain.
     is_manual_loop: AtomicBool,
-    /// False only if the core knows of no failed attempt to reach a peer. It changes under the lock.
+    /// False only if the core knows of no failed attempt to reach a peer. It changes under the
+    /// lock.
     may_have_failed_attempts: AtomicBool,
+    /// How many [`User`]s exist.
     users: AtomicUsize,
     state: Mutex<HubState>,
 }
 
-/// One lock covers the lease and its holds, so that no work starts after a revocation. Wakers, logging and planning run
-/// outside it.
+/// What the hub's lock protects.
+///
+/// One lock covers the lease and the core's record of running work, so that no work starts after a
+/// revocation. Wakers, logging and planning run outside it.
 #[derive(Default)]
 pub(crate) struct HubState {
     /// `None` unless the group has a lease table.
@@ -61,6 +70,7 @@ pub(crate) struct HubState {
     running: Option<Running>,
     /// The lease on which the work of `run` is running or draining.
     in_work: Option<UntypedLease>,
+    /// Since when no other worker can have owned each partition.
     continuity: Continuity,
     /// The claims of unsaved states that wait for their partition to come back.
     claims: Vec<Arc<Claim>>,
@@ -82,6 +92,7 @@ impl Hub {
         worker: Option<Worker>,
     ) -> Arc<Self> {
         group.clock = WorkerClock::of(&time);
+        // Clones of a `Config` share this flag, but each worker needs its own.
         group.migration = Migration::default();
         Arc::new(Self {
             group,
@@ -110,8 +121,8 @@ impl Hub {
         self.lock().worker.as_deref_mut().map(access)
     }
 
-    /// Applies the new assignment to permits and partition tasks. Call this before revoking the previous lease, so
-    /// that retained partitions see no interruption.
+    /// Applies the new assignment to permits and partition tasks. Call this before revoking the
+    /// previous lease, so that retained partitions see no interruption.
     pub(crate) fn apply_ownership(&self, owned: Result<&UntypedLease, Reason>) {
         let mut state = self.lock();
         state.lease = owned.ok().cloned();
@@ -139,7 +150,10 @@ impl Hub {
         self.is_manual_loop.store(is_manual_loop, Ordering::SeqCst);
     }
 
-    /// Returns how long the consumer asks for to finish in a rebalance.
+    /// Returns the drain timeout for a rebalance.
+    ///
+    /// A manual loop might never acknowledge a drain, and then every move would take the whole
+    /// timeout. So it gets at most one interval, unless the user has set the timeout.
     pub(crate) fn time_to_finish(&self) -> Duration {
         let limit = self.group.time_to_finish();
         let is_manual_loop = self.is_manual_loop.load(Ordering::SeqCst);
@@ -153,7 +167,7 @@ impl Hub {
         let mut state = self.lock();
         state.renewal = Some((now, members.filter(|members| *members > 0)));
         state.is_ready = true;
-        // The error's destructor is foreign code.
+        // Drop the error outside the lock, because its destructor is the registry's code.
         let replaced = state.error.take();
         drop(state);
         drop(replaced);
@@ -172,6 +186,8 @@ impl Hub {
 
     /// Records a failed request.
     pub(crate) fn set_error(&self, error: Arc<RegistrationError>) {
+        // The registry refuses this worker until the old workers are gone. A rolling update stops
+        // those only once this one is ready, so the refusal must count as ready.
         if error.waits_for_other_workers() {
             self.set_ready();
         }
@@ -200,7 +216,8 @@ impl fmt::Debug for Hub {
     }
 }
 
-/// The reference of a `Peers`, a `Handle` or a `Gateway`. The driver serves lookups only while one is left.
+/// The reference of a `Peers`, a `Handle` or a `Gateway`. The driver serves lookups only while one
+/// is left.
 #[derive(Debug)]
 pub(crate) struct User(Arc<Hub>);
 
@@ -227,6 +244,7 @@ impl Deref for User {
 
 impl Drop for User {
     fn drop(&mut self) {
+        // The last user wakes the driver, which then stops serving lookups.
         if self.users.fetch_sub(1, Ordering::SeqCst) == 1 {
             self.mailbox.notify_driver();
         }

@@ -1,4 +1,8 @@
 //! The channel between the driver and the consumer.
+//!
+//! The driver must renew on time whatever the consumer does, so it can never wait for room in a
+//! queue. The mailbox therefore holds only the latest change. In the other direction it holds only
+//! the most urgent command, and the consumer's acknowledgement that its revoked tasks are drained.
 
 use std::fmt;
 use std::mem;
@@ -10,8 +14,8 @@ use crate::ownership::{Change, Reason, StopReason};
 
 pub(crate) type Signal = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Carries changes to the consumer, and commands and acknowledgements to the driver. A new change replaces an unread
-/// one, so a slow consumer never delays the driver.
+/// Carries changes to the consumer, and commands and acknowledgements to the driver. A new change
+/// replaces an unread one, so a slow consumer never delays the driver.
 #[derive(Default)]
 pub(crate) struct Mailbox(Mutex<MailboxState>);
 
@@ -22,11 +26,15 @@ struct MailboxState {
     delivered: Option<Result<(), Reason>>,
     /// Whether the consumer has drained the tasks that this change revoked.
     is_acknowledged: bool,
+    /// Whether the driver has ended, and with it the stream.
     is_closed: bool,
+    /// Why the worker stops.
     end: Option<StopReason>,
     command: Option<Command>,
-    /// How many requests `stop`, signals and a drop have made. A repeatable shutdown does not count.
+    /// Counts calls of `request_stop`, of which the second forces the stop. `request_shutdown` is
+    /// safe to repeat, so it does not count.
     stop_requests: u8,
+    /// Shutdown signals that the driver has not picked up yet.
     signals: Vec<Signal>,
     /// Whether anything that the driver waits for may have changed.
     has_news: bool,
@@ -53,9 +61,11 @@ impl Mailbox {
         let mut state = self.lock();
         let replaced = state.unread.take();
         if state.delivered == Some(Ok(())) {
-            // Keep the earliest unread drain window, which covers the lease that the consumer is working on.
+            // Keep the earliest unread drain window, which covers the lease that the consumer is
+            // working on.
             change.drain = replaced.and_then(|replaced| replaced.drain).or(change.drain);
         } else {
+            // The consumer has read no lease, so it has nothing to drain.
             change.drain = None;
         }
         // Notify an idle consumer again only of a lease or of a new, persistent reason.
@@ -88,7 +98,8 @@ impl Mailbox {
         end
     }
 
-    /// Polls for a command with a higher priority than `last_command`. Moves new shutdown signals to `signals`.
+    /// Polls for a command with a higher priority than `last_command`. Moves new shutdown signals
+    /// to `signals`.
     pub(crate) fn poll_command(
         &self,
         cx: &Context<'_>,
@@ -99,6 +110,8 @@ impl Mailbox {
         let mut state = self.lock();
         signals.append(&mut state.signals);
         let has_drained = owns_nothing && state.has_drained();
+        // Nobody sends `Drained`. It follows from `Leave`, once the driver has ended the lease and
+        // the consumer has acknowledged that.
         let command = match state.command {
             Some(Command::Leave) if has_drained && last_command == Some(Command::Leave) => {
                 Some(Command::Drained)
@@ -124,8 +137,8 @@ impl Mailbox {
 
     // ---- the consumer's side ----
 
-    /// Polls for the unread change, or `None` at the end of the stream. `has_drained` acknowledges that no
-    /// work runs on revoked tasks.
+    /// Polls for the unread change, or `None` at the end of the stream. `has_drained` acknowledges
+    /// that no work runs on revoked tasks.
     pub(crate) fn poll_take(
         &self,
         cx: &Context<'_>,
@@ -162,12 +175,13 @@ impl Mailbox {
         self.lock().is_acknowledged = false;
     }
 
+    /// Wakes the driver, so that it checks the core for new outputs.
     pub(crate) fn notify_driver(&self) {
         notify(self.lock());
     }
 
-    /// Requests a graceful shutdown. A repeated request or a dropped stream forces the stop. Keeps the first
-    /// reason.
+    /// Requests a graceful shutdown. A repeated request or a dropped stream forces the stop. Keeps
+    /// the first reason.
     pub(crate) fn request_stop(&self, end: StopReason) {
         let mut state = self.lock();
         state.stop_requests = state.stop_requests.saturating_add(1);
@@ -232,12 +246,13 @@ impl MailboxState {
     }
 }
 
+/// Records that there is news, unlocks, and wakes the driver.
 fn notify(mut state: MutexGuard<'_, MailboxState>) {
     state.has_news = true;
     wake(state.driver.take(), state);
 }
 
-/// Makes the driver wait.
+/// Stores the driver's waker, unlocks, and returns `Pending`.
 fn park<T>(mut state: MutexGuard<'_, MailboxState>, cx: &Context<'_>) -> Poll<T> {
     let replaced = register_waker(&mut state.driver, cx);
     drop(state);
@@ -245,8 +260,8 @@ fn park<T>(mut state: MutexGuard<'_, MailboxState>, cx: &Context<'_>) -> Poll<T>
     Poll::Pending
 }
 
-/// Stores the task's waker if it has changed. Returns the previous waker, which the caller must drop outside
-/// the lock.
+/// Stores the task's waker if it has changed. Returns the previous waker, which the caller must
+/// drop outside the lock.
 fn register_waker(waker: &mut Option<Waker>, cx: &Context<'_>) -> Option<Waker> {
     if waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
         return None;

@@ -15,14 +15,17 @@ use crate::ownership::{Change, Lease};
 use crate::telemetry::events::Reporter;
 use crate::worker::hub::{Hub, User};
 
-/// A worker's group membership, as a stream of assignment changes. Let [`run_each`](Peers::run_each) or
-/// [`run`](Peers::run) consume it, or read it yourself with [`next`](Peers::next) or as a [`Stream`].
+/// A worker's group membership, as a stream of assignment changes. Let
+/// [`run_each`](Peers::run_each) or [`run`](Peers::run) consume it, or read it yourself with
+/// [`next`](Peers::next) or as a [`Stream`].
 ///
-/// The first change usually reports that the worker is [starting](crate::Reason::Starting). A stable group
-/// produces no changes. A slow consumer receives only the latest change, and never delays a renewal.
+/// The first change usually reports that the worker is [starting](crate::Reason::Starting). A
+/// stable group produces no changes. A slow consumer receives only the latest change, and never
+/// delays a renewal.
 ///
-/// For a graceful shutdown, use [`Peers::with_graceful_shutdown`] or [`Handle::shutdown`]. A worker with a lease
-/// emits one last change before the stream ends. Dropping the stream stops the worker immediately.
+/// For a graceful shutdown, use [`Peers::with_graceful_shutdown`] or [`Handle::shutdown`]. A worker
+/// with a lease emits one last change before the stream ends. Dropping the stream stops the worker
+/// immediately.
 #[derive(Debug)]
 #[must_use = "dropping it ends the worker's membership"]
 #[doc(alias = "membership", alias = "consumer")]
@@ -40,20 +43,21 @@ impl<S> Peers<S> {
 
     /// Returns the next change, or `None` once the worker has stopped. Cancel safe.
     ///
-    /// Call it only when you have drained the tasks that the previous change revoked. Waiting here releases
-    /// them to other workers.
+    /// Call it only when you have drained the tasks that the previous change revoked. Waiting here
+    /// releases them to other workers.
     pub async fn next(&mut self) -> Option<Change<S>> {
         self.hub.set_manual_loop(true);
         poll_fn(|cx| self.poll_change(cx, true)).await
     }
 
-    /// Acknowledges that the tasks revoked by the latest change are drained, which releases them to other
-    /// workers.
+    /// Acknowledges that the tasks revoked by the latest change are drained, which releases them to
+    /// other workers.
     ///
     /// [`run`](Peers::run) and [`run_each`](Peers::run_each) do this for you. In your own loop over
-    /// [partitions](crate::Partitions), call it as early as possible. Otherwise the next owner waits for an
-    /// interval, or for the [drain timeout](crate::Config::with_time_to_finish) if you set one. A loop that
-    /// awaits its work before it reads the next change can acknowledge at once:
+    /// [partitions](crate::Partitions), call it as early as possible. Otherwise the next owner
+    /// waits for an interval, or for the [drain timeout](crate::Config::with_time_to_finish) if you
+    /// set one. A loop that awaits its work before it reads the next change can acknowledge at
+    /// once:
     ///
     /// ```
     /// # async fn work(lease: n_and_i::Lease<n_and_i::Partitions>) {}
@@ -76,7 +80,8 @@ impl<S> Peers<S> {
         self.hub.mailbox.request_stop(StopReason::Stopped);
     }
 
-    /// Returns a handle with which any task or thread can stop the worker, read its status or look up owners.
+    /// Returns a handle with which any task or thread can stop the worker, read its status or look
+    /// up owners.
     pub fn handle(&self) -> Handle {
         Handle { hub: self.hub.clone() }
     }
@@ -141,7 +146,8 @@ impl<S> FusedStream for Peers<S> {
 impl<S> Drop for Peers<S> {
     fn drop(&mut self) {
         self.hub.mailbox.request_stop(StopReason::Dropped);
-        // Revoke outside the lock, because it calls wakers.
+        // Clones of the lease may outlive the stream, and must end now, not when the driver next
+        // runs. Revoke outside the lock, because revoking calls wakers.
         let lease = self.hub.lock().lease.clone();
         if let Some(lease) = lease {
             lease.revoke();

@@ -10,7 +10,8 @@ use crate::registry::RegistrationError;
 use crate::reports::Failure;
 use crate::telemetry::events::printable;
 
-/// A worker's health, from [`Handle::status`](crate::Handle::status). `Display` prints a one-line summary.
+/// A worker's health, from [`Handle::status`](crate::Handle::status). `Display` prints a one-line
+/// summary.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Status {
@@ -18,8 +19,9 @@ pub struct Status {
     pub state: WorkerState,
     /// Whether the worker has reached its registry at least once. Use it for a readiness probe.
     ///
-    /// It stays true through outages. It is also true for a standby, and for a worker that waits for a group with other
-    /// parameters, or in an [old place](crate::Registry::moved_from), to end.
+    /// It stays true through outages. It is also true for a standby, and for a worker that waits
+    /// for a group with other parameters, or in an [old place](crate::Registry::moved_from), to
+    /// end.
     #[doc(alias = "readiness")]
     pub is_ready: bool,
     /// The partitions of its live lease, in ascending order. Empty with pairs.
@@ -62,9 +64,12 @@ impl Status {
             _ if is_stopped => WorkerState::Stopped,
             _ if is_stopping => WorkerState::Stopping,
             _ if lease.is_some() => drain.unwrap_or(WorkerState::Active),
-            // About as long as a lease would have stayed live.
+            // A worker that owns nothing has no lease that could expire. It counts as connected for
+            // about as long after its latest renewal as a lease would have stayed live.
             Some(age) if age < hub.group.interval() * 7 / 4 => drain.unwrap_or(WorkerState::Idle),
-            // It pauses its renewals to let refused workers in.
+            // A drained worker pauses its renewals on purpose, so that workers with other
+            // parameters can take the group over. Without an error, that silence is no
+            // disconnection.
             Some(_) if drain == Some(WorkerState::Drained) && last_error.is_none() => {
                 WorkerState::Drained
             }

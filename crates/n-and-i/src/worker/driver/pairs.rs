@@ -1,4 +1,12 @@
 //! The driver of the pairs protocol, on which the [legacy protocol](crate::legacy) also runs.
+//!
+//! Each worker registers once per interval, and the registry counts the registrations. The core's
+//! [`Machine`] derives the worker's pair `(i, n)` from the replies. In a *hand-off*, a worker that
+//! shuts down passes its place in the count to a standby, so that the other workers' pairs stay as
+//! they are.
+//!
+//! This future is most of an idle worker's memory. So it pins its request and its timer in place
+//! instead of boxing them, and uses blocks to drop values before it waits.
 
 mod exchange;
 
@@ -31,6 +39,7 @@ pub(super) fn drive<R: Registry, T: Runtime>(
     async move {
         let hub = Arc::clone(&parts.publisher.hub);
         let mut state = DriverState { drain_by: NEVER, ..DriverState::default() };
+        // What a successor needs to take this worker's place, if the worker has left one.
         let left;
         {
             let group = &hub.group;
@@ -63,7 +72,8 @@ pub(super) fn drive<R: Registry, T: Runtime>(
                 {
                     let until = state.drain_by.min(wake_at);
                     let remaining = until.saturating_duration_since(hub.time.now());
-                    // The timer may have stopped during a system suspend.
+                    // The runtime's timer may stand still during a system suspend, while the clock
+                    // goes on. So an overdue timer is replaced by one that fires at once.
                     if sleep.is_none() || remaining.is_zero() {
                         sleep.set(Some(parts.runtime.sleep(remaining)));
                     }
@@ -74,7 +84,8 @@ pub(super) fn drive<R: Registry, T: Runtime>(
                     if let Poll::Ready(command) = parts.publisher.poll_command(cx) {
                         return Poll::Ready(PairsEvent::Command(command));
                     }
-                    // Send only after checking for commands: a worker that is stopping must not register.
+                    // Send only after checking for commands: a worker that is stopping must not
+                    // register.
                     if let Some(pending) = state.pending.take() {
                         let registry = &parts.registry;
                         match state.identify(&mut parts.publisher, registry, pending) {
@@ -89,7 +100,8 @@ pub(super) fn drive<R: Registry, T: Runtime>(
                     event
                 });
                 let event = event.await;
-                // Read the clock after the wait, because the process may have been frozen meanwhile.
+                // Read the clock after the wait, because the process may have been frozen
+                // meanwhile.
                 let now = hub.time.now();
                 match event {
                     PairsEvent::Timeout => {
@@ -121,7 +133,8 @@ pub(super) fn drive<R: Registry, T: Runtime>(
         }
         if let Some((id, left)) = state.id().zip(left) {
             parts.publisher.set_polled(false);
-            // Offer the slot to a successor. This is best effort, so a timeout or a forced stop cancels it.
+            // Offer the slot to a successor. This is best effort, so a timeout or a forced stop
+            // cancels it.
             let release = pin!(parts.registry.release(&hub.group, id, left));
             let limit = pin!(parts.runtime.sleep(hub.group.timing().gap_length()));
             let forced_stop = pin!(poll_fn(|cx| parts.publisher.poll_forced_stop(cx)));
@@ -131,12 +144,14 @@ pub(super) fn drive<R: Registry, T: Runtime>(
     }
 }
 
+/// What has woken the driver.
 enum PairsEvent {
     Answer(Result<PairsReply, RegistrationError>),
     Timeout,
     Command(Command),
 }
 
+/// Polls the request in flight, and then the timer.
 fn next_event(
     cx: &mut Context<'_>,
     in_flight: Pin<&mut Option<impl Future<Output = Result<PairsReply, RegistrationError>>>>,
@@ -163,7 +178,8 @@ const NEVER: Instant = Instant::from_nanos(u64::MAX);
 struct DriverState {
     /// Assigned with the first request. Non-zero, so that the `Option` takes no extra space.
     id: Option<NonZeroU128>,
-    /// Assigned with a request, if the registry recognizes repeats. Kept while the worker owns tasks.
+    /// Assigned with a request, if the registry recognizes repeats. Kept while the worker owns
+    /// tasks.
     key: Option<IdempotencyKey>,
     pending: Option<PendingRequest>,
     /// Whether the request in flight is a hand-off message.
@@ -181,7 +197,8 @@ struct DriverState {
 }
 
 impl DriverState {
-    /// Applies one output of the machine. Returns `true` for a new request, which cancels the one in flight.
+    /// Applies one output of the machine. Returns `true` for a new request, which cancels the one
+    /// in flight.
     fn handle_output(&mut self, publisher: &mut Publisher, output: Output) -> bool {
         let pending = match output {
             Output::Register { not_after, .. } => PendingRequest::Register { not_after },
@@ -223,7 +240,8 @@ impl DriverState {
         publisher.reporter().report(diagnostic);
     }
 
-    /// Records that a request starts, and returns the worker's id and key, which are generated on first use.
+    /// Records that a request starts, and returns the worker's id and key, which are generated on
+    /// first use.
     fn identify(
         &mut self,
         publisher: &mut Publisher,
@@ -270,11 +288,13 @@ impl DriverState {
         reply: HandOffReply,
     ) {
         let Ok(place_of) = machine.handle_hand_off(now, attempt, reply) else { return };
-        // A standby does not register, and a rollout must go on while it waits. Without a group to wait for, the registry
-        // has written nothing, and may yet refuse to.
+        // A standby does not register, so this reply must make it ready, or a rolling update would
+        // wait for it for ever. The exception is a reply that found no group: the registry has then
+        // written nothing, and may yet refuse the first write.
         if !matches!(reply.news, News::NoPlace { counts: None, .. }) {
             publisher.hub.set_ready();
         }
+        // A successor takes over the id of the worker whose place it takes.
         if let Some(place_of) = place_of {
             self.id = NonZeroU128::new(place_of.as_u128());
             publisher.hand_off(HandOffRole::TookOver);
@@ -287,6 +307,7 @@ impl DriverState {
         }
     }
 
+    /// Passes the result of the request in flight to the machine.
     fn answer(
         &mut self,
         publisher: &mut Publisher,
@@ -313,6 +334,8 @@ impl DriverState {
             }
             Err(error) => error,
         };
+        // After `Unknown`, the registry may have counted the request. A retry is allowed only if
+        // the registry would not count the worker twice.
         let failure = match error.failure() {
             // The legacy protocol counts each worker's id once.
             Failure::Unknown if publisher.hub.group.partitions().is_some() => Failure::Repeatable,
@@ -322,13 +345,16 @@ impl DriverState {
         if self.is_hand_off && matches!(error, RegistrationError::Configuration(_)) {
             publisher.reporter().hand_off_failed(&error);
         }
-        // The machine rejects the failure only after a timeout, which it reports itself.
+        // The machine reports a failed hand-off only if the group's parameters differ. And it
+        // rejects a failure that comes after its timeout, which it has reported already. Keep the
+        // error only for a report that will come, or it would be logged for a later failure.
         let should_report = !self.is_hand_off || matches!(failure, Failure::Mismatch { .. });
         if machine.handle_failure(now, attempt, failure).is_ok() && should_report {
             self.error = Some(Arc::new(error));
         }
     }
 
+    /// Logs a warning of the registry, unless one of its kind was logged before.
     fn warn_once(&mut self, publisher: &Publisher, warning: Warning) {
         let bit = match warning {
             Warning::ClockSetBack { .. } => 0b01,
@@ -349,6 +375,7 @@ impl DriverState {
         }
     }
 
+    /// Ends the consumer's lease. In a shutdown, also starts to wait for its work to drain.
     fn own_nothing(&mut self, publisher: &mut Publisher, reason: Reason) {
         let before = publisher.own_nothing(reason);
         if reason == Reason::Stopped {

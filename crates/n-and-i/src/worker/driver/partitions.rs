@@ -1,4 +1,8 @@
 //! The driver of the partitions protocol. The core's worker decides, and this module does its I/O.
+//!
+//! The driver waits for one event: a command, an answer or the timer. It feeds the event to the
+//! core, and carries out the core's outputs. [`io`] has the requests and the timer, [`leases`] what
+//! the consumer sees, and [`reports`] the load reports and the telemetry.
 
 mod io;
 mod leases;
@@ -25,7 +29,8 @@ use io::{DriverEvent, Io};
 use leases::Leases;
 use reports::Reporting;
 
-/// How long lookups work after the worker has stopped: the default termination grace period of Kubernetes.
+/// How long lookups work after the worker has stopped: the default termination grace period of
+/// Kubernetes.
 const LINGER: Duration = Duration::from_secs(30);
 
 /// Runs the worker until it has stopped, and then serves its last lookups.
@@ -34,6 +39,8 @@ pub(super) async fn drive<R: Registry, T: Runtime>(
     for_partitions: Box<ForPartitions>,
 ) {
     let ForPartitions { profile, settings: Some(settings), lookups } = *for_partitions else {
+        // The core has timed this request out, and reported that. Storing its error now would
+        // attach the error to the failure of a later request.
         return;
     };
     let hub: &Hub = &lookups.0;
@@ -48,6 +55,7 @@ pub(super) async fn drive<R: Registry, T: Runtime>(
         id,
     };
     hub.start(partitions::Worker::new(id, settings, start), start);
+    // There is no input yet, but a new worker already has outputs, such as its first request.
     driver.step(start, |_| {});
     while !driver.io.state.is_stopped {
         let event = poll_fn(|cx| driver.poll_event(cx)).await;
@@ -57,6 +65,9 @@ pub(super) async fn drive<R: Registry, T: Runtime>(
     let Driver { io, reports, .. } = driver;
     drop(reports);
     if has_address || hub.with_worker(|worker| worker.caches_owners()) == Some(true) {
+        // This worker routes requests, and must still find its successors for the last of them.
+        // Dropping the publisher ends the consumer's stream first, so that the consumer need not
+        // wait.
         drop(parts.publisher);
         io.serve_lookups(Some(hub.time.now().saturating_add(LINGER))).await;
     }
@@ -71,6 +82,7 @@ pub(crate) async fn serve_gateway(
     Io::new(&lookups.0, &registry, runtime).serve_lookups(None).await;
 }
 
+/// Returns the worker's id. Retries once per interval while the system has no random numbers.
 async fn new_id(runtime: &impl Runtime, publisher: &mut Publisher) -> WorkerId {
     if let Some(id) = runtime.simulated_id() {
         return id;
@@ -88,6 +100,7 @@ async fn new_id(runtime: &impl Runtime, publisher: &mut Publisher) -> WorkerId {
     }
 }
 
+/// The state of the driver while the worker runs.
 struct Driver<'a, 'b, R, T> {
     io: Io<'a, R, T>,
     publisher: &'b mut Publisher,
@@ -97,6 +110,7 @@ struct Driver<'a, 'b, R, T> {
 }
 
 impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
+    /// Polls for a command, and only then sends the pending lease request and polls the I/O.
     fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<DriverEvent> {
         self.publisher.set_polled(true);
         let mut event = self.publisher.poll_command(cx).map(DriverEvent::Command);
@@ -106,6 +120,7 @@ impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
             }
             event = self.io.poll_event(cx);
         }
+        // If an event is ready, the driver goes on to handle it within this poll.
         self.publisher.set_polled(event.is_ready());
         event
     }
@@ -141,14 +156,17 @@ impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
             self.reports.flush(now);
         }
         match self.leases.explain(self.publisher, answer) {
-            // The clock was read after the answer arrived, and it may be a virtual one.
+            // `handle_answer` would distrust a `now` that equals the time of the request, which is
+            // normal in virtual time. This `now` was read after the answer arrived, so it needs no
+            // such check.
             Ok(answer) => self.step(now, |worker| worker.handle_dated_answer(now, number, answer)),
             Err(is_persistent) => {
                 self.step(now, |worker| worker.handle_failure(now, number, is_persistent));
             }
         }
         if self.io.state.is_stopped {
-            // Everything is released, or the lease was cut short.
+            // This was the worker's last answer. It has released its partitions or lost its lease,
+            // so other workers may take them at once.
             self.leases.close_windows();
         } else if is_renewal {
             self.reports.measure();
@@ -175,6 +193,7 @@ impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
                 return;
             }
             let planned = planning.map(Planning::run);
+            // Ended holds and a finished plan are inputs too, whose outputs need another round.
             outputs = self.io.feed(|worker| {
                 for hold in ended {
                     worker.end_hold(now, hold);
@@ -186,12 +205,14 @@ impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
         }
     }
 
+    /// Carries out an output that concerns the consumer or the telemetry.
     fn perform(&mut self, output: Output) {
         match output {
             Output::Own(_) => match &self.io.state.assignment {
                 Some(assignment) if self.io.registry.may_own(self.id) => {
                     self.leases.own(self.publisher, assignment);
                 }
+                // The grant is gone again, or a migration still waits for the old group to end.
                 _ => self.leases.own_nothing(self.publisher, partitions::Reason::Rebalancing),
             },
             Output::Expire(reason) => self.leases.own_nothing(self.publisher, reason),

@@ -1,4 +1,8 @@
 //! The protocol-independent half of the driver, which publishes leases, events and metrics.
+//!
+//! A state machine reports its lease after every renewal, but the consumer should hear only of
+//! changes. The [`Publisher`] remembers what it published last. It extends that lease in place
+//! while the tasks stay the same, and otherwise revokes it and posts a [`Change`].
 
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -15,10 +19,11 @@ use crate::telemetry::metrics::Meter;
 use crate::worker::hub::Hub;
 use crate::worker::mailbox::{Command, Signal};
 
-/// A worker's current lease and telemetry. Dropping it ends the consumer's stream, even if the driver was
-/// cancelled or never polled.
+/// A worker's current lease and telemetry. Dropping it ends the consumer's stream, even if the
+/// driver was cancelled or never polled.
 pub(super) struct Publisher {
     pub(super) hub: Arc<Hub>,
+    /// The user's shutdown signals that have not completed yet.
     signals: Vec<Signal>,
     /// The latest report of rejected workers, to suppress duplicates.
     refused: Option<Refused>,
@@ -27,6 +32,7 @@ pub(super) struct Publisher {
     lease: Option<Lease<()>>,
     /// The idle reason that was published last.
     idle: Option<Reason>,
+    /// Whether the start was logged. A driver that never ran does not log its stop either.
     started: bool,
     wait_notice: WaitNotice,
     /// Whether the driver is being polled, in which case a panic comes from the driver.
@@ -34,7 +40,8 @@ pub(super) struct Publisher {
     pub(super) meter: Meter,
 }
 
-/// The state of the event `waits for tasks`, which is logged once at startup and once after each data loss.
+/// The state of the event `waits for tasks`, which is logged once at startup and once after each
+/// data loss.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum WaitNotice {
     /// The registry has not replied yet.
@@ -60,6 +67,8 @@ impl Publisher {
         }
     }
 
+    /// Logs the start on a registry of this kind, and tells the consumer that the worker is
+    /// starting.
     pub(super) fn start(&mut self, kind: &str) {
         self.started = true;
         self.meter.started();
@@ -67,7 +76,8 @@ impl Publisher {
         self.own_nothing(Reason::Starting);
     }
 
-    /// Records why the worker ends at once: a registry of this kind serves no pairs, so no retry could succeed.
+    /// Records why the worker ends at once: a registry of this kind serves no pairs, so no retry
+    /// could succeed.
     pub(super) fn refuse_pairs(&mut self, kind: &str) {
         let text = format!(
             "the registry {kind:?} does not serve pairs: write Config::new(name, interval)?.with_partitions(251)?"
@@ -95,7 +105,8 @@ impl Publisher {
         }
     }
 
-    /// Distinguishes a panic in the driver from a panic elsewhere that drops the driver while unwinding.
+    /// Distinguishes a panic in the driver from a panic elsewhere that drops the driver while
+    /// unwinding.
     pub(super) fn set_polled(&mut self, is_polled: bool) {
         self.is_polled = is_polled;
     }
@@ -132,6 +143,7 @@ impl Publisher {
         Poll::Ready(())
     }
 
+    /// Logs and counts this worker's part in a hand-off between a leaving worker and a standby.
     pub(super) fn hand_off(&mut self, role: HandOffRole) {
         self.meter.handed_off(role);
         self.reporter().handed_off(role);
@@ -151,8 +163,8 @@ impl Publisher {
     /// Records a failed request that will be retried after `delay`.
     pub(super) fn fail(&mut self, error: Arc<RegistrationError>, attempt: u32, delay: Duration) {
         self.meter.failed(&error);
-        // The partitions protocol retries quickly, so log a repeated error only at attempts 1, 2, 4, 8 and so
-        // on.
+        // The partitions protocol retries quickly, so log a repeated error only at attempts 1, 2,
+        // 4, 8 and so on.
         let should_report = self.hub.group.partitions().is_none()
             || attempt.is_power_of_two()
             || self.hub.error().is_none_or(|last| last.to_string() != error.to_string());
@@ -206,6 +218,8 @@ impl Publisher {
             Some(Ended::Lost(lost)) => Some(Box::new(lost.drain_window())),
             _ => None,
         };
+        // Move the partition tasks to the new lease before the old one is revoked. In the other
+        // order, the tasks of retained partitions would see their lease end.
         self.hub.apply_ownership(owned.as_ref().map_err(|&reason| reason));
         if let Some(over) = before {
             over.revoke();
@@ -238,7 +252,8 @@ impl Drop for Publisher {
         let panicked = self.is_polled && std::thread::panicking();
         let end = self.hub.mailbox.close(panicked);
         self.hub.apply_ownership(Err(Reason::Stopped));
-        // After a panic in the runtime's clock, reading it again would abort the process.
+        // The panic may have come from the runtime's clock. Reading it again would then panic
+        // during unwinding, which aborts the process.
         let now = if std::thread::panicking() { Instant::ORIGIN } else { self.hub.time.now() };
         self.hub.set_stopped(now);
         if panicked || self.started {

@@ -1,4 +1,9 @@
-//! Decides what becomes of state that outlived its lease unsaved. See [`Claim`].
+//! Decides what becomes of state that outlived its lease unsaved.
+//!
+//! `Shards` keeps such state in memory, and files a [`Claim`] for it here. The state may be saved
+//! late only if the partition comes back, and the registry's answers prove that it had no other
+//! owner meanwhile. The driver reviews the claims after every event. Each claim is *settled*
+//! exactly once: redeemed for a save, or rejected and logged as lost.
 
 use std::sync::Arc;
 
@@ -17,7 +22,8 @@ impl Hub {
         let HubState { lease, continuity, .. } = &mut *state;
         let leased = leased_at(lease.as_ref(), now);
         if self.group.migration.is_under_way() {
-            // Workers in the old registry may have owned the partitions, which this one cannot know.
+            // Workers in the old registry may have owned the partitions, which this one cannot
+            // know.
             continuity.record_break(now, leased);
         } else {
             continuity.handle_answer(now, number, answer, leased);
@@ -27,7 +33,8 @@ impl Hub {
     /// Watches over a claim until it is settled.
     pub(crate) fn add_claim(&self, claim: Arc<Claim>) {
         self.lock().claims.push(claim);
-        // After a freeze, the verdict may be in before the claim. And a stopped worker has no driver.
+        // Review at once, because the driver may not do so soon. After a process freeze, it may
+        // have handled the deciding answer before this claim was filed. After a stop, it is gone.
         self.review_claims(self.time.now());
     }
 
@@ -38,8 +45,8 @@ impl Hub {
         pinning.filter_map(|claim| u16::try_from(claim.partition).ok()).collect()
     }
 
-    /// Settles the claim and returns true, if its state is proven to be current. The caller must then
-    /// save it only within a drain window that was open before this call.
+    /// Settles the claim and returns true, if its state is proven to be current. The caller must
+    /// then save it only within a drain window that was open before this call.
     pub(crate) fn redeem_claim(&self, claim: &Claim) -> bool {
         let is_proven =
             self.lock().continuity.is_unbroken_since(claim.partition, claim.exclusive_until);
@@ -76,7 +83,8 @@ impl Hub {
     }
 }
 
-/// Returns the partitions of the lease if it is live. Wakes no task, so the caller may hold the lock.
+/// Returns the partitions of the lease if it is live. Wakes no task, so the caller may hold the
+/// lock.
 fn leased_at(lease: Option<&UntypedLease>, now: Instant) -> &[i32] {
     match lease {
         Some(lease) if now < lease.ends() => {

@@ -1,7 +1,8 @@
 //! Starts the core's worker, and passes drain and resume commands to it.
 //!
 //! The worker is created when the driver first runs, because its first request and its standby are
-//! timed from then. A handle can be used earlier, so the hub keeps what it was asked until the start.
+//! timed from then. A handle can be used earlier, so the hub keeps what it was asked until the
+//! start.
 
 use n_and_i_core::Instant;
 use n_and_i_core::partitions::Worker;
@@ -14,7 +15,8 @@ impl Hub {
     pub(crate) fn start(&self, mut worker: Worker, now: Instant) {
         let mut state = self.lock();
         if state.worker.as_deref().is_some_and(Worker::caches_owners) {
-            // The gateway was never polled, so every early lookup waits for the first refresh.
+            // A lookup came before the start. The gateway never sent its request, because no driver
+            // ran, so the lookup is still waiting. The real worker must make that refresh.
             worker.refresh_owners(now);
         }
         if let Some(is_forced) = state.early_drain.take() {

@@ -1,4 +1,8 @@
 //! The hub's part in owner lookups: permits, the cache, and waiting for a refresh.
+//!
+//! A lookup runs on the caller's task, but only the driver talks to the registry. So a lookup reads
+//! the core's cache of owners under the lock. If the cache needs a refresh, the core returns a
+//! [`Ticket`] for it. The lookup then wakes the driver, and waits until that refresh has ended.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -14,9 +18,10 @@ use super::{Hub, HubState};
 use crate::registry::LookupError;
 use crate::runtime::{first_of, poll_while};
 
-/// How long a refresh takes to fail when there can be none.
+/// How long a refresh waits before it fails, once lookups are closed.
 const CLOSED_PAUSE: Duration = Duration::from_millis(100);
 
+/// The errors that lookups return. The core knows only whether a refresh has failed, not why.
 #[derive(Default)]
 pub(crate) struct Lookups {
     /// The error of the latest refresh, if it failed.
@@ -25,18 +30,21 @@ pub(crate) struct Lookups {
     closed: Option<LookupError>,
 }
 
-/// A cached answer, and the refresh that the caller should wait for before it settles for that answer.
+/// A cached answer, and the refresh that the caller should wait for before it settles for that
+/// answer.
 pub(crate) struct Cached {
     pub(crate) owner: Result<Option<Peer>, LookupError>,
     pub(crate) pending: Option<Ticket>,
 }
 
 impl Hub {
-    /// Returns a hold for a request, if the worker's live lease covers the partition.
+    /// Returns a hold for a request, if the worker's live lease covers the partition. The partition
+    /// is not released while the hold lasts.
     #[inline]
     pub(crate) fn begin_request(&self, now: Instant, partition: i32) -> Option<Hold> {
         let state = self.lock();
-        // The core may own more than is published, as while the guard of a move holds it back.
+        // Check the published lease, and not only the core's. During a migration, the core can have
+        // grants that the worker must not use until the old group has ended.
         let lease = state.lease.as_ref()?;
         if now >= lease.ends() || !lease.tasks().contains_partition(partition) {
             return None;
@@ -46,13 +54,16 @@ impl Hub {
         let number = u16::try_from(partition).ok()?;
         let owner = self.ask_worker(state, |worker| worker.owner_of(now, number))?;
         let Owner::Local(mut hold) = owner else { return None };
-        // A manual loop may be working under the lease, which the hub cannot see.
+        // The lease's token rises with each grant, while running work keeps the token that it
+        // started with. A request with a greater token would fence that work off, so prefer the
+        // work's token. Without known work, take the lease's, under which a manual loop may be
+        // working.
         hold.share_token([work.token().unwrap_or(lease_token), lease_token]);
         Some(hold)
     }
 
-    /// Reads the cache. `partition` is the key's partition by the configured count, and `rehash` computes it for
-    /// another count.
+    /// Reads the cache. `partition` is the key's partition by the configured count, and `rehash`
+    /// computes it for another count.
     pub(crate) fn cached_owner(
         &self,
         now: Instant,
@@ -75,7 +86,9 @@ impl Hub {
             let owner = match owner {
                 Ok(peer) => Ok(Some(peer)),
                 Err(Miss::OtherCount(running)) => {
-                    // `rehash` is the user's code, so it runs outside the lock.
+                    // The running group has another partition count than this process, so hash the
+                    // key again. `rehash` is the user's code, and `ask_worker` has released the
+                    // lock.
                     count = running;
                     partition = rehash(running.cast_signed());
                     continue;
@@ -92,7 +105,7 @@ impl Hub {
     pub(crate) async fn refresh_owners(&self) -> Result<(), LookupError> {
         let ticket = self.begin_refresh();
         if ticket.is_err() {
-            // Retry loops rely on this call to wait.
+            // Retry loops have no sleep of their own, and would spin if this failed at once.
             self.time.sleep_for(CLOSED_PAUSE).await;
         }
         let ticket = ticket?;
@@ -140,6 +153,7 @@ impl Hub {
         self.refreshed.notify(usize::MAX);
     }
 
+    /// Returns the result of the ticket's refresh, or `None` while it is pending.
     fn outcome(&self, ticket: Ticket) -> Option<Result<(), LookupError>> {
         let state = self.lock();
         if let Some(error) = &state.lookups.closed {
@@ -163,7 +177,8 @@ impl Hub {
         self.ask_worker(state, |worker| worker.begin_refresh(now)).ok_or(LookupError::Pairs)
     }
 
-    /// Runs a lookup on the core's worker and unlocks. Wakes the driver if there is a new request to send.
+    /// Runs a lookup on the core's worker and unlocks. Wakes the driver if there is a new request
+    /// to send.
     #[inline]
     fn ask_worker<T>(
         &self,

@@ -1,4 +1,9 @@
-//! Tracks the consumer's work: the partition tasks of `run_each` with their holds, and the lease of `run`.
+//! Tracks the consumer's work: the partition tasks of `run_each` with their holds, and the lease of
+//! `run`.
+//!
+//! A revoked partition must not go to another worker while its task still runs. So the core emits a
+//! *hold* for each revoked partition, and releases the partition when that hold ends. The hub keeps
+//! each hold with the partition's task, and ends it when the task ends.
 
 use std::sync::Arc;
 
@@ -20,8 +25,8 @@ impl Hub {
         self.live_lease().filter(|lease| lease.tasks().contains_partition(number))
     }
 
-    /// Registers a partition task, or returns `None` if the partition is not owned. `is_working` is false for
-    /// a task in backoff.
+    /// Registers a partition task, or returns `None` if the partition is not owned. `is_working` is
+    /// false for a task in backoff.
     pub(crate) fn begin_task(&self, number: i32, is_working: bool) -> Option<Arc<SharedLife>> {
         loop {
             let lease = self.lease_on(number)?;
@@ -29,6 +34,8 @@ impl Hub {
                 self.mailbox.retract();
             }
             let mut state = self.lock();
+            // The driver may have replaced the lease since it was read. A task that registered with
+            // the old lease would have missed that change, so try again with the new one.
             if state.lease.as_ref().is_some_and(|latest| latest.is(&lease)) {
                 let running = state.running.get_or_insert_default();
                 let time = self.time.clone();
@@ -49,10 +56,11 @@ impl Hub {
         }
     }
 
-    /// Gives each hold to the task that works on its partition, and leaves the others in `revoked`. Returns false
-    /// unless the consumer has partition tasks.
+    /// Gives each hold to the task that works on its partition, and leaves the others in `revoked`.
+    /// Returns false unless the consumer has partition tasks.
     ///
-    /// Call it after [`apply_ownership`](Self::apply_ownership), so that no further task begins on these partitions.
+    /// Call it after [`apply_ownership`](Self::apply_ownership), so that no further task begins on
+    /// these partitions.
     pub(crate) fn give_to_tasks(&self, revoked: &mut Vec<Hold>) -> bool {
         let mut state = self.lock();
         let Some(running) = &mut state.running else { return false };
@@ -62,7 +70,8 @@ impl Hub {
 
     /// Ends a hold, and wakes the driver if that releases the partition.
     pub(crate) fn end_hold(&self, hold: Hold) {
-        // The driver reads the clock before it sends the release.
+        // The core's time never goes back, so passing the origin saves a clock read for each
+        // permit. The driver passes the real time before it sends the release.
         if self.with_worker(|worker| worker.end_hold(Instant::ORIGIN, hold)) == Some(true) {
             self.mailbox.notify_driver();
         }
@@ -87,6 +96,7 @@ impl Hub {
 }
 
 impl HubState {
+    /// Returns the task or the lease under which the consumer may be working on the partition.
     pub(super) fn work_on(&self, partition: i32) -> Work {
         let task = self.running.as_ref().and_then(|running| running.life(partition));
         let lease =
@@ -102,7 +112,8 @@ pub(super) struct Work {
 }
 
 impl Work {
-    /// Returns its token, if it may be running. Call this outside the lock, because it may wake a task.
+    /// Returns the work's fencing token, if the work may still be running. Call this outside the
+    /// hub's lock, because it may wake a task.
     pub(super) fn token(self) -> Option<i64> {
         let of_lease = || self.lease.filter(UntypedLease::may_finish).map(|lease| lease.token());
         self.task.and_then(|task| task.token_in_use()).or_else(of_lease)

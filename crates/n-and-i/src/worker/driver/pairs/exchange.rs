@@ -44,10 +44,12 @@ pub(super) fn send<R: Registry>(
                 Err(RegistrationError::Configuration(reason.into()))
             }
             PendingRequest::Register { not_after } => {
-                // In a block, so that the future does not keep a copy of the request while it waits.
+                // In a block, so that the future does not keep a copy of the request while it
+                // waits.
                 {
-                    // A repeat gets a new stamp too. If the counter was lost between the two copies,
-                    // the same stamp would make the recreated counter look like the lost one.
+                    // A repeat gets a new stamp too. If the counter was lost between the two
+                    // copies, the same stamp would make the recreated counter look like the lost
+                    // one.
                     let stamp = Stamp::from_u128(random()?);
                     let request = Request::new(group, stamp, not_after).with_worker(sender.worker);
                     registry.register(match sender.key {

@@ -1,4 +1,9 @@
 //! The requests in flight and the timer of the core's worker.
+//!
+//! The core asks for two kinds of request. A *lease request* renews the worker's lease, and only
+//! one is in flight at a time. A *view request* reads or publishes who owns what, for lookups and
+//! load balancing, and several can be in flight. [`Io`] starts both, and turns whatever completes
+//! next into a [`DriverEvent`].
 
 use std::future::poll_fn;
 use std::task::{Context, Poll};
@@ -20,6 +25,7 @@ use crate::worker::mailbox::Command;
 /// A request's number, and its reply.
 type NumberedRequest<'a, T> = (u64, BoxFuture<'a, Result<T, RegistrationError>>);
 
+/// What has woken the driver. Each number is that of the request that has ended.
 pub(super) enum DriverEvent {
     Command(Command),
     Answer(u64, Result<Answer, RegistrationError>),
@@ -30,7 +36,8 @@ pub(super) enum DriverEvent {
 }
 
 impl DriverEvent {
-    /// Feeds an event that needs no help of the driver.
+    /// Passes a view's result to the core, or else lets the core check its deadlines. The driver
+    /// handles commands and lease answers itself, and does not call this for them.
     pub(super) fn apply(self, now: Instant, worker: &mut Worker) {
         match self {
             Self::View(number, Some(reply)) => worker.handle_view_reply(now, number, reply),
@@ -40,17 +47,21 @@ impl DriverEvent {
     }
 }
 
-/// The core's state after its latest outputs.
+/// A copy of the core's state after its latest input, which the driver reads without the lock.
 #[derive(Default)]
 pub(super) struct CoreSnapshot {
     pub(super) assignment: Option<Assignment>,
     pub(super) is_stopped: bool,
+    /// The number of the lease request whose answer the core awaits.
     pub(super) in_flight: Option<u64>,
+    /// The number of the view request that refreshes the cached owners.
     lookup_in_flight: Option<u64>,
+    /// Changes whenever the deadline of a permit may have moved earlier.
     shortenings: u64,
 }
 
-/// The cause of the failure of the view request that has ended last.
+/// The number of the view request that has ended last, and its error if it had one. The core only
+/// learns that a request failed, so the cause waits here until the failure is logged.
 #[derive(Default)]
 pub(super) struct ViewError(Option<(u64, Option<RegistrationError>)>);
 
@@ -59,29 +70,36 @@ impl ViewError {
     pub(super) fn take(&mut self, number: u64) -> RegistrationError {
         match self.0.take_if(|(ended, _)| *ended == number) {
             Some((_, Some(error))) => error,
+            // The registry replied, so it was the core that rejected the reply.
             Some((_, None)) => {
                 RegistrationError::Unknown("the reply does not fit the view request".into())
             }
+            // The request has not ended, so the core's timeout has passed.
             None => RegistrationError::NoAnswer,
         }
     }
 }
 
+/// The core's reaction to one input.
 struct Fed {
     outputs: Vec<Output>,
     wake_at: Option<Instant>,
+    /// Why a refresh of the cached owners has failed, and which attempt that was.
     failed_refresh: Option<(LookupError, u32)>,
 }
 
+/// The pending I/O of one worker or gateway.
 pub(super) struct Io<'a, R, T> {
     pub(super) hub: &'a Hub,
     pub(super) registry: &'a R,
     runtime: &'a T,
     pub(super) state: CoreSnapshot,
     pub(super) view_error: ViewError,
-    /// The job that the driver must run outside the lock.
+    /// The computation of a placement plan. It can take long, so the driver runs it outside the
+    /// lock.
     pub(super) planning: Option<Planning>,
-    /// A lease request waits until the commands are checked, so that a worker that is stopped at once sends nothing.
+    /// The lease request to send next. It waits until the driver has checked for commands, so that
+    /// a worker that is stopped before its first poll never joins the group.
     pending: Option<Request>,
     lease: Option<NumberedRequest<'a, Answer>>,
     views: Vec<NumberedRequest<'a, ViewReply>>,
@@ -108,7 +126,8 @@ impl<'a, R: Registry, T: Runtime> Io<'a, R, T> {
         }
     }
 
-    /// Runs `input` on the core, and starts the I/O that deadline asks for. Returns its other outputs.
+    /// Runs `input` on the core, and starts the I/O that deadline asks for. Returns its other
+    /// outputs.
     pub(super) fn feed(&mut self, input: impl FnOnce(&mut Worker)) -> Vec<Output> {
         let shortenings = self.state.shortenings;
         let Fed { outputs, wake_at, failed_refresh } = self.run_locked(input);
@@ -125,7 +144,7 @@ impl<'a, R: Registry, T: Runtime> Io<'a, R, T> {
         outputs
     }
 
-    /// Also returns the next deadline, and the error of a refresh that has failed.
+    /// Runs `input` on the core under the hub's lock, and collects the core's reaction.
     fn run_locked(&mut self, input: impl FnOnce(&mut Worker)) -> Fed {
         let mut state = self.hub.lock();
         let worker = state.worker.as_deref_mut().expect("the group has a lease table");
@@ -156,17 +175,20 @@ impl<'a, R: Registry, T: Runtime> Io<'a, R, T> {
             }) => Some((LookupError::from(self.view_error.take(number)), attempt)),
             _ => None,
         });
-        // A caller that sees the refresh end must see its result.
+        // Store the refresh's result before unlocking. Otherwise a waiting lookup could see that
+        // the refresh has ended, and read the result of the previous one.
         let has_ended = outputs.iter().any(|output| matches!(output, Output::OwnersRefreshed));
         let error = failed_refresh.as_ref().map(|(error, _)| error.clone());
         let replaced =
             if has_ended { std::mem::replace(&mut state.lookups.error, error) } else { None };
         drop(state);
-        // These destructors are foreign code.
+        // Drop these outside the lock: their destructors are the registry's code, which may be slow
+        // or call back into the worker.
         drop((abandoned, replaced));
         Fed { outputs, wake_at, failed_refresh }
     }
 
+    /// Carries out an output that concerns I/O. Returns any other output, for the driver to handle.
     fn perform(&mut self, output: Output) -> Option<Output> {
         match output {
             Output::Ask(request) => {
@@ -177,12 +199,14 @@ impl<'a, R: Registry, T: Runtime> Io<'a, R, T> {
                 let registry = self.registry;
                 let mut group = self.hub.group.clone();
                 group.purpose.is_lookup = self.state.lookup_in_flight == Some(number);
-                // The lease goes first, so the call waits for the first poll.
+                // The `async` block defers the call until the first poll. A lease request is sent
+                // before that, so it never queues behind a view request of the same step.
                 let reply = async move { registry.view(&group, request).await };
                 self.views.push((number, reply.boxed()));
             }
             Output::OwnersRefreshed => _ = self.hub.refreshed.notify(usize::MAX),
-            // Logged here, because a gateway has no other part of the driver.
+            // Diagnostics about lookups are logged here, because a gateway runs only this part of
+            // the driver.
             Output::Report(Diagnostic::AddressShared { address, workers }) => {
                 Reporter(&self.hub.group).address_shared(&address, workers);
             }
@@ -200,8 +224,10 @@ impl<'a, R: Registry, T: Runtime> Io<'a, R, T> {
         None
     }
 
+    /// Sets the time of the next wake-up. The next poll starts a new timer if it needs one.
     fn schedule(&mut self, wake_at: Option<Instant>) {
-        // The timer may have stopped during a system suspend.
+        // The runtime's timer may stand still during a system suspend, while the clock goes on. So
+        // an overdue timer is replaced by one that fires at once.
         let is_overdue = wake_at.is_some_and(|time| time <= self.hub.time.now());
         if self.wake_at != wake_at || is_overdue {
             self.timer = None;
@@ -216,6 +242,7 @@ impl<'a, R: Registry, T: Runtime> Io<'a, R, T> {
         true
     }
 
+    /// Polls for the next event. The lease's answer comes first, so that nothing delays a renewal.
     pub(super) fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<DriverEvent> {
         if let Some((number, request)) = &mut self.lease
             && let Poll::Ready(answer) = request.poll_unpin(cx)
@@ -240,6 +267,7 @@ impl<'a, R: Registry, T: Runtime> Io<'a, R, T> {
         polled.map(|()| DriverEvent::Wake)
     }
 
+    /// Returns the result of the first view request that has ended, if any.
     fn poll_views(&mut self, cx: &mut Context<'_>) -> Option<DriverEvent> {
         let (index, result) =
             self.views.iter_mut().enumerate().find_map(|(index, (_, request))| {
@@ -255,7 +283,8 @@ impl<'a, R: Registry, T: Runtime> Io<'a, R, T> {
         Some(DriverEvent::View(number, reply))
     }
 
-    /// Serves the lookups of a stopped worker or a gateway, until the deadline or until nobody is left to ask.
+    /// Serves the lookups of a stopped worker or a gateway, until the deadline or until nobody is
+    /// left to ask.
     pub(super) async fn serve_lookups(mut self, deadline: Option<Instant>) {
         self.pending = None;
         self.lease = None;

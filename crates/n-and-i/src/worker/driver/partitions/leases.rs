@@ -1,4 +1,12 @@
-//! Translates between the core's lease and the consumer's: answers, leases, drain windows and diagnostics.
+//! Keeps the consumer's [`Lease`] in step with the lease of the core's worker.
+//!
+//! The core is behind a lock, but `Lease::is_live` and `may_finish` must not wait for one. So the
+//! consumer's lease has copies of the deadlines, which this module updates after every input. A
+//! superseded lease still needs updates while its *drain window* is open, in which jobs that have
+//! started may finish.
+//!
+//! The core releases a revoked partition when the last *hold* on it ends. A hold stands for work
+//! that may still run on the partition. This module keeps the holds until that work has ended.
 
 use std::mem;
 use std::sync::Arc;
@@ -16,13 +24,16 @@ use crate::telemetry::events::HandOffRole;
 use crate::worker::driver::publisher::{Publisher, WaitNotice};
 use crate::worker::hub::Hub;
 
+/// The consumer's current lease and its draining ones, as the driver tracks them.
 #[derive(Default)]
 pub(super) struct Leases {
     /// The time of the latest event.
     pub(super) now: Instant,
     /// The error behind the failure that the core is about to report.
     error: Option<RegistrationError>,
-    /// Whether the latest reply was `NewEra`. Two in a row count as an error.
+    /// Whether the latest answer was `NewEra`, with which the registry announces a new epoch of its
+    /// data. One such answer is normal, at the start and after data loss. Two in a row are an
+    /// error.
     saw_new_era: bool,
     /// What the core owned when the consumer's current lease was published.
     published: Option<Assignment>,
@@ -37,7 +48,9 @@ impl Leases {
         Self { now, ..Self::default() }
     }
 
-    /// Keeps the error that the core may report as a failure. Returns the answer, or whether the error is persistent.
+    /// Stores the error to log if the core reports this answer as a failure, because the core's
+    /// diagnostic has no cause. Returns the answer or, if there is none, whether the error is
+    /// persistent.
     pub(super) fn explain(
         &mut self,
         publisher: &mut Publisher,
@@ -85,6 +98,7 @@ impl Leases {
         Ok(answer)
     }
 
+    /// Publishes the core's assignment as the consumer's lease, and lets the previous lease drain.
     pub(super) fn own(&mut self, publisher: &mut Publisher, assignment: &Assignment) {
         let group = &publisher.hub.group;
         let lease = assignment.lease();
@@ -100,8 +114,8 @@ impl Leases {
         self.published = Some(assignment.clone());
     }
 
-    /// Copies the core's deadlines to the consumer's leases. Replaces a lease that the consumer has seen
-    /// expire.
+    /// Copies the core's deadlines to the consumer's leases. Replaces a lease that the consumer has
+    /// seen expire.
     pub(super) fn renew(
         &mut self,
         publisher: &mut Publisher,
@@ -118,7 +132,10 @@ impl Leases {
         self.copy_drain_deadlines(&publisher.hub);
     }
 
+    /// Tells the consumer that it owns nothing, and lets its lease drain.
     pub(super) fn own_nothing(&mut self, publisher: &mut Publisher, reason: partitions::Reason) {
+        // A shutdown always gets the whole drain timeout. In a rebalance, a manual loop may get
+        // less.
         let timeout = match reason {
             partitions::Reason::Stopped => publisher.hub.group.time_to_finish(),
             _ => publisher.hub.time_to_finish(),
@@ -147,8 +164,8 @@ impl Leases {
 
     /// Returns the holds of revocations that no longer wait for the consumer.
     ///
-    /// With partition tasks, each task keeps the hold on its partition. Any other consumer keeps them all, until it
-    /// acknowledges the change or its drain windows close.
+    /// With partition tasks, each task keeps the hold on its partition. Any other consumer keeps
+    /// them all, until it acknowledges the change or its drain windows close.
     pub(super) fn take_ended_holds(&mut self, hub: &Hub) -> Vec<Hold> {
         if self.revoked.is_empty() && self.draining.is_empty() {
             return Vec::new();
@@ -172,8 +189,8 @@ impl Leases {
         }
     }
 
-    /// Copies the core's deadline of each open drain window to its lease, where the consumer reads it
-    /// without a lock.
+    /// Copies the core's deadline of each open drain window to its lease, where the consumer reads
+    /// it without a lock.
     pub(super) fn copy_drain_deadlines(&mut self, hub: &Hub) {
         self.forget_closed_windows();
         for (lease, window) in &self.draining {
@@ -182,12 +199,14 @@ impl Leases {
         }
     }
 
-    /// The consumer may have seen a window closed, and then it must never reopen.
+    /// Stops updating the windows whose deadline has passed. The consumer may have seen such a
+    /// window closed, and a later renewal must not reopen it.
     fn forget_closed_windows(&mut self) {
         let now = self.now;
         self.draining.retain(|(lease, _)| now < lease.drain_window().deadline());
     }
 
+    /// Turns a diagnostic about the lease into log events, metrics and the worker's status.
     pub(super) fn report(&mut self, publisher: &mut Publisher, diagnostic: Diagnostic) {
         match diagnostic {
             Diagnostic::Renewed { members } => {
@@ -209,7 +228,9 @@ impl Leases {
             Diagnostic::LeaseExpired { after } => {
                 publisher.meter.lease_expired();
                 publisher.reporter().lease_expired(after);
-                // The same input may bring a new lease on the same partitions. It must not revive this one.
+                // End the consumer's lease now. A late answer can both reveal the expiry and grant
+                // the same partitions again, and that grant must become a new lease instead of
+                // extending this one.
                 self.own_nothing(publisher, partitions::Reason::Expired);
             }
             Diagnostic::FallsSilent { delay, .. } => publisher.reporter().falls_silent(delay),
@@ -222,6 +243,7 @@ impl Leases {
     }
 }
 
+/// Converts a group's parameters to the public type. A partition count of zero means pairs.
 fn public_terms(terms: partitions::Terms) -> Terms {
     let interval = Duration::from_millis(terms.interval_millis.into());
     Terms::new(interval, i32::try_from(terms.partitions).ok().filter(|&count| count > 0))

@@ -1,4 +1,5 @@
-//! Passes loads and failures to the core, and logs and measures what address reports beside its lease.
+//! Passes loads and failures to the core's worker, and turns its diagnostics about placement and
+//! drains into log events and metrics.
 
 use n_and_i_core::Instant;
 use n_and_i_core::partitions::worker::{Diagnostic, DrainStep, Purpose};
@@ -10,11 +11,12 @@ use crate::telemetry::events::Reporter;
 use crate::telemetry::metrics::{self, PlacementMeter};
 use crate::worker::hub::Hub;
 
+/// The part of the driver that deals with load balancing, drains and their telemetry.
 pub(super) struct Reporting<'a> {
     hub: &'a Hub,
     profile: Profile,
     meter: Option<PlacementMeter>,
-    /// How many partitions the group has no room for.
+    /// How many partitions have no owner, because every worker is at its partition limit.
     without_room: u32,
 }
 
@@ -33,8 +35,11 @@ impl<'a> Reporting<'a> {
         Self { hub, profile, meter, without_room: 0 }
     }
 
-    /// Pins the partitions that cannot be saved, before a renewal can revoke them. Also passes the
-    /// recorded loads and failures to the core, if address is about to take a sample.
+    /// Passes what the work has reported to the core. Call this before the core handles a renewal.
+    ///
+    /// The renewal may revoke partitions. Those with unsaved state are pinned first, which means
+    /// that a rebalance leaves them here. Loads and failures are passed on only if the core is
+    /// about to take a sample of them.
     pub(super) fn flush(&self, now: Instant) {
         let hub = self.hub;
         let pinned = hub.unsaved.pinned(now).union(&hub.pinned_by_claims(now));
@@ -58,7 +63,10 @@ impl<'a> Reporting<'a> {
         });
     }
 
+    /// Updates the placement metrics after a renewal.
     pub(super) fn measure(&mut self) {
+        // Workers of one group in one process share this gauge, and each resets it when it starts
+        // or stops. So set it again, although the value has not changed.
         if self.without_room > 0 {
             // Another worker of this process may have reset the gauge.
             metrics::without_room(&self.hub.group, self.without_room);
@@ -71,6 +79,7 @@ impl<'a> Reporting<'a> {
         }
     }
 
+    /// Logs a diagnostic of the core. `error` has the cause, if a view request has failed.
     pub(super) fn log(&mut self, diagnostic: &Diagnostic, error: &mut ViewError) {
         let reporter = Reporter(&self.hub.group);
         match *diagnostic {
@@ -86,6 +95,7 @@ impl<'a> Reporting<'a> {
                 metrics::without_room(&self.hub.group, partitions);
                 reporter.no_room(partitions, self.profile.max_partitions.map(u32::from));
             }
+            // Log only attempts 1, 2, 4, 8 and so on, so that an outage does not flood the log.
             Diagnostic::ViewFailed { number, purpose, attempt } if attempt.is_power_of_two() => {
                 if purpose == Purpose::Address {
                     reporter.address_not_published(&error.take(number), attempt);
@@ -103,7 +113,8 @@ impl<'a> Reporting<'a> {
         {
             meter.assigned(partitions, *cause);
         }
-        // A singleton balances without being asked to, so address does not complain if address cannot.
+        // A singleton balances without being asked to, so address does not complain if address
+        // cannot.
         if self.profile.asks_for_balancing()
             || !matches!(diagnostic, placement::Diagnostic::SharesByCount(_))
         {
