@@ -28,14 +28,14 @@ use crate::shards::{Shard, ShardError, Shards};
 use crate::telemetry::storage::StorageFailures;
 use crate::worker::Handle;
 use jobs::Jobs;
-use table::{Settings, Table, Tenure};
+use table::{KeyTable, KeyedSettings, KeyedTenure};
 use visit::Visit;
 
 pub use error::StateError;
 pub use storage::{Save, SaveError, Storage};
 pub use watch::Watch;
 
-const DEFAULTS: Settings = Settings {
+const DEFAULTS: KeyedSettings = KeyedSettings {
     idle_timeout: Duration::from_secs(300),
     capacity: 100_000,
     storage_timeout: Duration::from_secs(10),
@@ -72,7 +72,7 @@ const DEFAULTS: Settings = Settings {
 #[doc(alias("actor", "entity", "write_through", "cache"))]
 pub struct KeyedState<S: Storage> {
     shards: Shards<Admission>,
-    table: Arc<Table<S>>,
+    table: Arc<KeyTable<S>>,
     storage: Arc<S>,
     failures: Arc<StorageFailures>,
 }
@@ -87,7 +87,7 @@ impl<S: Storage> KeyedState<S> {
     pub fn new(handle: Handle, storage: S) -> Self {
         let hub = &handle.hub;
         Self {
-            table: Arc::new(Table::new(hub.time.clone(), DEFAULTS)),
+            table: Arc::new(KeyTable::new(hub.time.clone(), DEFAULTS)),
             storage: Arc::new(storage),
             failures: Arc::new(StorageFailures::new(&hub.group, hub.time.clone())),
             shards: Shards::new(handle),
@@ -173,7 +173,7 @@ impl<S: Storage> KeyedState<S> {
             partition.retire();
             return Ok(());
         }
-        let tenure = Arc::new(Tenure { partition: partition.clone(), window });
+        let tenure = Arc::new(KeyedTenure { partition: partition.clone(), window });
         if !self.table.open(&tenure) {
             return Err(not_servable);
         }

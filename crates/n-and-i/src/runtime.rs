@@ -161,7 +161,10 @@ impl WorkerClock {
 
     /// Returns whether both clocks belong to the same driver.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
-        self.0.as_ref().zip(other.0.as_ref()).is_some_and(|(own, other)| own.ptr_eq(other))
+        match (self.0.as_ref(), other.0.as_ref()) {
+            (Some(own), Some(other)) => own.ptr_eq(other),
+            _ => false,
+        }
     }
 
     /// Returns whether the worker has ended, or `None` if no driver makes the request.
@@ -224,9 +227,10 @@ pub(crate) async fn first_of(mut a: Pin<&mut impl Future>, mut b: Pin<&mut impl 
 pub(crate) async fn yield_now() {
     let mut has_yielded = false;
     poll_fn(|cx| {
-        if std::mem::replace(&mut has_yielded, true) {
+        if has_yielded {
             return Poll::Ready(());
         }
+        has_yielded = true;
         cx.waker().wake_by_ref();
         Poll::Pending
     })

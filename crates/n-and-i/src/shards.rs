@@ -216,8 +216,8 @@ impl<S> Shards<S> {
             if hub.time.now() >= deadline {
                 return Err(ShardError::NotLoaded { partition });
             }
-            let (ended, timeout) =
-                (pin!(lease.ended()), pin!(hub.time.clone().sleep_until(deadline)));
+            let ended = pin!(lease.ended());
+            let timeout = pin!(hub.time.clone().sleep_until(deadline));
             first_of(pin!(loaded), pin!(first_of(ended, timeout))).await;
         }
     }

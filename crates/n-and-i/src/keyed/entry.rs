@@ -11,8 +11,8 @@
 //! At most one job runs for a key: a load, a save, or the backoff after a failure. When a job
 //! fails, all three values are discarded, because the storage may hold something else by now.
 //!
-//! An update's closure runs outside of any lock, between [`Entry::begin_edit`] and
-//! [`Entry::end_edit`]. Other updates of the key wait for their turn meanwhile.
+//! An update's closure runs outside of any lock, between [`KeyEntry::begin_edit`] and
+//! [`KeyEntry::end_edit`]. Other updates of the key wait for their turn meanwhile.
 
 #[cfg(test)]
 mod tests;
@@ -26,7 +26,7 @@ const FIRST_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// One key. `Caller` is whatever delivers an answer. Cloning a `Value` must be cheap.
-pub(super) struct Entry<Value, Version, Caller> {
+pub(super) struct KeyEntry<Value, Version, Caller> {
     stored: Option<(Value, Version)>,
     /// How many calls and watchers need the key in memory.
     users: u32,
@@ -38,16 +38,16 @@ pub(super) struct Entry<Value, Version, Caller> {
 }
 
 struct Activity<Value, Caller> {
-    phase: Phase,
+    phase: JobPhase,
     edit: Edit,
     /// The callers that wait for the load, or for their turn to edit.
     blocked: Vec<Caller>,
-    saving: Option<Batch<Value, Caller>>,
-    queued: Option<Batch<Value, Caller>>,
+    saving: Option<SaveBatch<Value, Caller>>,
+    queued: Option<SaveBatch<Value, Caller>>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Phase {
+enum JobPhase {
     NoJob,
     /// The partition's task has been told to call `start_job`.
     Scheduled,
@@ -62,7 +62,7 @@ enum Edit {
 }
 
 /// Updates that share a save.
-struct Batch<Value, Caller> {
+struct SaveBatch<Value, Caller> {
     value: Value,
     callers: Vec<Caller>,
 }
@@ -74,7 +74,7 @@ pub(super) enum Job<Value, Version> {
     Backoff(Duration),
 }
 
-pub(super) enum Outcome<Value, Version> {
+pub(super) enum JobOutcome<Value, Version> {
     Loaded(Value, Version),
     Saved(Version),
     Failed(StateError),
@@ -88,7 +88,7 @@ pub(super) struct Effects<Value, Version, Caller> {
     discarded: Vec<(Option<Value>, Option<Version>)>,
 }
 
-impl<Value: Clone, Version: Clone, Caller> Entry<Value, Version, Caller> {
+impl<Value: Clone, Version: Clone, Caller> KeyEntry<Value, Version, Caller> {
     pub(super) fn new() -> Self {
         Self { stored: None, users: 0, failures: 0, activity: None }
     }
@@ -154,7 +154,7 @@ impl<Value: Clone, Version: Clone, Caller> Entry<Value, Version, Caller> {
                 None => (None, Vec::new()),
             };
             effects.discard(replaced, None);
-            activity.queued = Some(Batch { value, callers });
+            activity.queued = Some(SaveBatch { value, callers });
         }
         // A closure that changed nothing waits too. "Insufficient funds" is a wrong answer if the
         // debit that emptied the account is never stored.
@@ -172,11 +172,11 @@ impl<Value: Clone, Version: Clone, Caller> Entry<Value, Version, Caller> {
             return false;
         }
         let activity = self.activity();
-        if activity.phase != Phase::NoJob {
+        if activity.phase != JobPhase::NoJob {
             return false;
         }
         if needs_load || activity.queued.is_some() {
-            activity.phase = Phase::Scheduled;
+            activity.phase = JobPhase::Scheduled;
             return true;
         }
         if matches!(activity.edit, Edit::None) && activity.blocked.is_empty() {
@@ -189,7 +189,7 @@ impl<Value: Clone, Version: Clone, Caller> Entry<Value, Version, Caller> {
     pub(super) fn start_job(&mut self) -> Job<Value, Version> {
         let stored = self.stored.clone();
         let activity = self.activity();
-        activity.phase = Phase::Running;
+        activity.phase = JobPhase::Running;
         activity.saving = activity.queued.take();
         match (stored, &activity.saving) {
             (Some((previous, from)), Some(batch)) => {
@@ -205,22 +205,22 @@ impl<Value: Clone, Version: Clone, Caller> Entry<Value, Version, Caller> {
     #[must_use]
     pub(super) fn end_job(
         &mut self,
-        outcome: Outcome<Value, Version>,
+        outcome: JobOutcome<Value, Version>,
         effects: &mut Effects<Value, Version, Caller>,
     ) -> Option<Job<Value, Version>> {
         match outcome {
-            Outcome::Loaded(value, version) => {
+            JobOutcome::Loaded(value, version) => {
                 effects.answer(mem::take(&mut self.activity().blocked), &Ok(()));
                 self.replace_stored(Some((value, version)), effects);
             }
-            Outcome::Saved(version) => {
+            JobOutcome::Saved(version) => {
                 self.failures = 0;
                 if let Some(batch) = self.activity().saving.take() {
                     effects.answer(batch.callers, &Ok(()));
                     self.replace_stored(Some((batch.value, version)), effects);
                 }
             }
-            Outcome::Failed(error) => {
+            JobOutcome::Failed(error) => {
                 let backoff = FIRST_BACKOFF.saturating_mul(1 << self.failures.min(8));
                 self.failures = self.failures.saturating_add(1);
                 let activity = self.activity();
@@ -232,14 +232,14 @@ impl<Value: Clone, Version: Clone, Caller> Entry<Value, Version, Caller> {
                 self.discard_values(&error, &error.for_dependent(), effects);
                 return Some(Job::Backoff(backoff.min(MAX_BACKOFF)));
             }
-            Outcome::BackedOff => {
+            JobOutcome::BackedOff => {
                 // Without users, all blocked callers were cancelled, and no load will answer them.
                 if self.users == 0 {
                     effects.answer(mem::take(&mut self.activity().blocked), &Ok(()));
                 }
             }
         }
-        self.activity().phase = Phase::NoJob;
+        self.activity().phase = JobPhase::NoJob;
         None
     }
 
@@ -286,7 +286,7 @@ impl<Value: Clone, Version: Clone, Caller> Entry<Value, Version, Caller> {
     fn activity(&mut self) -> &mut Activity<Value, Caller> {
         self.activity.get_or_insert_with(|| {
             Box::new(Activity {
-                phase: Phase::NoJob,
+                phase: JobPhase::NoJob,
                 edit: Edit::None,
                 blocked: Vec::new(),
                 saving: None,
@@ -297,7 +297,7 @@ impl<Value: Clone, Version: Clone, Caller> Entry<Value, Version, Caller> {
 }
 
 impl<Value, Caller> Activity<Value, Caller> {
-    fn newest_batch(&mut self) -> Option<&mut Batch<Value, Caller>> {
+    fn newest_batch(&mut self) -> Option<&mut SaveBatch<Value, Caller>> {
         self.queued.as_mut().or(self.saving.as_mut())
     }
 }

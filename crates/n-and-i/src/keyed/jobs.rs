@@ -13,10 +13,10 @@ use futures_util::{FutureExt, StreamExt};
 use n_and_i_core::Instant;
 
 use super::KeyedState;
-use super::entry::{Job, Outcome};
+use super::entry::{Job, JobOutcome};
 use super::error::StateError;
 use super::storage::{Save, SaveError, Storage};
-use super::table::Tenure;
+use super::table::KeyedTenure;
 use crate::registry::BoxError;
 use crate::runtime::{first_of, yield_now};
 use crate::shards::ShardError;
@@ -26,14 +26,15 @@ use crate::telemetry::storage::Operation;
 const SWEEP_BATCH: usize = 256;
 const MIN_SWEEP_PAUSE: Duration = Duration::from_millis(250);
 const MAX_SWEEP_PAUSE: Duration = Duration::from_secs(60);
+const MARGINS_PER_INTERVAL: u32 = 32;
 
 type KeyJob<S> = Job<Arc<<S as Storage>::Value>, <S as Storage>::Version>;
-type KeyOutcome<S> = Outcome<Arc<<S as Storage>::Value>, <S as Storage>::Version>;
+type KeyOutcome<S> = JobOutcome<Arc<<S as Storage>::Value>, <S as Storage>::Version>;
 
 /// Serves an open tenure. Dropping it closes the tenure, so a cancelled `serve` strands no caller.
 pub(super) struct Jobs<'a, S: Storage> {
     pub(super) state: &'a KeyedState<S>,
-    pub(super) tenure: Arc<Tenure>,
+    pub(super) tenure: Arc<KeyedTenure>,
 }
 
 impl<S: Storage> Jobs<'_, S> {
@@ -78,7 +79,7 @@ impl<S: Storage> Jobs<'_, S> {
 
         self.state.table.seal(&self.tenure);
         // Return just before the drain deadline, at which the task would be cancelled.
-        let margin = self.state.handle().hub.group.interval() / 32;
+        let margin = self.state.handle().hub.group.interval() / MARGINS_PER_INTERVAL;
         let give_up_at = |deadline: Instant| {
             let elapsed = deadline.saturating_duration_since(Instant::ORIGIN);
             Instant::from_elapsed(elapsed.saturating_sub(margin))
@@ -101,7 +102,7 @@ impl<S: Storage> Jobs<'_, S> {
             }
             Job::Backoff(pause) => {
                 self.state.handle().hub.time.sleep_for(pause).await;
-                (Outcome::BackedOff, 0)
+                (JobOutcome::BackedOff, 0)
             }
         };
         // This check is why a version is the only fence that the storage needs. If the lease holds
@@ -112,11 +113,12 @@ impl<S: Storage> Jobs<'_, S> {
         if !self.tenure.window.is_open() {
             return None;
         }
-        let has_new_value = matches!(outcome, Outcome::Loaded(..) | Outcome::Saved(_));
+        let has_new_value = matches!(outcome, JobOutcome::Loaded(..) | JobOutcome::Saved(_));
         let (backoff, changed) =
             self.state.table.change(&self.tenure, &key, |slot, _, deferred| {
                 slot.weight = weight;
-                (slot.entry.end_job(outcome, &mut deferred.effects), slot.changed.clone())
+                let backoff = slot.entry.end_job(outcome, &mut deferred.effects);
+                (backoff, slot.changed.clone())
             })?;
         if has_new_value && let Some(changed) = changed {
             changed.notify(usize::MAX);
@@ -129,11 +131,11 @@ impl<S: Storage> Jobs<'_, S> {
         let loaded = self.contain(async {
             let (value, version) = storage.load(key).await?;
             let weight = storage.weight(&value).max(1);
-            Ok((Outcome::Loaded(Arc::new(value), version), weight))
+            Ok((JobOutcome::Loaded(Arc::new(value), version), weight))
         });
         loaded.await.unwrap_or_else(|error: BoxError| {
             self.state.failures.record(Operation::Load, self.tenure.partition.number(), &error);
-            (Outcome::Failed(StateError::LoadFailed(error.into())), 0)
+            (JobOutcome::Failed(StateError::LoadFailed(error.into())), 0)
         })
     }
 
@@ -141,11 +143,11 @@ impl<S: Storage> Jobs<'_, S> {
         let storage = &self.state.storage;
         let saved = self.contain(async {
             let weight = storage.weight(save.value).max(1);
-            Ok((Outcome::Saved(storage.save(save).await?), weight))
+            Ok((JobOutcome::Saved(storage.save(save).await?), weight))
         });
         saved.await.unwrap_or_else(|error: SaveError| {
             self.state.failures.record(Operation::Save, self.tenure.partition.number(), &error);
-            (Outcome::Failed(StateError::of_save(error)), 0)
+            (JobOutcome::Failed(StateError::of_save(error)), 0)
         })
     }
 

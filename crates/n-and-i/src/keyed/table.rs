@@ -14,7 +14,7 @@ use event_listener::Event;
 use futures_channel::oneshot;
 use n_and_i_core::Instant;
 
-use super::entry::{Effects, Entry};
+use super::entry::{Effects, KeyEntry};
 use super::error::StateError;
 use super::storage::Storage;
 use crate::ownership::{DrainWindow, Partition};
@@ -24,36 +24,36 @@ pub(super) type Caller = oneshot::Sender<Result<(), StateError>>;
 type Value<S> = Arc<<S as Storage>::Value>;
 
 /// One call of `serve`.
-pub(super) struct Tenure {
+pub(super) struct KeyedTenure {
     pub(super) partition: Partition,
     /// Closed for good once another worker may have owned the partition. So if it is open now, it
     /// was open at every earlier moment of the tenure.
     pub(super) window: DrainWindow,
 }
 
-impl Tenure {
+impl KeyedTenure {
     pub(super) fn not_owner(&self) -> StateError {
         StateError::NotOwner { partition: self.partition.number() }
     }
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Settings {
+pub(super) struct KeyedSettings {
     pub(super) idle_timeout: Duration,
     pub(super) capacity: usize,
     pub(super) storage_timeout: Duration,
     pub(super) counts_calls_as_load: bool,
 }
 
-pub(super) struct Table<S: Storage> {
+pub(super) struct KeyTable<S: Storage> {
     time: Time,
-    contents: Mutex<Contents<S>>,
+    contents: Mutex<TableContents<S>>,
 }
 
-struct Contents<S: Storage> {
-    settings: Settings,
-    partitions: BTreeMap<i32, Served<S>>,
-    /// The idle keys with their partitions, by [`Slot::used_at`].
+struct TableContents<S: Storage> {
+    settings: KeyedSettings,
+    partitions: BTreeMap<i32, PartitionKeys<S>>,
+    /// The idle keys with their partitions, by [`KeySlot::used_at`].
     idle: BTreeMap<u64, (i32, S::Key)>,
     last_used_at: u64,
     /// The sum of all weights, in a type that it cannot overflow.
@@ -61,17 +61,17 @@ struct Contents<S: Storage> {
 }
 
 /// The keys of one partition.
-struct Served<S: Storage> {
-    tenure: Arc<Tenure>,
+struct PartitionKeys<S: Storage> {
+    tenure: Arc<KeyedTenure>,
     admits_calls: bool,
-    slots: HashMap<S::Key, Slot<S>>,
+    slots: HashMap<S::Key, KeySlot<S>>,
     /// The keys whose job the partition's task must start.
     scheduled: Vec<S::Key>,
     task: Option<Waker>,
 }
 
-pub(super) struct Slot<S: Storage> {
-    pub(super) entry: Entry<Value<S>, S::Version, Caller>,
+pub(super) struct KeySlot<S: Storage> {
+    pub(super) entry: KeyEntry<Value<S>, S::Version, Caller>,
     /// The weight of the stored value.
     pub(super) weight: usize,
     /// Notified when a value is loaded or stored. Only watched keys have one.
@@ -84,12 +84,12 @@ pub(super) struct Slot<S: Storage> {
 pub(super) struct Deferred<S: Storage> {
     pub(super) effects: Effects<Value<S>, S::Version, Caller>,
     task: Option<Waker>,
-    unloaded: Vec<(S::Key, Slot<S>)>,
+    unloaded: Vec<(S::Key, KeySlot<S>)>,
 }
 
-impl<S: Storage> Table<S> {
-    pub(super) fn new(time: Time, settings: Settings) -> Self {
-        let contents = Contents {
+impl<S: Storage> KeyTable<S> {
+    pub(super) fn new(time: Time, settings: KeyedSettings) -> Self {
+        let contents = TableContents {
             settings,
             partitions: BTreeMap::new(),
             idle: BTreeMap::new(),
@@ -99,7 +99,7 @@ impl<S: Storage> Table<S> {
         Self { time, contents: Mutex::new(contents) }
     }
 
-    pub(super) fn settings<T>(&self, access: impl FnOnce(&mut Settings) -> T) -> T {
+    pub(super) fn settings<T>(&self, access: impl FnOnce(&mut KeyedSettings) -> T) -> T {
         self.locked(|contents, _| access(&mut contents.settings))
     }
 
@@ -109,9 +109,9 @@ impl<S: Storage> Table<S> {
     }
 
     /// Starts a tenure. Returns `false` if the same task, or a later one, serves the partition.
-    pub(super) fn open(&self, tenure: &Arc<Tenure>) -> bool {
+    pub(super) fn open(&self, tenure: &Arc<KeyedTenure>) -> bool {
         let number = tenure.partition.number();
-        let served = Served {
+        let served = PartitionKeys {
             tenure: Arc::clone(tenure),
             admits_calls: true,
             slots: HashMap::new(),
@@ -133,9 +133,9 @@ impl<S: Storage> Table<S> {
     }
 
     /// Refuses further calls and changes. The changes so far can still be saved.
-    pub(super) fn seal(&self, tenure: &Arc<Tenure>) {
+    pub(super) fn seal(&self, tenure: &Arc<KeyedTenure>) {
         self.locked(|contents, _| {
-            if let Some(served) = Served::of(&mut contents.partitions, tenure) {
+            if let Some(served) = PartitionKeys::of(&mut contents.partitions, tenure) {
                 served.admits_calls = false;
             }
         });
@@ -143,9 +143,9 @@ impl<S: Storage> Table<S> {
 
     /// Ends a tenure: unloads its keys, and fails the calls that still wait. Returns how many saves
     /// were unfinished.
-    pub(super) fn close(&self, tenure: &Arc<Tenure>) -> usize {
+    pub(super) fn close(&self, tenure: &Arc<KeyedTenure>) -> usize {
         let (unfinished, removed) = self.locked(|contents, deferred| {
-            let Some(served) = Served::of(&mut contents.partitions, tenure) else {
+            let Some(served) = PartitionKeys::of(&mut contents.partitions, tenure) else {
                 return (0, None);
             };
             let unfinished = served.slots.values().filter(|slot| slot.entry.is_saving()).count();
@@ -156,7 +156,11 @@ impl<S: Storage> Table<S> {
     }
 
     /// Adds a user to the key, if its partition admits calls.
-    pub(super) fn enter(&self, partition: i32, key: &S::Key) -> Option<(Arc<Tenure>, Settings)> {
+    pub(super) fn enter(
+        &self,
+        partition: i32,
+        key: &S::Key,
+    ) -> Option<(Arc<KeyedTenure>, KeyedSettings)> {
         let now = self.time.now();
         self.locked(|contents, deferred| {
             let served = contents.partitions.get_mut(&partition)?;
@@ -164,7 +168,7 @@ impl<S: Storage> Table<S> {
                 return None;
             }
             if !served.slots.contains_key(key) {
-                let slot = Slot { entry: Entry::new(), weight: 0, changed: None, used_at: 0 };
+                let slot = KeySlot { entry: KeyEntry::new(), weight: 0, changed: None, used_at: 0 };
                 served.slots.insert(key.clone(), slot);
             }
             let tenure = Arc::clone(&served.tenure);
@@ -177,9 +181,9 @@ impl<S: Storage> Table<S> {
     /// calls. Returns `None` if the tenure has ended.
     pub(super) fn change<T>(
         &self,
-        tenure: &Arc<Tenure>,
+        tenure: &Arc<KeyedTenure>,
         key: &S::Key,
-        input: impl FnOnce(&mut Slot<S>, bool, &mut Deferred<S>) -> T,
+        input: impl FnOnce(&mut KeySlot<S>, bool, &mut Deferred<S>) -> T,
     ) -> Option<T> {
         let now = self.time.now();
         // If `input` is never run, what it has captured must be dropped outside the lock too.
@@ -196,10 +200,10 @@ impl<S: Storage> Table<S> {
     }
 
     /// Takes the keys whose job must be started. `task` is woken when there are more.
-    pub(super) fn take_scheduled(&self, tenure: &Arc<Tenure>, task: &Waker) -> Vec<S::Key> {
+    pub(super) fn take_scheduled(&self, tenure: &Arc<KeyedTenure>, task: &Waker) -> Vec<S::Key> {
         let mut task = Some(task.clone());
         self.locked(|contents, _| {
-            let Some(served) = Served::of(&mut contents.partitions, tenure) else {
+            let Some(served) = PartitionKeys::of(&mut contents.partitions, tenure) else {
                 return Vec::new();
             };
             mem::swap(&mut served.task, &mut task);
@@ -207,16 +211,16 @@ impl<S: Storage> Table<S> {
         })
     }
 
-    pub(super) fn has_scheduled(&self, tenure: &Arc<Tenure>) -> bool {
+    pub(super) fn has_scheduled(&self, tenure: &Arc<KeyedTenure>) -> bool {
         self.locked(|contents, _| {
-            let served = Served::of(&mut contents.partitions, tenure);
+            let served = PartitionKeys::of(&mut contents.partitions, tenure);
             served.is_some_and(|served| !served.scheduled.is_empty())
         })
     }
 
     /// Unloads up to `limit` keys of any partition whose idle timeout has passed. Returns whether
     /// more may be due.
-    pub(super) fn unload_expired(&self, tenure: &Arc<Tenure>, limit: usize) -> bool {
+    pub(super) fn unload_expired(&self, tenure: &Arc<KeyedTenure>, limit: usize) -> bool {
         let now = self.time.now().as_nanos();
         self.locked(|contents, deferred| {
             let timeout = contents.settings.idle_timeout.as_nanos();
@@ -224,7 +228,7 @@ impl<S: Storage> Table<S> {
             if (0..limit).all(|_| contents.unload_oldest(used_until, deferred)) {
                 return true;
             }
-            if let Some(served) = Served::of(&mut contents.partitions, tenure)
+            if let Some(served) = PartitionKeys::of(&mut contents.partitions, tenure)
                 && served.slots.len() < served.slots.capacity() / 4
             {
                 served.slots.shrink_to_fit();
@@ -233,7 +237,7 @@ impl<S: Storage> Table<S> {
         })
     }
 
-    fn locked<T>(&self, access: impl FnOnce(&mut Contents<S>, &mut Deferred<S>) -> T) -> T {
+    fn locked<T>(&self, access: impl FnOnce(&mut TableContents<S>, &mut Deferred<S>) -> T) -> T {
         let mut deferred = Deferred { effects: Effects::new(), task: None, unloaded: Vec::new() };
         let mut contents = self.contents.lock().unwrap_or_else(PoisonError::into_inner);
         let output = access(&mut contents, &mut deferred);
@@ -249,17 +253,17 @@ impl<S: Storage> Table<S> {
     }
 }
 
-impl<S: Storage> Contents<S> {
+impl<S: Storage> TableContents<S> {
     /// Runs `input` on a key, and then updates the weight, the schedule and the idle keys.
     fn change<T>(
         &mut self,
         now: Instant,
-        tenure: &Arc<Tenure>,
+        tenure: &Arc<KeyedTenure>,
         key: &S::Key,
         deferred: &mut Deferred<S>,
-        input: impl FnOnce(&mut Slot<S>, bool, &mut Deferred<S>) -> T,
+        input: impl FnOnce(&mut KeySlot<S>, bool, &mut Deferred<S>) -> T,
     ) -> Option<T> {
-        let served = Served::of(&mut self.partitions, tenure)?;
+        let served = PartitionKeys::of(&mut self.partitions, tenure)?;
         let slot = served.slots.get_mut(key)?;
         if slot.entry.is_idle() {
             self.idle.remove(&slot.used_at);
@@ -301,7 +305,11 @@ impl<S: Storage> Contents<S> {
         true
     }
 
-    fn remove_partition(&mut self, number: i32, deferred: &mut Deferred<S>) -> Option<Served<S>> {
+    fn remove_partition(
+        &mut self,
+        number: i32,
+        deferred: &mut Deferred<S>,
+    ) -> Option<PartitionKeys<S>> {
         let mut served = self.partitions.remove(&number)?;
         let mut busy = Vec::new();
         for slot in served.slots.values_mut() {
@@ -319,12 +327,12 @@ impl<S: Storage> Contents<S> {
     }
 }
 
-impl<S: Storage> Served<S> {
+impl<S: Storage> PartitionKeys<S> {
     fn of<'a>(
         partitions: &'a mut BTreeMap<i32, Self>,
-        tenure: &Arc<Tenure>,
+        tenure: &Arc<KeyedTenure>,
     ) -> Option<&'a mut Self> {
         let served = partitions.get_mut(&tenure.partition.number())?;
-        Arc::ptr_eq(&served.tenure, tenure).then_some(served)
+        if Arc::ptr_eq(&served.tenure, tenure) { Some(served) } else { None }
     }
 }

@@ -9,20 +9,20 @@ use futures_channel::oneshot;
 
 use super::error::StateError;
 use super::storage::Storage;
-use super::table::{Settings, Slot, Table, Tenure};
+use super::table::{KeySlot, KeyTable, KeyedSettings, KeyedTenure};
 
 /// Keeps a key in memory for one call or one watcher.
 pub(super) struct Visit<S: Storage> {
-    table: Arc<Table<S>>,
-    pub(super) tenure: Arc<Tenure>,
+    table: Arc<KeyTable<S>>,
+    pub(super) tenure: Arc<KeyedTenure>,
     key: S::Key,
 }
 
 impl<S: Storage> Visit<S> {
     /// Returns `None` unless the partition admits calls.
-    pub(super) fn begin(table: &Arc<Table<S>>, partition: i32, key: &S::Key) -> Option<Self> {
+    pub(super) fn begin(table: &Arc<KeyTable<S>>, partition: i32, key: &S::Key) -> Option<Self> {
         let key = key.clone();
-        let (tenure, Settings { counts_calls_as_load, .. }) = table.enter(partition, &key)?;
+        let (tenure, KeyedSettings { counts_calls_as_load, .. }) = table.enter(partition, &key)?;
         if counts_calls_as_load {
             tenure.partition.record_load(1);
         }
@@ -42,7 +42,7 @@ impl<S: Storage> Visit<S> {
         change: impl FnOnce(&mut S::Value) -> Result<T, E>,
     ) -> Result<Result<T, E>, StateError> {
         let newest = self.wait_for(|slot| slot.entry.begin_edit()).await?;
-        let turn = Turn { visit: self, is_over: false };
+        let turn = EditTurn { visit: self, is_over: false };
         self.check_lease()?;
         let mut value = S::Value::clone(&newest);
         drop(newest);
@@ -58,7 +58,7 @@ impl<S: Storage> Visit<S> {
     }
 
     /// Runs `access` on the key. Returns `None` if the tenure has ended.
-    pub(super) fn with_slot<T>(&self, access: impl FnOnce(&mut Slot<S>) -> T) -> Option<T> {
+    pub(super) fn with_slot<T>(&self, access: impl FnOnce(&mut KeySlot<S>) -> T) -> Option<T> {
         self.table.change(&self.tenure, &self.key, |slot, _, _| access(slot))
     }
 
@@ -71,7 +71,7 @@ impl<S: Storage> Visit<S> {
     /// Repeats `attempt` until the key is loaded, and no other closure is in the way.
     async fn wait_for<T>(
         &self,
-        attempt: impl Fn(&mut Slot<S>) -> Option<T>,
+        attempt: impl Fn(&mut KeySlot<S>) -> Option<T>,
     ) -> Result<T, StateError> {
         loop {
             let attempted = self.with_slot(|slot| {
@@ -97,21 +97,21 @@ impl<S: Storage> Drop for Visit<S> {
 }
 
 /// The exclusive right to edit a key. Dropping it, as a panic does, ends the edit without a change.
-struct Turn<'a, S: Storage> {
+struct EditTurn<'a, S: Storage> {
     visit: &'a Visit<S>,
     is_over: bool,
 }
 
-type Answer = oneshot::Receiver<Result<(), StateError>>;
+type SaveResult = oneshot::Receiver<Result<(), StateError>>;
 
-impl<S: Storage> Turn<'_, S> {
+impl<S: Storage> EditTurn<'_, S> {
     /// Returns `None` if the partition takes no more changes.
-    fn end(mut self, changed: Option<Arc<S::Value>>) -> Option<Answer> {
+    fn end(mut self, changed: Option<Arc<S::Value>>) -> Option<SaveResult> {
         self.is_over = true;
         self.submit(changed)
     }
 
-    fn submit(&self, mut changed: Option<Arc<S::Value>>) -> Option<Answer> {
+    fn submit(&self, mut changed: Option<Arc<S::Value>>) -> Option<SaveResult> {
         let Visit { table, tenure, key } = self.visit;
         let (caller, answer) = oneshot::channel();
         let is_admitted = table.change(tenure, key, |slot, admits_calls, deferred| {
@@ -119,11 +119,11 @@ impl<S: Storage> Turn<'_, S> {
             slot.entry.end_edit(admitted, caller, &mut deferred.effects);
             admits_calls
         })?;
-        is_admitted.then_some(answer)
+        if is_admitted { Some(answer) } else { None }
     }
 }
 
-impl<S: Storage> Drop for Turn<'_, S> {
+impl<S: Storage> Drop for EditTurn<'_, S> {
     fn drop(&mut self) {
         if !self.is_over {
             self.submit(None);

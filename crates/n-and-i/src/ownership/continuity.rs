@@ -3,10 +3,12 @@
 //! After its lease has expired, a worker may get the same partitions back. The new fencing token
 //! does not tell whether they had another owner in between, but the *revision* of the worker's
 //! record does. The registry raises it with every grant and every release, and a worker that was
-//! evicted gets a new record with a higher one. So if era and revision are what they were before
+//! evicted gets a new record with a higher one. So if the *era* (the epoch of the registry's
+//! data, which ends with a data loss) and the revision are what they were before
 //! the outage, the record has kept its partitions throughout, and nobody else was granted any.
 //!
-//! Everything else counts as a break, except for the partitions that a live lease covers just then.
+//! Every other answer counts as a *break*, before which any partition may have had another owner.
+//! The exception is the partitions that a live lease covers just then.
 //! This is a pure state machine.
 //!
 //! It makes one assumption: a request that was answered is not executed again more than a whole lease
@@ -85,9 +87,13 @@ impl Continuity {
 
     /// Records that other workers may have owned any partition outside `leased` until now.
     pub(crate) fn record_break(&mut self, now: Instant, leased: &[i32]) {
-        let carried =
-            leased.iter().filter_map(|&partition| Some((partition, self.owned_since(partition)?)));
-        self.carried = carried.collect();
+        let mut carried = BTreeMap::new();
+        for &partition in leased {
+            if let Some(since) = self.owned_since(partition) {
+                carried.insert(partition, since);
+            }
+        }
+        self.carried = carried;
         self.latest_break = Some(now);
     }
 
@@ -111,7 +117,7 @@ impl Continuity {
             None => number.saturating_add(1),
         };
         let is_out_of_reach = revision <= lowest_number.min(MAX_INITIAL_REVISION);
-        (self.era.is_some() && is_out_of_reach).then_some(revision)
+        if self.era.is_some() && is_out_of_reach { Some(revision) } else { None }
     }
 
     fn track_unanswered(&mut self, now: Instant, number: u64) {

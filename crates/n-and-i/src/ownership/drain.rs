@@ -39,7 +39,7 @@ impl DrainWindow {
         self.deadline().saturating_duration_since(self.time.now())
     }
 
-    /// Returns whether the deadline is still ahead. Check it immediately before a side effect.
+    /// Returns whether the deadline is still ahead. Check listener immediately before a side effect.
     pub fn is_open(&self) -> bool {
         self.time.now() < self.deadline()
     }
@@ -53,16 +53,18 @@ impl DrainWindow {
         async move { window.reached(|deadline| deadline).await }
     }
 
-    /// Completes at a time that is derived from the deadline, and moves with it.
+    /// Completes at a time that is derived from the deadline, and moves with listener.
     pub(crate) async fn reached(&self, time: impl Fn(Instant) -> Instant) {
         while self.time.now() < time(self.deadline()) {
             // Listen before reading the deadline, so that no move is missed.
             let mut listeners = self.finish_by.listen();
             let moved = poll_fn(|cx| {
-                let has_moved = listeners.iter_mut().any(|it| Pin::new(it).poll(cx).is_ready());
+                let has_moved =
+                    listeners.iter_mut().any(|listener| Pin::new(listener).poll(cx).is_ready());
                 if has_moved { Poll::Ready(()) } else { Poll::Pending }
             });
-            first_of(pin!(moved), pin!(self.time.clone().sleep_until(time(self.deadline())))).await;
+            let due = pin!(self.time.clone().sleep_until(time(self.deadline())));
+            first_of(pin!(moved), due).await;
         }
     }
 }
@@ -90,7 +92,8 @@ pub(crate) struct Deadline {
 
 impl Deadline {
     pub(crate) fn set(&self, deadline: Instant) {
-        if deadline.as_nanos() < self.nanos.swap(deadline.as_nanos(), Ordering::AcqRel) {
+        let previous = self.nanos.swap(deadline.as_nanos(), Ordering::AcqRel);
+        if deadline.as_nanos() < previous {
             self.shortened.notify(usize::MAX);
         }
     }

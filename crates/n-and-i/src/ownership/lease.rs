@@ -44,8 +44,7 @@ impl Granted {
         // The token is the start of the lease's stage, in milliseconds since the Unix epoch.
         let token = lease.stage.saturating_mul(terms.interval_millis());
         let token = i64::try_from(token).unwrap_or(i64::MAX);
-        let (ends, drain_until) = (lease.ends, lease.drain_until);
-        Self { tasks, token, ends, drain_until }
+        Self { tasks, token, ends: lease.ends, drain_until: lease.drain_until }
     }
 }
 
@@ -101,7 +100,7 @@ impl Lease<()> {
 
     /// Like [`Lease::is_live`], but wakes no task, so the caller may hold a lock. The driver wakes them later.
     pub(crate) fn check_at(&self, now: Instant) -> bool {
-        let expire = |end| (now.as_nanos() >= end).then_some(REVOKED);
+        let expire = |end| if now.as_nanos() >= end { Some(REVOKED) } else { None };
         self.state.ends.fetch_update(Ordering::AcqRel, Ordering::Acquire, expire).is_err()
     }
 
@@ -241,7 +240,7 @@ impl<S> Lease<S> {
     pub(crate) fn renew(&self, ends: Instant, drain_until: Instant) -> bool {
         // Set the drain deadline first, so that no thread sees a live lease with a closed drain window.
         self.state.finish_by.set(drain_until);
-        let renewed = |old: u64| (old != REVOKED).then_some(ends.as_nanos());
+        let renewed = |old: u64| if old == REVOKED { None } else { Some(ends.as_nanos()) };
         self.state.ends.fetch_update(Ordering::AcqRel, Ordering::Acquire, renewed).is_ok()
     }
 

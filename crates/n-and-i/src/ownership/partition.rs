@@ -18,7 +18,7 @@ use crate::config::partition_of_key;
 use crate::reports::Load;
 use crate::runtime::Time;
 use holders::Holder;
-use shared::Hold;
+use shared::HolderGuard;
 
 pub(crate) use running::Running;
 pub(crate) use shared::SharedLife;
@@ -35,59 +35,60 @@ pub use supervisor::Supervisor;
 /// [`is_live`](Partition::is_live) before each job, and [`pause`](Partition::pause) between jobs.
 #[doc(alias = "shard")]
 pub struct Partition {
-    hold: Arc<Hold>,
+    holder: Arc<HolderGuard>,
 }
 
 impl Partition {
     pub(crate) fn new(shared: &Arc<SharedLife>) -> Self {
-        Self { hold: Arc::new(Hold::new(shared, Holder::passive())) }
+        Self { holder: Arc::new(HolderGuard::new(shared, Holder::passive())) }
     }
 
     pub(crate) fn time(&self) -> &Time {
-        &self.hold.shared.time
+        &self.holder.shared.time
     }
 
     /// Returns how many partitions the group has.
     pub(crate) fn count(&self) -> i32 {
-        self.hold.shared.partition_count
+        self.holder.shared.partition_count
     }
 
     pub(crate) fn life(&self) -> &Arc<SharedLife> {
-        &self.hold.shared
+        &self.holder.shared
     }
 
     /// Returns the drain window in which the task started. It is closed if the task has waited in `live` since.
     pub(crate) fn first_drain_window(&self) -> DrainWindow {
-        self.hold.shared.drain_window(Some(life::FIRST_TENURE))
+        self.holder.shared.drain_window(Some(life::FIRST_TENURE))
     }
 
     /// Makes the task see a revocation, so that it returns and is started again.
     pub(crate) fn retire(&self) {
-        self.hold.shared.update(life::Life::handle_revocation);
+        self.holder.shared.update(life::Life::handle_revocation);
     }
 
     /// For runtime adapters that move the work to another async task.
     #[doc(hidden)]
     pub fn supervisor(&self) -> Supervisor {
-        Supervisor::new(&self.hold.shared)
+        Supervisor::new(&self.holder.shared)
     }
 
     /// Returns the zero-based partition number, ready to bind in `WHERE id % 251 = $1` or `WHERE partition =
     /// $1`.
     pub fn number(&self) -> i32 {
-        self.hold.shared.number
+        self.holder.shared.number
     }
 
     /// Returns whether `task_id % partitions == number`. Does not check that the partition is live.
     pub fn owns(&self, task_id: impl Into<i128>) -> bool {
-        task_id.into() % i128::from(self.hold.shared.partition_count)
-            == i128::from(self.hold.shared.number)
+        task_id.into() % i128::from(self.holder.shared.partition_count)
+            == i128::from(self.holder.shared.number)
     }
 
     /// Returns whether the key [hashes](crate::Config::partition_of) to this partition. Does not check that
     /// the partition is live.
     pub fn owns_key(&self, key: impl AsRef<[u8]>) -> bool {
-        partition_of_key(key.as_ref(), self.hold.shared.partition_count) == self.hold.shared.number
+        partition_of_key(key.as_ref(), self.holder.shared.partition_count)
+            == self.holder.shared.number
     }
 
     /// Returns the fencing token. A later owner of the partition has a greater token.
@@ -95,7 +96,7 @@ impl Partition {
     /// The token changes only when [`live`](Partition::live) has waited for a new grant.
     #[doc(alias = "fencing_token")]
     pub fn token(&self) -> i64 {
-        self.hold.ask(|life| life.token())
+        self.holder.ask(|life| life.token())
     }
 
     /// Returns a number that is greater for each later task of this worker.
@@ -104,7 +105,7 @@ impl Partition {
     /// token and generation always rises, so a storage that compares both also refuses that predecessor's late writes.
     #[doc(alias = "epoch")]
     pub fn generation(&self) -> i64 {
-        self.hold.shared.generation
+        self.holder.shared.generation
     }
 
     /// Adds to the partition's load, for [load balancing](crate::Config::with_load_balancing). Without that setting it
@@ -119,7 +120,7 @@ impl Partition {
     /// # }
     /// ```
     pub fn record_load(&self, load: impl Load) {
-        self.hold.shared.loads.record(self.number(), load);
+        self.holder.shared.loads.record(self.number(), load);
     }
 
     /// Returns whether the lease is still valid. Check it before you start a job.
@@ -127,12 +128,16 @@ impl Partition {
     /// It stays true through an outage of the registry that the lease outlasts. `false` is final, unless you wait with
     /// [`live`](Partition::live).
     pub fn is_live(&self) -> bool {
-        self.hold.is_live()
+        self.holder.is_live()
     }
 
     /// Returns the time until the lease expires without a renewal, or zero if it has ended.
     pub fn remaining(&self) -> Duration {
-        if self.is_live() { self.hold.ask(|life| life.grant().remaining()) } else { Duration::ZERO }
+        if self.is_live() {
+            self.holder.ask(|life| life.grant().remaining())
+        } else {
+            Duration::ZERO
+        }
     }
 
     /// Completes when the lease expires or is revoked. Then start no more jobs, and finish those in flight.
@@ -140,8 +145,8 @@ impl Partition {
     /// Every poll checks the clock, so put it first in a `biased` `select!`. It is cancel safe, and does not
     /// borrow the partition.
     pub fn ended(&self) -> impl Future<Output = ()> + Send + use<> {
-        let hold = Arc::clone(&self.hold);
-        async move { hold.shared.until_not(|| hold.is_live()).await }
+        let holder = Arc::clone(&self.holder);
+        async move { holder.shared.until_not(|| holder.is_live()).await }
     }
 
     /// Sleeps for `at_most`, or until the lease ends. Use it when a polling loop finds no job.
@@ -149,7 +154,7 @@ impl Partition {
     /// It always yields to the executor, so a loop that awaits nothing else can still be cancelled.
     #[doc(alias = "sleep")]
     pub async fn pause(&self, at_most: Duration) {
-        let shared = &self.hold.shared;
+        let shared = &self.holder.shared;
         // Unlike `ended`, this does not tell the work about a lapse, so the work may still wait in `live`.
         pause(pin!(shared.until_not(|| shared.is_live())), pin!(shared.time.sleep_for(at_most)))
             .await;
@@ -158,13 +163,13 @@ impl Partition {
     /// Returns whether in-flight work may still finish. After the drain deadline, another worker may have
     /// started the same job. Check it immediately before a side effect that must not happen twice.
     pub fn may_finish(&self) -> bool {
-        self.hold.ask(|life| life.tenure().is_some())
+        self.holder.ask(|life| life.tenure().is_some())
     }
 
     /// Returns the window in which in-flight work may finish. While the partition is live, the deadline
     /// assumes no further renewal.
     pub fn drain_window(&self) -> DrainWindow {
-        self.hold.shared.drain_window(self.hold.ask(|life| life.tenure()))
+        self.holder.shared.drain_window(self.holder.ask(|life| life.tenure()))
     }
 
     /// Advanced: keeps the work's state through an outage that outlasts the lease. Most work needs only
@@ -202,14 +207,14 @@ impl Partition {
     /// # }
     /// ```
     pub async fn live(&self) -> bool {
-        probe::live(&self.hold).await
+        probe::live(&self.holder).await
     }
 }
 
 /// `17 of 256`
 impl fmt::Display for Partition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} of {}", self.hold.shared.number, self.hold.shared.partition_count)
+        write!(f, "{} of {}", self.holder.shared.number, self.holder.shared.partition_count)
     }
 }
 
@@ -221,6 +226,6 @@ impl fmt::Debug for Partition {
 
 impl Clone for Partition {
     fn clone(&self) -> Self {
-        Self { hold: Arc::new(Hold::new(&self.hold.shared, Holder::default())) }
+        Self { holder: Arc::new(HolderGuard::new(&self.holder.shared, Holder::default())) }
     }
 }

@@ -14,7 +14,8 @@ pub(super) fn pause(
     mut ended: Pin<&mut impl Future>,
     mut sleep: Pin<&mut impl Future>,
 ) -> impl Future<Output = ()> {
-    let (mut is_over, mut has_yielded) = (false, false);
+    let mut is_over = false;
+    let mut has_yielded = false;
     poll_fn(move |cx| {
         is_over =
             is_over || ended.as_mut().poll(cx).is_ready() || sleep.as_mut().poll(cx).is_ready();

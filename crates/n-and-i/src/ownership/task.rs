@@ -77,7 +77,8 @@ impl<K, V> Task<K, V> {
 
     /// Completes when the run is no longer live. It is cancel safe, and does not borrow the task.
     pub fn ended(&self) -> impl Future<Output = ()> + Send + use<K, V> {
-        let (lease, mut listener) = (Arc::clone(&self.lease), None);
+        let lease = Arc::clone(&self.lease);
+        let mut listener = None;
         poll_fn(move |cx| poll_while(cx, &lease.changed, &mut listener, || lease.is_live()))
     }
 
@@ -129,8 +130,12 @@ const NOT_STOPPED: u64 = u64::MAX;
 
 impl TaskLease {
     pub(crate) fn new(partition: Arc<Partition>) -> Self {
-        let (changed, supervisor) = (Event::new(), AtomicWaker::new());
-        Self { partition, finish_by: NOT_STOPPED.into(), changed, supervisor }
+        Self {
+            partition,
+            finish_by: NOT_STOPPED.into(),
+            changed: Event::new(),
+            supervisor: AtomicWaker::new(),
+        }
     }
 
     /// Tells the run to return by `deadline`.
@@ -167,7 +172,7 @@ impl TaskLease {
 
     fn own_deadline(&self) -> Option<Instant> {
         let nanos = self.finish_by.load(Ordering::Acquire);
-        (nanos != NOT_STOPPED).then_some(Instant::from_nanos(nanos))
+        if nanos == NOT_STOPPED { None } else { Some(Instant::from_nanos(nanos)) }
     }
 }
 

@@ -73,7 +73,9 @@ impl Tasks {
 
     pub(crate) fn is_subset_of(&self, others: &Self) -> bool {
         match (&self.partitions, &others.partitions) {
-            (Some(own), Some(others)) => own.iter().all(|one| others.binary_search(one).is_ok()),
+            (Some(own), Some(others)) => {
+                own.iter().all(|partition| others.binary_search(partition).is_ok())
+            }
             _ => self.pair == others.pair,
         }
     }
@@ -97,7 +99,7 @@ impl Tasks {
     /// Returns the worker's index if the group shares by pairs.
     #[cfg(feature = "metrics")]
     pub(crate) fn index(&self) -> Option<u32> {
-        self.partitions.is_none().then(|| self.pair.i())
+        if self.partitions.is_none() { Some(self.pair.i()) } else { None }
     }
 }
 
@@ -106,9 +108,9 @@ impl fmt::Display for Tasks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(partitions) = &self.partitions else { return write!(f, "{}", self.pair) };
         let mut separator = "partitions ";
-        for row in partitions.chunk_by(|one, next| one + 1 == *next) {
-            write!(f, "{separator}{}", row[0])?;
-            if let [_, .., last] = row {
+        for range in partitions.chunk_by(|previous, next| previous + 1 == *next) {
+            write!(f, "{separator}{}", range[0])?;
+            if let [_, .., last] = range {
                 write!(f, "-{last}")?;
             }
             separator = ",";

@@ -54,9 +54,9 @@ impl fmt::Display for Failure {
 
 /// All failures of one worker. It has its own lock, so that reading it never delays the driver.
 #[derive(Clone, Default)]
-pub(crate) struct Failures(Arc<Mutex<Slab<Record>>>);
+pub(crate) struct Failures(Arc<Mutex<Slab<FailureRecord>>>);
 
-struct Record {
+struct FailureRecord {
     partition: i32,
     task: Option<String>,
     /// It is evaluated on read, which saves a timer per task.
@@ -65,9 +65,12 @@ struct Record {
     impact: Impact,
 }
 
-impl Record {
+impl FailureRecord {
     fn to_failure(&self, now: Instant) -> Option<Failure> {
-        self.streak.is_notable(now).then(|| Failure {
+        if !self.streak.is_notable(now) {
+            return None;
+        }
+        Some(Failure {
             partition: self.partition,
             task: self.task.clone(),
             count: self.streak.count(now),
@@ -100,7 +103,7 @@ impl Failures {
 
     /// Starts to record the failures of a partition, or of one of its tasks.
     pub(crate) fn streak(&self, partition: i32, task: Option<String>) -> Streak {
-        let index = self.lock().insert(Record {
+        let index = self.lock().insert(FailureRecord {
             partition,
             task,
             streak: placement::Streak::default(),
@@ -110,7 +113,7 @@ impl Failures {
         Streak { failures: self.clone(), index }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Slab<Record>> {
+    fn lock(&self) -> MutexGuard<'_, Slab<FailureRecord>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

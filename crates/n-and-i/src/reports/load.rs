@@ -51,9 +51,9 @@ impl Load for Duration {
 
 /// A worker's load counters. The default, for a worker that shares by count, records nothing.
 #[derive(Clone, Default)]
-pub(crate) struct Loads(Option<Arc<Counters>>);
+pub(crate) struct Loads(Option<Arc<LoadCounters>>);
 
-struct Counters {
+struct LoadCounters {
     group: Group,
     /// For each partition, the bits of an `f64`: no fixed point would suit every unit.
     sums: Box<[AtomicU64]>,
@@ -64,8 +64,13 @@ struct Counters {
 impl Loads {
     pub(crate) fn new(group: &Group) -> Self {
         let sums = (0..group.partitions().unwrap_or(0)).map(|_| AtomicU64::new(0)).collect();
-        let (is_time, has_warned) = Default::default();
-        Self(Some(Arc::new(Counters { group: group.clone(), sums, is_time, has_warned })))
+        let counters = LoadCounters {
+            group: group.clone(),
+            sums,
+            is_time: AtomicBool::new(false),
+            has_warned: AtomicBool::new(false),
+        };
+        Self(Some(Arc::new(counters)))
     }
 
     pub(crate) fn record(&self, partition: i32, load: impl Load) {
@@ -74,7 +79,8 @@ impl Loads {
             counters.is_time.store(true, Relaxed);
         }
         let load = load.amount();
-        if let Some(sum) = self.sum(partition).filter(|_| (0.0..=f64::MAX).contains(&load)) {
+        let is_valid = load.is_finite() && load >= 0.0;
+        if is_valid && let Some(sum) = self.sum(partition) {
             let add = |bits| Some((f64::from_bits(bits) + load).min(f64::MAX).to_bits());
             sum.fetch_update(Relaxed, Relaxed, add).ok();
         } else if !counters.has_warned.swap(true, Relaxed) {

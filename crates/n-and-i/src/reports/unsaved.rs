@@ -12,9 +12,9 @@ use slab::Slab;
 
 /// The saves of one worker that have not succeeded yet.
 #[derive(Clone, Default)]
-pub(crate) struct Unsaved(Arc<Mutex<Slab<Record>>>);
+pub(crate) struct Unsaved(Arc<Mutex<Slab<SaveRecord>>>);
 
-struct Record {
+struct SaveRecord {
     partition: i32,
     /// From when the partition is pinned. It is compared on read, which saves a timer per save.
     pinned_from: Instant,
@@ -31,7 +31,7 @@ impl Unsaved {
         // A worker renews about four times per interval, so a renewal falls into this time. Saves
         // that are slow but succeed therefore cannot keep a partition from moving forever.
         let pinned_from = now.saturating_add(interval / 2);
-        let index = self.lock().insert(Record { partition, pinned_from });
+        let index = self.lock().insert(SaveRecord { partition, pinned_from });
         PendingSave { unsaved: self.clone(), index }
     }
 
@@ -42,7 +42,7 @@ impl Unsaved {
         due.filter_map(|(_, record)| u16::try_from(record.partition).ok()).collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Slab<Record>> {
+    fn lock(&self) -> MutexGuard<'_, Slab<SaveRecord>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -27,7 +27,8 @@ pub fn gateway<R: Registry, T: Runtime>(
     let mut worker = Worker::gateway(config.settings(), time.now());
     worker.refresh_owners(time.now());
     let hub = Hub::new(config.group, time, Loads::default(), Some(worker));
-    let (gateway, lookups) = (Gateway { hub: User::new(&hub) }, OpenLookups(hub));
+    let gateway = Gateway { hub: User::new(&hub) };
+    let lookups = OpenLookups(hub);
     (gateway, async move { serve_gateway(registry, &*runtime, lookups).await })
 }
 

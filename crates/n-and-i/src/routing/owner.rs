@@ -100,7 +100,8 @@ impl Handle {
                 return Ok(Owner::Local(Permit { hub, partition, token, hold: Some(hold) }));
             }
             let cached = hub.cached_owner(now, partition, |count| key.partition_among(count));
-            let Some(ticket) = cached.pending.filter(|_| may_wait) else {
+            let pending = if may_wait { cached.pending } else { None };
+            let Some(ticket) = pending else {
                 return Ok(cached.owner?.map_or(Owner::Unassigned, Owner::Remote));
             };
             hub.wait_for(ticket).await;
@@ -187,7 +188,8 @@ impl Permit {
     pub async fn expired(&self) {
         loop {
             // Listen before reading the deadline, so that no move is missed.
-            let (shortened, deadline) = (self.hub.shortened.listen(), self.deadline());
+            let shortened = self.hub.shortened.listen();
+            let deadline = self.deadline();
             if self.hub.time.now() >= deadline {
                 return;
             }

@@ -119,7 +119,8 @@ impl<'a, S> Saver<'a, S> {
     /// Completes after `pause`, when the lease is at risk, or when the partition has ended.
     async fn until_save_is_due(&self, pause: Option<Duration>) {
         let partition = &self.tenure.partition;
-        if self.hub.with_worker(|_| ()).is_none() {
+        let has_lease_table = self.hub.lock().worker.is_some();
+        if !has_lease_table {
             // Without a lease table, even a healthy lease is renewed only just before it expires.
             // So its remaining time is no warning.
             return match pause {
@@ -235,7 +236,8 @@ pub(super) async fn seal_after<S>(
     if !is_idle {
         first_of(idle, pin!(tenure.window.reached(|end| deadlines.seal_at(end)))).await;
     }
-    let (group, partition) = (hub.group.name(), tenure.partition());
+    let group = hub.group.name();
+    let partition = tenure.partition();
     let guards = tenure.seal();
     if guards > 0 && !is_idle {
         tracing::warn!(target: TARGET, group, partition, guards, "guards expired");

@@ -73,13 +73,13 @@ impl<S> Served<S> {
     }
 
     /// Opens a tenure. If its partition has kept state that is still current, that state takes the
-    /// place of the tenure's own, which lacks its writes. The entry's usage is then `LateSave`.
+    /// place of the tenure's own, which lacks its writes. The guard's usage is then `LateSave`.
     pub(super) fn open<'a>(
         &'a self,
         hub: &'a Hub,
         tenure: &'a Arc<Tenure<S>>,
         mut usage: Usage,
-    ) -> Result<Entry<'a, S>, ShardError> {
+    ) -> Result<TenureGuard<'a, S>, ShardError> {
         let partition = tenure.partition();
         let mut dropped = Vec::new();
         let turnover = lock(&self.turnover);
@@ -103,10 +103,10 @@ impl<S> Served<S> {
         }
         lock(&self.states).open.insert(partition, Open { tenure: Arc::clone(tenure), usage });
         drop(turnover);
-        let entry = Entry { served: self, hub, tenure, usage, is_saved: false };
+        let guard = TenureGuard { served: self, hub, tenure, usage, is_saved: false };
         self.loaded.notify(usize::MAX);
         self.sweep();
-        Ok(entry)
+        Ok(guard)
     }
 
     /// Frees the kept states that the worker has given up.
@@ -145,7 +145,7 @@ impl<S> Served<S> {
 }
 
 /// Keeps a tenure open. Dropping it ends the tenure, so that a cancelled `serve` serves no more.
-pub(super) struct Entry<'a, S> {
+pub(super) struct TenureGuard<'a, S> {
     served: &'a Served<S>,
     hub: &'a Hub,
     tenure: &'a Arc<Tenure<S>>,
@@ -153,7 +153,7 @@ pub(super) struct Entry<'a, S> {
     pub(super) is_saved: bool,
 }
 
-impl<S> Drop for Entry<'_, S> {
+impl<S> Drop for TenureGuard<'_, S> {
     fn drop(&mut self) {
         let turnover = lock(&self.served.turnover);
         let state = self.served.close(self.hub, self.tenure, self.is_saved);

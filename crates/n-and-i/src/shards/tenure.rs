@@ -19,13 +19,13 @@ pub(super) struct Tenure<S> {
     /// Closed for good once another worker may have owned the partition.
     pub(super) window: DrainWindow,
     pub(super) token: i64,
-    contents: Mutex<Contents<S>>,
+    contents: Mutex<TenureContents<S>>,
     /// How many guards of requests exist.
     guards: AtomicUsize,
     unguarded: Event,
 }
 
-struct Contents<S> {
+struct TenureContents<S> {
     /// `None` after the tenure, although guards may be left.
     state: Option<S>,
     /// Whether the guards of requests have expired.
@@ -45,7 +45,7 @@ impl<S> Tenure<S> {
             partition: partition.clone(),
             window,
             token,
-            contents: Mutex::new(Contents { state: Some(state), is_sealed: false }),
+            contents: Mutex::new(TenureContents { state: Some(state), is_sealed: false }),
             guards: AtomicUsize::new(0),
             unguarded: Event::new(),
         }))
@@ -66,7 +66,7 @@ impl<S> Tenure<S> {
         // the revocation.
         let shard = Shard::new(self, Role::Request);
         // Once this handle has seen a lapse, the partition is never live again.
-        self.partition.is_live().then_some(shard)
+        if self.partition.is_live() { Some(shard) } else { None }
     }
 
     /// Runs `access` on the state, if a guard in this role may still reach it.

@@ -4,17 +4,17 @@ use super::*;
 
 /// An entry whose values and versions are numbers, and whose callers are letters.
 struct Key {
-    entry: Entry<u32, u32, char>,
+    entry: KeyEntry<u32, u32, char>,
     effects: Effects<u32, u32, char>,
 }
 
 impl Key {
     /// Returns a key with one user, whose value 10 is stored as version 1.
     fn loaded() -> Self {
-        let mut key = Self { entry: Entry::new(), effects: Effects::new() };
+        let mut key = Self { entry: KeyEntry::new(), effects: Effects::new() };
         key.entry.add_user();
         assert_eq!(key.start_job(), Job::Load);
-        key.end_job(Outcome::Loaded(10, 1));
+        key.end_job(JobOutcome::Loaded(10, 1));
         key
     }
 
@@ -33,7 +33,7 @@ impl Key {
         self.entry.start_job()
     }
 
-    fn end_job(&mut self, outcome: Outcome<u32, u32>) -> Option<Job<u32, u32>> {
+    fn end_job(&mut self, outcome: JobOutcome<u32, u32>) -> Option<Job<u32, u32>> {
         self.entry.end_job(outcome, &mut self.effects)
     }
 
@@ -47,8 +47,8 @@ impl Key {
     }
 }
 
-fn ambiguous() -> Outcome<u32, u32> {
-    Outcome::Failed(StateError::lease_ended_during_save())
+fn ambiguous() -> JobOutcome<u32, u32> {
+    JobOutcome::Failed(StateError::lease_ended_during_save())
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn a_save_takes_along_all_updates_up_to_its_start() {
     assert!(!key.entry.schedule());
     assert_eq!(key.entry.stored(), Some(&10));
 
-    key.end_job(Outcome::Saved(2));
+    key.end_job(JobOutcome::Saved(2));
     assert_eq!(key.answers(), ["a ok", "b ok"]);
     assert_eq!(key.entry.stored(), Some(&12));
     assert_eq!(key.start_job(), Job::Save { value: 13, previous: 12, from: 2 });
@@ -84,7 +84,7 @@ fn an_edit_survives_the_success_of_the_save_that_it_saw() {
     key.increment('a');
     key.start_job();
     assert_eq!(key.entry.begin_edit(), Some(11));
-    key.end_job(Outcome::Saved(2));
+    key.end_job(JobOutcome::Saved(2));
     assert!(!key.entry.schedule());
     key.end_edit(Some(12), 'b');
     assert_eq!(key.start_job(), Job::Save { value: 12, previous: 11, from: 2 });
@@ -99,9 +99,9 @@ fn an_edit_fails_with_the_save_that_it_saw_even_after_the_reload() {
     key.entry.block('c');
     key.end_job(ambiguous());
     assert_eq!(key.answers(), ["a unknown"]);
-    key.end_job(Outcome::BackedOff);
+    key.end_job(JobOutcome::BackedOff);
     assert_eq!(key.start_job(), Job::Load);
-    key.end_job(Outcome::Loaded(10, 1));
+    key.end_job(JobOutcome::Loaded(10, 1));
 
     key.end_edit(Some(12), 'b');
     assert_eq!(key.answers(), ["c ok", "b failed"]);
@@ -128,9 +128,9 @@ fn the_backoff_grows_although_the_loads_between_failed_saves_succeed() {
         key.start_job();
         assert_eq!(key.end_job(ambiguous()), Some(Job::Backoff(Duration::from_millis(millis))));
         assert!(!key.entry.schedule());
-        key.end_job(Outcome::BackedOff);
+        key.end_job(JobOutcome::BackedOff);
         key.start_job();
-        key.end_job(Outcome::Loaded(10, 1));
+        key.end_job(JobOutcome::Loaded(10, 1));
         assert!(!key.entry.schedule());
     }
 }
@@ -144,12 +144,12 @@ fn a_key_whose_callers_were_cancelled_during_the_backoff_becomes_idle() {
     key.entry.block('b');
     key.entry.remove_user();
     assert!(!key.entry.is_idle());
-    key.end_job(Outcome::BackedOff);
+    key.end_job(JobOutcome::BackedOff);
     assert!(!key.entry.schedule());
     assert!(key.entry.is_idle());
 }
 
 #[test]
 fn an_idle_key_takes_four_words() {
-    assert!(size_of::<Entry<std::sync::Arc<u8>, usize, char>>() <= 4 * size_of::<usize>());
+    assert!(size_of::<KeyEntry<std::sync::Arc<u8>, usize, char>>() <= 4 * size_of::<usize>());
 }

@@ -57,7 +57,9 @@ impl Holder {
 
     /// Records an answer of `is_live()` or its like.
     pub(super) fn observe(&mut self, is_live: bool) {
-        self.saw_end |= !is_live;
+        if !is_live {
+            self.saw_end = true;
+        }
         self.loops.suspect_sharing();
     }
 
@@ -71,6 +73,7 @@ impl Holder {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        (self.is_passive || self.loops.any_waits()) && !self.loops.may_be_in_job() && !self.saw_end
+        let runs_no_job = self.is_passive || self.loops.any_waits();
+        runs_no_job && !self.loops.may_be_in_job() && !self.saw_end
     }
 }

@@ -1,5 +1,10 @@
 //! The life of one run of work on one partition, as a pure state machine.
 //!
+//! A lease that expires in an outage often comes back, and restarting the work would lose its
+//! state. So the work is kept through such a *lapse*, for as long as no job of it could overlap
+//! with another owner. A *tenure* is a span in which no other worker can have owned the partition.
+//! It ends when the drain window closes.
+//!
 //! | state | the lease expires | the partition is granted | is revoked | the deadline passes |
 //! |---|---|---|---|---|
 //! | `Live` | `Lapsed` | `Live` | `Draining` | |
@@ -15,7 +20,7 @@ use n_and_i_core::Instant;
 
 use super::holders::{Holder, HolderId, Holders};
 
-/// How long suspended work may clean up after it learns that its partition is lost.
+/// How long suspended work may clean up after tenure learns that its partition is lost.
 const CLEAN_UP: Duration = Duration::from_secs(10);
 
 pub(super) const FIRST_TENURE: u32 = 0;
@@ -28,7 +33,7 @@ pub(super) trait Grant {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum State {
+pub(super) enum LifeState {
     /// Tasks may begin jobs.
     Live,
     /// The lease has expired, but its drain window is open: no other worker has had the partition.
@@ -46,7 +51,7 @@ pub(super) enum State {
 /// Call [`Life::handle_tick`] before any other input or getter.
 #[derive(Clone, Debug)]
 pub(super) struct Life<G> {
-    state: State,
+    state: LifeState,
     grant: G,
     token: i64,
     /// Counts the drain windows that have closed. Another worker may have owned the partition after each.
@@ -60,7 +65,7 @@ pub(super) struct Life<G> {
 impl<G: Grant> Life<G> {
     pub(super) fn new(grant: G) -> Self {
         Self {
-            state: State::Live,
+            state: LifeState::Live,
             token: grant.token(),
             grant,
             tenure: FIRST_TENURE,
@@ -70,7 +75,7 @@ impl<G: Grant> Life<G> {
         }
     }
 
-    pub(super) fn state(&self) -> State {
+    pub(super) fn state(&self) -> LifeState {
         self.state
     }
 
@@ -89,18 +94,21 @@ impl<G: Grant> Life<G> {
     /// Returns the answer of `live()`, or `None` if the caller must wait.
     pub(super) fn verdict(&self) -> Option<bool> {
         match self.state {
-            State::Live => Some(true),
-            State::Lapsed | State::Suspended => None,
-            State::Draining | State::CleaningUp { .. } | State::Ended => Some(false),
+            LifeState::Live => Some(true),
+            LifeState::Lapsed | LifeState::Suspended => None,
+            LifeState::Draining | LifeState::CleaningUp { .. } | LifeState::Ended => Some(false),
         }
     }
 
     /// Identifies the drain window that is open, if any.
     pub(super) fn tenure(&self) -> Option<u32> {
-        matches!(self.state, State::Live | State::Lapsed | State::Draining).then_some(self.tenure)
+        match self.state {
+            LifeState::Live | LifeState::Lapsed | LifeState::Draining => Some(self.tenure),
+            LifeState::Suspended | LifeState::CleaningUp { .. } | LifeState::Ended => None,
+        }
     }
 
-    /// Returns the drain deadline of a tenure. For a past tenure, it lies in the past.
+    /// Returns the drain deadline of a tenure. For a past tenure, tenure lies in the past.
     pub(super) fn drain_until(&self, tenure: Option<u32>) -> Instant {
         if tenure.is_some() && tenure == self.tenure() {
             self.grant.drain_until()
@@ -112,43 +120,52 @@ impl<G: Grant> Life<G> {
     /// Returns when the work may have to be dropped.
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         match self.state {
-            State::Live | State::Lapsed | State::Draining => Some(self.grant.drain_until()),
-            State::CleaningUp { until } => Some(until),
-            State::Suspended | State::Ended => None,
+            LifeState::Live | LifeState::Lapsed | LifeState::Draining => {
+                Some(self.grant.drain_until())
+            }
+            LifeState::CleaningUp { until } => Some(until),
+            LifeState::Suspended | LifeState::Ended => None,
         }
     }
 
     pub(super) fn handle_tick(&mut self, now: Instant) {
-        if self.state == State::Live && self.grant.is_live_at(now) {
+        if self.state == LifeState::Live && self.grant.is_live_at(now) {
             return;
         }
         self.handle_expiry();
-        if let Some(deadline) = self.poll_timeout().filter(|&deadline| now >= deadline) {
-            let is_kept = self.state == State::Lapsed && self.holders.all_wait();
-            self.close(deadline, if is_kept { State::Suspended } else { State::Ended });
+        if let Some(deadline) = self.poll_timeout()
+            && now >= deadline
+        {
+            let is_kept = self.state == LifeState::Lapsed && self.holders.all_wait();
+            self.close(deadline, if is_kept { LifeState::Suspended } else { LifeState::Ended });
         }
     }
 
     /// The worker has a new lease that covers the partition.
     pub(super) fn handle_grant(&mut self, grant: G) {
         match self.state {
-            // That task may quit, and only a restart of the whole work brings it back.
-            State::Lapsed if self.holders.any_saw_end() => self.state = State::Draining,
-            State::Live | State::Lapsed => (self.state, self.grant) = (State::Live, grant),
-            State::Suspended => {
-                (self.state, self.token, self.grant) = (State::Live, grant.token(), grant);
+            // That task may quit, and only a restart of the whole work brings tenure back.
+            LifeState::Lapsed if self.holders.any_saw_end() => self.state = LifeState::Draining,
+            LifeState::Live | LifeState::Lapsed => {
+                self.state = LifeState::Live;
+                self.grant = grant;
             }
-            State::Draining | State::CleaningUp { .. } | State::Ended => {}
+            LifeState::Suspended => {
+                self.state = LifeState::Live;
+                self.token = grant.token();
+                self.grant = grant;
+            }
+            LifeState::Draining | LifeState::CleaningUp { .. } | LifeState::Ended => {}
         }
-        if self.state == State::Live {
+        if self.state == LifeState::Live {
             self.has_lapsed = false;
         }
     }
 
     /// The worker's lease has expired. The registry may grant the partition again.
     pub(super) fn handle_expiry(&mut self) {
-        if self.state == State::Live {
-            self.state = State::Lapsed;
+        if self.state == LifeState::Live {
+            self.state = LifeState::Lapsed;
             self.has_lapsed = true;
         }
     }
@@ -156,15 +173,15 @@ impl<G: Grant> Life<G> {
     /// The partition goes to another worker.
     pub(super) fn handle_revocation(&mut self, now: Instant) {
         self.state = match self.state {
-            State::Live | State::Lapsed => State::Draining,
-            State::Suspended => State::CleaningUp { until: now.saturating_add(CLEAN_UP) },
+            LifeState::Live | LifeState::Lapsed => LifeState::Draining,
+            LifeState::Suspended => LifeState::CleaningUp { until: now.saturating_add(CLEAN_UP) },
             state => state,
         };
     }
 
     /// The work has returned or was dropped.
     pub(super) fn handle_end(&mut self, now: Instant) {
-        self.close(now, State::Ended);
+        self.close(now, LifeState::Ended);
     }
 
     pub(super) fn add_holder(&mut self, holder: Holder) -> HolderId {
@@ -176,8 +193,8 @@ impl<G: Grant> Life<G> {
     pub(super) fn update_holder(&mut self, id: HolderId, update: impl FnOnce(&mut Holder)) {
         let holder = self.holders.get_mut(id);
         update(holder);
-        if self.state == State::Suspended && !holder.is_idle() {
-            self.state = State::Ended;
+        if self.state == LifeState::Suspended && !holder.is_idle() {
+            self.state = LifeState::Ended;
         }
     }
 
@@ -188,9 +205,10 @@ impl<G: Grant> Life<G> {
         }
     }
 
-    fn close(&mut self, at: Instant, state: State) {
+    fn close(&mut self, at: Instant, state: LifeState) {
         if self.tenure().is_some() {
-            (self.tenure, self.closed_at) = (self.tenure.wrapping_add(1), at);
+            self.tenure = self.tenure.wrapping_add(1);
+            self.closed_at = at;
         }
         self.state = state;
     }
@@ -226,7 +244,7 @@ mod tests {
         let tasks = [(); 2].map(|()| life.add_holder(Holder::default()));
         life.handle_tick(at(8));
         life.update_holder(tasks[0], Holder::begin_wait);
-        assert_eq!(life.state(), State::Lapsed);
+        assert_eq!(life.state(), LifeState::Lapsed);
         (life, tasks)
     }
 
@@ -234,7 +252,7 @@ mod tests {
         let (mut life, tasks) = lapsed();
         life.update_holder(tasks[1], Holder::begin_wait);
         life.handle_tick(at(10));
-        assert_eq!(life.state(), State::Suspended);
+        assert_eq!(life.state(), LifeState::Suspended);
         (life, tasks)
     }
 
@@ -243,7 +261,7 @@ mod tests {
         let (mut life, _) = lapsed();
         life.handle_tick(at(10));
         life.handle_grant(11);
-        assert_eq!((life.state(), life.token(), life.tenure()), (State::Ended, 0, None));
+        assert_eq!((life.state(), life.token(), life.tenure()), (LifeState::Ended, 0, None));
     }
 
     #[test]
@@ -252,7 +270,7 @@ mod tests {
         life.handle_grant(50);
         assert_eq!((life.verdict(), life.token()), (Some(true), 50));
         assert_eq!(
-            [Some(0), None, life.tenure()].map(|it| life.drain_until(it)),
+            [Some(0), None, life.tenure()].map(|tenure| life.drain_until(tenure)),
             [10, 10, 60].map(at)
         );
     }
@@ -261,7 +279,7 @@ mod tests {
     fn suspended_work_ends_if_a_task_stops_waiting() {
         let (mut life, tasks) = suspended();
         life.update_holder(tasks[0], Holder::end_wait);
-        assert_eq!(life.state(), State::Ended);
+        assert_eq!(life.state(), LifeState::Ended);
     }
 
     #[test]
@@ -272,7 +290,7 @@ mod tests {
             life.handle_grant(now);
             assert_eq!((life.verdict(), life.poll_timeout()), (Some(false), Some(at(deadline))));
             life.handle_tick(at(deadline));
-            assert_eq!(life.state(), State::Ended);
+            assert_eq!(life.state(), LifeState::Ended);
         }
     }
 
@@ -282,11 +300,11 @@ mod tests {
         waits.update_holder(tasks[1], |holder| holder.observe(false));
         let (mut quits, mut hesitates) = (waits.clone(), waits.clone());
         hesitates.handle_grant(9);
-        assert_eq!(hesitates.state(), State::Draining);
+        assert_eq!(hesitates.state(), LifeState::Draining);
         waits.update_holder(tasks[1], Holder::begin_wait);
         waits.handle_grant(9);
-        assert_eq!((waits.state(), waits.token(), waits.tenure()), (State::Live, 0, Some(0)));
+        assert_eq!((waits.state(), waits.token(), waits.tenure()), (LifeState::Live, 0, Some(0)));
         quits.remove_holder(at(9), tasks[1]);
-        assert_eq!(quits.state(), State::Draining);
+        assert_eq!(quits.state(), LifeState::Draining);
     }
 }

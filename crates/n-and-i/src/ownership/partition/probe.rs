@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
 use super::holders::Holder;
-use super::shared::Hold;
+use super::shared::HolderGuard;
 use crate::runtime::poll_while;
 use loops::Caller;
 
@@ -47,7 +47,7 @@ pub(super) struct Probe {
 }
 
 impl Probe {
-    pub(super) fn new(supervisor: &Hold) -> Self {
+    pub(super) fn new(supervisor: &HolderGuard) -> Self {
         Self { life: life_address(supervisor), relay: None, waits: 0 }
     }
 
@@ -68,8 +68,8 @@ impl Probe {
         });
         relay.was_woken.store(false, Ordering::SeqCst);
         let (polled, waits) = self.poll_counting(work, &Waker::from(Arc::clone(&relay)));
-        let only_waits =
-            Arc::strong_count(&relay) == 1 + waits && !relay.was_woken.load(Ordering::SeqCst);
+        let kept_wakers = Arc::strong_count(&relay) - 1;
+        let only_waits = kept_wakers == waits && !relay.was_woken.load(Ordering::SeqCst);
         if std::mem::replace(&mut self.waits, waits) == waits {
             self.relay = Some(relay);
         } else {
@@ -93,21 +93,21 @@ impl Probe {
 }
 
 /// Waits until the partition is live or lost, and returns whether it is live.
-pub(super) async fn live(hold: &Hold) -> bool {
-    let caller = identify_caller(hold).await;
+pub(super) async fn live(guard: &HolderGuard) -> bool {
+    let caller = identify_caller(guard).await;
     loop {
-        match hold.ask(|life| life.verdict()) {
+        match guard.ask(|life| life.verdict()) {
             Some(true) => break,
             Some(false) => return false,
-            None => Waiting::new(hold, caller).verdict().await,
+            None => PendingLive::new(guard, caller).verdict().await,
         }
     }
-    hold.update(|holder| holder.loops.admit(caller));
+    guard.update(|holder| holder.loops.admit(caller));
     true
 }
 
-fn identify_caller(hold: &Hold) -> impl Future<Output = Caller> + use<> {
-    let life = life_address(hold);
+fn identify_caller(guard: &HolderGuard) -> impl Future<Output = Caller> + use<> {
+    let life = life_address(guard);
     let marker = 0_u8;
     poll_fn(move |cx| {
         let waker = cx.waker().data().addr();
@@ -120,22 +120,23 @@ fn identify_caller(hold: &Hold) -> impl Future<Output = Caller> + use<> {
     })
 }
 
-fn life_address(hold: &Hold) -> usize {
-    Arc::as_ptr(&hold.shared).addr()
+fn life_address(guard: &HolderGuard) -> usize {
+    Arc::as_ptr(&guard.shared).addr()
 }
 
 /// A pending call of `live()`.
-struct Waiting<'a>(&'a Hold);
+struct PendingLive<'a>(&'a HolderGuard);
 
-impl<'a> Waiting<'a> {
-    fn new(hold: &'a Hold, caller: Caller) -> Self {
-        hold.update(|holder| begin_wait(holder, caller));
-        Self(hold)
+impl<'a> PendingLive<'a> {
+    fn new(guard: &'a HolderGuard, caller: Caller) -> Self {
+        guard.update(|holder| begin_wait(holder, caller));
+        Self(guard)
     }
 
     /// Completes when the partition is back or lost.
     async fn verdict(self) {
-        let (shared, mut listener) = (&self.0.shared, None);
+        let shared = &self.0.shared;
+        let mut listener = None;
         let is_undecided = || shared.update(|life, _| life.verdict().is_none());
         poll_fn(|cx| {
             let polled = poll_while(cx, &shared.changed, &mut listener, is_undecided);
@@ -148,7 +149,7 @@ impl<'a> Waiting<'a> {
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for PendingLive<'_> {
     fn drop(&mut self) {
         self.0.update(|holder| holder.loops.end_wait());
     }
@@ -164,7 +165,9 @@ fn begin_wait(holder: &mut Holder, caller: Caller) {
 
 /// Records that a `live()` call keeps one clone of this waker.
 fn count_wait(waker: &Waker) {
-    if let Some(polling) = POLLING.get().filter(|polling| polling.waker == waker.data().addr()) {
+    if let Some(polling) = POLLING.get()
+        && polling.waker == waker.data().addr()
+    {
         POLLING.set(Some(Polling { waits: polling.waits + 1, ..polling }));
     }
 }

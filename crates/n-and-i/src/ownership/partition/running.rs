@@ -23,7 +23,9 @@ impl Running {
     }
 
     pub(crate) fn insert(&mut self, life: Arc<SharedLife>, is_working: bool) {
-        self.working.extend(is_working.then_some((life.number, None)));
+        if is_working {
+            self.working.insert(life.number, None);
+        }
         self.lives.insert(life.number, life);
     }
 

@@ -8,13 +8,12 @@ use event_listener::{Event, EventListener};
 use n_and_i_core::Instant;
 
 use super::holders::{Holder, HolderId};
-use super::life::{Grant, Life, State};
+use super::life::{Grant, Life, LifeState};
 use crate::ownership::drain::{DrainWindow, MovingDeadline};
+use crate::ownership::lease::UntypedLease;
 use crate::ownership::reason::Reason;
 use crate::reports::Loads;
 use crate::runtime::{Time, poll_while};
-
-pub(super) type Lease = crate::ownership::lease::Lease<()>;
 
 /// What one run of work on a partition shares with the driver.
 pub(crate) struct SharedLife {
@@ -24,7 +23,7 @@ pub(crate) struct SharedLife {
     pub(super) generation: i64,
     pub(super) time: Time,
     pub(super) loads: Loads,
-    life: Mutex<Life<Lease>>,
+    life: Mutex<Life<UntypedLease>>,
     /// Notified when the state changes.
     pub(super) changed: Event,
     is_cancel_safe: AtomicBool,
@@ -34,11 +33,12 @@ impl SharedLife {
     pub(crate) fn new(
         number: i32,
         generation: i64,
-        lease: Lease,
+        lease: UntypedLease,
         time: Time,
         loads: Loads,
     ) -> Arc<Self> {
-        let (partition_count, life) = (lease.tasks().partition_count, Mutex::new(Life::new(lease)));
+        let partition_count = lease.tasks().partition_count;
+        let life = Mutex::new(Life::new(lease));
         Arc::new(Self {
             number,
             partition_count,
@@ -52,7 +52,7 @@ impl SharedLife {
     }
 
     pub(crate) fn is_live(&self) -> bool {
-        self.update(|life, _| life.state() == State::Live)
+        self.update(|life, _| life.state() == LifeState::Live)
     }
 
     /// Returns whether the work stopped being live because its lease expired.
@@ -75,11 +75,11 @@ impl SharedLife {
 
     /// Returns the token, unless another worker may have owned the partition since it was granted.
     pub(crate) fn token_in_use(&self) -> Option<i64> {
-        self.update(|life, _| life.tenure().map(|_| life.token()))
+        self.update(|life, _| if life.tenure().is_some() { Some(life.token()) } else { None })
     }
 
     /// Applies what the worker owns now. Call this before revoking the previous lease.
-    pub(crate) fn apply(&self, owned: Result<&Lease, Reason>) {
+    pub(crate) fn apply(&self, owned: Result<&UntypedLease, Reason>) {
         self.update(|life, now| match owned {
             Ok(lease) if lease.tasks().contains_partition(self.number) => {
                 life.handle_grant(lease.clone());
@@ -107,9 +107,10 @@ impl SharedLife {
     }
 
     /// Advances the machine to the present, and runs `input` on it.
-    pub(super) fn update<T>(&self, input: impl FnOnce(&mut Life<Lease>, Instant) -> T) -> T {
+    pub(super) fn update<T>(&self, input: impl FnOnce(&mut Life<UntypedLease>, Instant) -> T) -> T {
         let mut life = self.life.lock().unwrap_or_else(PoisonError::into_inner);
-        let (now, before) = (self.time.now(), life.state());
+        let now = self.time.now();
+        let before = life.state();
         life.handle_tick(now);
         let output = input(&mut life, now);
         let has_changed = life.state() != before;
@@ -123,12 +124,12 @@ impl SharedLife {
 }
 
 /// Keeps one [`Holder`] registered.
-pub(super) struct Hold {
+pub(super) struct HolderGuard {
     pub(super) shared: Arc<SharedLife>,
     pub(super) id: HolderId,
 }
 
-impl Hold {
+impl HolderGuard {
     pub(super) fn new(shared: &Arc<SharedLife>, holder: Holder) -> Self {
         Self { id: shared.update(|life, _| life.add_holder(holder)), shared: Arc::clone(shared) }
     }
@@ -138,7 +139,7 @@ impl Hold {
     }
 
     /// Answers a question of the user's code about the lease. A holder that asks may run jobs.
-    pub(super) fn ask<T>(&self, question: impl FnOnce(&mut Life<Lease>) -> T) -> T {
+    pub(super) fn ask<T>(&self, question: impl FnOnce(&mut Life<UntypedLease>) -> T) -> T {
         self.shared.update(|life, _| {
             life.update_holder(self.id, |holder| holder.set_passive(false));
             question(life)
@@ -147,14 +148,14 @@ impl Hold {
 
     pub(super) fn is_live(&self) -> bool {
         self.ask(|life| {
-            let is_live = life.state() == State::Live;
+            let is_live = life.state() == LifeState::Live;
             life.update_holder(self.id, |holder| holder.observe(is_live));
             is_live
         })
     }
 }
 
-impl Drop for Hold {
+impl Drop for HolderGuard {
     fn drop(&mut self) {
         self.shared.update(|life, now| life.remove_holder(now, self.id));
     }
@@ -173,13 +174,13 @@ impl MovingDeadline for TenureDeadline {
 
     fn listen(&self) -> Vec<EventListener> {
         let mut listeners = vec![self.shared.changed.listen()];
-        listeners
-            .extend(self.shared.update(|life, _| life.grant().clone()).drain_deadline().listen());
+        let lease = self.shared.update(|life, _| life.grant().clone());
+        listeners.extend(lease.drain_deadline().listen());
         listeners
     }
 }
 
-impl Grant for Lease {
+impl Grant for UntypedLease {
     fn is_live_at(&self, now: Instant) -> bool {
         self.check_at(now)
     }
@@ -189,6 +190,6 @@ impl Grant for Lease {
     }
 
     fn token(&self) -> i64 {
-        Lease::token(self)
+        UntypedLease::token(self)
     }
 }

@@ -7,17 +7,17 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use super::holders::Holder;
-use super::life::State;
+use super::life::LifeState;
 use super::probe::Probe;
-use super::shared::{Hold, SharedLife};
+use super::shared::{HolderGuard, SharedLife};
 use crate::runtime::first_of;
 
 /// Enforces the drain deadline inside the async task that runs the work. Not a stable interface.
-pub struct Supervisor(Hold);
+pub struct Supervisor(HolderGuard);
 
 impl Supervisor {
     pub(super) fn new(shared: &Arc<SharedLife>) -> Self {
-        Self(Hold::new(shared, Holder::default()))
+        Self(HolderGuard::new(shared, Holder::default()))
     }
 
     /// Polls `work` until it returns. Returns `None` if the caller must drop it.
@@ -25,7 +25,8 @@ impl Supervisor {
         loop {
             let mut probe = Probe::new(&self.0);
             // Listen before reading the state, so that no change is missed.
-            let (changed, timeout) = (pin!(self.0.shared.changed.listen()), pin!(self.timeout()));
+            let changed = pin!(self.0.shared.changed.listen());
+            let timeout = pin!(self.timeout());
             let mut alarm = pin!(first_of(changed, timeout));
             // The alarm comes first, so that work which yields is not polled again in the same turn.
             let end = poll_fn(|cx| match alarm.as_mut().poll(cx) {
@@ -45,12 +46,12 @@ impl Supervisor {
         work: Pin<&mut F>,
     ) -> Poll<Option<F::Output>> {
         match self.begin_poll() {
-            State::Ended => Poll::Ready(None),
-            State::Suspended => Poll::Pending,
-            State::Live | State::Draining | State::CleaningUp { .. } => {
+            LifeState::Ended => Poll::Ready(None),
+            LifeState::Suspended => Poll::Pending,
+            LifeState::Live | LifeState::Draining | LifeState::CleaningUp { .. } => {
                 probe.poll(work, cx).map(Some)
             }
-            State::Lapsed => {
+            LifeState::Lapsed => {
                 let (polled, is_busy) = probe.poll_lapsed(work, cx);
                 self.0.update(|holder| holder.set_passive(!is_busy));
                 polled.map(Some)
@@ -59,9 +60,9 @@ impl Supervisor {
     }
 
     /// Reads the clock before every poll: a process that was frozen must not continue a job that is lost.
-    fn begin_poll(&self) -> State {
+    fn begin_poll(&self) -> LifeState {
         self.0.shared.update(|life, _| {
-            if life.state() != State::Suspended {
+            if life.state() != LifeState::Suspended {
                 life.update_holder(self.0.id, |holder| holder.set_passive(false));
             }
             life.state()

@@ -34,13 +34,15 @@ impl Loops {
 
     /// Behind a combinator, a loop that does not call `live()` is invisible. So a shared handle is never proven idle.
     pub(in crate::ownership::partition) fn may_be_in_job(&self) -> bool {
-        !self.in_job.is_empty() || self.hidden_waker.is_some() && self.may_be_shared
+        let may_hide_a_loop = self.hidden_waker.is_some() && self.may_be_shared;
+        !self.in_job.is_empty() || may_hide_a_loop
     }
 
     /// Records that `live()` said yes to this caller.
     pub(super) fn admit(&mut self, caller: Caller) {
         self.record(caller);
-        self.in_job.insert(if self.in_job.len() < MAX_CALLERS { caller } else { Caller::Overflow });
+        let tracked = if self.in_job.len() < MAX_CALLERS { caller } else { Caller::Overflow };
+        self.in_job.insert(tracked);
     }
 
     pub(super) fn begin_wait(&mut self, caller: Caller) {
@@ -54,10 +56,16 @@ impl Loops {
     }
 
     fn record(&mut self, caller: Caller) {
-        self.may_be_shared |= match caller {
-            Caller::Hidden { waker, .. } => *self.hidden_waker.get_or_insert(waker) != waker,
-            _ => true,
+        let is_only_user = match caller {
+            Caller::Hidden { waker, .. } => {
+                let first_waker = *self.hidden_waker.get_or_insert(waker);
+                first_waker == waker
+            }
+            _ => false,
         };
+        if !is_only_user {
+            self.may_be_shared = true;
+        }
     }
 }
 
