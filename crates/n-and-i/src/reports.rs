@@ -1,5 +1,7 @@
-//! The loads and failures that work reports. They are kept outside the lock of the core's worker,
-//! until the driver passes them on for a sample.
+//! What the user's work reports: loads, failures, and saves that have not succeeded.
+//!
+//! Work reports often and from any thread, and must not contend with renewals for the lock of the
+//! core's worker. So the reports are kept here, and the driver passes them on with a renewal.
 
 mod failure_report;
 mod failures;

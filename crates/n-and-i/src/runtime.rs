@@ -1,4 +1,8 @@
 //! What the driver needs from an async runtime: a clock and a timer.
+//!
+//! The crate names no runtime, so adapters implement [`Runtime`]. Leases and handles hold it as a
+//! type-erased [`Time`], which keeps a type parameter out of the user's code. The module also has
+//! the few future combinators that would otherwise come from a runtime.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -12,7 +16,8 @@ use std::time::Duration;
 use event_listener::{Event, EventListener};
 use n_and_i_core::{Instant, WorkerId};
 
-/// An async runtime's timer and clock. The adapter crates implement it. To support another executor:
+/// An async runtime's timer and clock. The adapter crates implement it. To support another
+/// executor:
 ///
 /// ```
 /// use std::time::Duration;
@@ -29,22 +34,23 @@ use n_and_i_core::{Instant, WorkerId};
 pub trait Runtime: Send + Sync + 'static {
     /// Reads the clock that all deadlines are in. This is [`boot_time`] unless time is simulated.
     ///
-    /// The clock must be monotonic and should advance during a system suspend, because it alone decides
-    /// whether a lease is live.
+    /// The clock must be monotonic and should advance during a system suspend, because it alone
+    /// decides whether a lease is live.
     fn now(&self) -> Instant {
         boot_time()
     }
 
     /// Completes once `duration` has passed.
     ///
-    /// Waking early is harmless. Waking late delays what is due but never makes a lease look
-    /// alive. The driver has at most one sleep at a time, about two per interval, and drops it
-    /// before starting another. Addresses and owner lookups add sleeps. So do consumers that wait for a
+    /// Waking early is harmless. Waking late delays what is due but never makes a lease look alive.
+    /// The driver has at most one sleep at a time, about two per interval, and drops it before
+    /// starting another. Addresses and owner lookups add sleeps. So do consumers that wait for a
     /// [`DrainWindow`](crate::DrainWindow) or [run](crate::Peers::run) work. They may do so on any
     /// thread, within any executor.
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + Send;
 
-    /// Replaces a worker's random id, so that a seed determines a simulation. Not part of the public API.
+    /// Replaces a worker's random id, so that a seed determines a simulation. Not part of the
+    /// public API.
     #[doc(hidden)]
     fn simulated_id(&self) -> Option<WorkerId> {
         None
@@ -140,8 +146,11 @@ impl fmt::Debug for Time {
     }
 }
 
-/// The clock of the worker that makes a request, for registries that measure time. It does not keep the worker alive,
-/// and takes no part in comparisons.
+/// The clock of the worker that makes a request, for registries that measure time.
+///
+/// It travels inside the `Group`, but is no part of the group's identity, so all clocks compare as
+/// equal. The reference is weak, so a registry that keeps a `Group` can tell that its worker has
+/// ended.
 #[derive(Default, Debug)]
 pub(crate) struct WorkerClock(AssertUnwindSafe<Option<Weak<dyn AnyRuntime>>>);
 
@@ -211,7 +220,7 @@ pub(crate) fn poll_while(
     Poll::Ready(())
 }
 
-/// Completes when either future does.
+/// Completes when either future does. Polls `a` first.
 pub(crate) async fn first_of(mut a: Pin<&mut impl Future>, mut b: Pin<&mut impl Future>) {
     poll_fn(|cx| {
         if a.as_mut().poll(cx).is_ready() || b.as_mut().poll(cx).is_ready() {

@@ -29,8 +29,9 @@ const MAX_LOAD_WAIT: Duration = Duration::from_secs(30);
 
 /// The in-memory state of this worker's partitions, one `S` for each. Cheap to clone.
 ///
-/// Each partition task loads its state and passes it to [`serve`](Shards::serve). Request handlers reach it through
-/// the guard that [`local`](Shards::local) returns. Every write that a guard accepts is part of the final save.
+/// Each partition task loads its state and passes it to [`serve`](Shards::serve). Request handlers
+/// reach it through the guard that [`local`](Shards::local) returns. Every write that a guard
+/// accepts is part of the final save.
 ///
 /// ```
 /// use n_and_i::{BoxError, Partitions, Peers, ShardError, Shards};
@@ -68,9 +69,10 @@ impl<S> Shards<S> {
         Self { handle, save_interval: None, save_timeout: None, served: Arc::new(Served::new()) }
     }
 
-    /// Makes [`serve`](Shards::serve) also save while the partition stays, with this pause between two saves. That
-    /// bounds what a crash loses. By default, state is saved only when its partition is revoked, or its
-    /// lease is about to expire. A failed save is retried after at most one interval of the group.
+    /// Makes [`serve`](Shards::serve) also save while the partition stays, with this pause between
+    /// two saves. That bounds what a crash loses. By default, state is saved only when its
+    /// partition is revoked, or its lease is about to expire. A failed save is retried after at
+    /// most one interval of the group.
     #[must_use]
     #[doc(alias("write_behind", "flush"))]
     pub fn with_save_interval(self, pause: Duration) -> Self {
@@ -95,20 +97,22 @@ impl<S> Shards<S> {
         &self.handle
     }
 
-    /// Serves `state` until the partition is revoked or its lease expires, and then saves it. Call this last in a task
-    /// of [`run_each`](crate::Peers::run_each), and return its result.
+    /// Serves `state` until the partition is revoked or its lease expires, and then saves it. Call
+    /// this last in a task of [`run_each`](crate::Peers::run_each), and return its result.
     ///
     /// 1. The revocation ends new requests, and completes [`Shard::revoked`].
-    /// 2. Existing guards may go on for half of the [drain timeout](crate::Config::with_time_to_finish), or less
-    ///    if the lease is not renewed. Then their [`with`](Shard::with) fails.
-    /// 3. The final `save` starts when no guard is left, or they have expired. It is retried with backoff until shortly
-    ///    before the drain deadline. The next owner waits meanwhile.
+    /// 2. Existing guards may go on for half of the [drain
+    ///    timeout](crate::Config::with_time_to_finish), or less if the lease is not renewed. Then
+    ///    their [`with`](Shard::with) fails.
+    /// 3. The final `save` starts when no guard is left, or they have expired. It is retried with
+    ///    backoff until shortly before the drain deadline. The next owner waits meanwhile.
     ///
-    /// `save` also runs while requests are served: at the [save interval](Shards::with_save_interval),
-    /// and while the lease's renewals fail. Such a save is cancelled at the end of step 2.
+    /// `save` also runs while requests are served: at the [save
+    /// interval](Shards::with_save_interval), and while the lease's renewals fail. Such a save is
+    /// cancelled at the end of step 2.
     ///
-    /// Two calls of `save` never run at once. A call fails if it panics or
-    /// [times out](Shards::with_save_timeout). A cancelled write may reach your storage late, so make
+    /// Two calls of `save` never run at once. A call fails if it panics or [times
+    /// out](Shards::with_save_timeout). A cancelled write may reach your storage late, so make
     /// `save` write a version or fence it. For the same reason, mark data as saved only after the
     /// storage has confirmed it.
     ///
@@ -117,11 +121,13 @@ impl<S> Shards<S> {
     /// call of `serve` passes the kept state to its `save`, with the new task's token. It drops its
     /// own `state`, which lacks those writes, and returns so that the task loads again.
     ///
-    /// If the partition is not live, or another worker may have owned it since the task started, `state` may be stale. It is then dropped without being
-    /// served or saved. In every case the partition is not [live](Partition::live) afterwards, so a worker that still
-    /// owns it starts a new task, which loads again.
+    /// If the partition is not live, or another worker may have owned it since the task started,
+    /// `state` may be stale. It is then dropped without being served or saved. In every case the
+    /// partition is not [live](Partition::live) afterwards, so a worker that still owns it starts a
+    /// new task, which loads again.
     ///
-    /// Do not cancel this future, for example in a `select!` with [`Partition::ended`]. That drops the state unsaved.
+    /// Do not cancel this future, for example in a `select!` with [`Partition::ended`]. That drops
+    /// the state unsaved.
     ///
     /// # Errors
     /// - The last error of `save`, or [`ShardError::SaveTimedOut`], if the final save never
@@ -189,11 +195,12 @@ impl<S> Shards<S> {
         Ok(tenure)
     }
 
-    /// Returns a guard on the state of the key's partition. Waits if the state is still being loaded. Cancel safe.
+    /// Returns a guard on the state of the key's partition. Waits if the state is still being
+    /// loaded. Cancel safe.
     ///
     /// # Errors
-    /// [`ShardError::NotOwner`] unless this worker has a live lease on the partition: forward the request then.
-    /// [`ShardError::NotLoaded`] if the load takes over 30 seconds.
+    /// [`ShardError::NotOwner`] unless this worker has a live lease on the partition: forward the
+    /// request then. [`ShardError::NotLoaded`] if the load takes over 30 seconds.
     pub async fn local<Kind>(
         &self,
         key: &(impl Key<Kind> + ?Sized),

@@ -1,4 +1,8 @@
 //! The side of the partition's task: runs the loads and saves of its keys, all at once.
+//!
+//! A caller can be cancelled at any time, and several callers share one save. So callers only
+//! schedule *jobs*, and the partition's task runs them. The task checks the drain window before and
+//! after each job, so that no result counts once another worker may own the partition.
 
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
@@ -26,6 +30,7 @@ use crate::telemetry::storage::Operation;
 const SWEEP_BATCH: usize = 256;
 const MIN_SWEEP_PAUSE: Duration = Duration::from_millis(250);
 const MAX_SWEEP_PAUSE: Duration = Duration::from_secs(60);
+/// The final saves are given up this fraction of an interval before the drain deadline.
 const MARGINS_PER_INTERVAL: u32 = 32;
 
 type KeyJob<S> = Job<Arc<<S as Storage>::Value>, <S as Storage>::Version>;
@@ -38,6 +43,7 @@ pub(super) struct Jobs<'a, S: Storage> {
 }
 
 impl<S: Storage> Jobs<'_, S> {
+    /// Runs jobs until the partition has ended, and then finishes the pending saves.
     pub(super) async fn run(&self) -> Result<(), ShardError> {
         // Saves are kept apart, because only they must finish before the partition is released.
         let mut saves = FuturesUnordered::new();
@@ -126,6 +132,7 @@ impl<S: Storage> Jobs<'_, S> {
         Some((key, backoff?))
     }
 
+    /// Loads a key. Returns the outcome and the value's weight.
     async fn load(&self, key: &S::Key) -> (KeyOutcome<S>, usize) {
         let storage = &self.state.storage;
         let loaded = self.contain(async {
@@ -139,6 +146,7 @@ impl<S: Storage> Jobs<'_, S> {
         })
     }
 
+    /// Saves a key. Returns the outcome and the value's weight.
     async fn save(&self, save: Save<'_, S>) -> (KeyOutcome<S>, usize) {
         let storage = &self.state.storage;
         let saved = self.contain(async {

@@ -23,7 +23,7 @@ use crate::runtime::Time;
 pub(super) type Caller = oneshot::Sender<Result<(), StateError>>;
 type Value<S> = Arc<<S as Storage>::Value>;
 
-/// One call of `serve`.
+/// One call of `serve`: a span in which this worker serves the keys of one partition.
 pub(super) struct KeyedTenure {
     pub(super) partition: Partition,
     /// Closed for good once another worker may have owned the partition. So if it is open now, it
@@ -45,6 +45,7 @@ pub(super) struct KeyedSettings {
     pub(super) counts_calls_as_load: bool,
 }
 
+/// The keys in memory, of all partitions.
 pub(super) struct KeyTable<S: Storage> {
     time: Time,
     contents: Mutex<TableContents<S>>,
@@ -55,6 +56,7 @@ struct TableContents<S: Storage> {
     partitions: BTreeMap<i32, PartitionKeys<S>>,
     /// The idle keys with their partitions, by [`KeySlot::used_at`].
     idle: BTreeMap<u64, (i32, S::Key)>,
+    /// The latest [`KeySlot::used_at`] that was issued.
     last_used_at: u64,
     /// The sum of all weights, in a type that it cannot overflow.
     weight: u128,
@@ -67,9 +69,11 @@ struct PartitionKeys<S: Storage> {
     slots: HashMap<S::Key, KeySlot<S>>,
     /// The keys whose job the partition's task must start.
     scheduled: Vec<S::Key>,
+    /// The waker of the partition's task.
     task: Option<Waker>,
 }
 
+/// One key in memory.
 pub(super) struct KeySlot<S: Storage> {
     pub(super) entry: KeyEntry<Value<S>, S::Version, Caller>,
     /// The weight of the stored value.
@@ -192,6 +196,7 @@ impl<S: Storage> KeyTable<S> {
             let output = contents.change(now, tenure, key, deferred, |slot, admits, deferred| {
                 input.take().map(|input| input(slot, admits, deferred))
             });
+            // Unload idle keys until the table fits its capacity, or only busy keys are left.
             while contents.weight > contents.settings.capacity as u128
                 && contents.unload_oldest(u64::MAX, deferred)
             {}
@@ -237,6 +242,7 @@ impl<S: Storage> KeyTable<S> {
         })
     }
 
+    /// Runs `access` under the lock, and then the work that it has deferred.
     fn locked<T>(&self, access: impl FnOnce(&mut TableContents<S>, &mut Deferred<S>) -> T) -> T {
         let mut deferred = Deferred { effects: Effects::new(), task: None, unloaded: Vec::new() };
         let mut contents = self.contents.lock().unwrap_or_else(PoisonError::into_inner);
@@ -268,6 +274,8 @@ impl<S: Storage> TableContents<S> {
         if slot.entry.is_idle() {
             self.idle.remove(&slot.used_at);
         }
+        // The idle keys are indexed by this time, so it must be unique even if the clock stands
+        // still.
         self.last_used_at = now.as_nanos().max(self.last_used_at.saturating_add(1));
         slot.used_at = self.last_used_at;
 
@@ -305,6 +313,8 @@ impl<S: Storage> TableContents<S> {
         true
     }
 
+    /// Removes a partition's keys, and fails the calls that wait for them. The caller must drop the
+    /// result outside the lock.
     fn remove_partition(
         &mut self,
         number: i32,
@@ -328,6 +338,7 @@ impl<S: Storage> TableContents<S> {
 }
 
 impl<S: Storage> PartitionKeys<S> {
+    /// Returns the keys of this tenure, or `None` if it has ended or a later one has replaced it.
     fn of<'a>(
         partitions: &'a mut BTreeMap<i32, Self>,
         tenure: &Arc<KeyedTenure>,

@@ -9,8 +9,8 @@ use crate::config::Pairs;
 
 /// A change of this worker's assignment.
 ///
-/// The previous lease has ended. Start no more tasks under it, finish in-flight tasks within the [drain
-/// window](Change::drain_window), and then continue with the [new lease](Change::lease).
+/// The previous lease has ended. Start no more tasks under it, finish in-flight tasks within the
+/// [drain window](Change::drain_window), and then continue with the [new lease](Change::lease).
 #[derive(Clone, Debug)]
 #[doc(alias = "rebalance")]
 pub struct Change<S = Pairs> {
@@ -36,7 +36,8 @@ impl<S> Change<S> {
         self.owned.as_ref().err().copied()
     }
 
-    /// Returns the drain window of the tasks that the worker has just lost, or `None` if it lost none.
+    /// Returns the drain window of the tasks that the worker has just lost, or `None` if it lost
+    /// none.
     pub fn drain_window(&self) -> Option<&DrainWindow> {
         self.drain.as_deref()
     }

@@ -3,16 +3,16 @@
 //! After its lease has expired, a worker may get the same partitions back. The new fencing token
 //! does not tell whether they had another owner in between, but the *revision* of the worker's
 //! record does. The registry raises it with every grant and every release, and a worker that was
-//! evicted gets a new record with a higher one. So if the *era* (the epoch of the registry's
-//! data, which ends with a data loss) and the revision are what they were before
-//! the outage, the record has kept its partitions throughout, and nobody else was granted any.
+//! evicted gets a new record with a higher one. The *era* is the epoch of the registry's data,
+//! which ends with a data loss. So if era and revision are what they were before the outage, the
+//! record has kept its partitions throughout, and nobody else was granted any.
 //!
 //! Every other answer counts as a *break*, before which any partition may have had another owner.
 //! The exception is the partitions that a live lease covers just then.
-//! This is a pure state machine.
 //!
-//! It makes one assumption: a request that was answered is not executed again more than a whole lease
-//! later. A replay of the very request with which the worker joined could rebuild an equal record.
+//! The proof makes one assumption: a request that was answered is not executed again more than a
+//! whole lease later. A replay of the request with which the worker joined could rebuild an equal
+//! record.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -25,12 +25,14 @@ const MAX_INITIAL_REVISION: u64 = 500_000_000;
 /// How long a request without an answer may still reach the registry. TCP gives up by then.
 const MAX_REQUEST_DELAY: Duration = Duration::from_secs(16 * 60);
 
+/// What the registry's answers have proved about past ownership.
 #[derive(Default)]
 pub(crate) struct Continuity {
     /// `None` if the era is unknown, or the registry could lose writes without starting a new one.
     era: Option<Era>,
     /// The revision in the latest renewal, if seeing it again would be proof.
     revision: Option<u64>,
+    /// The number of the request that was answered last.
     latest_answered: u64,
     /// One entry for each gap in the answered numbers, the oldest first.
     unanswered: VecDeque<Unanswered>,
@@ -54,6 +56,7 @@ impl Continuity {
         self.owned_since(partition).is_some_and(|since| since < time)
     }
 
+    /// Returns the latest time at which another worker may have owned the partition.
     fn owned_since(&self, partition: i32) -> Option<Instant> {
         self.carried.get(&partition).copied().or(self.latest_break)
     }
@@ -74,6 +77,7 @@ impl Continuity {
                 self.revision = self.as_proof(renewed.revision, number);
                 is_same && self.revision.is_some()
             }
+            // The registry has ignored an outdated request, which says nothing about the record.
             Answer::Stale => true,
             other => {
                 self.enter_era(other);
@@ -97,6 +101,8 @@ impl Continuity {
         self.latest_break = Some(now);
     }
 
+    /// Handles an answer that is no renewal, after which no earlier revision is proof. The era is
+    /// kept only if the registry is sure to detect data loss.
     fn enter_era(&mut self, answer: &Answer) {
         let era = match answer {
             Answer::NewEra { era, is_sure: true, .. } => Some(*era),
@@ -120,6 +126,8 @@ impl Continuity {
         if self.era.is_some() && is_out_of_reach { Some(revision) } else { None }
     }
 
+    /// Records that the requests between the previous answer and this one are unanswered, and
+    /// forgets those that can no longer arrive.
     fn track_unanswered(&mut self, now: Instant, number: u64) {
         while self.unanswered.front().is_some_and(|oldest| now >= oldest.until) {
             self.unanswered.pop_front();

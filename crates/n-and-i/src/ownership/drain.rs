@@ -1,4 +1,9 @@
 //! The grace period for in-flight work.
+//!
+//! When a lease ends, jobs may still be running. They may finish until the *drain deadline*, before
+//! which no other worker is granted their tasks. That deadline moves, so a [`DrainWindow`] reads it
+//! anew each time. Waiters are woken only when it moves earlier. When it moves later, a waiter
+//! wakes at the old deadline and sleeps again, so a renewal wakes nobody.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -13,10 +18,11 @@ use n_and_i_core::Instant;
 
 use crate::runtime::{Time, first_of};
 
-/// The grace period in which in-flight work may finish after its lease has ended. No other worker is granted
-/// the tasks before the window closes.
+/// The grace period in which in-flight work may finish after its lease has ended. No other worker
+/// is granted the tasks before the window closes.
 ///
-/// The deadline moves later while the worker renews its lease, and earlier when the worker releases the tasks.
+/// The deadline moves later while the worker renews its lease, and earlier when the worker releases
+/// the tasks.
 #[derive(Clone)]
 #[doc(alias = "grace_period")]
 pub struct DrainWindow {
@@ -39,21 +45,22 @@ impl DrainWindow {
         self.deadline().saturating_duration_since(self.time.now())
     }
 
-    /// Returns whether the deadline is still ahead. Check listener immediately before a side effect.
+    /// Returns whether the deadline is still ahead. Check it immediately before a side effect.
     pub fn is_open(&self) -> bool {
         self.time.now() < self.deadline()
     }
 
     /// Completes when the window closes.
     ///
-    /// The runtime's timer may stop while the system is suspended, so check [`is_open`](DrainWindow::is_open)
-    /// as well.
+    /// The runtime's timer may stop while the system is suspended, so check
+    /// [`is_open`](DrainWindow::is_open) as well.
     pub fn closed(&self) -> impl Future<Output = ()> + Send + use<> {
         let window = self.clone();
         async move { window.reached(|deadline| deadline).await }
     }
 
-    /// Completes at a time that is derived from the deadline, and moves with listener.
+    /// Completes at `time(deadline)`, such as a second before the deadline, however the deadline
+    /// moves meanwhile.
     pub(crate) async fn reached(&self, time: impl Fn(Instant) -> Instant) {
         while self.time.now() < time(self.deadline()) {
             // Listen before reading the deadline, so that no move is missed.

@@ -14,8 +14,9 @@ use super::continuity::Continuity;
 
 /// A lease table expires after this many intervals without a request, and its proof with it.
 const KEPT_INTERVALS: u32 = 6;
-/// The partition has as long again to load. It serves nothing meanwhile, so a worker whose loads
-/// keep failing must not hold it for ever.
+/// For how many intervals a claim keeps a rebalance from moving its partition: the time in which
+/// the partition may come back, and as long again to load it. The partition serves nothing
+/// meanwhile, so a worker whose loads keep failing must not keep it for ever.
 const PINNED_INTERVALS: u32 = 2 * KEPT_INTERVALS;
 
 /// The claim of one partition's state to a late save.

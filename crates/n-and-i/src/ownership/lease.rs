@@ -1,4 +1,12 @@
 //! The consumer's view of a lease.
+//!
+//! `is_live` is called before every job, and must be right even if the driver is stalled. So a
+//! lease is an atomic expiry time, which the driver moves with each renewal, and which `is_live`
+//! compares with the clock.
+//!
+//! A `false` must be final, because the work may have quit on it. So whoever sees the lease expired
+//! overwrites the time with [`REVOKED`], and a renewal never overwrites that. The driver then
+//! publishes a new lease, which restarts the work.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -20,8 +28,8 @@ use crate::runtime::{Time, poll_while};
 /// An exclusive lease on some of the group's tasks. Thread-safe and cheap to clone.
 ///
 /// A lease has two deadlines. You may *start* tasks while it [is live](Lease::is_live), and
-/// [finish](Lease::may_finish) in-flight tasks until the later drain deadline. No other worker is granted the
-/// tasks before the drain deadline.
+/// [finish](Lease::may_finish) in-flight tasks until the later drain deadline. No other worker is
+/// granted the tasks before the drain deadline.
 pub struct Lease<S = Pairs> {
     state: Arc<LeaseState>,
     sharing: PhantomData<fn() -> S>,
@@ -41,7 +49,8 @@ pub(crate) struct Granted {
 impl Granted {
     /// Converts a lease of the pairs machine.
     pub(crate) fn counted(lease: &n_and_i_core::Lease, tasks: Tasks, terms: Terms) -> Self {
-        // The token is the start of the lease's stage, in milliseconds since the Unix epoch.
+        // A stage is the number of an interval since the Unix epoch. The token is that interval's
+        // start in milliseconds, so that tokens keep rising if the group's interval changes.
         let token = lease.stage.saturating_mul(terms.interval_millis());
         let token = i64::try_from(token).unwrap_or(i64::MAX);
         Self { tasks, token, ends: lease.ends, drain_until: lease.drain_until }
@@ -65,7 +74,11 @@ impl Ended {
 }
 
 impl Lease<()> {
-    /// Creates a lease. If a counter-based lease extends its predecessor, both share one drain deadline.
+    /// Creates a lease that follows `ended`.
+    ///
+    /// Without a lease table, a lease that covers all tasks of its predecessor shares that one's
+    /// drain deadline, so that its renewals extend both. With a lease table, the driver moves each
+    /// deadline separately.
     pub(crate) fn new(granted: Granted, ended: Option<&Ended>, time: Time) -> Self {
         let finish_by = match ended {
             Some(Ended::Extended(before)) if !granted.tasks.from_lease_table => {
@@ -94,13 +107,16 @@ impl Lease<()> {
         &self.state.tasks
     }
 
+    /// Returns whether both are clones of one lease.
     pub(crate) fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.state, &other.state)
     }
 
-    /// Like [`Lease::is_live`], but wakes no task, so the caller may hold a lock. The driver wakes them later.
+    /// Like [`Lease::is_live`], but wakes no task, so the caller may hold a lock. The driver wakes
+    /// the waiters later, when it revokes the lease.
     pub(crate) fn check_at(&self, now: Instant) -> bool {
         let expire = |end| if now.as_nanos() >= end { Some(REVOKED) } else { None };
+        // The update fails if `expire` returns `None`, which means that the lease is live.
         self.state.ends.fetch_update(Ordering::AcqRel, Ordering::Acquire, expire).is_err()
     }
 
@@ -110,8 +126,8 @@ impl Lease<()> {
 }
 
 impl Lease<Pairs> {
-    /// Returns this worker's index, from 0 to `n - 1`. The type suits a bind parameter in `WHERE id % $n =
-    /// $i`.
+    /// Returns this worker's index, from 0 to `n - 1`. The type suits a bind parameter in
+    /// `WHERE id % $n = $i`.
     pub fn i(&self) -> i64 {
         self.state.tasks.pair.i().into()
     }
@@ -123,7 +139,8 @@ impl Lease<Pairs> {
 }
 
 impl Lease<Partitions> {
-    /// Returns the leased partitions in ascending order, ready to bind in `WHERE partition = ANY($1)`.
+    /// Returns the leased partitions in ascending order, ready to bind in
+    /// `WHERE partition = ANY($1)`.
     pub fn partitions(&self) -> &[i32] {
         self.state.tasks.partitions.as_deref().unwrap_or_default()
     }
@@ -133,8 +150,8 @@ impl Lease<Partitions> {
         self.state.tasks.contains_partition(partition)
     }
 
-    /// Returns whether the lease covers the [key's partition](crate::Config::partition_of). Does not check
-    /// that the lease is live.
+    /// Returns whether the lease covers the [key's partition](crate::Config::partition_of). Does
+    /// not check that the lease is live.
     pub fn owns_key(&self, key: impl AsRef<[u8]>) -> bool {
         self.owns_partition(partition_of_key(key.as_ref(), self.state.tasks.partition_count))
     }
@@ -149,24 +166,25 @@ impl<S> Lease<S> {
     /// Returns whether the lease covers this task: `task_id % partitions` is one of its
     /// [partitions](Lease::partitions) or, with pairs, `task_id % n == i`.
     ///
-    /// Use non-negative ids. The remainder keeps the id's sign, as in SQL, so most negative ids have no
-    /// owner. Does not check that the lease is live.
+    /// Use non-negative ids. The remainder keeps the id's sign, as in SQL, so most negative ids
+    /// have no owner. Does not check that the lease is live.
     pub fn owns(&self, task_id: impl Into<i128>) -> bool {
         self.state.tasks.contains(task_id.into())
     }
 
-    /// Returns the fencing token: the time of the grant on the registry's clock, in milliseconds since the
-    /// Unix epoch. A later owner of a task has a greater token, even after a change of the group's interval.
+    /// Returns the fencing token: the time of the grant on the registry's clock, in milliseconds
+    /// since the Unix epoch. A later owner of a task has a greater token, even after a change of
+    /// the group's interval.
     #[doc(alias = "fencing_token")]
     pub fn token(&self) -> i64 {
         self.state.token
     }
 
-    /// Returns whether the lease is still valid. Check it before you start a task; it costs one clock read
-    /// and one comparison.
+    /// Returns whether the lease is still valid. Check it before you start a task; it costs one
+    /// clock read and one comparison.
     ///
-    /// `false` is final: a worker that regains the tasks gets a new lease. The result is correct immediately
-    /// after a system suspend.
+    /// `false` is final: a worker that regains the tasks gets a new lease. The result is correct
+    /// immediately after a system suspend.
     pub fn is_live(&self) -> bool {
         let ends = &self.state.ends;
         let mut end = ends.load(Ordering::Acquire);
@@ -197,8 +215,8 @@ impl<S> Lease<S> {
 
     /// Completes when the lease ends. Then start no more tasks, and finish those in flight.
     ///
-    /// The driver wakes the future, but every poll also checks the clock. So put it first in a `biased`
-    /// `select!`. It is cancel safe, and does not borrow the lease.
+    /// The driver wakes the future, but every poll also checks the clock. So put it first in a
+    /// `biased` `select!`. It is cancel safe, and does not borrow the lease.
     pub fn ended(&self) -> impl Future<Output = ()> + Send + use<S> {
         let lease = self.clone();
         let mut listener = None;
@@ -213,19 +231,20 @@ impl<S> Lease<S> {
         pause(pin!(self.ended()), pin!(self.state.time.sleep_for(at_most))).await;
     }
 
-    /// Returns whether the [drain deadline](Lease::drain_window) is still ahead, so that in-flight work may
-    /// finish. After the deadline, another worker may have started the same task. Check it immediately before
-    /// a side effect that must not happen twice.
+    /// Returns whether the [drain deadline](Lease::drain_window) is still ahead, so that in-flight
+    /// work may finish. After the deadline, another worker may have started the same task. Check it
+    /// immediately before a side effect that must not happen twice.
     pub fn may_finish(&self) -> bool {
         self.drain_window().is_open()
     }
 
-    /// Returns the window in which in-flight work may finish. While the lease is live, the deadline assumes
-    /// no further renewal.
+    /// Returns the window in which in-flight work may finish. While the lease is live, the deadline
+    /// assumes no further renewal.
     ///
     /// If the next lease covers a superset of the tasks, its renewals extend this window too. With
-    /// partitions, the window still closes at the [drain timeout](crate::Config::with_time_to_finish), or
-    /// when you [acknowledge the drain](crate::Peers::finished).
+    /// partitions, the window still closes at the [drain
+    /// timeout](crate::Config::with_time_to_finish), or when you [acknowledge the
+    /// drain](crate::Peers::finished).
     pub fn drain_window(&self) -> DrainWindow {
         DrainWindow::new(Arc::<Deadline>::clone(&self.state.finish_by), self.state.time.clone())
     }
@@ -235,10 +254,11 @@ impl<S> Lease<S> {
         self.state.tasks.from_lease_table
     }
 
-    /// Extends the lease. Returns `false` if it was revoked or observed as expired. Moves the drain deadline
-    /// either way.
+    /// Extends the lease. Returns `false` if it was revoked or observed as expired. Moves the drain
+    /// deadline either way.
     pub(crate) fn renew(&self, ends: Instant, drain_until: Instant) -> bool {
-        // Set the drain deadline first, so that no thread sees a live lease with a closed drain window.
+        // Set the drain deadline first, so that no thread sees a live lease with a closed drain
+        // window.
         self.state.finish_by.set(drain_until);
         let renewed = |old: u64| if old == REVOKED { None } else { Some(ends.as_nanos()) };
         self.state.ends.fetch_update(Ordering::AcqRel, Ordering::Acquire, renewed).is_ok()
@@ -276,9 +296,11 @@ const REVOKED: u64 = 0;
 struct LeaseState {
     tasks: Tasks,
     token: i64,
+    /// The expiry time in nanoseconds of the worker's clock, or [`REVOKED`].
     ends: AtomicU64,
-    /// Shared with the leases that this one extends.
+    /// The drain deadline, which may be shared with the leases that this one extends.
     finish_by: Arc<Deadline>,
+    /// Notified when the lease is revoked, or first seen to have expired.
     ended: Event,
     time: Time,
 }

@@ -1,4 +1,12 @@
 //! A partition task's view of its lease.
+//!
+//! The hub replaces the worker's lease whenever any partition moves, but the task of a retained
+//! partition must not notice. So each task has its own [`Life`](life::Life), which follows the
+//! partition from lease to lease, and a [`Partition`] is a handle on that.
+//!
+//! Work that waits in [`Partition::live`] may outlast an expired lease. That is safe only if none
+//! of it is in the middle of a job. [`holders`] and [`probe`] find that out, and the [`Supervisor`]
+//! drops the work otherwise.
 
 mod holders;
 mod life;
@@ -24,15 +32,16 @@ pub(crate) use running::Running;
 pub(crate) use shared::SharedLife;
 pub use supervisor::Supervisor;
 
-/// The lease on one partition, which [`run_each`](crate::Peers::run_each) passes to the partition's task.
-/// Thread-safe and cheap to clone.
+/// The lease on one partition, which [`run_each`](crate::Peers::run_each) passes to the partition's
+/// task. Thread-safe and cheap to clone.
 ///
-/// It stays valid while other partitions move. Like a [`Lease`](crate::Lease), it has two deadlines: you may
-/// *start* jobs while it [is live](Partition::is_live), and [finish](Partition::may_finish) in-flight jobs
-/// until the drain deadline.
+/// It stays valid while other partitions move. Like a [`Lease`](crate::Lease), it has two
+/// deadlines: you may *start* jobs while it [is live](Partition::is_live), and
+/// [finish](Partition::may_finish) in-flight jobs until the drain deadline.
 ///
-/// Most work needs four methods: [`owns`](Partition::owns) or [`number`](Partition::number) to select its tasks,
-/// [`is_live`](Partition::is_live) before each job, and [`pause`](Partition::pause) between jobs.
+/// Most work needs four methods: [`owns`](Partition::owns) or [`number`](Partition::number) to
+/// select its tasks, [`is_live`](Partition::is_live) before each job, and
+/// [`pause`](Partition::pause) between jobs.
 #[doc(alias = "shard")]
 pub struct Partition {
     holder: Arc<HolderGuard>,
@@ -56,7 +65,9 @@ impl Partition {
         &self.holder.shared
     }
 
-    /// Returns the drain window in which the task started. It is closed if the task has waited in `live` since.
+    /// Returns the drain window in which the task started. Once that has closed, it stays closed
+    /// even if the task gets the partition back, because another worker may have owned it
+    /// meanwhile.
     pub(crate) fn first_drain_window(&self) -> DrainWindow {
         self.holder.shared.drain_window(Some(life::FIRST_TENURE))
     }
@@ -72,8 +83,8 @@ impl Partition {
         Supervisor::new(&self.holder.shared)
     }
 
-    /// Returns the zero-based partition number, ready to bind in `WHERE id % 251 = $1` or `WHERE partition =
-    /// $1`.
+    /// Returns the zero-based partition number, ready to bind in `WHERE id % 251 = $1` or
+    /// `WHERE partition = $1`.
     pub fn number(&self) -> i32 {
         self.holder.shared.number
     }
@@ -84,8 +95,8 @@ impl Partition {
             == i128::from(self.holder.shared.number)
     }
 
-    /// Returns whether the key [hashes](crate::Config::partition_of) to this partition. Does not check that
-    /// the partition is live.
+    /// Returns whether the key [hashes](crate::Config::partition_of) to this partition. Does not
+    /// check that the partition is live.
     pub fn owns_key(&self, key: impl AsRef<[u8]>) -> bool {
         partition_of_key(key.as_ref(), self.holder.shared.partition_count)
             == self.holder.shared.number
@@ -101,18 +112,20 @@ impl Partition {
 
     /// Returns a number that is greater for each later task of this worker.
     ///
-    /// A task that restarts under one lease has the same [token](Partition::token) as its predecessor. But the pair of
-    /// token and generation always rises, so a storage that compares both also refuses that predecessor's late writes.
+    /// A task that restarts under one lease has the same [token](Partition::token) as its
+    /// predecessor. But the pair of token and generation always rises, so a storage that compares
+    /// both also refuses that predecessor's late writes.
     #[doc(alias = "epoch")]
     pub fn generation(&self) -> i64 {
         self.holder.shared.generation
     }
 
-    /// Adds to the partition's load, for [load balancing](crate::Config::with_load_balancing). Without that setting it
-    /// does nothing.
+    /// Adds to the partition's load, for [load balancing](crate::Config::with_load_balancing).
+    /// Without that setting it does nothing.
     ///
-    /// Record work as you do it, in any unit that all workers share: requests, bytes, or CPU time. A call is one atomic
-    /// update, without a lock or an allocation. A negative or non-finite load is ignored, with one warning per worker.
+    /// Record work as you do it, in any unit that all workers share: requests, bytes, or CPU time.
+    /// A call is one atomic update, without a lock or an allocation. A negative or non-finite load
+    /// is ignored, with one warning per worker.
     ///
     /// ```
     /// # fn example(partition: n_and_i::Partition, body: &[u8]) {
@@ -125,8 +138,8 @@ impl Partition {
 
     /// Returns whether the lease is still valid. Check it before you start a job.
     ///
-    /// It stays true through an outage of the registry that the lease outlasts. `false` is final, unless you wait with
-    /// [`live`](Partition::live).
+    /// It stays true through an outage of the registry that the lease outlasts. `false` is final,
+    /// unless you wait with [`live`](Partition::live).
     pub fn is_live(&self) -> bool {
         self.holder.is_live()
     }
@@ -140,10 +153,11 @@ impl Partition {
         }
     }
 
-    /// Completes when the lease expires or is revoked. Then start no more jobs, and finish those in flight.
+    /// Completes when the lease expires or is revoked. Then start no more jobs, and finish those in
+    /// flight.
     ///
-    /// Every poll checks the clock, so put it first in a `biased` `select!`. It is cancel safe, and does not
-    /// borrow the partition.
+    /// Every poll checks the clock, so put it first in a `biased` `select!`. It is cancel safe, and
+    /// does not borrow the partition.
     pub fn ended(&self) -> impl Future<Output = ()> + Send + use<> {
         let holder = Arc::clone(&self.holder);
         async move { holder.shared.until_not(|| holder.is_live()).await }
@@ -155,42 +169,46 @@ impl Partition {
     #[doc(alias = "sleep")]
     pub async fn pause(&self, at_most: Duration) {
         let shared = &self.holder.shared;
-        // Unlike `ended`, this does not tell the work about a lapse, so the work may still wait in `live`.
+        // `ended` would record that the work has seen the lease expire, and such work is restarted.
+        // A pause tells the work nothing, so the work may still wait in `live` and keep its state.
         pause(pin!(shared.until_not(|| shared.is_live())), pin!(shared.time.sleep_for(at_most)))
             .await;
     }
 
-    /// Returns whether in-flight work may still finish. After the drain deadline, another worker may have
-    /// started the same job. Check it immediately before a side effect that must not happen twice.
+    /// Returns whether in-flight work may still finish. After the drain deadline, another worker
+    /// may have started the same job. Check it immediately before a side effect that must not
+    /// happen twice.
     pub fn may_finish(&self) -> bool {
         self.holder.ask(|life| life.tenure().is_some())
     }
 
-    /// Returns the window in which in-flight work may finish. While the partition is live, the deadline
-    /// assumes no further renewal.
+    /// Returns the window in which in-flight work may finish. While the partition is live, the
+    /// deadline assumes no further renewal.
     pub fn drain_window(&self) -> DrainWindow {
         self.holder.shared.drain_window(self.holder.ask(|life| life.tenure()))
     }
 
-    /// Advanced: keeps the work's state through an outage that outlasts the lease. Most work needs only
-    /// [`is_live`](Partition::is_live).
+    /// Advanced: keeps the work's state through an outage that outlasts the lease. Most work needs
+    /// only [`is_live`](Partition::is_live).
     ///
-    /// Waits until the lease is valid, and returns `true`, usually at once. Returns `false` if the partition
-    /// is lost, which is final for all clones. It yields only if it waits, so a loop with synchronous jobs must
-    /// also [`pause`](Partition::pause).
+    /// Waits until the lease is valid, and returns `true`, usually at once. Returns `false` if the
+    /// partition is lost, which is final for all clones. It yields only if it waits, so a loop with
+    /// synchronous jobs must also [`pause`](Partition::pause).
     ///
-    /// It differs from [`is_live`](Partition::is_live) when the lease expires during a registry outage. Work
-    /// that checks `is_live` returns, and restarts with the next grant. Work that waits here keeps its state,
-    /// such as a connection. If only this worker was cut off, another worker may have owned the partition
-    /// meanwhile, so reload any shared state.
+    /// It differs from [`is_live`](Partition::is_live) when the lease expires during a registry
+    /// outage. Work that checks `is_live` returns, and restarts with the next grant. Work that
+    /// waits here keeps its state, such as a connection. If only this worker was cut off, another
+    /// worker may have owned the partition meanwhile, so reload any shared state.
     ///
-    /// Give each concurrent loop and each background job its own clone, which tells the library who may be in the middle
-    /// of a job. Finish your job before you wait. The work outlives its [drain window](Partition::drain_window) only if it does
-    /// nothing but wait here: on every clone, and in every branch of a `join!` or `select!`. A parent that only hands out
-    /// clones and awaits its tasks need not wait, and must run no job. Otherwise the work is dropped, and restarts when
-    /// the partition is back. In a `FuturesUnordered`, a buffered stream or a large `join_all`, a loop counts as waiting
-    /// only if it has its own clone and never calls `is_live`, `remaining` or `ended` on it. The library cannot see a job
-    /// that you spawn or put there without a clone.
+    /// Give each concurrent loop and each background job its own clone, which tells the library who
+    /// may be in the middle of a job. Finish your job before you wait. The work outlives its [drain
+    /// window](Partition::drain_window) only if it does nothing but wait here: on every clone, and
+    /// in every branch of a `join!` or `select!`. A parent that only hands out clones and awaits
+    /// its tasks need not wait, and must run no job. Otherwise the work is dropped, and restarts
+    /// when the partition is back. In a `FuturesUnordered`, a buffered stream or a large
+    /// `join_all`, a loop counts as waiting only if it has its own clone and never calls `is_live`,
+    /// `remaining` or `ended` on it. The library cannot see a job that you spawn or put there
+    /// without a clone.
     ///
     /// Work that has outlived the window and then gets `false` has 10 seconds to clean up.
     ///

@@ -6,8 +6,8 @@ use std::task::Poll;
 
 /// Completes when either future does, but never on its first poll.
 ///
-/// A loop may await nothing else. Unless it yields, it cannot be cancelled, and it blocks the other work and the
-/// renewals on its thread.
+/// A loop may await nothing else. Unless it yields, it cannot be cancelled, and it blocks the other
+/// work and the renewals on its thread.
 ///
 /// Every idle task stores this future, and an `async fn` would be larger.
 pub(super) fn pause(
@@ -23,6 +23,7 @@ pub(super) fn pause(
             if has_yielded {
                 return Poll::Ready(());
             }
+            // The pause was over on its first poll, so nothing else will wake the task.
             cx.waker().wake_by_ref();
         }
         has_yielded = true;

@@ -1,4 +1,8 @@
 //! One run of a task, and its view of the partition's lease.
+//!
+//! Many tasks share one partition, and one of them can be removed or changed while the partition
+//! stays. So each run has a [`TaskLease`], which adds a deadline of its own to the partition's
+//! lease. The earlier of the two counts.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -19,11 +23,12 @@ use super::pause::pause;
 use crate::reports::Load;
 use crate::runtime::poll_while;
 
-/// The key, value and lease of one run of a task in [`run_tasks`](crate::Peers::run_tasks). Thread-safe and cheap to
-/// clone.
+/// The key, value and lease of one run of a task in [`run_tasks`](crate::Peers::run_tasks).
+/// Thread-safe and cheap to clone.
 ///
-/// The run ends when the task is removed or changed, or when its partition's lease is revoked or expires. You may
-/// *start* jobs while it [is live](Task::is_live), and [finish](Task::may_finish) in-flight jobs until the drain deadline.
+/// The run ends when the task is removed or changed, or when its partition's lease is revoked or
+/// expires. You may *start* jobs while it [is live](Task::is_live), and [finish](Task::may_finish)
+/// in-flight jobs until the drain deadline.
 pub struct Task<K, V = ()> {
     pub(crate) definition: Arc<(K, V)>,
     pub(crate) lease: Arc<TaskLease>,
@@ -45,15 +50,15 @@ impl<K, V> Task<K, V> {
         self.lease.partition.number()
     }
 
-    /// Returns the partition's fencing token. A later owner has a greater token. Successive runs on one worker may
-    /// have the same token.
+    /// Returns the partition's fencing token. A later owner has a greater token. Successive runs on
+    /// one worker may have the same token.
     #[doc(alias = "fencing_token")]
     pub fn token(&self) -> i64 {
         self.lease.partition.token()
     }
 
-    /// Adds to the load of the task's partition, like [`Partition::record_load`]. In a group that records no load, a
-    /// partition's load is its number of tasks.
+    /// Adds to the load of the task's partition, like [`Partition::record_load`]. In a group that
+    /// records no load, a partition's load is its number of tasks.
     pub fn record_load(&self, load: impl Load) {
         self.lease.partition.record_load(load);
     }
@@ -90,14 +95,15 @@ impl<K, V> Task<K, V> {
         pause(pin!(self.ended()), pin!(self.lease.partition.time().sleep_for(at_most))).await;
     }
 
-    /// Returns whether in-flight work may still finish. After the drain deadline, the next run may have started, here
-    /// or on another worker. Check it immediately before a side effect that must not happen twice.
+    /// Returns whether in-flight work may still finish. After the drain deadline, the next run may
+    /// have started, here or on another worker. Check it immediately before a side effect that must
+    /// not happen twice.
     pub fn may_finish(&self) -> bool {
         self.lease.may_finish()
     }
 
-    /// Returns the window in which in-flight work may finish. While the run is live, the deadline assumes no further
-    /// renewal.
+    /// Returns the window in which in-flight work may finish. While the run is live, the deadline
+    /// assumes no further renewal.
     pub fn drain_window(&self) -> DrainWindow {
         DrainWindow::new(Arc::<TaskLease>::clone(&self.lease), self.lease.partition.time().clone())
     }
@@ -116,13 +122,15 @@ impl<K: fmt::Debug, V> fmt::Debug for Task<K, V> {
     }
 }
 
-/// A partition's lease, which can end early for one run. Nothing here calls [`Partition::live`], so the partition
-/// is never suspended.
+/// A partition's lease, which can end early for one run. Nothing here calls [`Partition::live`], so
+/// the partition is never suspended.
 pub(crate) struct TaskLease {
     partition: Arc<Partition>,
     /// The run's own drain deadline in nanoseconds, or [`NOT_STOPPED`]. It only decreases.
     finish_by: AtomicU64,
+    /// Notified when the run may no longer be live.
     changed: Event,
+    /// The waker of whoever calls [`poll_work`](Self::poll_work).
     supervisor: AtomicWaker,
 }
 
@@ -150,8 +158,8 @@ impl TaskLease {
         self.supervisor.wake();
     }
 
-    /// Polls `work`, or returns `None` if the caller must drop it. Reads the clock first: a process that was frozen,
-    /// or blocked by another task, must not continue a job that is lost.
+    /// Polls `work`, or returns `None` if the caller must drop it. Reads the clock first: a process
+    /// that was frozen, or blocked by another task, must not continue a job that is lost.
     pub(crate) fn poll_work<F: Future>(
         &self,
         cx: &mut Context<'_>,

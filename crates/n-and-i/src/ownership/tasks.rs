@@ -8,6 +8,7 @@ use n_and_i_core::{Pair, Share};
 use super::reason::Reason;
 use crate::legacy::partitions_of;
 
+/// The placeholder for the pair of a lease from a lease table.
 const NO_PAIR: Pair = Pair::new(0, 1).expect("0 is less than 1");
 
 /// The tasks that a lease covers: all of a pair's, or some partitions.
@@ -19,13 +20,18 @@ pub(crate) struct Tasks {
     pub(crate) partitions: Option<Vec<i32>>,
     /// How many partitions the group has.
     pub(crate) partition_count: i32,
-    /// Whether a lease table granted the tasks. If so, revoked tasks can drain while the worker keeps
-    /// renewing.
+    /// Whether a lease table granted the tasks. If so, revoked tasks can drain while the worker
+    /// keeps renewing.
     pub(crate) from_lease_table: bool,
 }
 
 impl Tasks {
-    /// Returns the tasks of a share from the pairs machine. A partition count selects the legacy protocol.
+    /// Returns the tasks of a share from the pairs machine, or why it has none. A partition count
+    /// selects the legacy protocol.
+    ///
+    /// While the group's size changes, a share consists of two different pairs. A worker that
+    /// shares by pairs then owns nothing, and a legacy worker owns the partitions that both pairs
+    /// give it.
     pub(crate) fn from_share(share: Share, partitions: Option<i32>) -> Result<Self, Reason> {
         let Some(count) = partitions else {
             let pair = share.pair().ok_or(Reason::Rebalancing)?;

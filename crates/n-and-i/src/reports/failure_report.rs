@@ -5,8 +5,9 @@ use std::fmt::{self, Display};
 use super::failures::Streak;
 use crate::runtime::Time;
 
-/// The consecutive failures of a partition's work, from [`Handle::record_failure`](crate::Handle::record_failure). Drop it when the work succeeds or
-/// the partition is lost.
+/// The consecutive failures of a partition's work, from
+/// [`Handle::record_failure`](crate::Handle::record_failure). Drop it when the work succeeds or the
+/// partition is lost.
 #[must_use = "dropping the report means that the work has recovered"]
 pub struct FailureReport {
     streak: Streak,
@@ -23,8 +24,8 @@ impl FailureReport {
         self.streak.fail(self.time.now(), error.to_string());
     }
 
-    /// Reports that the work runs again. It has recovered unless it fails within a minute, plus twice the time that
-    /// its last failed run lasted.
+    /// Reports that the work runs again. It has recovered unless it fails within a minute, plus
+    /// twice the time that its last failed run lasted.
     pub fn restarted(&self) {
         self.streak.restart(self.time.now());
     }

@@ -1,4 +1,8 @@
 //! The record of a worker's failing work.
+//!
+//! Whoever retries some work keeps a [`Streak`], which owns one record here and removes it when
+//! dropped. So a failure cannot outlive its task. The worker's status lists the records, and the
+//! core uses them to decide whether a partition should move.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,9 +13,10 @@ use slab::Slab;
 
 /// Work that has failed and not yet recovered.
 ///
-/// Work has recovered when it returns `Ok` or runs for a minute. Work that keeps failing slowly, as with a timeout,
-/// must also run for twice as long as its last failed run. A failure to load tasks ends with the next successful
-/// load. A worker forgets the failures of tasks and partitions that it no longer has.
+/// Work has recovered when it returns `Ok` or runs for a minute. Work that keeps failing slowly, as
+/// with a timeout, must also run for twice as long as its last failed run. A failure to load tasks
+/// ends with the next successful load. A worker forgets the failures of tasks and partitions that
+/// it no longer has.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Failure {
     partition: i32,
@@ -59,13 +64,15 @@ pub(crate) struct Failures(Arc<Mutex<Slab<FailureRecord>>>);
 struct FailureRecord {
     partition: i32,
     task: Option<String>,
-    /// It is evaluated on read, which saves a timer per task.
+    /// Whether the work has recovered is computed from this on each read, which saves a timer per
+    /// task.
     streak: placement::Streak,
     error: String,
     impact: Impact,
 }
 
 impl FailureRecord {
+    /// Returns the failure to show in the worker's status, if there is one at present.
     fn to_failure(&self, now: Instant) -> Option<Failure> {
         if !self.streak.is_notable(now) {
             return None;
@@ -130,7 +137,8 @@ impl Streak {
         self.mark(Impact::BadInput)
     }
 
-    /// Marks the failures as a reason to leave the partition where it is: its work runs, and might not start elsewhere.
+    /// Marks the failures as a reason to leave the partition where it is: its work runs, and might
+    /// not start elsewhere.
     pub(crate) fn beside_running_work(self) -> Self {
         self.mark(Impact::KeepsRunning)
     }
@@ -140,6 +148,7 @@ impl Streak {
         self
     }
 
+    /// Counts a failure, and keeps its message.
     pub(crate) fn fail(&self, now: Instant, error: String) {
         let record = &mut self.failures.lock()[self.index];
         record.streak.handle_failure(now);

@@ -1,4 +1,7 @@
 //! The load that work records on a worker's partitions.
+//!
+//! Work may record load for every request, so recording takes no lock. Each partition has one
+//! atomic sum, which the driver takes and resets when the core wants a sample.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -8,13 +11,14 @@ use std::time::Duration;
 use crate::config::Group;
 use crate::log_target::TARGET;
 
-/// An amount of work for [`record_load`](crate::Partition::record_load): an integer, a float, or a [`Duration`], which
-/// counts in seconds.
+/// An amount of work for [`record_load`](crate::Partition::record_load): an integer, a float, or a
+/// [`Duration`], which counts in seconds.
 pub trait Load {
     /// Returns the amount, in the unit that the whole group uses.
     fn amount(self) -> f64;
 
-    /// Returns whether the amount is time spent, which falls on a faster worker instead of a slower one.
+    /// Returns whether the amount is time spent, which falls on a faster worker instead of a slower
+    /// one.
     fn is_time(&self) -> bool {
         false
     }
@@ -57,6 +61,7 @@ struct LoadCounters {
     group: Group,
     /// For each partition, the bits of an `f64`: no fixed point would suit every unit.
     sums: Box<[AtomicU64]>,
+    /// Whether any load was a [`Duration`].
     is_time: AtomicBool,
     has_warned: AtomicBool,
 }
@@ -75,6 +80,7 @@ impl Loads {
 
     pub(crate) fn record(&self, partition: i32, load: impl Load) {
         let Some(counters) = &self.0 else { return };
+        // Read before writing, so that threads do not contend for the flag on every call.
         if load.is_time() && !counters.is_time.load(Relaxed) {
             counters.is_time.store(true, Relaxed);
         }

@@ -28,8 +28,9 @@ impl Unsaved {
         now: Instant,
         interval: Duration,
     ) -> PendingSave {
-        // A worker renews about four times per interval, so a renewal falls into this time. Saves
-        // that are slow but succeed therefore cannot keep a partition from moving forever.
+        // A save counts as hanging after half an interval. A worker renews about four times per
+        // interval, so at least one renewal finds the partition unpinned after each save begins.
+        // Saves that are slow but succeed therefore cannot keep a partition from moving for ever.
         let pinned_from = now.saturating_add(interval / 2);
         let index = self.lock().insert(SaveRecord { partition, pinned_from });
         PendingSave { unsaved: self.clone(), index }

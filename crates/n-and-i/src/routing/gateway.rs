@@ -16,7 +16,8 @@ use crate::worker::{OpenLookups, serve_gateway};
 
 /// Creates a [`Gateway`] to the group of `config`, and the driver future that refreshes its cache.
 ///
-/// Spawn the driver, as the adapter crates' `gateway` do. It ends when the last clone of the gateway is dropped.
+/// Spawn the driver, as the adapter crates' `gateway` do. It ends when the last clone of the
+/// gateway is dropped.
 pub fn gateway<R: Registry, T: Runtime>(
     registry: R,
     runtime: T,
@@ -34,8 +35,9 @@ pub fn gateway<R: Registry, T: Runtime>(
 
 /// Looks up owners without joining the group. Cheap to clone, and clones share one cache.
 ///
-/// A gateway only reads from the registry. While it is in use, it checks for changes twice per interval. While
-/// lookups find no owner, it checks as often as [`refresh_owners`](Gateway::refresh_owners) may.
+/// A gateway only reads from the registry. While it is in use, it checks for changes twice per
+/// interval. While lookups find no owner, it checks as often as
+/// [`refresh_owners`](Gateway::refresh_owners) may.
 #[derive(Clone)]
 #[doc(alias = "router", alias = "client")]
 pub struct Gateway {
@@ -43,9 +45,10 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// Returns the worker that probably owns the key, or `None` if no worker does. The receiver of your request
-    /// must check with [`Handle::owner_of`](crate::Handle::owner_of), which also describes the cache.
-    /// Send the [peer's id](Peer::id) along, so that any other worker at its address can refuse.
+    /// Returns the worker that probably owns the key, or `None` if no worker does. The receiver of
+    /// your request must check with [`Handle::owner_of`](crate::Handle::owner_of), which also
+    /// describes the cache. Send the [peer's id](Peer::id) along, so that any other worker at its
+    /// address can refuse.
     ///
     /// # Errors
     /// If the view has never been read and cannot be read now, or the key is a negative id.
@@ -63,7 +66,8 @@ impl Gateway {
         yield_on_error(read().owner).await
     }
 
-    /// Waits for fresher owners after a miss, like [`Handle::refresh_owners`](crate::Handle::refresh_owners).
+    /// Waits for fresher owners after a miss, like
+    /// [`Handle::refresh_owners`](crate::Handle::refresh_owners).
     ///
     /// # Errors
     /// If the registry fails or is too slow. The cache stays usable.
@@ -72,8 +76,9 @@ impl Gateway {
     }
 
     /// Records that a request could not be delivered to a peer, like
-    /// [`Handle::record_unreachable`](crate::Handle::record_unreachable). A gateway writes nothing to
-    /// the registry, so a lasting fault shows in its log and metrics, but not in `n-and-i inspect`.
+    /// [`Handle::record_unreachable`](crate::Handle::record_unreachable). A gateway writes nothing
+    /// to the registry, so a lasting fault shows in its log and metrics, but not in
+    /// `n-and-i inspect`.
     pub fn record_unreachable(&self, peer: &Peer) {
         self.hub.record_unreachable(peer);
     }

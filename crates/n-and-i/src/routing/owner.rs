@@ -1,4 +1,8 @@
 //! Tells a request handler whether to serve a key or to forward it.
+//!
+//! A partition could move between that answer and the end of the request. So a local answer comes
+//! with a [`Permit`], which keeps a *hold* in the core. A revoked partition is released only when
+//! its last hold has ended, or its drain deadline has passed.
 
 use std::fmt;
 use std::pin::pin;
@@ -19,7 +23,8 @@ use crate::worker::Hub;
 pub enum Owner {
     /// This worker has a live lease on the key. Hold the permit while you serve the request.
     Local(Permit),
-    /// Another worker owned the key recently. This is a hint, so the receiver must look the key up too.
+    /// Another worker owned the key recently. This is a hint, so the receiver must look the key up
+    /// too.
     Remote(Peer),
     /// The key is between two owners. [Refresh](Handle::refresh_owners) and retry.
     Unassigned,
@@ -28,11 +33,13 @@ pub enum Owner {
 impl Handle {
     /// Returns the owner of a key or an integer id. Cancel safe.
     ///
-    /// It reads the worker's lease and a cache, without a request or an allocation. If the cache is empty or older
-    /// than two intervals, it first waits up to a second for the registry, unless the registry is known to be down.
-    /// Lookups keep working for 30 seconds after the worker has stopped, so that its last requests find the successor.
+    /// It reads the worker's lease and a cache, without a request or an allocation. If the cache is
+    /// empty or older than two intervals, it first waits up to a second for the registry, unless
+    /// the registry is known to be down. Lookups keep working for 30 seconds after the worker has
+    /// stopped, so that its last requests find the successor.
     ///
-    /// `Local` is not ordered with the partition's task. To serve state that the task loads, use [`Shards`](crate::Shards).
+    /// `Local` is not ordered with the partition's task. To serve state that the task loads, use
+    /// [`Shards`](crate::Shards).
     ///
     /// If you forward a request yourself, send the [peer's id](Peer::id) with it, and let the
     /// receiver refuse any id but [its own](Handle::worker_id). A crashed owner's address can pass
@@ -85,6 +92,8 @@ impl Handle {
         yield_on_error(owner).await
     }
 
+    /// Checks the worker's own lease, and then the cache. If the cache needs a refresh, waits for
+    /// it once and checks both again, because the partition may have come here meanwhile.
     async fn find_owner<Kind>(
         &self,
         key: &(impl Key<Kind> + ?Sized),
@@ -109,13 +118,15 @@ impl Handle {
         }
     }
 
-    /// Waits until the cached owners are at least as recent as this call, for at most a second. Call it after a
-    /// miss, or at startup to fill the cache. Cancel safe.
+    /// Waits until the cached owners are at least as recent as this call, for at most a second.
+    /// Call it after a miss, or at startup to fill the cache. Cancel safe.
     ///
-    /// Concurrent calls share one refresh. Refreshes are rate-limited, so a retry loop needs no sleep of its own.
+    /// Concurrent calls share one refresh. Refreshes are rate-limited, so a retry loop needs no
+    /// sleep of its own.
     ///
     /// # Errors
-    /// If the registry fails or is too slow. The cache stays usable, so a retry loop can ignore the error.
+    /// If the registry fails or is too slow. The cache stays usable, so a retry loop can ignore the
+    /// error.
     pub async fn refresh_owners(&self) -> Result<(), LookupError> {
         self.hub.refresh_owners().await
     }
@@ -131,7 +142,10 @@ impl Handle {
     }
 }
 
-/// Lets the executor run the timeout around a retry loop whose lookups fail at once.
+/// Returns `result`, but yields to the executor first if it is an error.
+///
+/// A lookup can fail without ever waiting. A retry loop around it would then never yield, and the
+/// caller's timeout could not fire.
 pub(super) async fn yield_on_error<T>(result: Result<T, LookupError>) -> Result<T, LookupError> {
     if result.is_err() {
         yield_now().await;
@@ -139,15 +153,17 @@ pub(super) async fn yield_on_error<T>(result: Result<T, LookupError>) -> Result<
     result
 }
 
-/// The right to serve one request for a key. While you hold it, a rebalance or a graceful shutdown waits for you.
+/// The right to serve one request for a key. While you hold it, a rebalance or a graceful shutdown
+/// waits for you.
 ///
-/// A permit expires when the worker cannot renew its lease, and at the latest one
-/// [drain timeout](crate::Config::with_time_to_finish) after its partition is revoked. The library cannot
-/// cancel your handler, so check [`may_finish`](Permit::may_finish) or pass the [token](Permit::token) on.
+/// A permit expires when the worker cannot renew its lease, and at the latest one [drain
+/// timeout](crate::Config::with_time_to_finish) after its partition is revoked. The library cannot
+/// cancel your handler, so check [`may_finish`](Permit::may_finish) or pass the
+/// [token](Permit::token) on.
 ///
-/// It excludes other workers, but not other requests or tasks of this worker. **It is not ordered with the partition's
-/// task**, which may not have loaded its state yet, or may already have saved it. For state in memory, use
-/// [`Shards`](crate::Shards).
+/// It excludes other workers, but not other requests or tasks of this worker. **It is not ordered
+/// with the partition's task**, which may not have loaded its state yet, or may already have saved
+/// it. For state in memory, use [`Shards`](crate::Shards).
 #[must_use = "the partition may move as soon as the permit is dropped"]
 #[doc(alias = "guard")]
 pub struct Permit {
@@ -164,27 +180,33 @@ impl Permit {
         self.partition
     }
 
-    /// Returns the fencing token, which never changes. If a partition task was running when the permit was issued, this
-    /// is [its token](crate::Partition::token), so that a request does not fence off the worker's own task. The same
-    /// holds for the work of [`run`](crate::Peers::run). Otherwise it is the lease's token, which rises with each grant.
-    /// So after a restart of the task, or in a manual loop, a later permit can have a greater token.
+    /// Returns the fencing token, which never changes. If a partition task was running when the
+    /// permit was issued, this is [its token](crate::Partition::token), so that a request does not
+    /// fence off the worker's own task. The same holds for the work of [`run`](crate::Peers::run).
+    /// Otherwise it is the lease's token, which rises with each grant. So after a restart of the
+    /// task, or in a manual loop, a later permit can have a greater token.
     #[doc(alias = "fencing_token")]
     pub fn token(&self) -> i64 {
         self.token
     }
 
-    /// Adds to the load of the key's partition, like [`Partition::record_load`](crate::Partition::record_load).
+    /// Adds to the load of the key's partition, like
+    /// [`Partition::record_load`](crate::Partition::record_load).
     pub fn record_load(&self, load: impl Load) {
         self.hub.loads.record(self.partition, load);
     }
 
-    /// Returns whether the permit still excludes other workers. Check it immediately before a side effect.
+    /// Returns whether the permit still excludes other workers. Check it immediately before a side
+    /// effect.
     pub fn may_finish(&self) -> bool {
+        // Read the clock last. Reading the deadline may wait for the lock, and a time from before
+        // that wait could make an expired permit look valid.
         let deadline = self.deadline();
         self.hub.time.now() < deadline
     }
 
-    /// Completes when the permit expires. Put it first in a `biased` `select!` to cancel a slow handler.
+    /// Completes when the permit expires. Put it first in a `biased` `select!` to cancel a slow
+    /// handler.
     pub async fn expired(&self) {
         loop {
             // Listen before reading the deadline, so that no move is missed.
@@ -197,6 +219,7 @@ impl Permit {
         }
     }
 
+    /// Returns until when the permit excludes other workers.
     fn deadline(&self) -> Instant {
         let deadline = |hold| self.hub.with_worker(|worker| worker.finish_by(hold));
         self.hold.as_ref().and_then(deadline).unwrap_or(Instant::ORIGIN)

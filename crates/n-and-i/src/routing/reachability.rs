@@ -1,4 +1,5 @@
-//! What a forwarder needs besides lookups: the worker's own id, and a way to report failed attempts.
+//! What a forwarder needs besides lookups: the worker's own id, and a way to report failed
+//! attempts.
 
 use n_and_i_core::WorkerId;
 use n_and_i_core::partitions::Worker;
@@ -13,8 +14,9 @@ impl Handle {
     /// intended [`Peer`] with a forwarded request, and let the receiver refuse any but its own.
     ///
     /// It is `None` until the driver has first run, and in a group without a lease table. No lookup
-    /// can name the worker then. Once there is an id it never changes, so you may keep it: it is the
-    /// same while the worker waits for a [move](crate::Moved), after data loss, and after the stop.
+    /// can name the worker then. Once there is an id it never changes, so you may keep it: it is
+    /// the same while the worker waits for a [move](crate::Moved), after data loss, and after the
+    /// stop.
     pub fn worker_id(&self) -> Option<WorkerId> {
         self.hub.with_worker(|worker| Worker::id(worker)).flatten()
     }

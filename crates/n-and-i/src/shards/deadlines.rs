@@ -10,8 +10,8 @@ const MIN_SAVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The shortest timeout of a save that follows a hung one.
 const MIN_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The deadlines after a revocation. They take the current drain deadline, which lies at most one lease ahead, and moves
-/// with each renewal until the drain timeout is reached.
+/// The deadlines after a revocation. They take the current drain deadline, which lies at most one
+/// lease ahead, and moves with each renewal until the drain timeout is reached.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Deadlines {
     pub(super) revoked_at: Instant,
@@ -28,7 +28,8 @@ impl Deadlines {
         self.revoked_at.saturating_add(for_guards.min(self.drain_timeout / 2))
     }
 
-    /// Returns when the final save is given up. The task needs the rest to return the error before it is cancelled.
+    /// Returns when the final save is given up. The task needs the rest to return the error before
+    /// it is cancelled.
     pub(super) fn give_up_at(self, drain_until: Instant) -> Instant {
         let window = drain_until.saturating_duration_since(self.revoked_at);
         let margin = (window / 32).min(self.interval / 8);
@@ -69,7 +70,8 @@ impl SaveTimeouts {
         Self { configured, has_hung: false, usual: Duration::ZERO }
     }
 
-    /// Returns the timeout of a save that starts now. `time_left` is `None` unless the save is final.
+    /// Returns the timeout of a save that starts now. `time_left` is `None` unless the save is
+    /// final.
     pub(super) fn handle_start(
         &mut self,
         drain_timeout: Duration,
@@ -97,7 +99,8 @@ impl SaveTimeouts {
     }
 }
 
-/// Returns the pause after `failures` failed final saves in a row. It stays short, because requests wait meanwhile.
+/// Returns the pause after `failures` failed final saves in a row. It stays short, because requests
+/// wait meanwhile.
 pub(super) fn retry_delay(failures: u32) -> Duration {
     FIRST_RETRY.saturating_mul(1 << failures.saturating_sub(1).min(8)).min(MAX_RETRY)
 }

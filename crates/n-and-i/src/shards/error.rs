@@ -6,13 +6,15 @@ use std::io;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ShardError {
-    /// This worker has no live lease on the key's partition. Nothing ran, so forward the request to the owner.
+    /// This worker has no live lease on the key's partition. Nothing ran, so forward the request to
+    /// the owner.
     #[error("this worker does not own partition {partition}")]
     NotOwner {
         /// The key's partition.
         partition: i32,
     },
-    /// This worker owns the partition, but its task has not served any state for 30 seconds. Nothing ran.
+    /// This worker owns the partition, but its task has not served any state for 30 seconds.
+    /// Nothing ran.
     #[error("partition {partition} is not loaded after 30 s: its task must load and call `serve`")]
     NotLoaded {
         /// The key's partition.
@@ -24,19 +26,22 @@ pub enum ShardError {
         /// The guard's partition.
         partition: i32,
     },
-    /// A save was cancelled, because it took too long. From `serve`, this means that writes may be lost.
+    /// A save was cancelled, because it took too long. From `serve`, this means that writes may be
+    /// lost.
     #[error("saving partition {partition} timed out")]
     SaveTimedOut {
         /// The partition.
         partition: i32,
     },
-    /// A save panicked, which the panic hook has reported. From `serve`, this means that writes may be lost.
+    /// A save panicked, which the panic hook has reported. From `serve`, this means that writes may
+    /// be lost.
     #[error("saving partition {partition} panicked")]
     SavePanicked {
         /// The partition.
         partition: i32,
     },
-    /// `serve` got a partition of another worker, or was called twice at once. The state was dropped.
+    /// `serve` got a partition of another worker, or was called twice at once. The state was
+    /// dropped.
     #[error(
         "partition {partition} is served already or by another worker: its task must call `serve` once, on the \
          `Shards` of its own worker"
@@ -49,7 +54,8 @@ pub enum ShardError {
     #[error("the group shares by pairs, must share by partitions: use `Config::with_partitions`")]
     Pairs,
     /// `with` was called inside another `with`, and would have waited for ever: both are on one
-    /// partition, or another thread nests them in the opposite order. The inner closure did not run.
+    /// partition, or another thread nests them in the opposite order. The inner closure did not
+    /// run.
     #[error(
         "a nested `with` on partition {partition} would deadlock: use one call for the keys that \
          `Shard::owns`, and separate calls for others"

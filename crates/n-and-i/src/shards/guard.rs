@@ -8,10 +8,11 @@ use super::tenure::Tenure;
 use crate::config::Key;
 use crate::reports::Load;
 
-/// A guard on the state of one partition, from [`Shards::local`](super::Shards::local). Thread-safe and cheap to clone.
+/// A guard on the state of one partition, from [`Shards::local`](super::Shards::local). Thread-safe
+/// and cheap to clone.
 ///
-/// The final save waits for it, for at most half of the drain timeout. So hold it for one request, and let a longer
-/// one end on [`revoked`](Shard::revoked).
+/// The final save waits for it, for at most half of the drain timeout. So hold it for one request,
+/// and let a longer one end on [`revoked`](Shard::revoked).
 #[must_use = "a guard does nothing by itself"]
 #[doc(alias = "guard")]
 pub struct Shard<S> {
@@ -64,13 +65,15 @@ impl<S> Shard<S> {
         key.partition_among(partition.count()) == partition.number()
     }
 
-    /// Returns the fencing token. It is [that of the partition's task](Partition::token), and never changes.
+    /// Returns the fencing token. It is [that of the partition's task](Partition::token), and never
+    /// changes.
     #[doc(alias = "fencing_token")]
     pub fn token(&self) -> i64 {
         self.tenure.token
     }
 
-    /// Returns the [generation of the partition's task](Partition::generation), which never changes.
+    /// Returns the [generation of the partition's task](Partition::generation), which never
+    /// changes.
     pub fn generation(&self) -> i64 {
         self.tenure.partition.generation()
     }
@@ -80,7 +83,8 @@ impl<S> Shard<S> {
         self.tenure.partition.record_load(load);
     }
 
-    /// Completes when the partition is revoked or its lease expires. A stream should then end, and drop its guard.
+    /// Completes when the partition is revoked or its lease expires. A stream should then end, and
+    /// drop its guard.
     ///
     /// The future is cancel safe, and does not count as a guard.
     pub fn revoked(&self) -> impl Future<Output = ()> + Send + use<S> {

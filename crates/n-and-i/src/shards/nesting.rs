@@ -60,7 +60,8 @@ fn wait_for<C>(mutex: &Mutex<C>, wanted: LockId) -> Option<MutexGuard<'_, C>> {
 }
 
 impl Waiter {
-    /// Follows the chain from the wanted lock to its holder, and on to the lock which that one wants.
+    /// Follows the chain from the wanted lock to its holder, and on to the lock which that one
+    /// wants.
     fn closes_cycle(&self, others: &[Self]) -> bool {
         let mut wanted = self.wanted;
         while !self.held.contains(&wanted) {

@@ -107,7 +107,8 @@ impl<'a, S> Saver<'a, S> {
                     pending_save.fail();
                     failures = failures.saturating_add(1);
                     self.log_failure(&error, failures);
-                    // This keeps load balancing from moving the partition, which would lose its state.
+                    // Mark the failure as one beside running work. Otherwise load balancing would
+                    // move the failing partition to another worker, which would lose its state.
                     let begin =
                         || self.hub.failures.streak(partition.number(), None).beside_running_work();
                     streak.get_or_insert_with(begin).fail(self.hub.time.now(), error.to_string());

@@ -21,7 +21,8 @@ use crate::worker::Hub;
 pub(super) struct Served<S> {
     states: Mutex<States<S>>,
     /// Held while a tenure opens or closes, so that a new tenure cannot miss the state that its
-    /// predecessor is about to keep. That may wait for a handler, so requests do not take this lock.
+    /// predecessor is about to keep. That may wait for a handler, so requests do not take this
+    /// lock.
     turnover: Mutex<()>,
     /// Notified when a partition's state is loaded.
     pub(super) loaded: Event,

@@ -1,4 +1,9 @@
 //! A partition's state from its load to its final save, and who may reach it meanwhile.
+//!
+//! This span is a *tenure*: one state, during which no other worker can have owned the partition.
+//! Requests reach the state through counted guards. After a revocation, the final save waits for
+//! those guards, and then *seals* the tenure. Guards that are left fail from then on, so no write
+//! can come after the save has read the state.
 
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicUsize, Ordering};

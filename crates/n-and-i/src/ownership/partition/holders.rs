@@ -1,4 +1,8 @@
 //! Tracks who could be in the middle of a job on a partition. In doubt, a holder counts as busy.
+//!
+//! When the lease has expired and the drain window closes, the work may be kept only if no job is
+//! running. The library cannot see jobs, but it can see who has a handle on the partition. Each
+//! such *holder* must be waiting in `live()`, or be a parent that only hands out clones.
 
 use slab::Slab;
 
@@ -30,6 +34,7 @@ impl Holders {
             && self.0.iter().any(|(_, holder)| holder.loops.any_waits())
     }
 
+    /// Returns whether any holder was told that the lease has ended, and does not wait for it.
     pub(super) fn any_saw_end(&self) -> bool {
         self.0.iter().any(|(_, holder)| holder.saw_end)
     }
@@ -46,7 +51,8 @@ pub(super) struct Holder {
 }
 
 impl Holder {
-    /// The handle that the work receives. Until it asks about the lease, it is a parent that only hands out clones.
+    /// The handle that the work receives. Until it asks about the lease, it is a parent that only
+    /// hands out clones.
     pub(super) fn passive() -> Self {
         Self { is_passive: true, saw_end: false, loops: Loops::shared() }
     }
@@ -72,6 +78,7 @@ impl Holder {
         self.saw_end
     }
 
+    /// Returns whether the holder certainly runs no job, and will go on if the partition returns.
     pub(super) fn is_idle(&self) -> bool {
         let runs_no_job = self.is_passive || self.loops.any_waits();
         runs_no_job && !self.loops.may_be_in_job() && !self.saw_end

@@ -20,12 +20,14 @@ use n_and_i_core::Instant;
 
 use super::holders::{Holder, HolderId, Holders};
 
-/// How long suspended work may clean up after tenure learns that its partition is lost.
+/// How long suspended work may clean up after it learns that its partition is lost.
 const CLEAN_UP: Duration = Duration::from_secs(10);
 
+/// The tenure in which the work starts.
 pub(super) const FIRST_TENURE: u32 = 0;
 
-/// A lease that covers the partition. Renewals move its deadlines without an input, so they cost nothing per partition.
+/// A lease that covers the partition. Renewals move its deadlines without an input, so they cost
+/// nothing per partition.
 pub(super) trait Grant {
     fn is_live_at(&self, now: Instant) -> bool;
     fn drain_until(&self) -> Instant;
@@ -38,7 +40,8 @@ pub(super) enum LifeState {
     Live,
     /// The lease has expired, but its drain window is open: no other worker has had the partition.
     Lapsed,
-    /// The drain window closed while every task waited in `live()`. The work is kept, but not polled.
+    /// The drain window closed while every task waited in `live()`. The work is kept, but not
+    /// polled.
     Suspended,
     /// The work must return. Jobs may finish while the drain window is open.
     Draining,
@@ -48,14 +51,18 @@ pub(super) enum LifeState {
     Ended,
 }
 
-/// Call [`Life::handle_tick`] before any other input or getter.
+/// The state of one run of work. Call [`Life::handle_tick`] before any other input or getter.
 #[derive(Clone, Debug)]
 pub(super) struct Life<G> {
     state: LifeState,
+    /// The latest lease that has covered the partition.
     grant: G,
+    /// The fencing token. It stays the same within a tenure, although each new lease has its own.
     token: i64,
-    /// Counts the drain windows that have closed. Another worker may have owned the partition after each.
+    /// Counts the drain windows that have closed. Another worker may have owned the partition after
+    /// each.
     tenure: u32,
+    /// When the latest tenure ended.
     closed_at: Instant,
     /// Whether the work stopped being live because its lease expired, rather than by a revocation.
     has_lapsed: bool,
@@ -100,7 +107,7 @@ impl<G: Grant> Life<G> {
         }
     }
 
-    /// Identifies the drain window that is open, if any.
+    /// Returns the current tenure, or `None` if no drain window is open.
     pub(super) fn tenure(&self) -> Option<u32> {
         match self.state {
             LifeState::Live | LifeState::Lapsed | LifeState::Draining => Some(self.tenure),
@@ -108,7 +115,7 @@ impl<G: Grant> Life<G> {
         }
     }
 
-    /// Returns the drain deadline of a tenure. For a past tenure, tenure lies in the past.
+    /// Returns the drain deadline of a tenure. For a past tenure, it lies in the past.
     pub(super) fn drain_until(&self, tenure: Option<u32>) -> Instant {
         if tenure.is_some() && tenure == self.tenure() {
             self.grant.drain_until()
@@ -128,6 +135,7 @@ impl<G: Grant> Life<G> {
         }
     }
 
+    /// Applies the deadlines that have passed: the lease's expiry, and then the drain deadline.
     pub(super) fn handle_tick(&mut self, now: Instant) {
         if self.state == LifeState::Live && self.grant.is_live_at(now) {
             return;
@@ -144,7 +152,9 @@ impl<G: Grant> Life<G> {
     /// The worker has a new lease that covers the partition.
     pub(super) fn handle_grant(&mut self, grant: G) {
         match self.state {
-            // That task may quit, and only a restart of the whole work brings tenure back.
+            // One of the work's loops was told that the lease has ended, and may be about to quit.
+            // If the work resumed, it would go on without that loop. So drain it, and let it
+            // restart.
             LifeState::Lapsed if self.holders.any_saw_end() => self.state = LifeState::Draining,
             LifeState::Live | LifeState::Lapsed => {
                 self.state = LifeState::Live;
@@ -186,10 +196,13 @@ impl<G: Grant> Life<G> {
 
     pub(super) fn add_holder(&mut self, holder: Holder) -> HolderId {
         let id = self.holders.insert(holder);
+        // A new holder that is busy ends suspended work, like any other that becomes busy.
         self.update_holder(id, |_| {});
         id
     }
 
+    /// Changes a holder. Suspended work ends if the holder may now run a job, because another
+    /// worker may own the partition.
     pub(super) fn update_holder(&mut self, id: HolderId, update: impl FnOnce(&mut Holder)) {
         let holder = self.holders.get_mut(id);
         update(holder);
@@ -199,12 +212,13 @@ impl<G: Grant> Life<G> {
     }
 
     pub(super) fn remove_holder(&mut self, now: Instant, id: HolderId) {
-        // The task has quit because of the lapse.
+        // A loop that saw the lease end has quit. Only a restart of the whole work brings it back.
         if self.holders.remove(id).saw_end() {
             self.handle_revocation(now);
         }
     }
 
+    /// Ends the current tenure, if there is one, and enters `state`.
     fn close(&mut self, at: Instant, state: LifeState) {
         if self.tenure().is_some() {
             self.tenure = self.tenure.wrapping_add(1);

@@ -1,13 +1,15 @@
 //! Implements `Partition::live`, and finds out whether the work waits for anything beside it.
 //!
-//! In `join!(a(&partition), b(&partition))`, one branch can wait in `live()` while the other is in a job, and the
-//! handle cannot tell. But whatever is pending must keep a clone of the waker. So the probe polls with its own waker,
-//! and compares the number of its clones with the number of pending `live()` calls.
+//! In `join!(a(&partition), b(&partition))`, one branch can wait in `live()` while the other is in
+//! a job, and the handle cannot tell. But whatever is pending must keep a clone of the waker. So
+//! the probe polls with its own waker, and compares the number of its clones with the number of
+//! pending `live()` calls.
 //!
-//! A combinator such as `FuturesUnordered` keeps one clone for all its futures, which hides them from that count.
-//! [`Loops`] then counts a shared handle as busy.
+//! A combinator such as `FuturesUnordered` keeps one clone for all its futures, which hides them
+//! from that count. [`Loops`] then counts a shared handle as busy.
 //!
-//! No other module inspects wakers or addresses, and work that never calls `live()` does not depend on this one.
+//! No other module inspects wakers or addresses, and work that never calls `live()` does not depend
+//! on this one.
 
 pub(super) mod loops;
 
@@ -28,6 +30,7 @@ thread_local! {
     static POLLING: Cell<Option<Polling>> = const { Cell::new(None) };
 }
 
+/// A probe's poll in progress, through which `live()` calls inside the work report to the probe.
 #[derive(Clone, Copy)]
 struct Polling {
     /// The address of the life that the work belongs to.
@@ -38,10 +41,12 @@ struct Polling {
     waits: usize,
 }
 
-/// Polls the work of a supervisor. One probe lasts for at most one lapse.
+/// Polls the work of a supervisor. One probe lasts for at most one *lapse*: the time from the
+/// lease's expiry until the partition is back or the drain window closes.
 pub(super) struct Probe {
     life: usize,
-    /// Kept between polls: some reactors wake each waker that they replace, so a new one per poll would spin.
+    /// The waker whose clones are counted. It is kept between polls: some reactors wake each waker
+    /// that they replace, so a new one for each poll would spin.
     relay: Option<Arc<Relay>>,
     waits: usize,
 }
@@ -56,7 +61,8 @@ impl Probe {
         self.poll_counting(work, cx.waker()).0
     }
 
-    /// Polls `work` during a lapse. Also returns whether it may wait both in `live()` and for something else.
+    /// Polls `work` during a lapse. Also returns whether it may wait both in `live()` and for
+    /// something else.
     pub(super) fn poll_lapsed<F: Future>(
         &mut self,
         work: Pin<&mut F>,
@@ -68,12 +74,16 @@ impl Probe {
         });
         relay.was_woken.store(false, Ordering::SeqCst);
         let (polled, waits) = self.poll_counting(work, &Waker::from(Arc::clone(&relay)));
+        // One reference is `relay` itself, and the work keeps the others. A future that wakes
+        // itself to yield keeps none although it is busy, which `was_woken` reveals.
         let kept_wakers = Arc::strong_count(&relay) - 1;
         let only_waits = kept_wakers == waits && !relay.was_woken.load(Ordering::SeqCst);
         if std::mem::replace(&mut self.waits, waits) == waits {
             self.relay = Some(relay);
         } else {
-            // A job has just ended, and a cancelled operation may have left a clone behind. Count again from zero.
+            // A loop has begun or ceased to wait, so a job may just have ended. An operation that
+            // it cancelled may have left a clone of the waker behind, which would look like a
+            // running job. So poll again with a new waker.
             cx.waker().wake_by_ref();
         }
         (polled, waits > 0 && !only_waits)
@@ -106,8 +116,11 @@ pub(super) async fn live(guard: &HolderGuard) -> bool {
     true
 }
 
+/// Returns an identity for the loop that calls `live()`. Completes on its first poll.
 fn identify_caller(guard: &HolderGuard) -> impl Future<Output = Caller> + use<> {
     let life = life_address(guard);
+    // The closure stores this byte inside the caller's pinned future. Its address therefore differs
+    // between concurrent calls, and repeats when a loop calls again.
     let marker = 0_u8;
     poll_fn(move |cx| {
         let waker = cx.waker().data().addr();
@@ -155,9 +168,12 @@ impl Drop for PendingLive<'_> {
     }
 }
 
+/// Records that a loop on this holder begins to wait in `live()`.
 fn begin_wait(holder: &mut Holder, caller: Caller) {
     holder.loops.begin_wait(caller);
-    // Another loop on this handle may have seen the lapse and quit, and only a restart brings it back.
+    // A loop that saw the lease end and now waits has not quit, so the work can resume. But if the
+    // handle has another loop, that may be the one that saw the end and quit. Then keep the mark,
+    // so that the work restarts.
     if !holder.loops.may_be_in_job() {
         holder.forget_end();
     }
@@ -172,6 +188,7 @@ fn count_wait(waker: &Waker) {
     }
 }
 
+/// A waker that forwards to the task's. Its reference count shows how many clones the work keeps.
 struct Relay {
     task: Waker,
     was_woken: AtomicBool,

@@ -7,10 +7,12 @@ use n_and_i_core::partitions::worker::Hold;
 
 use super::shared::SharedLife;
 
+/// The tasks by partition number. A task's *hold* keeps its revoked partition from being released.
 #[derive(Default)]
 pub(crate) struct Running {
     lives: BTreeMap<i32, Arc<SharedLife>>,
-    /// The partitions whose work is running, each with its hold once it is revoked. The others are in backoff.
+    /// The partitions whose work is running, each with its hold once it is revoked. The others are
+    /// in backoff.
     working: BTreeMap<i32, Option<Hold>>,
     /// How many tasks have begun.
     generation: i64,
@@ -35,8 +37,8 @@ impl Running {
         self.working.remove(&number)?
     }
 
-    /// Keeps the hold on a revoked partition until its work ends. Returns a hold that nothing needs: this one if no work
-    /// runs, or else one from an earlier revocation.
+    /// Keeps the hold on a revoked partition until its work ends. Returns a hold that nothing
+    /// needs: this one if no work runs, or else one from an earlier revocation.
     pub(crate) fn keep(&mut self, hold: Hold) -> Option<Hold> {
         match self.working.get_mut(&hold.partition().into()) {
             Some(kept) => kept.replace(hold),
@@ -52,6 +54,7 @@ impl Running {
         self.lives.values().cloned().collect()
     }
 
+    /// Returns whether the work of any task is running, rather than waiting for a restart.
     pub(crate) fn is_working(&self) -> bool {
         !self.working.is_empty()
     }

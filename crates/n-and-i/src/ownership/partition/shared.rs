@@ -1,4 +1,7 @@
 //! A partition's [`Life`] behind a lock, with the clock and the wake-ups. It decides nothing.
+//!
+//! Every access goes through [`SharedLife::update`], which first advances the machine to the
+//! present. So an expired lease is noticed by whoever asks next, even if the driver is stalled.
 
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,6 +29,7 @@ pub(crate) struct SharedLife {
     life: Mutex<Life<UntypedLease>>,
     /// Notified when the state changes.
     pub(super) changed: Event,
+    /// Whether dropping the work at the drain deadline loses nothing.
     is_cancel_safe: AtomicBool,
 }
 
@@ -99,6 +103,7 @@ impl SharedLife {
         poll_fn(|cx| poll_while(cx, &self.changed, &mut listener, &is_live)).await;
     }
 
+    /// Returns the drain window of a tenure. For `None` or a past tenure, it is closed.
     pub(super) fn drain_window(self: &Arc<Self>, tenure: Option<u32>) -> DrainWindow {
         DrainWindow::new(
             Arc::new(TenureDeadline { shared: Arc::clone(self), tenure }),
@@ -114,7 +119,7 @@ impl SharedLife {
         life.handle_tick(now);
         let output = input(&mut life, now);
         let has_changed = life.state() != before;
-        // Wakers are foreign code.
+        // Unlock first: a waker may run the woken task at once, and that task needs the lock.
         drop(life);
         if has_changed {
             self.changed.notify(usize::MAX);
@@ -123,7 +128,7 @@ impl SharedLife {
     }
 }
 
-/// Keeps one [`Holder`] registered.
+/// Keeps one [`Holder`] registered with the partition's [`Life`], until it is dropped.
 pub(super) struct HolderGuard {
     pub(super) shared: Arc<SharedLife>,
     pub(super) id: HolderId,
@@ -138,7 +143,8 @@ impl HolderGuard {
         self.shared.update(|life, _| life.update_holder(self.id, update));
     }
 
-    /// Answers a question of the user's code about the lease. A holder that asks may run jobs.
+    /// Answers a question of the user's code about the lease. Code that asks may run jobs, so the
+    /// holder no longer counts as a passive parent.
     pub(super) fn ask<T>(&self, question: impl FnOnce(&mut Life<UntypedLease>) -> T) -> T {
         self.shared.update(|life, _| {
             life.update_holder(self.id, |holder| holder.set_passive(false));
@@ -146,6 +152,7 @@ impl HolderGuard {
         })
     }
 
+    /// Returns whether the partition is live, and records that the holder has seen this answer.
     pub(super) fn is_live(&self) -> bool {
         self.ask(|life| {
             let is_live = life.state() == LifeState::Live;

@@ -1,4 +1,9 @@
 //! Polls the work on a partition for as long as its [`Life`](super::life::Life) allows.
+//!
+//! The work is the user's future, which need not check its lease. The supervisor enforces the drain
+//! deadline for it: it checks the state before each poll, and has the work dropped once another
+//! worker may own the partition. The supervisor is itself a [`Holder`], which counts as busy unless
+//! the [`Probe`] shows that the work waits for nothing beside `live()`.
 
 use std::fmt;
 use std::future::{pending, poll_fn};
@@ -28,7 +33,8 @@ impl Supervisor {
             let changed = pin!(self.0.shared.changed.listen());
             let timeout = pin!(self.timeout());
             let mut alarm = pin!(first_of(changed, timeout));
-            // The alarm comes first, so that work which yields is not polled again in the same turn.
+            // The alarm comes first, so that work which yields is not polled again in the same
+            // turn.
             let end = poll_fn(|cx| match alarm.as_mut().poll(cx) {
                 Poll::Ready(()) => Poll::Ready(None),
                 Poll::Pending => self.poll_work(cx, &mut probe, work.as_mut()).map(Some),
@@ -59,7 +65,10 @@ impl Supervisor {
         }
     }
 
-    /// Reads the clock before every poll: a process that was frozen must not continue a job that is lost.
+    /// Returns the current state, and marks the supervisor as busy if the work will be polled.
+    ///
+    /// This reads the clock before every poll. A process that was frozen past the drain deadline
+    /// must not continue its job, even if the job is woken before the timer.
     fn begin_poll(&self) -> LifeState {
         self.0.shared.update(|life, _| {
             if life.state() != LifeState::Suspended {
@@ -69,6 +78,7 @@ impl Supervisor {
         })
     }
 
+    /// Completes when the work may have to be dropped. Suspended work has no such deadline.
     async fn timeout(&self) {
         let shared = &self.0.shared;
         match shared.update(|life, _| (life.tenure(), life.poll_timeout())) {

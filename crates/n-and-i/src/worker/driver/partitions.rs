@@ -39,8 +39,6 @@ pub(super) async fn drive<R: Registry, T: Runtime>(
     for_partitions: Box<ForPartitions>,
 ) {
     let ForPartitions { profile, settings: Some(settings), lookups } = *for_partitions else {
-        // The core has timed this request out, and reported that. Storing its error now would
-        // attach the error to the failure of a later request.
         return;
     };
     let hub: &Hub = &lookups.0;
@@ -129,7 +127,7 @@ impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
         match event {
             DriverEvent::Answer(number, answer) => self.handle_answer(now, number, answer),
             DriverEvent::Command(Command::Leave) => {
-                self.step(now, |worker| worker.handle_leave(now))
+                self.step(now, |worker| worker.handle_leave(now));
             }
             DriverEvent::Command(Command::Stop) => self.step(now, |worker| worker.handle_stop(now)),
             other => self.step(now, |worker| other.apply(now, worker)),
@@ -145,7 +143,8 @@ impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
     ) {
         self.publisher.meter.answered(now);
         if self.io.state.in_flight != Some(number) {
-            // The request has timed out, so its error explains nothing.
+            // The core has timed this request out, and reported that. Storing its error now would
+            // attach the error to the failure of a later request.
             return;
         }
         if let Ok(answer) = &answer {
@@ -156,9 +155,9 @@ impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
             self.reports.flush(now);
         }
         match self.leases.explain(self.publisher, answer) {
-            // `handle_answer` would distrust a `now` that equals the time of the request, which is
-            // normal in virtual time. This `now` was read after the answer arrived, so it needs no
-            // such check.
+            // The core's `handle_answer` would distrust a `now` that equals the time of the
+            // request, which is normal in virtual time. This `now` was read after the answer
+            // arrived, so it needs no such check.
             Ok(answer) => self.step(now, |worker| worker.handle_dated_answer(now, number, answer)),
             Err(is_persistent) => {
                 self.step(now, |worker| worker.handle_failure(now, number, is_persistent));

@@ -1,17 +1,22 @@
 //! Tracks the loops that call `live()` on one handle.
+//!
+//! Several loops can borrow one `Partition`, so one pending `live()` does not prove that the handle
+//! is idle. A loop counts as being in a job from when `live()` returns `true` to it until it waits
+//! in `live()` again.
 
 use std::collections::BTreeSet;
 
-/// Bounds the memory for callers that never come back. Beyond this, a handle counts as busy for good.
+/// Bounds the memory for callers that never come back. Beyond this, a handle counts as busy for
+/// good.
 const MAX_CALLERS: usize = 1_024;
 
 #[derive(Clone, Default, Debug)]
 pub(in crate::ownership::partition) struct Loops {
     /// How many calls of `live()` are pending.
     waits: u32,
-    /// The loops to which `live()` said yes last.
+    /// The loops whose latest call of `live()` returned `true`.
     in_job: BTreeSet<Caller>,
-    /// The waker of the first caller behind a combinator.
+    /// The waker's address of the first [hidden](Caller::Hidden) caller.
     hidden_waker: Option<usize>,
     /// Whether that caller may not be the handle's only user.
     may_be_shared: bool,
@@ -23,7 +28,8 @@ impl Loops {
         Self { may_be_shared: true, ..Self::default() }
     }
 
-    /// Records a question such as `is_live()`. It comes without a waker, so it may be from any loop.
+    /// Records a question such as `is_live()`. It comes without a waker, so it may be from any
+    /// loop.
     pub(in crate::ownership::partition) fn suspect_sharing(&mut self) {
         self.may_be_shared = true;
     }
@@ -32,13 +38,17 @@ impl Loops {
         self.waits > 0
     }
 
-    /// Behind a combinator, a loop that does not call `live()` is invisible. So a shared handle is never proven idle.
+    /// Returns whether a loop on this handle may be in the middle of a job.
+    ///
+    /// Behind a combinator such as `FuturesUnordered`, a loop that never calls `live()` is
+    /// invisible. So a handle that is used there, and may have a second user, always counts as
+    /// busy.
     pub(in crate::ownership::partition) fn may_be_in_job(&self) -> bool {
         let may_hide_a_loop = self.hidden_waker.is_some() && self.may_be_shared;
         !self.in_job.is_empty() || may_hide_a_loop
     }
 
-    /// Records that `live()` said yes to this caller.
+    /// Records that `live()` has returned `true` to this caller, who may now start a job.
     pub(super) fn admit(&mut self, caller: Caller) {
         self.record(caller);
         let tracked = if self.in_job.len() < MAX_CALLERS { caller } else { Caller::Overflow };
@@ -55,6 +65,8 @@ impl Loops {
         self.waits -= 1;
     }
 
+    /// Notes whether the handle may have several users. It has only one for as long as every call
+    /// comes from behind a combinator with the same waker.
     fn record(&mut self, caller: Caller) {
         let is_only_user = match caller {
             Caller::Hidden { waker, .. } => {
@@ -71,14 +83,16 @@ impl Loops {
 
 /// Identifies a loop that calls `live()`.
 ///
-/// Where the probe cannot see, the waker's address tells async tasks apart, and the address of the pinned call tells the
-/// loops of one task apart. Loops of one spawned task that box each call can get the same address, which
-/// `docs/reference/guarantees.md` lists. A loop that uses several addresses only looks busier than it is.
+/// Where the probe cannot see, the waker's address tells async tasks apart, and the address of the
+/// pinned call tells the loops of one task apart. Loops of one spawned task that box each call can
+/// get the same address, which `docs/reference/guarantees.md` lists. A loop that uses several
+/// addresses only looks busier than it is.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Caller {
     /// Any loop that the partition's probe polls with its own waker.
     Probed,
-    /// A loop within a probe's poll, behind a combinator with its own wakers or another partition's probe.
+    /// A loop within a probe's poll, behind a combinator with its own wakers or another partition's
+    /// probe.
     Hidden { waker: usize, call: usize },
     /// A loop in an async task that no probe polls.
     Spawned { waker: usize, call: usize },

@@ -29,7 +29,7 @@ type NumberedRequest<'a, T> = (u64, BoxFuture<'a, Result<T, RegistrationError>>)
 pub(super) enum DriverEvent {
     Command(Command),
     Answer(u64, Result<Answer, RegistrationError>),
-    /// The reply to a view request, or `None` if deadline has failed.
+    /// The reply to a view request, or `None` if the request has failed.
     View(u64, Option<ViewReply>),
     /// The timer has fired, or the user's code has changed something.
     Wake,
@@ -126,7 +126,7 @@ impl<'a, R: Registry, T: Runtime> Io<'a, R, T> {
         }
     }
 
-    /// Runs `input` on the core, and starts the I/O that deadline asks for. Returns its other
+    /// Runs `input` on the core, and starts the I/O that the core asks for. Returns its other
     /// outputs.
     pub(super) fn feed(&mut self, input: impl FnOnce(&mut Worker)) -> Vec<Output> {
         let shortenings = self.state.shortenings;

@@ -68,7 +68,6 @@ impl<'a> Reporting<'a> {
         // Workers of one group in one process share this gauge, and each resets it when it starts
         // or stops. So set it again, although the value has not changed.
         if self.without_room > 0 {
-            // Another worker of this process may have reset the gauge.
             metrics::without_room(&self.hub.group, self.without_room);
         }
         if let Some(meter) = &mut self.meter
@@ -113,8 +112,7 @@ impl<'a> Reporting<'a> {
         {
             meter.assigned(partitions, *cause);
         }
-        // A singleton balances without being asked to, so address does not complain if address
-        // cannot.
+        // A singleton balances without being asked to, so it does not warn if it cannot.
         if self.profile.asks_for_balancing()
             || !matches!(diagnostic, placement::Diagnostic::SharesByCount(_))
         {
