@@ -15,7 +15,7 @@ pub(super) const FORMS: &str = "  postgres://user:password@host:5432/database
 /// The address and credentials of a database.
 #[derive(Clone)]
 pub(crate) struct Database {
-    url: DatabaseUrl,
+    url: Box<DatabaseUrl>,
 }
 
 /// Whether the scheme is one of PostgreSQL.
@@ -30,7 +30,7 @@ impl Database {
     /// A message with the cause and examples. It does not repeat the URL, which may hold a password.
     pub(crate) fn at(url: &str, source: &str) -> Result<Self, String> {
         match DatabaseUrl::parse(url) {
-            Ok(url) => Ok(Self { url }),
+            Ok(url) => Ok(Self { url: Box::new(url) }),
             // The URL itself is fine, so examples of URLs would mislead.
             Err(cause @ UrlError::Setting { .. }) => {
                 Err(format!("{source} cannot be used: {cause}"))
