@@ -7,11 +7,11 @@
 use std::{env, error::Error, time::Duration};
 
 use n_and_i_postgres::PostgresRegistry;
-use n_and_i_tokio::{Config, Lease, Partitions, discover, shutdown_signal};
+use n_and_i_tokio::{Config, Partition, discover, shutdown_signal};
 use sqlx::PgPool;
 
 const NEXT: &str = "SELECT id, url FROM feeds
-    WHERE due <= now() AND id % 251 = ANY($1) ORDER BY due LIMIT 1";
+    WHERE id % 251 = $1 AND due <= now() ORDER BY due LIMIT 1";
 const DONE: &str = "UPDATE feeds SET due = now() + interval '1 minute' WHERE id = $1";
 
 #[tokio::main]
@@ -21,29 +21,27 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let registry = PostgresRegistry::connect(&db).await?; // waits for the server
     let config = Config::partitioned("feed-reader", 251)?;
     let peers = discover(registry, config)?.with_graceful_shutdown(shutdown_signal());
-    let work = peers.run(async move |lease| {
-        println!("owns {} partitions", lease.partitions().len());
-        while lease.is_live() {
-            if let Err(error) = read_next(&db, &lease).await {
-                // Retry transient errors: returning one would end the worker.
-                eprintln!("{error}; retrying");
-                lease.pause(Duration::from_secs(1)).await;
-            }
+    // This runs once for each partition that the worker gets.
+    let work = peers.run_each(async |partition| {
+        println!("starts partition {}", partition.number());
+        while partition.is_live() {
+            read_next(&db, &partition).await?;
         }
+        println!("leaves partition {}", partition.number());
         Ok(())
     });
     work.await
 }
 
-/// Reads the next feed that is due, or pauses if there is none.
-async fn read_next(db: &PgPool, lease: &Lease<Partitions>) -> sqlx::Result<()> {
-    let next = sqlx::query_as(NEXT).bind(lease.partitions()).fetch_optional(db).await?;
+/// Reads the partition's next feed that is due, or pauses if there is none.
+async fn read_next(db: &PgPool, partition: &Partition) -> sqlx::Result<()> {
+    let next = sqlx::query_as(NEXT).bind(partition.number()).fetch_optional(db).await?;
     let Some((id, url)): Option<(i64, String)> = next else {
-        lease.pause(Duration::from_millis(200)).await;
+        partition.pause(Duration::from_secs(5)).await;
         return Ok(());
     };
     println!("reads {url}");
-    tokio::time::sleep(Duration::from_millis(5)).await; // fetch the feed here
+    tokio::time::sleep(Duration::from_secs(1)).await; // fetch the feed here
     sqlx::query(DONE).bind(id).execute(db).await?;
     Ok(())
 }

@@ -9,15 +9,14 @@
 use std::{env, error::Error, time::Duration};
 
 use n_and_i_redis::RedisRegistry;
-use n_and_i_tokio::{Config, Lease, Partitions, discover, shutdown_signal};
+use n_and_i_tokio::{Config, Partition, discover, shutdown_signal};
 use rusqlite::{Connection, OptionalExtension};
 
 const TABLE: &str = "CREATE TABLE IF NOT EXISTS feeds
     (id INTEGER PRIMARY KEY, url TEXT NOT NULL, due INTEGER NOT NULL DEFAULT 0);
-    CREATE INDEX IF NOT EXISTS feeds_by_due ON feeds (due)";
+    CREATE INDEX IF NOT EXISTS feeds_by_partition ON feeds (id % 251, due)";
 const NEXT: &str = "SELECT id, url FROM feeds
-    WHERE due <= unixepoch() AND id % 251 IN (SELECT value FROM json_each(?1))
-    ORDER BY due LIMIT 1";
+    WHERE id % 251 = ?1 AND due <= unixepoch() ORDER BY due LIMIT 1";
 const DONE: &str = "UPDATE feeds SET due = unixepoch() + 60 WHERE id = ?1";
 
 #[tokio::main]
@@ -36,30 +35,27 @@ async fn main() -> Result<(), Box<dyn Error>> {
     // A short interval shows changes quickly. In production, use 5 seconds.
     let config = Config::new("feed-reader", Duration::from_secs(1))?.with_partitions(251)?;
     let peers = discover(redis, config)?.with_graceful_shutdown(shutdown_signal());
-    let work = peers.run(async move |lease| {
-        println!("owns {} partitions", lease.partitions().len());
-        while lease.is_live() {
-            if let Err(error) = read_next(&db, &lease).await {
-                // Retry transient errors: returning one would end the worker.
-                eprintln!("{error}; retrying");
-                lease.pause(Duration::from_secs(1)).await;
-            }
+    // This runs once for each partition that the worker gets.
+    let work = peers.run_each(async |partition| {
+        println!("starts partition {}", partition.number());
+        while partition.is_live() {
+            read_next(&db, &partition).await?;
         }
+        println!("leaves partition {}", partition.number());
         Ok(())
     });
     work.await
 }
 
-/// Reads the next feed that is due, or pauses if there is none.
-async fn read_next(db: &Connection, lease: &Lease<Partitions>) -> rusqlite::Result<()> {
-    let own = format!("{:?}", lease.partitions());
-    let next = db.query_row(NEXT, [own], |row| row.try_into()).optional()?;
+/// Reads the partition's next feed that is due, or pauses if there is none.
+async fn read_next(db: &Connection, partition: &Partition) -> rusqlite::Result<()> {
+    let next = db.query_row(NEXT, [partition.number()], |row| row.try_into()).optional()?;
     let Some((id, url)): Option<(i64, String)> = next else {
-        lease.pause(Duration::from_millis(200)).await;
+        partition.pause(Duration::from_secs(5)).await;
         return Ok(());
     };
     println!("reads {url}");
-    tokio::time::sleep(Duration::from_millis(5)).await; // fetch the feed here
+    tokio::time::sleep(Duration::from_secs(1)).await; // fetch the feed here
     db.execute(DONE, [id])?;
     Ok(())
 }

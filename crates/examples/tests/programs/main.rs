@@ -54,15 +54,33 @@ fn said(process: &Process, word: &str) -> Vec<String> {
     lines.filter_map(|line| Some(line.strip_prefix(word)?.trim().to_owned())).collect()
 }
 
-/// Waits until these have shared all partitions, as the latest lines say.
+/// Returns the partitions that a feed reader has started and not left, according to its output.
+fn owned_partitions(output: &str) -> BTreeSet<String> {
+    let mut owned = BTreeSet::new();
+    for line in output.lines() {
+        if let Some(partition) = line.strip_prefix("starts partition ") {
+            owned.insert(partition.to_owned());
+        } else if let Some(partition) = line.strip_prefix("leaves partition ") {
+            owned.remove(partition);
+        }
+    }
+    owned
+}
+
+/// Returns whether the feed readers with these outputs own equal shares, and each partition once.
+fn is_shared_evenly(outputs: &[String]) -> bool {
+    let shares: Vec<_> = outputs.iter().map(|output| owned_partitions(output)).collect();
+    let is_fair = shares.iter().all(|share| share.len().abs_diff(251 / shares.len()) <= 1);
+    let total: usize = shares.iter().map(BTreeSet::len).sum();
+    let distinct: BTreeSet<_> = shares.iter().flatten().collect();
+    is_fair && total == 251 && distinct.len() == 251
+}
+
+/// Waits until these feed readers share all partitions.
 fn share(processes: &[&Process]) {
     eventually("the partitions are shared", || {
-        let latest = processes.iter().map(|process| {
-            said(process, "owns").last()?.strip_suffix(" partitions")?.parse::<usize>().ok()
-        });
-        let owned: Vec<_> = latest.collect::<Option<_>>()?;
-        let is_fair = owned.iter().all(|owned| owned.abs_diff(251 / processes.len()) <= 1);
-        (is_fair && owned.iter().sum::<usize>() == 251).then_some(())
+        let outputs: Vec<_> = processes.iter().map(|process| process.lines().join("\n")).collect();
+        is_shared_evenly(&outputs).then_some(())
     });
 }
 
@@ -123,9 +141,15 @@ fn every_feed_is_read() {
     let read: Vec<String> = all.iter().flat_map(|one| said(one, "reads")).collect();
     let distinct: BTreeSet<&String> = read.iter().collect();
     assert_eq!((distinct.len(), count("TRUE")), (200, 200));
-    // By the one that was killed, and where the machine was too busy to finish in time.
+    // A feed is read again only if the killed process was reading it, or if the machine was too
+    // busy to finish in time. The killed process was reading at most one in each of its partitions.
+    let interrupted = owned_partitions(&all[0].lines().join("\n")).len();
     let lines = all.iter().flat_map(Process::lines);
-    let unfinished = 1 + lines.filter(|line| line.contains("work dropped")).count();
+    let unfinished = interrupted + lines.filter(|line| line.contains("work dropped")).count();
+    let reads_of = |process: &Process| said(process, "reads").into_iter();
+    let by_survivors: Vec<String> = all[1..].iter().flat_map(reads_of).collect();
+    let repeats = by_survivors.len() - by_survivors.iter().collect::<BTreeSet<_>>().len();
+    assert!(repeats <= unfinished - interrupted, "{repeats} repeats, {by_survivors:?}");
     assert!(read.len() - distinct.len() <= unfinished, "{unfinished} unfinished, {read:?}");
 }
 

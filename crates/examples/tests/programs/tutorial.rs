@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 use n_and_i_test_support::{RedisServer, eventually, example};
 use rustix::process::{Pid, Signal, kill_process_group};
 
+use super::is_shared_evenly;
+
 const PAGE: &str = include_str!("../../../../docs/guides/getting-started.md");
 
 /// A shell. What runs in it is killed when this is dropped.
@@ -57,18 +59,13 @@ fn five_workers_are_replaced_one_by_one() {
     // The logs of five workers with such names.
     let logs = |are_new: bool| {
         let files = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
-        let logs = files.filter(|path| path.extension().is_some_and(|it| it == "log"));
+        let logs = files.filter(|path| path.extension().is_some_and(|suffix| suffix == "log"));
         let logs = logs.filter(move |path| path.to_string_lossy().contains("/new-") == are_new);
         logs.map(|path| fs::read_to_string(path).unwrap())
     };
     let all_own = |are_new| {
-        let latest = logs(are_new).filter_map(|log| {
-            let owned = log.lines().rev().find_map(|line| line.strip_prefix("owns "))?;
-            owned.strip_suffix(" partitions")?.parse::<u32>().ok()
-        });
-        let owned: Vec<_> = latest.collect();
-        let is_fair = owned.len() == 5 && owned.iter().all(|owned| [50, 51].contains(owned));
-        (is_fair && owned.iter().sum::<u32>() == 251).then_some(())
+        let outputs: Vec<_> = logs(are_new).collect();
+        (outputs.len() == 5 && is_shared_evenly(&outputs)).then_some(())
     };
 
     let mut shell = Shell::start(directory, &server.url());
