@@ -16,8 +16,8 @@ def blocks(page, language):
     return re.findall(rf"```{language}\n(.*?)```", (docs / page).read_text(), re.DOTALL)
 
 
-deployment, autoscaler = map(yaml.safe_load, blocks("operations/deploying.md", "yaml"))
-for manifest in deployment, autoscaler:
+deployment, under_exec, autoscaler = map(yaml.safe_load, blocks("operations/deploying.md", "yaml"))
+for manifest in deployment, under_exec, autoscaler:
     kubernetes_validate.validate(manifest, "1.37", strict=True)
 scaled = {"apiVersion": deployment["apiVersion"], "kind": deployment["kind"], "name": deployment["metadata"]["name"]}
 assert autoscaler["spec"]["scaleTargetRef"] == scaled, scaled

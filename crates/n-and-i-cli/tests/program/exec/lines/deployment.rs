@@ -19,9 +19,10 @@ const MANIFEST_INTERVAL_SECONDS: u32 = 5;
 const FAILURE_THRESHOLD: u32 = 3;
 pub(super) const REPLICAS: usize = 4;
 
-/// Returns the first number that the page gives for this field.
+/// Returns the number that the manifest for `exec` gives for this field.
 fn manifest(field: &str) -> u32 {
-    let (_, rest) = PAGE.split_once(&format!(" {field}: ")).unwrap();
+    let (_, section) = PAGE.split_once("### A program under `exec`").unwrap();
+    let (_, rest) = section.split_once(&format!(" {field}: ")).unwrap();
     rest.split_whitespace().next().unwrap().parse().unwrap()
 }
 
