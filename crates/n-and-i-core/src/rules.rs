@@ -18,8 +18,8 @@ macro_rules! link {
 pub mod pairs {}
 
 #[doc = link!("partitions", "blob", "guides/partitions.md#partitions")]
-#[doc = link!("spread", "blob", "guides/partitions.md#consecutive-ids")]
-#[doc = link!("time to finish", "blob", "guides/partitions.md#tasks-that-take-long")]
+#[doc = link!("scattered", "blob", "reference/performance.md#scattered-partitions")]
+#[doc = link!("drain timeout", "blob", "guides/partitions.md#tasks-that-take-long")]
 /// [pairs]: mod@pairs
 ///
 #[doc = include_str!("rules/partitions.md")]
