@@ -23,6 +23,8 @@ const DONE: &str = "UPDATE feeds SET due = unixepoch() + 60 WHERE id = ?1";
 async fn main() -> Result<(), Box<dyn Error>> {
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     let db = Connection::open("feeds.db")?;
+    // The workers take turns to write this one file, so they must not wait for the disk.
+    db.pragma_update(None, "synchronous", "OFF")?;
     db.execute_batch(TABLE)?;
     let feeds = db.unchecked_transaction()?;
     for url in env::args().skip(1) {

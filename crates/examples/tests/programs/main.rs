@@ -62,6 +62,12 @@ fn owned_partitions(output: &str) -> BTreeSet<String> {
             owned.insert(partition.to_owned());
         } else if let Some(partition) = line.strip_prefix("leaves partition ") {
             owned.remove(partition);
+        } else if line.contains("work failed") || line.contains("work dropped") {
+            // Such a task ends without its last line.
+            let mut fields = line.split(' ');
+            if let Some(partition) = fields.find_map(|field| field.strip_prefix("partition=")) {
+                owned.remove(partition);
+            }
         }
     }
     owned
