@@ -142,16 +142,16 @@ impl<S> Shards<S> {
     {
         let Some(tenure) = self.begin_tenure(partition, state)? else { return Ok(()) };
         let hub = &self.handle.hub;
-        let mut entry = self.served.open(hub, &tenure, Usage::WriteBehind)?;
+        let mut tenure_guard = self.served.open(hub, &tenure, Usage::WriteBehind)?;
         let saver = Saver::new(hub, &tenure, self.save_timeout);
-        let result = if entry.usage == Usage::LateSave {
+        let result = if tenure_guard.usage == Usage::LateSave {
             let result = saver.save_late(save).await;
             partition.retire();
             result
         } else {
             saver.serve(self.save_interval, save).await
         };
-        entry.is_saved = result.is_ok();
+        tenure_guard.is_saved = result.is_ok();
         result
     }
 
@@ -172,7 +172,7 @@ impl<S> Shards<S> {
         state: S,
     ) -> Result<(), ShardError> {
         let Some(tenure) = self.begin_tenure(partition, state)? else { return Ok(()) };
-        let _entry = self.served.open(&self.handle.hub, &tenure, Usage::WriteThrough)?;
+        let _tenure_guard = self.served.open(&self.handle.hub, &tenure, Usage::WriteThrough)?;
         // A process that was frozen beyond its lease cancels the task here.
         let _cancel_safe = CancelSafe::begin(partition);
         saver::seal_after(&self.handle.hub, &tenure, partition.ended()).await;

@@ -50,11 +50,11 @@ impl<S: Storage> Following<S> {
                 ready!(changed.poll_unpin(cx));
                 self.changed = None;
             }
-            let looked = self.visit.with_slot(|slot| match slot.entry.stored() {
+            let value_or_listener = self.visit.with_slot(|slot| match slot.entry.stored() {
                 Some(value) if Arc::as_ptr(value) != self.seen.as_ptr() => Ok(Arc::clone(value)),
                 _ => Err(slot.changed.get_or_insert_default().listen()),
             });
-            match looked {
+            match value_or_listener {
                 Some(Err(changed)) => self.changed = Some(changed),
                 Some(Ok(value)) if self.visit.check_lease().is_ok() => {
                     self.seen = Arc::downgrade(&value);

@@ -12,9 +12,9 @@ use std::sync::{Arc, Mutex};
 use event_listener::Event;
 
 use super::error::ShardError;
-use super::guard::Shard;
 use super::nesting::lock;
 use super::tenure::Tenure;
+use super::guard::Shard;
 use crate::ownership::Claim;
 use crate::worker::Hub;
 
@@ -74,7 +74,7 @@ impl<S> Served<S> {
     }
 
     /// Opens a tenure. If its partition has kept state that is still current, that state takes the
-    /// place of the tenure's own, which lacks its writes. The guard's usage is then `LateSave`.
+    /// place of the tenure's own, which lacks its writes. The result's usage is then `LateSave`.
     pub(super) fn open<'a>(
         &'a self,
         hub: &'a Hub,
@@ -104,10 +104,10 @@ impl<S> Served<S> {
         }
         lock(&self.states).open.insert(partition, Open { tenure: Arc::clone(tenure), usage });
         drop(turnover);
-        let guard = TenureGuard { served: self, hub, tenure, usage, is_saved: false };
+        let tenure_guard = TenureGuard { served: self, hub, tenure, usage, is_saved: false };
         self.loaded.notify(usize::MAX);
         self.sweep();
-        Ok(guard)
+        Ok(tenure_guard)
     }
 
     /// Frees the kept states that the worker has given up.
