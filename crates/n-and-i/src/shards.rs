@@ -1,4 +1,12 @@
 //! Serves requests from state in memory, and saves that state before its partition moves.
+//!
+//! A permit keeps other workers out, but a request could still write after the partition's task has
+//! saved, and that write would be lost. So requests reach the state only through guards. After a
+//! revocation, the final save waits for the guards or makes them expire, and only then reads the
+//! state.
+//!
+//! [`tenure`] has the guards' rules, [`saver`] and [`deadlines`] the saves, and [`served`] the
+//! states of all partitions.
 
 mod deadlines;
 mod error;
@@ -146,6 +154,8 @@ impl<S> Shards<S> {
         let saver = Saver::new(hub, &tenure, self.save_timeout);
         let result = if tenure_guard.usage == Usage::LateSave {
             let result = saver.save_late(save).await;
+            // The tenure of a late save serves no requests. End the task, so that the next one
+            // loads what was just saved.
             partition.retire();
             result
         } else {
@@ -173,7 +183,8 @@ impl<S> Shards<S> {
     ) -> Result<(), ShardError> {
         let Some(tenure) = self.begin_tenure(partition, state)? else { return Ok(()) };
         let _tenure_guard = self.served.open(&self.handle.hub, &tenure, Usage::WriteThrough)?;
-        // A process that was frozen beyond its lease cancels the task here.
+        // If the process is frozen beyond its lease, the worker drops the task at the next line.
+        // That loses nothing, so it must not be reported as `work dropped`.
         let _cancel_safe = CancelSafe::begin(partition);
         saver::seal_after(&self.handle.hub, &tenure, partition.ended()).await;
         Ok(())

@@ -254,6 +254,9 @@ impl<Value: Clone, Version: Clone, Caller> KeyEntry<Value, Version, Caller> {
         self.discard_values(&StateError::lease_ended_during_save(), &not_owner, effects);
     }
 
+    /// Discards all three values, and fails their callers. Those of the running save get
+    /// `for_saving`. Queued updates and an open edit were never sent to the storage, and get
+    /// `for_later`.
     fn discard_values(
         &mut self,
         for_saving: &StateError,

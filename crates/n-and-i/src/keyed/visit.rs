@@ -111,6 +111,7 @@ impl<S: Storage> EditTurn<'_, S> {
         self.submit(changed)
     }
 
+    /// Ends the edit in the table. After the tenure is sealed, the change is left out.
     fn submit(&self, mut changed: Option<Arc<S::Value>>) -> Option<SaveResult> {
         let Visit { table, tenure, key } = self.visit;
         let (caller, answer) = oneshot::channel();

@@ -50,6 +50,8 @@ impl<S: Storage> Following<S> {
                 ready!(changed.poll_unpin(cx));
                 self.changed = None;
             }
+            // Start listening under the table's lock, so that no value is stored between the check
+            // and the listener.
             let value_or_listener = self.visit.with_slot(|slot| match slot.entry.stored() {
                 Some(value) if Arc::as_ptr(value) != self.seen.as_ptr() => Ok(Arc::clone(value)),
                 _ => Err(slot.changed.get_or_insert_default().listen()),

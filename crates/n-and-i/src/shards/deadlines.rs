@@ -77,6 +77,8 @@ impl SaveTimeouts {
         drain_timeout: Duration,
         time_left: Option<Duration>,
     ) -> Duration {
+        // Every save counts as hung until `handle_return` says otherwise, because a save that is
+        // cancelled reports nothing.
         let follows_hang = std::mem::replace(&mut self.has_hung, true);
         let full = (drain_timeout / 2).max(MIN_SAVE_TIMEOUT);
         match (self.configured, time_left) {
