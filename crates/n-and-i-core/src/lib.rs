@@ -1,12 +1,14 @@
-//! The lease protocols of n-and-i as sans-IO state machines: `no_std`, with no clock and no random numbers.
+//! The lease protocols of n-and-i as sans-IO state machines: `no_std`, with no clock and no random
+//! numbers.
 //!
-//! Use this crate to run workers in your own event loop or simulator. Most services use the `n-and-i` crate instead.
-//! Start with `partitions::Worker`, behind the feature `partitions`. It is a complete worker, with load balancing,
-//! drains and owner lookups. The [`Machine`] at the crate root runs the pairs protocol, which needs no allocator.
-//! [`rules`] explains both protocols.
+//! Use this crate to run workers in your own event loop or simulator. Most services use the
+//! `n-and-i` crate instead. Start with `partitions::Worker`, behind the feature `partitions`. It is
+//! a complete worker, with load balancing, drains and owner lookups. The [`Machine`] at the crate
+//! root runs the pairs protocol, which needs no allocator. [`rules`] explains both protocols.
 //!
-//! Call a `handle_*` method for each input, then `poll_output` until it returns `None`. Then sleep until
-//! `poll_timeout` or the next input. Run each job under a hold, which keeps its partition from moving:
+//! Call a `handle_*` method for each input, then `poll_output` until it returns `None`. Then sleep
+//! until `poll_timeout` or the next input. Run each job under a hold, which keeps its partition
+//! from moving:
 //!
 //! ```
 //! # #[cfg(feature = "partitions")] {
@@ -62,17 +64,19 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! An expired lease emits no `Revoke`. So long-lived work needs a hold too, and stops when `is_live`
-//! is false. `docs/guides/embedding.md` in the repository explains a whole program on Redis, and
-//! how to test your own loop.
+//! An expired lease emits no `Revoke`. So long-lived work needs a hold too, and stops when
+//! `is_live` is false. `docs/guides/embedding.md` in the repository explains a whole program on
+//! Redis, and how to test your own loop.
 //!
 //! # Time and failures
 //!
-//! Every input takes the current time as an [`Instant`], counted from an origin of your choice. Read the clock
-//! *after* waiting, and use a clock that counts during system suspend, such as `n_and_i::boot_time`.
+//! Every input takes the current time as an [`Instant`], counted from an origin of your choice.
+//! Read the clock *after* waiting, and use a clock that counts during system suspend, such as
+//! `n_and_i::boot_time`.
 //!
-//! Report a failed request with `handle_failure`. The worker retries with backoff, and expires the lease if no
-//! renewal succeeds in time. Close a connection that timed out, or you will mistake its late reply for the next one.
+//! Report a failed request with `handle_failure`. The worker retries with backoff, and expires the
+//! lease if no renewal succeeds in time. Close a connection that timed out, or you will mistake its
+//! late reply for the next one.
 
 #![no_std]
 

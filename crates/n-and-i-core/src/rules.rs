@@ -1,7 +1,9 @@
-//! The rules of the [`partitions`](mod@partitions) and [`pairs`] protocols, and why no task has two owners.
+//! The rules of the [`partitions`](mod@partitions) and [`pairs`] protocols, and why no task has two
+//! owners.
 
-/// Expands to a Markdown link definition with the repository URL of a page or image. It overrides the included page's
-/// relative definition, which is broken in rustdoc, because the first definition wins.
+/// Expands to a Markdown link definition with the repository URL of a page or image. It overrides
+/// the included page's relative definition, which is broken in rustdoc, because the first
+/// definition wins.
 macro_rules! link {
     ($name:literal, $kind:literal, $path:literal) => {
         concat!("[", $name, "]: ", env!("CARGO_PKG_REPOSITORY"), "/", $kind, "/HEAD/docs/", $path)

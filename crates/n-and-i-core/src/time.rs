@@ -8,8 +8,8 @@ pub(crate) const NANOS_PER_MICRO: u64 = 1_000;
 /// A reading of the worker's own monotonic clock: nanoseconds since an origin
 /// that the caller chooses once per machine.
 ///
-/// The range is about 584 years. The machine never reads a clock. Use a clock that keeps counting during system
-/// suspend, or an expired lease looks valid after resume.
+/// The range is about 584 years. The machine never reads a clock. Use a clock that keeps counting
+/// during system suspend, or an expired lease looks valid after resume.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Instant(u64);
 
@@ -59,7 +59,8 @@ impl Instant {
 pub struct ServerTime(u64);
 
 impl ServerTime {
-    /// The latest time that a machine accepts, some 73,000 years from the epoch.
+    /// The latest time that a machine accepts, some 73,000 years from the epoch. The limit leaves
+    /// room to add and subtract server times without overflow.
     pub const MAX: Self = Self(u64::MAX >> 3);
 
     /// The time `micros` microseconds after the Unix epoch.

@@ -1,4 +1,9 @@
 //! The interval and the gap, from which the pairs protocol derives its deadlines.
+//!
+//! Time is cut into intervals of length `T`, and each worker registers once in each. Nobody
+//! registers in the *gaps*, the first and last `g · T` of an interval, so that network delay and
+//! clock drift cannot carry a registration into the wrong interval. The time between the gaps is
+//! divided into one slot per worker. A worker registers in the middle of its slot, its *turn*.
 
 use core::error::Error;
 use core::fmt;
@@ -7,6 +12,7 @@ use core::time::Duration;
 use crate::time::{NANOS_PER_MICRO, ServerTime};
 
 const NANOS_PER_MILLI: u64 = 1_000_000;
+/// The gap is stored in millionths of the interval, so that all deadlines are exact integers.
 const PARTS: u32 = 1_000_000;
 
 /// A validated interval length `T` and gap `g`.
@@ -53,6 +59,7 @@ impl Timing {
             reason = "0 < gap < 0.5, so the product lies between 0 and 500,001"
         )]
         let gap_parts = (gap * f64::from(PARTS) + 0.5) as u32;
+        // Rounding to millionths can move a valid gap onto one of the excluded bounds.
         if gap_parts == 0 || gap_parts >= PARTS / 2 {
             return Err(TimingError::GapOutOfRange { gap });
         }
@@ -79,8 +86,8 @@ impl Timing {
         at.as_micros() / self.interval_micros()
     }
 
-    /// Returns the worker's time slot: the offset into an interval at which it registers. The offset is
-    /// `(g + (index + 0.5) / m · (1 - 2g)) · T` with `m = max(replicas, index + 1)`.
+    /// Returns the worker's time slot: the offset into an interval at which it registers. The
+    /// offset is `(g + (index + 0.5) / m · (1 - 2g)) · T` with `m = max(replicas, index + 1)`.
     #[doc(alias = "slot")]
     pub fn turn(self, index: u32, replicas: u32) -> Duration {
         Duration::from_nanos(self.turn_nanos(index, replicas))
@@ -103,10 +110,11 @@ impl Timing {
         self.interval_millis as u64 * self.gap_parts as u64
     }
 
-    /// Returns the tolerated clock drift over a span of a few intervals: `g / 4` of the span. More drift counts as a
-    /// clock step (rule 9).
+    /// Returns the tolerated clock drift over a span of a few intervals: `g / 4` of the span. More
+    /// drift counts as a clock step (rule 9).
     pub(crate) const fn drift_nanos(self, span: u64) -> u64 {
-        // Divide first: a span of up to 2^53 ns (104 days) times up to 2^19 millionths would overflow.
+        // Divide first: a span of up to 2^53 ns (104 days) times up to 2^19 millionths would
+        // overflow.
         (span / 4 / PARTS as u64) * self.gap_parts as u64
     }
 
@@ -114,16 +122,21 @@ impl Timing {
         clippy::cast_possible_truncation,
         reason = "the quotient is below the span, which is below one interval"
     )]
+    /// Returns [`turn`](Self::turn) in nanoseconds.
     pub(crate) fn turn_nanos(self, index: u32, replicas: u32) -> u64 {
         let gap = self.gap_nanos();
         let span = self.interval_nanos() - 2 * gap;
         let index = u64::from(index);
+        // `replicas` is the count of the previous interval. In a growing group the index can exceed
+        // it, and the turn would then fall into the closing gap or beyond.
         let members = u64::from(replicas).max(index + 1);
+        // This is `span · (index + 0.5) / members`, with both sides of the fraction doubled.
         let offset = u128::from(span) * u128::from(2 * index + 1) / u128::from(2 * members);
         gap + offset as u64
     }
 
-    /// Returns the nanoseconds from `at` to the start of the next interval: more than 0, at most `T`.
+    /// Returns the nanoseconds from `at` to the start of the next interval: more than 0, at most
+    /// `T`.
     pub(crate) const fn nanos_to_next(self, at: ServerTime) -> u64 {
         let length = self.interval_micros();
         (length - at.as_micros() % length) * NANOS_PER_MICRO

@@ -1,8 +1,17 @@
-//! Estimates the server's clock from round trips.
+//! Estimates the server's clock from round trips, and detects when that clock steps.
+//!
+//! Intervals are cut by the server's clock, but a worker times its lease by its own. If the
+//! server's clock steps, the two disagree about when a lease ends, and a task can get two owners.
+//! Each reply carries the server's time, which was read at an unknown moment of the round trip. Two
+//! replies therefore bound how far a steady server clock can have advanced between them:
+//!
+//! - at least from the arrival of the first reply to the sending of the second request,
+//! - at most from the sending of the first request to the arrival of the second reply.
 
 use crate::time::{NANOS_PER_MICRO, ServerTime};
 
-/// A clock sample: the server's clock read `at` between the local times `sent` and `received` (nanoseconds).
+/// A clock sample: the server's clock read `at` between the local times `sent` and `received`
+/// (nanoseconds).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct ServerClock {
     pub(crate) sent: u64,
@@ -24,19 +33,20 @@ impl ServerClock {
 
     /// Returns an upper bound on the server's time at the local time `then`.
     pub(crate) const fn latest_at(&self, then: u64) -> ServerTime {
-        // `at` was rounded down.
+        // The server rounds `at` down to a microsecond, so its true time may be one more.
         let elapsed = then.saturating_sub(self.sent).div_ceil(NANOS_PER_MICRO) + 1;
         ServerTime::from_micros(self.at.as_micros().saturating_add(elapsed))
     }
 
-    /// How far the server's clock ran ahead of the local one, in microseconds.
+    /// Returns how far the server's clock has gained on the local one since the sample `before`, in
+    /// microseconds. A change in network delay counts as skew too.
     pub(crate) const fn skew_since(&self, before: &Self) -> i64 {
         let local = self.received.saturating_sub(before.received) / NANOS_PER_MICRO;
         self.advance_since(before) - local.cast_signed()
     }
 
-    /// Returns whether the server's clock stepped (rule 9): its advance lies more than `tolerance` nanoseconds
-    /// outside the range that the two round trips allow.
+    /// Returns whether the server's clock stepped (rule 9): its advance lies more than `tolerance`
+    /// nanoseconds outside the range that the two round trips allow.
     pub(crate) const fn stepped_since(&self, before: &Self, tolerance: u64) -> bool {
         let advance = self.advance_since(before);
         let least = self.sent.saturating_sub(before.received) / NANOS_PER_MICRO;
@@ -45,8 +55,11 @@ impl ServerClock {
         advance > most.cast_signed() + tolerance || advance < least.cast_signed() - tolerance
     }
 
-    /// Returns whether the server's clock certainly kept pace with the local clock, to within `gap / 4` nanoseconds.
-    /// Network delay counts against that tolerance.
+    /// Returns whether the server's clock certainly kept pace with the local clock, to within
+    /// `gap / 4` nanoseconds.
+    ///
+    /// This is stricter than the absence of a [step](Self::stepped_since). There, a slow round trip
+    /// widens the allowed range. Here, network delay counts against the tolerance.
     pub(crate) const fn kept_pace_since(&self, before: &Self, gap: u64) -> bool {
         let least = self.sent.saturating_sub(before.received) / NANOS_PER_MICRO;
         let ahead = self.advance_since(before) - least.cast_signed();
@@ -54,6 +67,7 @@ impl ServerClock {
         -gap / 4 <= ahead && ahead <= gap / 4
     }
 
+    /// Returns how far the server's clock has advanced since the sample `before`, in microseconds.
     /// Both times are at most `ServerTime::MAX`, so the difference fits.
     const fn advance_since(&self, before: &Self) -> i64 {
         self.at.as_micros().cast_signed() - before.at.as_micros().cast_signed()

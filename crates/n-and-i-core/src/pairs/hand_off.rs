@@ -1,4 +1,8 @@
 //! The messages of a hand-off, in which a standby replaces a leaving worker.
+//!
+//! A worker that simply stopped would change the count `n`, and every other worker would pause. So
+//! a leaving worker stores its [`Place`] in the registry, and a *standby*, a new worker that has
+//! not registered yet, continues from there with the same index.
 
 use crate::pairs::registration::Stamp;
 use crate::pairs::share::Share;
@@ -8,16 +12,17 @@ use crate::worker_id::WorkerId;
 /// A request in a hand-off, in which a standby takes the place of a leaving worker.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum HandOff {
-    /// A [standby](crate::Machine::standing_by) polls for a vacant place. The registry must grant each place to only
-    /// one worker, and must return the same place if that worker retries.
+    /// A [standby](crate::Machine::standing_by) polls for a vacant place. The registry must grant
+    /// each place to only one worker, and must return the same place if that worker retries.
     StandBy,
-    /// A worker announces that it will [leave](crate::Machine::handle_leave), and asks whether a standby is waiting.
-    /// The registry later accepts its place only with the timestamp of this reply.
+    /// A worker announces that it will [leave](crate::Machine::handle_leave), and asks whether a
+    /// standby is waiting. The registry later accepts its place only with the timestamp of this
+    /// reply.
     Announce,
 }
 
-/// The membership state of a worker that left gracefully. Its successor inherits the index and the tasks, so the
-/// group does not rebalance.
+/// The membership state of a worker that left gracefully. Its successor inherits the index and the
+/// tasks, so the group does not rebalance.
 #[doc(alias = "vacancy")]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Place {
@@ -42,8 +47,8 @@ pub struct Left {
     pub place: Place,
     /// When the registry answered the worker's [announcement](HandOff::Announce).
     pub announced: ServerTime,
-    /// The earliest and latest server time at which the registry may accept the place. A time outside this window
-    /// suggests a clock step that the worker has not seen.
+    /// The earliest and latest server time at which the registry may accept the place. A time
+    /// outside this window suggests a clock step that the worker has not seen.
     pub between: [ServerTime; 2],
 }
 
@@ -62,8 +67,8 @@ pub struct HandOffReply {
 pub enum News {
     /// No place is available to this [standby](HandOff::StandBy).
     NoPlace {
-        /// The registration counts of the current and the previous interval. `None` unless the group has existed for
-        /// two intervals.
+        /// The registration counts of the current and the previous interval. `None` unless the
+        /// group has existed for two intervals.
         counts: Option<[u32; 2]>,
         /// Whether a place is vacant but reserved for standbys that have waited longer.
         is_for_others: bool,

@@ -1,4 +1,11 @@
-//! The worker's state machine: its inputs, outputs and getters.
+//! The state machine of the pairs protocol: its inputs, outputs and getters.
+//!
+//! A worker registers once per interval. Each reply gives the final count of the previous interval,
+//! which together with the worker's index there *implies* a pair. The worker owns the tasks that
+//! belong to both of its latest two pairs, until its next registration is overdue. Rule numbers in
+//! comments refer to [`crate::rules::pairs`].
+//!
+//! Inside the machine, a local time is a `u64` of nanoseconds, as in [`Instant::as_nanos`].
 
 mod hand_off;
 mod outputs;
@@ -17,7 +24,8 @@ use hand_off::Phase;
 /// A deadline that is not set.
 const NEVER: u64 = u64::MAX;
 
-/// The state machine of one worker in the [pairs protocol](crate::rules::pairs). It needs no allocator.
+/// The state machine of one worker in the [pairs protocol](crate::rules::pairs). It needs no
+/// allocator.
 ///
 /// | kind | methods | |
 /// |---|---|---|
@@ -28,8 +36,9 @@ const NEVER: u64 = u64::MAX;
 /// | deadline | [`poll_timeout`] | when to call `handle_timeout` at the latest |
 /// | getters | [`lease`], [`in_flight`], [`timing`], [`is_stopped`], [`drain_until`], [`left`] | |
 ///
-/// Inputs may be handled at any time, even before you have drained the outputs of earlier ones. Then a newer
-/// output replaces an older one of the same kind. Calling `handle_timeout` early, late or twice does no harm.
+/// Inputs may be handled at any time, even before you have drained the outputs of earlier ones.
+/// Then a newer output replaces an older one of the same kind. Calling `handle_timeout` early, late
+/// or twice does no harm.
 ///
 /// # Example
 ///
@@ -81,8 +90,8 @@ const NEVER: u64 = u64::MAX;
 ///   run.
 /// - Follow the crate's advice on [time and failures](crate#time-and-failures).
 ///
-/// An invalid input returns [`Rejected`] and changes nothing. For Redis, `n_and_i::scripts` builds the requests and
-/// parses each [`Reply`].
+/// An invalid input returns [`Rejected`] and changes nothing. For Redis, `n_and_i::scripts` builds
+/// the requests and parses each [`Reply`].
 ///
 /// [`new`]: Machine::new
 /// [`standing_by`]: Machine::standing_by
@@ -108,7 +117,9 @@ pub struct Machine {
     outbox: Outbox,
     phase: Phase,
 
+    /// How many requests were queued, which is also the id of the latest one.
     attempts: u64,
+    /// Whether the latest request still awaits its outcome.
     in_flight: bool,
     /// Whether the request in flight is a hand-off request rather than a registration.
     is_hand_off: bool,
@@ -121,31 +132,45 @@ pub struct Machine {
     failures: u32,
     /// How many of those failures were followed by a quick retry (rule 7).
     quick_retries: u8,
-    /// The interval of a conflicting group that refused the worker since the last reply; 0 for none.
+    /// The interval length of a group with other parameters that has refused the worker since the
+    /// last reply (rule 10), or 0 if none has.
     refused_by_millis: u32,
-    /// When the registration in flight, or else the latest one, was sent.
+    /// When the latest request was sent. After a graceful shutdown, that is the final request,
+    /// which stores the place.
     sent: u64,
 
-    /// The last reply. Once it expires, `held` is `None` and the reply can no longer imply a pair.
+    /// The interval that counted the last answered registration.
     interval: u64,
+    /// The worker's index in that interval.
     index: u32,
+    /// The final count of the interval before, or 0 if it is unknown.
     replicas: u32,
+    /// The stamp of the counter that issued `index`. It is `None` once the registration has
+    /// expired, and `index` and `implied` then no longer count towards a lease (rule 5).
     held: Option<Stamp>,
+    /// The pair that the last reply implied.
     implied: Option<Pair>,
+    /// The latest sample of the server's clock.
     clock: Option<ServerClock>,
     /// The recent clock sample with the shortest round trip.
     fastest_sample: Option<ServerClock>,
 
-    /// The owned share, the stage of its grant, and its drain deadline.
+    /// The share that the lease covers, or `None` without a lease.
     owned: Option<Share>,
+    /// The interval in which that share was granted, which is the fencing token.
     stage: u64,
+    /// The deadline for tasks that are already running.
     drain_until: u64,
     /// The earliest time at which the worker may own tasks (rules 9 and 10).
     own_from: u64,
 
+    /// When the next request is due.
     register_at: u64,
+    /// When the lease ends unless it is renewed.
     lease_end: u64,
+    /// When the last registration expires: a gap after the next turn. The lease may end sooner.
     expire_at: u64,
+    /// The deadline in the latest [`Output::ScheduleAt`].
     announced: u64,
 }
 
@@ -194,7 +219,8 @@ impl Machine {
         self.timing
     }
 
-    /// Returns the lease, or `None` if the worker owns nothing. Every renewal extends its deadlines.
+    /// Returns the lease, or `None` if the worker owns nothing. Every renewal extends its
+    /// deadlines.
     pub fn lease(&self) -> Option<Lease> {
         if self.is_revoked() {
             return None;
@@ -221,7 +247,8 @@ impl Machine {
 
     /// Handles the reply to a registration.
     ///
-    /// Read `now` after the reply has arrived. The request counts as sent at the time of the input that triggered it.
+    /// Read `now` after the reply has arrived. The request counts as sent at the time of the input
+    /// that triggered it.
     ///
     /// # Errors
     /// If the attempt is not in flight or the reply is invalid. The machine is unchanged.
@@ -292,6 +319,8 @@ impl Machine {
             Failure::Unknown => self.register_at = self.turn_in_next_interval(now),
             Failure::NotExecuted | Failure::Repeatable => self.retry(now),
             Failure::TooLate { at } => {
+                // The refusal carries the server's time. Adopt it, or the retry would get a
+                // deadline from the same wrong estimate and be refused too.
                 if at <= ServerTime::MAX {
                     self.synchronize(now, at);
                 }
@@ -301,7 +330,8 @@ impl Machine {
         }
         self.outbox.push(Kind::RegistrationFailed);
         self.report_schedule(now);
-        // A leaving worker can still hand its place over if the retry in flight succeeds.
+        // A failure normally ends a graceful shutdown without a hand-off. But if the retry is
+        // already in flight and the lease still runs, let the outcome of the retry decide.
         let may_keep_place = self.in_flight && self.owned.is_some();
         if !may_keep_place {
             self.continue_leaving(now);

@@ -1,6 +1,9 @@
-//! The output queue. It has one slot per kind of output, so it cannot overflow.
+//! The output queue of a machine that has no allocator.
 //!
-//! The outbox stores only the diagnostic fields that cannot be derived from the machine's state.
+//! The caller may handle any number of inputs before it polls, so a queue of fixed size could
+//! overflow. The outbox instead keeps one bit per kind of output, and the machine builds the output
+//! from its current state when the caller polls. A newer output thus replaces an older one of the
+//! same kind. The outbox stores only the details that the state no longer shows by then.
 
 use crate::pairs::output::Reason;
 use crate::pairs::share::Pair;
@@ -12,13 +15,17 @@ pub(crate) enum Kind {
     LeaseExpired,
     ClockStepped,
     RegistrationCompleted,
+    /// Whether the latest two replies imply the same pair.
     Agreement,
     RegistrationFailed,
     RegistrationScheduled,
+    /// Ownership has changed. It becomes `Output::Yield` or `Output::Expire`.
     Yield,
+    /// A request is ready. It becomes `Output::Register` or `Output::HandOff`.
     Register,
 }
 
+/// Every kind, at the index of its bit.
 const ALL: [Kind; 8] = [
     Kind::LeaseExpired,
     Kind::ClockStepped,
@@ -39,14 +46,21 @@ pub(crate) enum Yielded {
     Intersection,
 }
 
+/// The outputs that the caller has not polled yet. Local times are in nanoseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Outbox {
+    /// One bit for each [`Kind`] that waits to be polled.
     pending: u16,
     pub(crate) yielded: Yielded,
+    /// Why the latest lease ended.
     pub(crate) reason: Reason,
+    /// The pair that the reply before the latest one implied.
     pub(crate) previous: Option<Pair>,
+    /// The fields of `Diagnostic::LeaseExpired`, as they were at the expiry.
     pub(crate) expired_interval: u64,
     pub(crate) expired_after: u64,
+    /// With `skew`, this is an `Option<i64>`. It is split because the option's padding would make
+    /// the machine larger.
     has_skew: bool,
     skew: i64,
     /// When the latest schedule or failure diagnostic was queued.
@@ -89,6 +103,7 @@ impl Outbox {
         self.pending &= !(1 << kind as u16);
     }
 
+    /// Removes and returns the first pending kind, in the order of [`Kind`].
     pub(crate) const fn pop(&mut self) -> Option<Kind> {
         if self.pending == 0 {
             return None;

@@ -18,11 +18,12 @@ pub struct Lease {
     pub stage: u64,
     /// The lease expires at this instant unless it is renewed.
     pub ends: Instant,
-    /// The deadline for running tasks, unless the lease is renewed. No other worker gets these tasks earlier. Never
-    /// before `ends`.
+    /// The deadline for running tasks, unless the lease is renewed. No other worker gets these
+    /// tasks earlier. Never before `ends`.
     ///
-    /// The lease was renewed last by the registration of some stage `K`. The deadline is the start of `K + 2` by
-    /// the server's clock, but at most `1.5 · (1 - g / 4) · T` after the worker sent that registration.
+    /// The lease was renewed last by the registration of some stage `K`. The deadline is the start
+    /// of `K + 2` by the server's clock, but at most `1.5 · (1 - g / 4) · T` after the worker sent
+    /// that registration.
     pub drain_until: Instant,
 }
 
@@ -52,17 +53,19 @@ pub enum Output {
     /// The worker now owns exactly this share. A renewal produces no output: read
     /// [`Machine::lease`](crate::Machine::lease) for the current deadlines.
     ///
-    /// Tasks outside the new share are revoked, and must drain by the deadline of the previous lease.
+    /// Tasks outside the new share are revoked, and must drain by the deadline of the previous
+    /// lease.
     ///
-    /// While the group changes, the share has no [pair](Share::pair), and [`Share::owns`] tells its tasks. An
-    /// [`Expire`](Output::Expire) revokes the previous pair first, so a caller that only knows pairs may ignore such a share.
+    /// While the group changes, the share has no [pair](Share::pair), and [`Share::owns`] tells its
+    /// tasks. An [`Expire`](Output::Expire) revokes the previous pair first, so a caller that only
+    /// knows pairs may ignore such a share.
     #[doc(alias = "grant")]
     Yield(Lease),
-    /// The worker no longer owns any task. Running tasks may drain until the [`drain_until`](Lease::drain_until) that
-    /// `Machine::lease` returned before this input.
+    /// The worker no longer owns any task. Running tasks may drain until the
+    /// [`drain_until`](Lease::drain_until) that `Machine::lease` returned before this input.
     ///
-    /// If [`Machine::lease`](crate::Machine::lease) still returns a lease, a `Yield` of a share without a pair follows. To
-    /// keep the tasks of that share running, skip this output.
+    /// If [`Machine::lease`](crate::Machine::lease) still returns a lease, a `Yield` of a share
+    /// without a pair follows. To keep the tasks of that share running, skip this output.
     Expire(Reason),
     /// Send a registration now, and abandon any earlier one.
     Register {
@@ -80,8 +83,9 @@ pub enum Output {
         /// The request.
         message: HandOff,
     },
-    /// Call `handle_timeout` at this instant. Replaces the previous deadline, and equals `poll_timeout`.
-    /// It is not repeated, so if your timer can fire early, set it from `poll_timeout` instead.
+    /// Call `handle_timeout` at this instant. Replaces the previous deadline, and equals
+    /// `poll_timeout`. It is not repeated, so if your timer can fire early, set it from
+    /// `poll_timeout` instead.
     ScheduleAt(Instant),
 }
 
@@ -109,8 +113,8 @@ pub enum Diagnostic {
         index: u32,
         /// The closing count of the interval before, if known.
         replicas: Option<u32>,
-        /// How far the server's clock gained on the local clock since the previous reply, in microseconds, including
-        /// network delay. `None` for the first reply.
+        /// How far the server's clock gained on the local clock since the previous reply, in
+        /// microseconds, including network delay. `None` for the first reply.
         skew: Option<i64>,
     },
     /// A registration failed or timed out.

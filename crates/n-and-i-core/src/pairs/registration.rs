@@ -7,7 +7,8 @@ use core::time::Duration;
 use crate::time::ServerTime;
 use crate::timing::Timing;
 
-/// The sequence number of a request, starting at 1. The machine uses it to reject replies to abandoned requests.
+/// The sequence number of a request, starting at 1. The machine uses it to reject replies to
+/// abandoned requests.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct AttemptId(pub(crate) u64);
 
@@ -25,8 +26,8 @@ impl AttemptId {
 
 /// The unique id of one incarnation of an interval's counter.
 ///
-/// Each request proposes a random 128-bit value. The registry adopts the value when it creates a counter or finds
-/// that the counter was recreated.
+/// Each request proposes a random 128-bit value. The registry adopts the value when it creates a
+/// counter or finds that the counter was recreated.
 #[doc(alias("incarnation", "nonce"))]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Stamp([u8; 16]);
@@ -71,8 +72,8 @@ pub struct Reply {
     pub stamp: Stamp,
     /// The stamp of `N - 1`, if that interval lost no counts and is known to be final.
     pub previous_stamp: Option<Stamp>,
-    /// Whether `index` also applies to `N - 1`, replacing the index that the worker got then. The index must be
-    /// unique in `N - 1` too.
+    /// Whether `index` also applies to `N - 1`, replacing the index that the worker got then. The
+    /// index must be unique in `N - 1` too.
     pub is_kept: bool,
 }
 
@@ -93,7 +94,8 @@ impl Reply {
     /// Validates the reply against the group's timing.
     ///
     /// # Errors
-    /// If the server time or the index is out of range, or the interval does not match the server time.
+    /// If the server time or the index is out of range, or the interval does not match the server
+    /// time.
     pub fn check(&self, timing: Timing) -> Result<(), InvalidReply> {
         if self.at > ServerTime::MAX {
             return Err(InvalidReply::TimeOutOfRange { at: self.at });
@@ -159,11 +161,11 @@ pub enum Failure {
     /// machine retries as after [`NotExecuted`](Self::NotExecuted).
     #[doc(alias = "idempotent")]
     Repeatable,
-    /// The registration may have been counted, or may still be. A retry in the same interval could count the worker
-    /// twice, so the machine waits for its slot in the next interval.
+    /// The registration may have been counted, or may still be. A retry in the same interval could
+    /// count the worker twice, so the machine waits for its slot in the next interval.
     Unknown,
-    /// The request arrived after its `not_after` time and was not counted. The worker had not timed out yet, so the
-    /// server's clock is ahead of the worker's estimate.
+    /// The request arrived after its `not_after` time and was not counted. The worker had not timed
+    /// out yet, so the server's clock is ahead of the worker's estimate.
     TooLate {
         /// The server's time when it refused.
         at: ServerTime,
@@ -184,8 +186,8 @@ pub enum Rejected {
         /// The attempt that was named.
         attempt: AttemptId,
     },
-    /// The reply is invalid, and the attempt is still in flight. It was probably counted, so call `handle_failure`
-    /// with [`Failure::Unknown`].
+    /// The reply is invalid, and the attempt is still in flight. It was probably counted, so call
+    /// `handle_failure` with [`Failure::Unknown`].
     InvalidReply(InvalidReply),
 }
 

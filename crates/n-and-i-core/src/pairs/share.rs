@@ -47,8 +47,8 @@ impl fmt::Debug for Pair {
     }
 }
 
-/// The tasks that a lease covers: the **intersection** of the pairs of the last two closed intervals. In a stable
-/// group the two pairs are equal.
+/// The tasks that a lease covers: the **intersection** of the pairs of the last two closed
+/// intervals. In a stable group the two pairs are equal.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Share {
     pairs: [Pair; 2],
@@ -60,15 +60,15 @@ impl Share {
         Self { pairs: [pair, previous] }
     }
 
-    /// Returns the pair if both pairs are equal. Returns `None` during a rebalance, when `task_id % n == i` for
-    /// either pair alone would assign some tasks to two workers.
+    /// Returns the pair if both pairs are equal. Returns `None` during a rebalance, when
+    /// `task_id % n == i` for either pair alone would assign some tasks to two workers.
     pub fn pair(self) -> Option<Pair> {
         let [pair, previous] = self.pairs;
         (pair == previous).then_some(pair)
     }
 
-    /// Returns whether the task with this number belongs to both pairs. Unlike [`pair`](Share::pair), this also works
-    /// during a rebalance.
+    /// Returns whether the task with this number belongs to both pairs. Unlike
+    /// [`pair`](Share::pair), this also works during a rebalance.
     pub const fn owns(self, task_id: u64) -> bool {
         let [pair, previous] = self.pairs;
         pair.owns(task_id) && previous.owns(task_id)
@@ -79,7 +79,8 @@ impl Share {
         self.pairs
     }
 
-    /// Returns whether both shares consist of the same pairs, in any order.
+    /// Returns whether both shares consist of the same pairs, in any order. They then cover the
+    /// same tasks, so going from one to the other is a renewal and not a new grant.
     pub(crate) fn is_same(self, other: Self) -> bool {
         let [pair, previous] = self.pairs;
         other.pairs == [pair, previous] || other.pairs == [previous, pair]

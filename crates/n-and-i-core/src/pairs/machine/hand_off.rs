@@ -1,5 +1,15 @@
-//! Hand-offs: passing a place to a successor, and taking a place over. A worker that does neither stays a
-//! [`Phase::Member`]. [`crate::rules::pairs`] explains the design.
+//! Hand-offs: passing a place to a successor, and taking a place over.
+//!
+//! When a worker stops or starts, the count `n` changes and the whole group pauses. A rolling
+//! restart avoids that by passing on the *place* of the old worker: its index, pairs and lease.
+//!
+//! - The old worker announces its departure, keeps registering while its *consumer* (the code that
+//!   works on the tasks) drains, and finally stores its place in the registry.
+//! - The new worker is a *standby*: it polls for a place instead of registering. If it gets none in
+//!   time, it joins like any new worker.
+//!
+//! A worker that does neither stays a [`Phase::Member`]. [`crate::rules::pairs`] explains when a
+//! successor may own the tasks at once.
 
 use core::time::Duration;
 
@@ -16,19 +26,24 @@ use crate::worker_id::WorkerId;
 /// Above this many members, standbys poll half as often.
 const LARGE_GROUP: u32 = 100;
 
+/// Where the worker is between its start and its departure. `announced` is the server's time in the
+/// reply to the announcement, which the registry requires with the place.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Phase {
     /// Polls for a vacant place until the standby timeout.
     StandingBy {
         until: u64,
-        /// Whether the last poll found no vacancy at all, so that any place granted next was vacated since.
+        /// Whether the last poll found no vacancy at all, so that any place granted next was
+        /// vacated since.
         saw_no_vacancy: bool,
     },
-    /// Refused by a conflicting group. Polls until that group is still absent at `free_at`. Registering sooner would
-    /// take the name from a group that has only lost its data.
+    /// A group with other parameters has the name. The worker polls instead of registering, and
+    /// joins once that group has stayed absent for one of its own intervals, at `free_at`.
+    /// Registering sooner would take the name from a running group whose data was just lost.
     Refused {
         free_at: u64,
     },
+    /// Registers once per interval.
     Member,
     /// Announces its departure as soon as no registration is in flight.
     Announcing,
@@ -36,8 +51,8 @@ pub(super) enum Phase {
     Lingering {
         announced: ServerTime,
     },
-    /// Keeps registering to hold its place while the consumer drains. `until` caps the drain deadline, and is 0 if
-    /// the consumer's share is no longer the place's share.
+    /// Keeps registering to hold its place while the consumer drains. `until` caps the drain
+    /// deadline, and is 0 if the consumer's share is no longer the place's share.
     Draining {
         announced: ServerTime,
         until: u64,
@@ -50,8 +65,9 @@ pub(super) enum Phase {
 }
 
 impl Machine {
-    /// Creates a standby, which waits up to `patience` to take the place of a leaving worker. If there is no group
-    /// yet, or the group is already rebalancing, it registers like a [new](Machine::new) worker.
+    /// Creates a standby, which waits up to `patience` to take the place of a leaving worker. If
+    /// there is no group yet, or the group is already rebalancing, it registers like a
+    /// [new](Machine::new) worker.
     #[doc(alias = "standby")]
     pub fn standing_by(timing: Timing, start: Instant, patience: Duration) -> Self {
         let mut machine = Self::new(timing, start);
@@ -64,8 +80,8 @@ impl Machine {
         machine
     }
 
-    /// Handles the reply to an [`Output::HandOff`](crate::Output::HandOff). After a takeover, returns the
-    /// predecessor's id, under which the caller must register from now on.
+    /// Handles the reply to an [`Output::HandOff`](crate::Output::HandOff). After a takeover,
+    /// returns the predecessor's id, under which the caller must register from now on.
     ///
     /// # Errors
     /// If the attempt is not in flight or the reply is invalid. The machine is unchanged.
@@ -87,7 +103,10 @@ impl Machine {
             .is_some_and(|(clock, before)| clock.kept_pace_since(&before, self.timing.gap_nanos()));
         match (self.phase, reply.news) {
             (Phase::StandingBy { .. } | Phase::Refused { .. }, News::Place { worker, place }) => {
-                // The predecessor watched for clock steps until it left, which was after our last empty poll.
+                // A new worker normally waits in case the server's clock stepped just before it
+                // started (rule 9). A successor can skip that wait if somebody was watching the
+                // clock all along. The predecessor watched until it left, which was after our
+                // previous poll if that found no vacancy. Our own two samples cover the rest.
                 let saw_no_vacancy =
                     matches!(self.phase, Phase::StandingBy { saw_no_vacancy: true, .. });
                 let knows_clock = kept_pace && saw_no_vacancy;
@@ -118,6 +137,9 @@ impl Machine {
             }
             (Phase::Refused { .. }, News::NoPlace { .. }) => self.join(now),
             (Phase::Announcing, News::Announced { is_awaited }) => {
+                // If no standby waits yet, one may be about to start. Keep working until the next
+                // registration, if that is soon. A worker that is alone has no peers whose pause it
+                // could prevent, and drains at once.
                 let wait = self.register_at.saturating_sub(now);
                 let expects_successor = !is_awaited && self.replicas > 1;
                 if expects_successor && wait <= self.timing.interval_nanos() / 2 {
@@ -126,6 +148,7 @@ impl Machine {
                     self.drain(now, reply.at);
                 }
             }
+            // The reply does not fit the request. Stopping without a hand-off is always safe.
             _ => self.handle_stop(Instant::from_nanos(now)),
         }
         Ok(None)
@@ -134,8 +157,9 @@ impl Machine {
     /// Starts a graceful shutdown, which hands the worker's place to a successor.
     ///
     /// The worker keeps its tasks for up to half an interval if the registry responds. Then
-    /// [`Output::Expire`](crate::Output::Expire) revokes them. Call [`handle_drained`](Machine::handle_drained) when
-    /// they have drained. A worker that owns nothing stops immediately.
+    /// [`Output::Expire`](crate::Output::Expire) revokes them. Call
+    /// [`handle_drained`](Machine::handle_drained) when they have drained. A worker that owns
+    /// nothing stops immediately.
     #[doc(alias = "shutdown")]
     pub fn handle_leave(&mut self, now: Instant) {
         if self.is_revoked() || matches!(self.phase, Phase::Announcing | Phase::Lingering { .. }) {
@@ -156,14 +180,15 @@ impl Machine {
         }
     }
 
-    /// Records that the consumer of a [leaving](Machine::handle_leave) worker has drained. Once the machine [has
-    /// stopped](Machine::is_stopped), [`left`](Machine::left) returns the place.
+    /// Records that the consumer of a [leaving](Machine::handle_leave) worker has drained. Once the
+    /// machine [has stopped](Machine::is_stopped), [`left`](Machine::left) returns the place.
     ///
     /// A worker that is not leaving keeps running, so you may call this after the work of any
     /// [`Output::Expire`](crate::Output::Expire) has ended.
     pub fn handle_drained(&mut self, now: Instant) {
         self.expire_due(now.as_nanos());
         match self.phase {
+            // The registration in flight may change the place. Leave once its reply is known.
             Phase::Draining { ref mut is_drained, .. }
                 if self.in_flight && self.owned.is_some() =>
             {
@@ -178,8 +203,9 @@ impl Machine {
         }
     }
 
-    /// Returns the drain deadline of a [leaving](Machine::handle_leave) worker, or `None` if it can no longer be
-    /// extended. Each registration that keeps the place extends it, to at most one and a half intervals.
+    /// Returns the drain deadline of a [leaving](Machine::handle_leave) worker, or `None` if it can
+    /// no longer be extended. Each registration that keeps the place extends it, to at most one and
+    /// a half intervals.
     pub fn drain_until(&self) -> Option<Instant> {
         match self.phase {
             Phase::Draining { until: until @ 1.., is_drained: false, .. }
@@ -191,7 +217,8 @@ impl Machine {
         }
     }
 
-    /// Returns the place to hand over after a graceful shutdown. Send it to the registry as the final request.
+    /// Returns the place to hand over after a graceful shutdown. Send it to the registry as the
+    /// final request.
     pub fn left(&self) -> Option<Left> {
         let (Phase::Left { announced }, Some(clock)) = (self.phase, self.clock) else {
             return None;
@@ -205,8 +232,8 @@ impl Machine {
             share: Share::new(latest, if latest == pair { previous } else { pair }),
             stage: self.stage,
         };
-        // The estimate is a lower bound, so allow more lateness than earliness. This tolerance plus the successor's
-        // must stay below the gap.
+        // The estimate is a lower bound, so allow more lateness than earliness. This tolerance plus
+        // the successor's must stay below the gap.
         let (expected, gap) = (clock.earliest_at(self.sent), self.timing.gap_micros());
         let between = [expected.as_micros() - gap / 4, expected.as_micros() + gap / 2];
         Some(Left { place, announced, between: between.map(ServerTime::from_micros) })
@@ -226,11 +253,13 @@ impl Machine {
         matches!(self.phase, Phase::Draining { .. } | Phase::Left { .. })
     }
 
-    /// Queues a hand-off request.
+    /// Queues a hand-off request: an announcement or a standby's poll, depending on the phase.
     fn queue_hand_off(&mut self, now: u64) {
         let register_at = self.register_at;
         self.queue_registration(now);
         self.is_hand_off = true;
+        // Queueing a request clears the schedule, but an announcement is no registration: the
+        // worker must still register at its turn.
         if self.phase == Phase::Announcing {
             self.register_at = register_at;
         }
@@ -262,7 +291,10 @@ impl Machine {
             {
                 self.register_at = now.saturating_add(self.timing.interval_nanos() / 16);
             }
+            // Polling leads nowhere, so try an ordinary registration.
             (Phase::Refused { .. } | Phase::StandingBy { .. }, _) => self.join(now),
+            // The announcement has failed. If the worker's turn has come, it registers and then
+            // announces again. Otherwise it stops without a hand-off.
             _ if now >= self.register_at => self.queue_registration(now),
             _ => self.handle_stop(Instant::from_nanos(now)),
         }
@@ -273,7 +305,8 @@ impl Machine {
         let millis = u32::try_from(interval.as_millis()).unwrap_or(u32::MAX);
         self.refused_by_millis = self.refused_by_millis.max(millis);
         self.back_off(now);
-        // A worker that is leaving must not forget it.
+        // `Refused` would overwrite the phase of a leaving worker. That worker would then poll and
+        // join the group again, instead of completing its shutdown.
         let stays =
             matches!(self.phase, Phase::Member | Phase::StandingBy { .. } | Phase::Refused { .. });
         if stays && self.supports_hand_off && self.owned.is_none() {
@@ -304,7 +337,8 @@ impl Machine {
 
     /// Revokes the consumer's lease and starts the drain.
     fn drain(&mut self, now: u64, announced: ServerTime) {
-        // The consumer cannot be working on a share that the caller has not polled.
+        // If the share has changed and the caller has not polled that yet, the consumer still works
+        // on the previous share. Renewals do not cover those tasks, so they extend no deadline.
         let was_polled = !self.outbox.has(Kind::Yield);
         let longest = now.saturating_add(3 * self.timing.interval_nanos() / 2);
         let until = if was_polled { longest } else { 0 };
@@ -322,6 +356,7 @@ impl Machine {
         }
         self.phase = Phase::Left { announced };
         self.stopped = true;
+        // The caller now sends the place. `left` estimates the server's time for this moment.
         self.sent = now;
     }
 
@@ -344,7 +379,8 @@ impl Machine {
         self.expire_at = self.sent.saturating_add(until_end);
         if knows_clock {
             self.own_from = 0;
-            // At the same stage, the fencing token would equal the predecessor's.
+            // Our fencing token will be `place.interval`. If the predecessor's lease was granted in
+            // that same interval, the tokens would be equal, so wait for the next registration.
             if place.stage < place.interval {
                 let cap = self.sent.saturating_add(self.longest_lease());
                 self.own(place.share, left, self.expire_at.min(cap));

@@ -1,4 +1,7 @@
 //! Builds each output from the state at the time of the poll.
+//!
+//! The outbox records only which kinds of output are pending. So after several inputs without a
+//! poll, the caller gets the latest state and no outdated steps.
 
 use core::time::Duration;
 
@@ -26,6 +29,8 @@ impl Machine {
                 return Some(Output::HandOff { attempt, message });
             }
             Kind::Register => {
+                // The registry must not count a request that the worker has given up (rule 6). The
+                // lower bound on the server's time makes the registry's deadline the earlier one.
                 let not_after = self.clock.map(|clock| clock.earliest_at(self.request_deadline()));
                 return Some(Output::Register { attempt: AttemptId(self.attempts), not_after });
             }
@@ -58,12 +63,14 @@ impl Machine {
         Some(Output::Report(report))
     }
 
+    /// Returns the time from the latest diagnostic to the next request, if one is scheduled.
     pub(super) fn reported_delay(&self) -> Option<Duration> {
         (self.register_at != NEVER)
             .then(|| Duration::from_nanos(self.register_at - self.outbox.reported_at))
     }
 
-    /// Returns the current ownership, unless the caller already knows that the worker owns nothing.
+    /// Returns the output that tells the caller what the worker owns now. Returns `None` if the
+    /// worker owns nothing and the caller already knows that.
     fn change(&mut self) -> Option<Output> {
         let before = core::mem::replace(&mut self.outbox.yielded, Yielded::Nothing);
         let Some(lease) = self.lease() else {
@@ -71,7 +78,8 @@ impl Machine {
         };
         self.outbox.yielded = match (lease.share.pair(), before) {
             (Some(_), _) => Yielded::Pair,
-            // This share has no pair to replace the caller's with, so revoke that pair first.
+            // A caller that only knows pairs ignores a share without one, and would keep working on
+            // its old pair. So emit `Expire` first, and the new share at the next poll.
             (None, Yielded::Pair) => {
                 self.outbox.push(Kind::Yield);
                 return Some(Output::Expire(Reason::Rebalancing));

@@ -14,6 +14,8 @@ const QUICK_RETRIES: u8 = 2;
 impl Machine {
     /// Sends or schedules the retry of a registration that cannot be counted twice.
     pub(super) fn retry(&mut self, now: u64) {
+        // Quick retries only protect the index of a worker that has one. And once a failure in this
+        // series has led to a longer wait, the worker's turn is over anyway.
         let has_place_in_order = self.held.is_some();
         let all_retries_were_quick = self.failures == u32::from(self.quick_retries) + 1;
         if !has_place_in_order || !all_retries_were_quick {
@@ -47,13 +49,17 @@ impl Machine {
         self.register_at = now.saturating_add((length / 8) << doublings);
     }
 
-    /// Returns when to retry after an unknown outcome: the worker's slot in the next interval (rule 7). Falls back to
-    /// one interval from now if the server's time or the group's size is unknown.
+    /// Returns when to retry a registration that may have been counted: at the worker's turn in the
+    /// next interval, so that no interval counts it twice (rule 7). Falls back to one interval from
+    /// now if the server's time or the group's size is unknown.
     pub(super) fn turn_in_next_interval(&self, now: u64) -> u64 {
         let length = self.timing.interval_nanos();
         match self.clock {
             Some(clock) if self.replicas != 0 => {
-                // Pick the interval by the upper bound on the server's time, and time the slot by the lower bound.
+                // Both roundings make the retry late rather than early. The upper bound on the
+                // server's time picks an interval that has certainly not begun yet. Counting from
+                // the arrival of the sample assumes the lower bound, so the retry cannot arrive
+                // before the turn.
                 let latest = clock.latest_at(now);
                 let ahead = (latest.as_micros() - clock.at.as_micros()) * NANOS_PER_MICRO;
                 let turn = self.timing.turn_nanos(self.index, self.replicas);

@@ -1,4 +1,10 @@
 //! Applies the numbered rules of [`crate::rules::pairs`].
+//!
+//! They keep a task from having two owners. A lease is timed from when its request was sent, so
+//! delay can only shorten it. And whenever leases may exist that the worker cannot account for (at
+//! its start, after a clock step, after a refusal), it owns nothing until they must have ended.
+//!
+//! `T` is the interval, `g` the gap as a fraction of it, and local times are in nanoseconds.
 
 use super::hand_off::Phase;
 use super::{Machine, NEVER};
@@ -10,7 +16,8 @@ use crate::pairs::share::{Pair, Share};
 use crate::time::{Instant, ServerTime};
 
 impl Machine {
-    /// Checks that the attempt is in flight and has not timed out (rule 6). Returns `now` in nanoseconds.
+    /// Checks that the attempt is in flight and has not timed out (rule 6). Returns `now` in
+    /// nanoseconds.
     pub(super) fn admit(
         &self,
         now: Instant,
@@ -28,6 +35,7 @@ impl Machine {
         }
     }
 
+    /// Starts a new attempt, which abandons any request in flight.
     pub(super) fn queue_registration(&mut self, now: u64) {
         self.attempts += 1;
         self.in_flight = true;
@@ -37,7 +45,7 @@ impl Machine {
         self.outbox.push(Kind::Register);
     }
 
-    /// Completes the attempt in flight, which the caller may not have polled yet.
+    /// Ends the attempt in flight, and withdraws its outputs if the caller has not polled them yet.
     pub(super) fn end_attempt(&mut self) {
         self.in_flight = false;
         self.is_hand_off = false;
@@ -48,8 +56,9 @@ impl Machine {
     /// Expires the lease and the last registration by the local clock alone (rule 5).
     pub(super) fn expire_due(&mut self, now: u64) {
         if self.owned.is_some() && now >= self.lease_end {
-            // When others join, the worker's slot can move past the lease cap of rule 3. No registration was due yet,
-            // so that is a rebalance and not a failure.
+            // A lease lasts at most `(1 + g) · T` (rule 3). When others join, the worker's next
+            // turn can move beyond that, so the lease ends before a renewal is even due. Nothing
+            // has failed then, and the caller hears of a rebalance instead of an expiry.
             if self.in_flight || self.failures > 0 || self.register_at < self.lease_end {
                 self.report_expiry(now);
                 self.drop_lease(Reason::Expired);
@@ -63,6 +72,7 @@ impl Machine {
         }
     }
 
+    /// Reports an expiry once, although the lease and the registration may end at different times.
     fn report_expiry(&mut self, now: u64) {
         if let Some(clock) = self.clock
             && !self.expiry_reported
@@ -74,15 +84,18 @@ impl Machine {
         }
     }
 
-    /// Records a clock sample. A clock step drops the lease and blocks ownership for two intervals (rule 9).
+    /// Records a clock sample. A clock step drops the lease and blocks ownership for two intervals
+    /// (rule 9).
     pub(super) fn synchronize(&mut self, received: u64, at: ServerTime) {
         let clock = ServerClock { sent: self.sent, received, at };
         self.outbox.set_skew(self.clock.map(|before| clock.skew_since(&before)));
         if self.clock.is_none() {
-            // A step just before the first reply goes unseen.
+            // A first reply has no earlier sample to be compared with. If the server's clock has
+            // just leapt ahead, other workers still hold leases that look expired by that clock.
             self.wait_out_current_leases(received);
         }
-        // A slow reply can hide a step, so also compare with the fastest sample of the last 2.5 intervals.
+        // A slow reply can hide a step, so also compare with the fastest sample of the last 2.5
+        // intervals.
         let max_age = 5 * self.timing.interval_nanos() / 2;
         let fastest_sample =
             self.fastest_sample.filter(|it| received.saturating_sub(it.received) <= max_age);
@@ -102,14 +115,16 @@ impl Machine {
         self.clock = Some(clock);
     }
 
-    /// Blocks ownership until all current leases have expired and drained (rule 9).
+    /// Blocks ownership until every lease that exists now has expired and drained. That takes at
+    /// most `1.5 · T`, the limit of any drain deadline (rule 9).
     pub(super) fn wait_out_current_leases(&mut self, now: u64) {
         let span = self.with_drift_margin(3 * self.timing.interval_nanos() / 2);
         self.own_from = self.own_from.max(now.saturating_add(span));
     }
 
-    /// Blocks ownership until the leases of a conflicting group have expired, even if the registry has lost that
-    /// group (rule 10). Those leases predate this registration and last at most two of that group's intervals.
+    /// Blocks ownership until the leases of a conflicting group have expired, even if the registry
+    /// has lost that group (rule 10). Those leases predate this registration and last at most two
+    /// of that group's intervals.
     pub(super) fn wait_out_refusal(&mut self, now: u64) {
         if self.refused_by_millis != 0 {
             let theirs = u64::from(self.refused_by_millis) * 2_000_000;
@@ -118,7 +133,8 @@ impl Machine {
         }
     }
 
-    /// Returns the pair, if index and count come from one incarnation of one closed interval (rules 1 and 8).
+    /// Returns the pair, if index and count come from one incarnation of one closed interval (rules
+    /// 1 and 8).
     pub(super) fn pair_implied_by(&self, reply: &Reply) -> Option<Pair> {
         let held = self.held?;
         let follows = self.interval.checked_add(1) == Some(reply.interval);
@@ -129,9 +145,14 @@ impl Machine {
         }
     }
 
-    /// Schedules the next registration from the reply's arrival, and the expiry from the send time (rules 3 and 4).
+    /// Schedules the next registration, and the expiry of this one (rules 3 and 4).
+    ///
+    /// The server read `at` at some moment of the round trip. Counting from the reply's arrival
+    /// makes sure that the next registration is not early. Counting from the request's sending
+    /// makes sure that the expiry is not late.
     pub(super) fn schedule(&mut self, received: u64, at: ServerTime) {
         let gap = self.timing.gap_nanos();
+        // Without a count there are no slots, so keep the same offset into the next interval.
         let until_turn = if self.replicas == 0 {
             self.timing.interval_nanos()
         } else {
@@ -141,13 +162,17 @@ impl Machine {
         self.expire_at = self.sent.saturating_add(until_turn + gap);
     }
 
-    /// Acquires or renews the lease on `share`. `left` is the time from the request's execution to the start of the
-    /// stage after next.
+    /// Acquires or renews the lease on `share`. Set `expire_at` first, because it limits the lease.
+    ///
+    /// `until_stage_ends` is the time from the server's reply to the start of interval `N + 2`,
+    /// where `N` counted the worker last. From then on another worker may own the tasks.
     pub(super) fn own(&mut self, share: Share, left: u64, lease_end: u64) {
         if !self.owned.is_some_and(|owned| owned.is_same(share)) {
             self.owned = Some(share);
             self.stage = self.interval;
             self.outbox.push(Kind::Yield);
+            // The consumer of a leaving worker still drains the old share. The new lease does not
+            // cover those tasks, so it must not extend their deadline.
             if let Phase::Draining { until, .. } = &mut self.phase {
                 *until = 0;
             }
@@ -156,6 +181,7 @@ impl Machine {
         self.lease_end = lease_end;
     }
 
+    /// Ends the lease, if there is one, and tells the caller why.
     pub(super) fn drop_lease(&mut self, reason: Reason) {
         if self.owned.take().is_some() {
             self.lease_end = NEVER;
@@ -164,6 +190,7 @@ impl Machine {
         }
     }
 
+    /// Ends the lease and forgets the index, so that the worker starts over as after a restart.
     pub(super) fn drop_registration(&mut self) {
         self.drop_lease(Reason::Expired);
         self.held = None;
@@ -176,7 +203,9 @@ impl Machine {
         plain.min(self.longest_drain())
     }
 
-    /// Returns the drain cap: `1.5 · T` minus drift, which ends before a newcomer's wait does.
+    /// Returns the drain cap: `1.5 · T` minus the tolerated drift. A new worker waits `1.5 · T`
+    /// plus drift before it owns anything, so the drain ends first even if the server's clock
+    /// steps.
     fn longest_drain(&self) -> u64 {
         let span = 3 * self.timing.interval_nanos() / 2;
         span - self.timing.drift_nanos(span)
@@ -187,16 +216,19 @@ impl Machine {
         span + self.timing.drift_nanos(span)
     }
 
+    /// Returns when the request in flight times out.
     pub(super) fn request_deadline(&self) -> u64 {
         let length = self.timing.interval_nanos();
         if self.is_hand_off {
-            // A registration that is due goes first.
+            // Only one request is in flight at a time. Give up a hanging announcement when the next
+            // registration is due, or the worker would miss its turn.
             self.sent.saturating_add(length / 4).min(self.register_at)
         } else {
             self.sent.saturating_add(length)
         }
     }
 
+    /// Returns the earliest deadline of any kind, or [`NEVER`] once the machine has stopped.
     pub(super) fn timeout(&self) -> u64 {
         if self.stopped {
             return NEVER;
@@ -205,6 +237,7 @@ impl Machine {
         next.min(self.expire_at).min(self.lease_end)
     }
 
+    /// Queues the diagnostic that says when the next registration is due.
     pub(super) fn report_schedule(&mut self, now: u64) {
         self.outbox.reported_at = now;
         self.outbox.push(Kind::RegistrationScheduled);
