@@ -4,6 +4,7 @@ use core::fmt;
 use core::time::Duration;
 
 pub(crate) const NANOS_PER_MICRO: u64 = 1_000;
+pub(crate) const NANOS_PER_MILLI: u64 = 1_000_000;
 
 /// A reading of the worker's own monotonic clock: nanoseconds since an origin
 /// that the caller chooses once per machine.

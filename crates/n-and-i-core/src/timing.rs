@@ -9,11 +9,10 @@ use core::error::Error;
 use core::fmt;
 use core::time::Duration;
 
-use crate::time::{NANOS_PER_MICRO, ServerTime};
+use crate::time::{NANOS_PER_MICRO, NANOS_PER_MILLI, ServerTime};
 
-const NANOS_PER_MILLI: u64 = 1_000_000;
 /// The gap is stored in millionths of the interval, so that all deadlines are exact integers.
-const PARTS: u32 = 1_000_000;
+const MILLIONTHS: u32 = 1_000_000;
 
 /// A validated interval length `T` and gap `g`.
 ///
@@ -22,7 +21,7 @@ const PARTS: u32 = 1_000_000;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Timing {
     interval_millis: u32,
-    gap_parts: u32,
+    gap_millionths: u32,
 }
 
 impl Timing {
@@ -58,12 +57,12 @@ impl Timing {
             clippy::cast_sign_loss,
             reason = "0 < gap < 0.5, so the product lies between 0 and 500,001"
         )]
-        let gap_parts = (gap * f64::from(PARTS) + 0.5) as u32;
+        let gap_millionths = (gap * f64::from(MILLIONTHS) + 0.5) as u32;
         // Rounding to millionths can move a valid gap onto one of the excluded bounds.
-        if gap_parts == 0 || gap_parts >= PARTS / 2 {
+        if gap_millionths == 0 || gap_millionths >= MILLIONTHS / 2 {
             return Err(TimingError::GapOutOfRange { gap });
         }
-        Ok(Self { interval_millis, gap_parts })
+        Ok(Self { interval_millis, gap_millionths })
     }
 
     /// The interval length `T`.
@@ -73,7 +72,7 @@ impl Timing {
 
     /// The gap `g`, a fraction of the interval.
     pub fn gap(self) -> f64 {
-        f64::from(self.gap_parts) / f64::from(PARTS)
+        f64::from(self.gap_millionths) / f64::from(MILLIONTHS)
     }
 
     /// The gap as a length of time, `g · T`.
@@ -107,7 +106,7 @@ impl Timing {
 
     pub(crate) const fn gap_nanos(self) -> u64 {
         // A whole number of milliseconds times millionths is whole nanoseconds.
-        self.interval_millis as u64 * self.gap_parts as u64
+        self.interval_millis as u64 * self.gap_millionths as u64
     }
 
     /// Returns the tolerated clock drift over a span of a few intervals: `g / 4` of the span. More
@@ -115,7 +114,7 @@ impl Timing {
     pub(crate) const fn drift_nanos(self, span: u64) -> u64 {
         // Divide first: a span of up to 2^53 ns (104 days) times up to 2^19 millionths would
         // overflow.
-        (span / 4 / PARTS as u64) * self.gap_parts as u64
+        (span / 4 / MILLIONTHS as u64) * self.gap_millionths as u64
     }
 
     #[expect(

@@ -13,13 +13,13 @@ mod retries;
 mod rules;
 
 use crate::pairs::clock::ServerClock;
-use crate::pairs::outbox::{Kind, Outbox};
+use crate::pairs::outbox::{Outbox, OutputKind};
 use crate::pairs::output::{Lease, Output, Reason};
 use crate::pairs::registration::{AttemptId, Failure, Rejected, Reply, Stamp};
 use crate::pairs::share::{Pair, Share};
 use crate::time::{Instant, ServerTime};
 use crate::timing::Timing;
-use hand_off::Phase;
+use hand_off::HandOffPhase;
 
 /// A deadline that is not set.
 const NEVER: u64 = u64::MAX;
@@ -115,7 +115,7 @@ const NEVER: u64 = u64::MAX;
 pub struct Machine {
     timing: Timing,
     outbox: Outbox,
-    phase: Phase,
+    phase: HandOffPhase,
 
     /// How many requests were queued, which is also the id of the latest one.
     attempts: u64,
@@ -147,7 +147,7 @@ pub struct Machine {
     replicas: u32,
     /// The stamp of the counter that issued `index`. It is `None` once the registration has
     /// expired, and `index` and `implied` then no longer count towards a lease (rule 5).
-    held: Option<Stamp>,
+    stamp: Option<Stamp>,
     /// The pair that the last reply implied.
     implied: Option<Pair>,
     /// The latest sample of the server's clock.
@@ -171,7 +171,7 @@ pub struct Machine {
     /// When the last registration expires: a gap after the next turn. The lease may end sooner.
     expire_at: u64,
     /// The deadline in the latest [`Output::ScheduleAt`].
-    announced: u64,
+    scheduled: u64,
 }
 
 impl Machine {
@@ -181,7 +181,7 @@ impl Machine {
         let mut machine = Self {
             timing,
             outbox: Outbox::new(),
-            phase: Phase::Member,
+            phase: HandOffPhase::Member,
             attempts: 0,
             in_flight: false,
             is_hand_off: false,
@@ -195,7 +195,7 @@ impl Machine {
             interval: 0,
             index: 0,
             replicas: 0,
-            held: None,
+            stamp: None,
             implied: None,
             clock: None,
             fastest_sample: None,
@@ -206,7 +206,7 @@ impl Machine {
             register_at: NEVER,
             lease_end: NEVER,
             expire_at: NEVER,
-            announced: NEVER,
+            scheduled: NEVER,
         };
         machine.queue_registration(start);
         machine
@@ -235,7 +235,7 @@ impl Machine {
 
     /// Returns the request in flight. The caller may cancel any other request.
     pub fn in_flight(&self) -> Option<AttemptId> {
-        self.in_flight.then_some(AttemptId(self.attempts))
+        if self.in_flight { Some(AttemptId(self.attempts)) } else { None }
     }
 
     /// Returns whether the machine has stopped, which is final.
@@ -268,30 +268,33 @@ impl Machine {
         self.synchronize(now, reply.at);
         self.wait_out_refusal(now);
 
-        let previous = self.implied.filter(|_| self.held.is_some());
+        // The pair of an expired registration is forgotten (rule 5).
+        let previous = if self.stamp.is_some() { self.implied } else { None };
         let pair = self.pair_implied_by(&reply);
         self.interval = reply.interval;
         self.index = reply.index;
         self.replicas = reply.replicas.unwrap_or(0);
-        self.held = Some(reply.stamp);
+        self.stamp = Some(reply.stamp);
         self.schedule(now, reply.at);
 
         // Rule 2: own the intersection of two consecutive pairs.
-        let cap = self.sent.saturating_add(self.longest_lease());
-        let lease_end = self.expire_at.min(cap);
-        match pair.zip(previous).filter(|_| now >= self.own_from) {
-            Some((pair, previous)) => {
-                let left = self.timing.nanos_to_next(reply.at) + self.timing.interval_nanos();
-                self.own(Share::new(pair, previous), left, lease_end);
-            }
-            None => self.drop_lease(Reason::Rebalancing),
+        if let (Some(pair), Some(previous)) = (pair, previous)
+            && now >= self.own_from
+        {
+            let until_stage_ends =
+                self.timing.nanos_to_next(reply.at) + self.timing.interval_nanos();
+            self.own(Share::new(pair, previous), until_stage_ends);
+        } else {
+            self.drop_lease(Reason::Rebalancing);
         }
         self.implied = pair;
 
         self.outbox.previous = previous;
-        self.outbox.push(Kind::RegistrationCompleted);
-        self.outbox.push(Kind::Agreement);
+        self.outbox.push(OutputKind::RegistrationCompleted);
+        self.outbox.push(OutputKind::Agreement);
         self.report_schedule(now);
+        // The new deadlines count from when the request was sent. After a slow reply they may have
+        // passed already, and the caller must not get a lease that is over.
         self.expire_due(now);
         self.continue_leaving(now);
         Ok(())
@@ -328,7 +331,7 @@ impl Machine {
             }
             Failure::Mismatch { interval } => self.apply_conflict(now, interval),
         }
-        self.outbox.push(Kind::RegistrationFailed);
+        self.outbox.push(OutputKind::RegistrationFailed);
         self.report_schedule(now);
         // A failure normally ends a graceful shutdown without a hand-off. But if the retry is
         // already in flight and the lease still runs, let the outcome of the retry decide.
@@ -354,7 +357,7 @@ impl Machine {
             // Rule 6: a registration times out after one interval.
             self.failures = self.failures.saturating_add(1);
             self.outbox.reported_at = now;
-            self.outbox.push(Kind::RegistrationFailed);
+            self.outbox.push(OutputKind::RegistrationFailed);
             self.queue_registration(now);
             self.continue_leaving(now);
         } else if !self.in_flight && now >= self.register_at {
@@ -371,10 +374,10 @@ impl Machine {
         self.drop_lease(Reason::Stopped);
         self.stopped = true;
         self.in_flight = false;
-        self.held = None;
+        self.stamp = None;
         self.register_at = NEVER;
         self.expire_at = NEVER;
-        self.outbox.cancel(Kind::Register);
+        self.outbox.cancel(OutputKind::Register);
     }
 
     // ---- outputs ----
@@ -383,17 +386,17 @@ impl Machine {
     #[must_use = "the caller must perform every output"]
     pub fn poll_output(&mut self) -> Option<Output> {
         while let Some(kind) = self.outbox.pop() {
-            let output = self.output(kind);
+            let output = self.build_output(kind);
             if output.is_some() {
                 return output;
             }
         }
         let timeout = self.timeout();
-        if timeout == self.announced {
+        if timeout == self.scheduled {
             return None;
         }
-        self.announced = timeout;
-        (timeout != NEVER).then(|| Output::ScheduleAt(Instant::from_nanos(timeout)))
+        self.scheduled = timeout;
+        if timeout == NEVER { None } else { Some(Output::ScheduleAt(Instant::from_nanos(timeout))) }
     }
 
     /// Returns the deadline for calling [`Machine::handle_timeout`], or `None` once stopped.
@@ -402,6 +405,6 @@ impl Machine {
     #[must_use = "the caller must call `handle_timeout` at this time"]
     pub fn poll_timeout(&self) -> Option<Instant> {
         let timeout = self.timeout();
-        (timeout != NEVER).then(|| Instant::from_nanos(timeout))
+        if timeout == NEVER { None } else { Some(Instant::from_nanos(timeout)) }
     }
 }

@@ -11,7 +11,7 @@ use crate::pairs::share::Pair;
 /// The kinds of output, in the order in which one input produces them.
 #[derive(Clone, Copy)]
 #[repr(u8)]
-pub(crate) enum Kind {
+pub(crate) enum OutputKind {
     LeaseExpired,
     ClockStepped,
     RegistrationCompleted,
@@ -26,15 +26,15 @@ pub(crate) enum Kind {
 }
 
 /// Every kind, at the index of its bit.
-const ALL: [Kind; 8] = [
-    Kind::LeaseExpired,
-    Kind::ClockStepped,
-    Kind::RegistrationCompleted,
-    Kind::Agreement,
-    Kind::RegistrationFailed,
-    Kind::RegistrationScheduled,
-    Kind::Yield,
-    Kind::Register,
+const ALL_KINDS: [OutputKind; 8] = [
+    OutputKind::LeaseExpired,
+    OutputKind::ClockStepped,
+    OutputKind::RegistrationCompleted,
+    OutputKind::Agreement,
+    OutputKind::RegistrationFailed,
+    OutputKind::RegistrationScheduled,
+    OutputKind::Yield,
+    OutputKind::Register,
 ];
 
 /// What the caller owns according to the last ownership output.
@@ -49,7 +49,7 @@ pub(crate) enum Yielded {
 /// The outputs that the caller has not polled yet. Local times are in nanoseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Outbox {
-    /// One bit for each [`Kind`] that waits to be polled.
+    /// One bit for each [`OutputKind`] that waits to be polled.
     pending: u16,
     pub(crate) yielded: Yielded,
     /// Why the latest lease ended.
@@ -91,24 +91,24 @@ impl Outbox {
         self.skew = skew.unwrap_or(0);
     }
 
-    pub(crate) const fn push(&mut self, kind: Kind) {
+    pub(crate) const fn push(&mut self, kind: OutputKind) {
         self.pending |= 1 << kind as u16;
     }
 
-    pub(crate) const fn has(&self, kind: Kind) -> bool {
+    pub(crate) const fn has(&self, kind: OutputKind) -> bool {
         self.pending & (1 << kind as u16) != 0
     }
 
-    pub(crate) const fn cancel(&mut self, kind: Kind) {
+    pub(crate) const fn cancel(&mut self, kind: OutputKind) {
         self.pending &= !(1 << kind as u16);
     }
 
-    /// Removes and returns the first pending kind, in the order of [`Kind`].
-    pub(crate) const fn pop(&mut self) -> Option<Kind> {
+    /// Removes and returns the first pending kind, in the order of [`OutputKind`].
+    pub(crate) const fn pop(&mut self) -> Option<OutputKind> {
         if self.pending == 0 {
             return None;
         }
-        let kind = ALL[self.pending.trailing_zeros() as usize];
+        let kind = ALL_KINDS[self.pending.trailing_zeros() as usize];
         self.cancel(kind);
         Some(kind)
     }

@@ -8,28 +8,31 @@
 //! - The new worker is a *standby*: it polls for a place instead of registering. If it gets none in
 //!   time, it joins like any new worker.
 //!
-//! A worker that does neither stays a [`Phase::Member`]. [`crate::rules::pairs`] explains when a
-//! successor may own the tasks at once.
+//! A worker that does neither stays a [`HandOffPhase::Member`]. [`crate::rules::pairs`] explains
+//! when a successor may own the tasks at once.
 
 use core::time::Duration;
 
 use super::{Machine, NEVER};
 use crate::pairs::hand_off::{HandOffReply, Left, News, Place};
-use crate::pairs::outbox::Kind;
+use crate::pairs::outbox::OutputKind;
 use crate::pairs::output::Reason;
 use crate::pairs::registration::{AttemptId, Failure, Rejected};
 use crate::pairs::share::Share;
-use crate::time::{Instant, ServerTime};
+use crate::time::{Instant, NANOS_PER_MILLI, ServerTime};
 use crate::timing::Timing;
 use crate::worker_id::WorkerId;
 
 /// Above this many members, standbys poll half as often.
 const LARGE_GROUP: u32 = 100;
 
+/// How often a standby asks for a place.
+const POLLS_PER_INTERVAL: u64 = 16;
+
 /// Where the worker is between its start and its departure. `announced` is the server's time in the
 /// reply to the announcement, which the registry requires with the place.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) enum Phase {
+pub(super) enum HandOffPhase {
     /// Polls for a vacant place until the standby timeout.
     StandingBy {
         until: u64,
@@ -40,28 +43,18 @@ pub(super) enum Phase {
     /// A group with other parameters has the name. The worker polls instead of registering, and
     /// joins once that group has stayed absent for one of its own intervals, at `free_at`.
     /// Registering sooner would take the name from a running group whose data was just lost.
-    Refused {
-        free_at: u64,
-    },
+    Refused { free_at: u64 },
     /// Registers once per interval.
     Member,
     /// Announces its departure as soon as no registration is in flight.
     Announcing,
     /// Stays for one more registration, to give a successor time to start.
-    Lingering {
-        announced: ServerTime,
-    },
+    Lingering { announced: ServerTime },
     /// Keeps registering to hold its place while the consumer drains. `until` caps the drain
     /// deadline, and is 0 if the consumer's share is no longer the place's share.
-    Draining {
-        announced: ServerTime,
-        until: u64,
-        is_drained: bool,
-    },
+    Draining { announced: ServerTime, until: u64, is_drained: bool },
     /// Stopped, with a place to hand over.
-    Left {
-        announced: ServerTime,
-    },
+    Left { announced: ServerTime },
 }
 
 impl Machine {
@@ -74,7 +67,7 @@ impl Machine {
         machine.supports_hand_off = true;
         if !patience.is_zero() {
             let until = start.saturating_add(patience).as_nanos();
-            machine.phase = Phase::StandingBy { until, saw_no_vacancy: false };
+            machine.phase = HandOffPhase::StandingBy { until, saw_no_vacancy: false };
             machine.is_hand_off = true;
         }
         machine
@@ -95,20 +88,25 @@ impl Machine {
         let time = reply.at.min(ServerTime::MAX);
         self.expire_due(now);
         self.end_attempt();
-        let before = self.clock;
+        let previous_sample = self.clock;
         self.synchronize(now, time);
-        let kept_pace = self
-            .clock
-            .zip(before)
-            .is_some_and(|(clock, before)| clock.kept_pace_since(&before, self.timing.gap_nanos()));
+        let kept_pace = match (self.clock, previous_sample) {
+            (Some(sample), Some(previous)) => {
+                sample.kept_pace_since(&previous, self.timing.gap_nanos())
+            }
+            _ => false,
+        };
         match (self.phase, reply.news) {
-            (Phase::StandingBy { .. } | Phase::Refused { .. }, News::Place { worker, place }) => {
+            (
+                HandOffPhase::StandingBy { .. } | HandOffPhase::Refused { .. },
+                News::Place { worker, place },
+            ) => {
                 // A new worker normally waits in case the server's clock stepped just before it
                 // started (rule 9). A successor can skip that wait if somebody was watching the
                 // clock all along. The predecessor watched until it left, which was after our
                 // previous poll if that found no vacancy. Our own two samples cover the rest.
                 let saw_no_vacancy =
-                    matches!(self.phase, Phase::StandingBy { saw_no_vacancy: true, .. });
+                    matches!(self.phase, HandOffPhase::StandingBy { saw_no_vacancy: true, .. });
                 let knows_clock = kept_pace && saw_no_vacancy;
                 if !self.take_over(now, time, &place, knows_clock) {
                     self.join(now);
@@ -116,34 +114,36 @@ impl Machine {
                 }
                 return Ok(Some(worker));
             }
-            (Phase::StandingBy { until, .. }, News::NoPlace { counts, is_for_others }) => {
-                let closes = 4 * self.timing.nanos_to_next(time) <= 3 * self.timing.gap_nanos();
-                let changes = counts.is_none_or(|[now, before]| closes && now != before);
-                if changes || now >= until {
+            (HandOffPhase::StandingBy { until, .. }, News::NoPlace { counts, is_for_others }) => {
+                if self.is_group_changing(time, counts) || now >= until {
                     self.join(now);
                 } else {
-                    self.phase = Phase::StandingBy { until, saw_no_vacancy: !is_for_others };
+                    self.phase = HandOffPhase::StandingBy { until, saw_no_vacancy: !is_for_others };
                     // There can be one standby per member, so poll less often in a large group.
-                    let is_large = counts.is_some_and(|[_, before]| before > LARGE_GROUP);
-                    let pause = self.timing.interval_nanos() / if is_large { 8 } else { 16 };
-                    self.register_at = now.saturating_add(pause);
+                    let is_large = counts.is_some_and(|[_, previous]| previous > LARGE_GROUP);
+                    let polls = if is_large { POLLS_PER_INTERVAL / 2 } else { POLLS_PER_INTERVAL };
+                    self.register_at = now.saturating_add(self.timing.interval_nanos() / polls);
                 }
             }
-            (Phase::Refused { free_at }, News::NoPlace { counts: None, .. }) if now < free_at => {
-                let theirs = u64::from(self.refused_by_millis) * 1_000_000;
-                let free_at = free_at.min(now.saturating_add(theirs));
-                self.phase = Phase::Refused { free_at };
+            (HandOffPhase::Refused { free_at }, News::NoPlace { counts: None, .. })
+                if now < free_at =>
+            {
+                // The other group is absent. If it has only lost its data, its workers register
+                // again within one of their intervals, so ask once more after that.
+                let their_interval = u64::from(self.refused_by_millis) * NANOS_PER_MILLI;
+                let free_at = free_at.min(now.saturating_add(their_interval));
+                self.phase = HandOffPhase::Refused { free_at };
                 self.register_at = free_at;
             }
-            (Phase::Refused { .. }, News::NoPlace { .. }) => self.join(now),
-            (Phase::Announcing, News::Announced { is_awaited }) => {
+            (HandOffPhase::Refused { .. }, News::NoPlace { .. }) => self.join(now),
+            (HandOffPhase::Announcing, News::Announced { is_awaited }) => {
                 // If no standby waits yet, one may be about to start. Keep working until the next
                 // registration, if that is soon. A worker that is alone has no peers whose pause it
                 // could prevent, and drains at once.
                 let wait = self.register_at.saturating_sub(now);
                 let expects_successor = !is_awaited && self.replicas > 1;
                 if expects_successor && wait <= self.timing.interval_nanos() / 2 {
-                    self.phase = Phase::Lingering { announced: reply.at };
+                    self.phase = HandOffPhase::Lingering { announced: reply.at };
                 } else {
                     self.drain(now, reply.at);
                 }
@@ -162,7 +162,9 @@ impl Machine {
     /// nothing stops immediately.
     #[doc(alias = "shutdown")]
     pub fn handle_leave(&mut self, now: Instant) {
-        if self.is_revoked() || matches!(self.phase, Phase::Announcing | Phase::Lingering { .. }) {
+        if self.is_revoked()
+            || matches!(self.phase, HandOffPhase::Announcing | HandOffPhase::Lingering { .. })
+        {
             return;
         }
         self.expire_due(now.as_nanos());
@@ -170,7 +172,7 @@ impl Machine {
             self.handle_stop(now);
             return;
         }
-        self.phase = Phase::Announcing;
+        self.phase = HandOffPhase::Announcing;
         if !self.in_flight {
             if now.as_nanos() < self.register_at {
                 self.queue_hand_off(now.as_nanos());
@@ -189,17 +191,17 @@ impl Machine {
         self.expire_due(now.as_nanos());
         match self.phase {
             // The registration in flight may change the place. Leave once its reply is known.
-            Phase::Draining { ref mut is_drained, .. }
+            HandOffPhase::Draining { ref mut is_drained, .. }
                 if self.in_flight && self.owned.is_some() =>
             {
                 *is_drained = true;
             }
-            Phase::Draining { announced, .. } => self.leave(now.as_nanos(), announced),
-            Phase::Announcing | Phase::Lingering { .. } => self.handle_stop(now),
-            Phase::Member
-            | Phase::StandingBy { .. }
-            | Phase::Refused { .. }
-            | Phase::Left { .. } => {}
+            HandOffPhase::Draining { announced, .. } => self.leave(now.as_nanos(), announced),
+            HandOffPhase::Announcing | HandOffPhase::Lingering { .. } => self.handle_stop(now),
+            HandOffPhase::Member
+            | HandOffPhase::StandingBy { .. }
+            | HandOffPhase::Refused { .. }
+            | HandOffPhase::Left { .. } => {}
         }
     }
 
@@ -208,7 +210,7 @@ impl Machine {
     /// a half intervals.
     pub fn drain_until(&self) -> Option<Instant> {
         match self.phase {
-            Phase::Draining { until: until @ 1.., is_drained: false, .. }
+            HandOffPhase::Draining { until: until @ 1.., is_drained: false, .. }
                 if self.owned.is_some() =>
             {
                 Some(Instant::from_nanos(self.drain_until.min(until)))
@@ -220,22 +222,29 @@ impl Machine {
     /// Returns the place to hand over after a graceful shutdown. Send it to the registry as the
     /// final request.
     pub fn left(&self) -> Option<Left> {
-        let (Phase::Left { announced }, Some(clock)) = (self.phase, self.clock) else {
+        let (HandOffPhase::Left { announced }, Some(clock)) = (self.phase, self.clock) else {
             return None;
         };
-        let (latest, [pair, previous]) = (self.implied?, self.owned?.pairs());
+        let latest = self.implied?;
+        // A renewal keeps the share as it was granted, even if its two pairs have swapped since.
+        // The successor takes the first pair for the latest one, so restore that order.
+        let [first, second] = self.owned?.pairs();
+        let previous = if latest == first { second } else { first };
         let place = Place {
             interval: self.interval,
-            stamp: self.held?,
+            stamp: self.stamp?,
             index: self.index,
             replicas: self.replicas,
-            share: Share::new(latest, if latest == pair { previous } else { pair }),
+            share: Share::new(latest, previous),
             stage: self.stage,
         };
-        // The estimate is a lower bound, so allow more lateness than earliness. This tolerance plus
-        // the successor's must stay below the gap.
-        let (expected, gap) = (clock.earliest_at(self.sent), self.timing.gap_micros());
-        let between = [expected.as_micros() - gap / 4, expected.as_micros() + gap / 2];
+        // The registry refuses the place if its clock is outside this window, because it has then
+        // stepped since our last reply. The estimate is a lower bound and the request still has to
+        // travel, so allow more lateness than earliness. The successor tolerates another quarter of
+        // the gap, and the sum must stay below the gap, which separates two owners of a task.
+        let expected = clock.earliest_at(self.sent).as_micros();
+        let gap = self.timing.gap_micros();
+        let between = [expected - gap / 4, expected + gap / 2];
         Some(Left { place, announced, between: between.map(ServerTime::from_micros) })
     }
 
@@ -243,14 +252,16 @@ impl Machine {
     pub(super) const fn has_nothing_to_hand_over(&self) -> bool {
         let only_waits = matches!(
             self.phase,
-            Phase::Announcing | Phase::Lingering { .. } | Phase::Draining { is_drained: true, .. }
+            HandOffPhase::Announcing
+                | HandOffPhase::Lingering { .. }
+                | HandOffPhase::Draining { is_drained: true, .. }
         );
         only_waits && self.owned.is_none()
     }
 
     /// Returns whether the consumer's lease was revoked while the worker still holds the place.
     pub(super) const fn is_revoked(&self) -> bool {
-        matches!(self.phase, Phase::Draining { .. } | Phase::Left { .. })
+        matches!(self.phase, HandOffPhase::Draining { .. } | HandOffPhase::Left { .. })
     }
 
     /// Queues a hand-off request: an announcement or a standby's poll, depending on the phase.
@@ -260,14 +271,14 @@ impl Machine {
         self.is_hand_off = true;
         // Queueing a request clears the schedule, but an announcement is no registration: the
         // worker must still register at its turn.
-        if self.phase == Phase::Announcing {
+        if self.phase == HandOffPhase::Announcing {
             self.register_at = register_at;
         }
     }
 
     /// Queues the request that the current phase calls for.
     pub(super) fn queue_next_request(&mut self, now: u64) {
-        if matches!(self.phase, Phase::StandingBy { .. } | Phase::Refused { .. }) {
+        if matches!(self.phase, HandOffPhase::StandingBy { .. } | HandOffPhase::Refused { .. }) {
             self.queue_hand_off(now);
         } else {
             self.queue_registration(now);
@@ -281,18 +292,21 @@ impl Machine {
             (_, Failure::Mismatch { interval }) => {
                 self.failures = self.failures.saturating_add(1);
                 self.apply_conflict(now, interval);
-                self.outbox.push(Kind::RegistrationFailed);
+                self.outbox.push(OutputKind::RegistrationFailed);
                 self.report_schedule(now);
             }
-            (Phase::Refused { .. }, Failure::Unknown | Failure::Repeatable) => self.back_off(now),
+            (HandOffPhase::Refused { .. }, Failure::Unknown | Failure::Repeatable) => {
+                self.back_off(now)
+            }
             // The lost reply may have granted a place. A retry returns the same place.
-            (Phase::StandingBy { until, .. }, Failure::Unknown | Failure::Repeatable)
+            (HandOffPhase::StandingBy { until, .. }, Failure::Unknown | Failure::Repeatable)
                 if now < until =>
             {
-                self.register_at = now.saturating_add(self.timing.interval_nanos() / 16);
+                self.register_at =
+                    now.saturating_add(self.timing.interval_nanos() / POLLS_PER_INTERVAL);
             }
             // Polling leads nowhere, so try an ordinary registration.
-            (Phase::Refused { .. } | Phase::StandingBy { .. }, _) => self.join(now),
+            (HandOffPhase::Refused { .. } | HandOffPhase::StandingBy { .. }, _) => self.join(now),
             // The announcement has failed. If the worker's turn has come, it registers and then
             // announces again. Otherwise it stops without a hand-off.
             _ if now >= self.register_at => self.queue_registration(now),
@@ -307,31 +321,45 @@ impl Machine {
         self.back_off(now);
         // `Refused` would overwrite the phase of a leaving worker. That worker would then poll and
         // join the group again, instead of completing its shutdown.
-        let stays =
-            matches!(self.phase, Phase::Member | Phase::StandingBy { .. } | Phase::Refused { .. });
+        let stays = matches!(
+            self.phase,
+            HandOffPhase::Member | HandOffPhase::StandingBy { .. } | HandOffPhase::Refused { .. }
+        );
         if stays && self.supports_hand_off && self.owned.is_none() {
-            self.phase = Phase::Refused { free_at: NEVER };
+            self.phase = HandOffPhase::Refused { free_at: NEVER };
         }
     }
 
     /// Advances a graceful shutdown after a registration has completed or failed.
     pub(super) fn continue_leaving(&mut self, now: u64) {
         match self.phase {
-            Phase::Draining { announced, is_drained: true, .. } => self.leave(now, announced),
-            Phase::Announcing | Phase::Lingering { .. }
+            HandOffPhase::Draining { announced, is_drained: true, .. } => {
+                self.leave(now, announced)
+            }
+            HandOffPhase::Announcing | HandOffPhase::Lingering { .. }
                 if self.owned.is_none() || self.failures > 0 =>
             {
                 self.handle_stop(Instant::from_nanos(now));
             }
-            Phase::Announcing => self.queue_hand_off(now),
-            Phase::Lingering { announced } => self.drain(now, announced),
+            HandOffPhase::Announcing => self.queue_hand_off(now),
+            HandOffPhase::Lingering { announced } => self.drain(now, announced),
             _ => {}
         }
     }
 
+    /// Returns whether a standby has no reason to wait, because the group is new or is about to
+    /// rebalance anyway. `counts` are those of the current and the previous interval.
+    fn is_group_changing(&self, at: ServerTime, counts: Option<[u32; 2]>) -> bool {
+        let Some([current, previous]) = counts else { return true };
+        // The current count rises until the last worker has had its turn. So compare it only in the
+        // last three quarters of the closing gap, when no registration is expected any more.
+        let is_count_complete = 4 * self.timing.nanos_to_next(at) <= 3 * self.timing.gap_nanos();
+        is_count_complete && current != previous
+    }
+
     /// Registers like any new worker.
     fn join(&mut self, now: u64) {
-        self.phase = Phase::Member;
+        self.phase = HandOffPhase::Member;
         self.queue_registration(now);
     }
 
@@ -339,12 +367,12 @@ impl Machine {
     fn drain(&mut self, now: u64, announced: ServerTime) {
         // If the share has changed and the caller has not polled that yet, the consumer still works
         // on the previous share. Renewals do not cover those tasks, so they extend no deadline.
-        let was_polled = !self.outbox.has(Kind::Yield);
+        let was_polled = !self.outbox.has(OutputKind::Yield);
         let longest = now.saturating_add(3 * self.timing.interval_nanos() / 2);
         let until = if was_polled { longest } else { 0 };
-        self.phase = Phase::Draining { announced, until, is_drained: false };
+        self.phase = HandOffPhase::Draining { announced, until, is_drained: false };
         self.outbox.reason = Reason::Stopped;
-        self.outbox.push(Kind::Yield);
+        self.outbox.push(OutputKind::Yield);
     }
 
     /// Stops, and offers the place to a successor if the worker certainly still holds it.
@@ -354,7 +382,7 @@ impl Machine {
             self.handle_stop(Instant::from_nanos(now));
             return;
         }
-        self.phase = Phase::Left { announced };
+        self.phase = HandOffPhase::Left { announced };
         self.stopped = true;
         // The caller now sends the place. `left` estimates the server's time for this moment.
         self.sent = now;
@@ -363,27 +391,31 @@ impl Machine {
     /// Takes over a place. Returns `false` if the place has expired.
     fn take_over(&mut self, now: u64, at: ServerTime, place: &Place, knows_clock: bool) -> bool {
         let length = self.timing.interval_nanos();
-        // To the start of `N + 2`, when no worker may be at stage `N` any more.
-        let left = match self.timing.interval_at(at).checked_sub(place.interval) {
+        // The place was last counted in interval `N`, and is valid until `N + 2` begins. By then
+        // every worker must have left stage `N`.
+        let until_stage_ends = match self.timing.interval_at(at).checked_sub(place.interval) {
             Some(0) => self.timing.nanos_to_next(at) + length,
             Some(1) => self.timing.nanos_to_next(at),
             _ => return false,
         };
-        self.phase = Phase::Member;
-        (self.interval, self.index, self.replicas) = (place.interval, place.index, place.replicas);
-        self.held = Some(place.stamp);
+        self.phase = HandOffPhase::Member;
+        self.interval = place.interval;
+        self.index = place.index;
+        self.replicas = place.replicas;
+        self.stamp = Some(place.stamp);
         self.implied = Some(place.share.pairs()[0]);
         let turn = self.timing.turn_nanos(place.index, place.replicas);
-        let until_turn = (left + turn).saturating_sub(length);
-        let until_end = left.min(until_turn + self.timing.gap_nanos());
+        // The next turn is in `N + 1`, which begins one interval before the stage ends. If that
+        // turn has passed, the worker registers at once.
+        let until_turn = (until_stage_ends + turn).saturating_sub(length);
+        let until_end = until_stage_ends.min(until_turn + self.timing.gap_nanos());
         self.expire_at = self.sent.saturating_add(until_end);
         if knows_clock {
             self.own_from = 0;
             // Our fencing token will be `place.interval`. If the predecessor's lease was granted in
             // that same interval, the tokens would be equal, so wait for the next registration.
             if place.stage < place.interval {
-                let cap = self.sent.saturating_add(self.longest_lease());
-                self.own(place.share, left, self.expire_at.min(cap));
+                self.own(place.share, until_stage_ends);
             }
         } else {
             self.wait_out_current_leases(now);

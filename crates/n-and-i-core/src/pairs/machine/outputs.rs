@@ -5,10 +5,10 @@
 
 use core::time::Duration;
 
-use super::hand_off::Phase;
+use super::hand_off::HandOffPhase;
 use super::{Machine, NEVER};
 use crate::pairs::hand_off::HandOff;
-use crate::pairs::outbox::{Kind, Yielded};
+use crate::pairs::outbox::{OutputKind, Yielded};
 use crate::pairs::output::{Diagnostic, Output, Reason};
 use crate::pairs::registration::AttemptId;
 
@@ -17,47 +17,46 @@ impl Machine {
     // Not inlined: in the loop around it, what the arms compute would be hoisted out and computed
     // for every output, whichever it is.
     #[inline(never)]
-    pub(super) fn output(&mut self, kind: Kind) -> Option<Output> {
+    pub(super) fn build_output(&mut self, kind: OutputKind) -> Option<Output> {
         let report = match kind {
-            Kind::Yield => return self.change(),
-            Kind::Register if self.is_hand_off => {
+            OutputKind::Yield => return self.ownership_output(),
+            OutputKind::Register if self.is_hand_off => {
                 let attempt = AttemptId(self.attempts);
                 let message = match self.phase {
-                    Phase::Announcing => HandOff::Announce,
+                    HandOffPhase::Announcing => HandOff::Announce,
                     _ => HandOff::StandBy,
                 };
                 return Some(Output::HandOff { attempt, message });
             }
-            Kind::Register => {
+            OutputKind::Register => {
                 // The registry must not count a request that the worker has given up (rule 6). The
                 // lower bound on the server's time makes the registry's deadline the earlier one.
                 let not_after = self.clock.map(|clock| clock.earliest_at(self.request_deadline()));
                 return Some(Output::Register { attempt: AttemptId(self.attempts), not_after });
             }
-            Kind::LeaseExpired => Diagnostic::LeaseExpired {
+            OutputKind::LeaseExpired => Diagnostic::LeaseExpired {
                 interval: self.outbox.expired_interval,
                 after: Duration::from_nanos(self.outbox.expired_after),
             },
-            Kind::ClockStepped => Diagnostic::ClockStepped { by: self.outbox.skew()? },
-            Kind::RegistrationCompleted => Diagnostic::RegistrationCompleted {
+            OutputKind::ClockStepped => Diagnostic::ClockStepped { by: self.outbox.skew()? },
+            OutputKind::RegistrationCompleted => Diagnostic::RegistrationCompleted {
                 interval: self.interval,
                 index: self.index,
-                replicas: Some(self.replicas).filter(|&replicas| replicas != 0),
+                replicas: if self.replicas == 0 { None } else { Some(self.replicas) },
                 skew: self.outbox.skew(),
             },
-            Kind::Agreement => match (self.implied, self.outbox.previous) {
+            OutputKind::Agreement => match (self.implied, self.outbox.previous) {
                 (Some(pair), Some(previous)) if pair == previous => Diagnostic::PairAgreed(pair),
                 (Some(pair), previous) => Diagnostic::PairDisagreed { pair, previous },
                 (None, previous) => Diagnostic::NoPairImplied { previous },
             },
-            Kind::RegistrationFailed => Diagnostic::RegistrationFailed {
+            OutputKind::RegistrationFailed => Diagnostic::RegistrationFailed {
                 attempt: self.failures,
                 delay: self.reported_delay().unwrap_or(Duration::ZERO),
             },
-            Kind::RegistrationScheduled => Diagnostic::RegistrationScheduled {
+            OutputKind::RegistrationScheduled => Diagnostic::RegistrationScheduled {
                 delay: self.reported_delay()?,
-                expires: (self.expire_at != NEVER)
-                    .then(|| Duration::from_nanos(self.expire_at - self.outbox.reported_at)),
+                expires: self.time_from_report_to(self.expire_at),
             },
         };
         Some(Output::Report(report))
@@ -65,23 +64,33 @@ impl Machine {
 
     /// Returns the time from the latest diagnostic to the next request, if one is scheduled.
     pub(super) fn reported_delay(&self) -> Option<Duration> {
-        (self.register_at != NEVER)
-            .then(|| Duration::from_nanos(self.register_at - self.outbox.reported_at))
+        self.time_from_report_to(self.register_at)
+    }
+
+    /// Returns the time from the latest diagnostic to `deadline`, or `None` if that is not set.
+    fn time_from_report_to(&self, deadline: u64) -> Option<Duration> {
+        if deadline == NEVER {
+            return None;
+        }
+        Some(Duration::from_nanos(deadline - self.outbox.reported_at))
     }
 
     /// Returns the output that tells the caller what the worker owns now. Returns `None` if the
     /// worker owns nothing and the caller already knows that.
-    fn change(&mut self) -> Option<Output> {
+    fn ownership_output(&mut self) -> Option<Output> {
         let before = core::mem::replace(&mut self.outbox.yielded, Yielded::Nothing);
         let Some(lease) = self.lease() else {
-            return (before != Yielded::Nothing).then_some(Output::Expire(self.outbox.reason));
+            if before == Yielded::Nothing {
+                return None;
+            }
+            return Some(Output::Expire(self.outbox.reason));
         };
         self.outbox.yielded = match (lease.share.pair(), before) {
             (Some(_), _) => Yielded::Pair,
             // A caller that only knows pairs ignores a share without one, and would keep working on
             // its old pair. So emit `Expire` first, and the new share at the next poll.
             (None, Yielded::Pair) => {
-                self.outbox.push(Kind::Yield);
+                self.outbox.push(OutputKind::Yield);
                 return Some(Output::Expire(Reason::Rebalancing));
             }
             (None, _) => Yielded::Intersection,

@@ -11,12 +11,15 @@ use crate::time::NANOS_PER_MICRO;
 /// How many retries precede the backoff.
 const QUICK_RETRIES: u8 = 2;
 
+/// How often the backoff doubles, from `T/8` up to `T`.
+const MAX_DOUBLINGS: u32 = 3;
+
 impl Machine {
     /// Sends or schedules the retry of a registration that cannot be counted twice.
     pub(super) fn retry(&mut self, now: u64) {
         // Quick retries only protect the index of a worker that has one. And once a failure in this
         // series has led to a longer wait, the worker's turn is over anyway.
-        let has_place_in_order = self.held.is_some();
+        let has_place_in_order = self.stamp.is_some();
         let all_retries_were_quick = self.failures == u32::from(self.quick_retries) + 1;
         if !has_place_in_order || !all_retries_were_quick {
             self.back_off(now);
@@ -45,7 +48,7 @@ impl Machine {
     pub(super) fn back_off(&mut self, now: u64) {
         let length = self.timing.interval_nanos();
         let slow_retries = self.failures.saturating_sub(u32::from(self.quick_retries));
-        let doublings = slow_retries.saturating_sub(1).min(3);
+        let doublings = slow_retries.saturating_sub(1).min(MAX_DOUBLINGS);
         self.register_at = now.saturating_add((length / 8) << doublings);
     }
 

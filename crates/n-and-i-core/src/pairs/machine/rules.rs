@@ -6,14 +6,14 @@
 //!
 //! `T` is the interval, `g` the gap as a fraction of it, and local times are in nanoseconds.
 
-use super::hand_off::Phase;
+use super::hand_off::HandOffPhase;
 use super::{Machine, NEVER};
 use crate::pairs::clock::ServerClock;
-use crate::pairs::outbox::Kind;
+use crate::pairs::outbox::OutputKind;
 use crate::pairs::output::Reason;
 use crate::pairs::registration::{AttemptId, Rejected, Reply};
 use crate::pairs::share::{Pair, Share};
-use crate::time::{Instant, ServerTime};
+use crate::time::{Instant, NANOS_PER_MILLI, ServerTime};
 
 impl Machine {
     /// Checks that the attempt is in flight and has not timed out (rule 6). Returns `now` in
@@ -42,15 +42,15 @@ impl Machine {
         self.is_hand_off = false;
         self.sent = now;
         self.register_at = NEVER;
-        self.outbox.push(Kind::Register);
+        self.outbox.push(OutputKind::Register);
     }
 
     /// Ends the attempt in flight, and withdraws its outputs if the caller has not polled them yet.
     pub(super) fn end_attempt(&mut self) {
         self.in_flight = false;
         self.is_hand_off = false;
-        self.outbox.cancel(Kind::Register);
-        self.outbox.cancel(Kind::RegistrationFailed);
+        self.outbox.cancel(OutputKind::Register);
+        self.outbox.cancel(OutputKind::RegistrationFailed);
     }
 
     /// Expires the lease and the last registration by the local clock alone (rule 5).
@@ -80,7 +80,7 @@ impl Machine {
             self.expiry_reported = true;
             self.outbox.expired_interval = self.interval;
             self.outbox.expired_after = now.saturating_sub(clock.sent);
-            self.outbox.push(Kind::LeaseExpired);
+            self.outbox.push(OutputKind::LeaseExpired);
         }
     }
 
@@ -94,23 +94,28 @@ impl Machine {
             // just leapt ahead, other workers still hold leases that look expired by that clock.
             self.wait_out_current_leases(received);
         }
-        // A slow reply can hide a step, so also compare with the fastest sample of the last 2.5
-        // intervals.
+        // A slow round trip allows a wide range of server times, which can hide a step both from
+        // that reply and from the next. So also compare with the fastest recent sample.
         let max_age = 5 * self.timing.interval_nanos() / 2;
-        let fastest_sample =
-            self.fastest_sample.filter(|it| received.saturating_sub(it.received) <= max_age);
+        let recent_fastest = self
+            .fastest_sample
+            .filter(|sample| received.saturating_sub(sample.received) <= max_age);
         let tolerance = self.timing.gap_nanos() / 4;
-        let mut readings = self.clock.iter().chain(&fastest_sample);
-        let has_stepped = readings.any(|before| clock.stepped_since(before, tolerance));
-        self.fastest_sample = fastest_sample
-            .filter(|it| !has_stepped && it.round_trip() < clock.round_trip())
-            .or(Some(clock));
+        let mut earlier_samples = self.clock.iter().chain(&recent_fastest);
+        let has_stepped = earlier_samples.any(|before| clock.stepped_since(before, tolerance));
+        // A sample from before a step must go, or every later reply would report that step again.
+        self.fastest_sample = match recent_fastest {
+            Some(fastest) if !has_stepped && fastest.round_trip() < clock.round_trip() => {
+                Some(fastest)
+            }
+            _ => Some(clock),
+        };
         if has_stepped {
             self.drop_lease(Reason::ClockStepped);
             self.drop_registration();
             self.own_from =
                 self.own_from.max(received.saturating_add(2 * self.timing.interval_nanos()));
-            self.outbox.push(Kind::ClockStepped);
+            self.outbox.push(OutputKind::ClockStepped);
         }
         self.clock = Some(clock);
     }
@@ -127,8 +132,9 @@ impl Machine {
     /// of that group's intervals.
     pub(super) fn wait_out_refusal(&mut self, now: u64) {
         if self.refused_by_millis != 0 {
-            let theirs = u64::from(self.refused_by_millis) * 2_000_000;
-            self.own_from = self.own_from.max(now.saturating_add(self.with_drift_margin(theirs)));
+            let their_longest_lease = 2 * u64::from(self.refused_by_millis) * NANOS_PER_MILLI;
+            let wait = self.with_drift_margin(their_longest_lease);
+            self.own_from = self.own_from.max(now.saturating_add(wait));
             self.refused_by_millis = 0;
         }
     }
@@ -136,10 +142,11 @@ impl Machine {
     /// Returns the pair, if index and count come from one incarnation of one closed interval (rules
     /// 1 and 8).
     pub(super) fn pair_implied_by(&self, reply: &Reply) -> Option<Pair> {
-        let held = self.held?;
-        let follows = self.interval.checked_add(1) == Some(reply.interval);
-        if follows && reply.previous_stamp == Some(held) {
-            Pair::new(if reply.is_kept { reply.index } else { self.index }, reply.replicas?)
+        let stamp = self.stamp?;
+        let is_next_interval = self.interval.checked_add(1) == Some(reply.interval);
+        if is_next_interval && reply.previous_stamp == Some(stamp) {
+            let index = if reply.is_kept { reply.index } else { self.index };
+            Pair::new(index, reply.replicas?)
         } else {
             None
         }
@@ -166,19 +173,19 @@ impl Machine {
     ///
     /// `until_stage_ends` is the time from the server's reply to the start of interval `N + 2`,
     /// where `N` counted the worker last. From then on another worker may own the tasks.
-    pub(super) fn own(&mut self, share: Share, left: u64, lease_end: u64) {
+    pub(super) fn own(&mut self, share: Share, until_stage_ends: u64) {
         if !self.owned.is_some_and(|owned| owned.is_same(share)) {
             self.owned = Some(share);
             self.stage = self.interval;
-            self.outbox.push(Kind::Yield);
+            self.outbox.push(OutputKind::Yield);
             // The consumer of a leaving worker still drains the old share. The new lease does not
             // cover those tasks, so it must not extend their deadline.
-            if let Phase::Draining { until, .. } = &mut self.phase {
+            if let HandOffPhase::Draining { until, .. } = &mut self.phase {
                 *until = 0;
             }
         }
-        self.drain_until = self.sent.saturating_add(left.min(self.longest_drain()));
-        self.lease_end = lease_end;
+        self.drain_until = self.sent.saturating_add(until_stage_ends.min(self.longest_drain()));
+        self.lease_end = self.expire_at.min(self.sent.saturating_add(self.longest_lease()));
     }
 
     /// Ends the lease, if there is one, and tells the caller why.
@@ -186,19 +193,19 @@ impl Machine {
         if self.owned.take().is_some() {
             self.lease_end = NEVER;
             self.outbox.reason = reason;
-            self.outbox.push(Kind::Yield);
+            self.outbox.push(OutputKind::Yield);
         }
     }
 
     /// Ends the lease and forgets the index, so that the worker starts over as after a restart.
     pub(super) fn drop_registration(&mut self) {
         self.drop_lease(Reason::Expired);
-        self.held = None;
+        self.stamp = None;
         self.expire_at = NEVER;
     }
 
     /// Returns the lease cap: `(1 + g) · T` of local time, but no more than the drain cap (rule 3).
-    pub(super) fn longest_lease(&self) -> u64 {
+    fn longest_lease(&self) -> u64 {
         let plain = self.timing.interval_nanos() + self.timing.gap_nanos();
         plain.min(self.longest_drain())
     }
@@ -240,6 +247,6 @@ impl Machine {
     /// Queues the diagnostic that says when the next registration is due.
     pub(super) fn report_schedule(&mut self, now: u64) {
         self.outbox.reported_at = now;
-        self.outbox.push(Kind::RegistrationScheduled);
+        self.outbox.push(OutputKind::RegistrationScheduled);
     }
 }
