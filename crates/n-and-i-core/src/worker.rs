@@ -1,6 +1,18 @@
 //! The state machine of a whole worker, which composes the partitions protocol and placement.
 //!
-//! Both know nothing of this module. Its public path is [`crate::partitions::worker`].
+//! The lease [`Machine`] knows what the worker owns, but not which jobs are running. The [`Placer`]
+//! knows where partitions should be, but owns nothing. Neither knows of this module, which connects
+//! them with each other and with three more parts:
+//!
+//! | part | decides |
+//! |---|---|
+//! | [`holds`] | when a revoked partition is released. A *hold* stands for one running job |
+//! | [`steering`] | whether the worker drains, that is, gives up all its partitions |
+//! | [`directory`] | which other worker a lookup names, from the store's *view* of the group |
+//!
+//! Every input that can change ownership goes through `Worker::input`. It applies the deadlines
+//! that have passed, then the input, and then lets the parts catch up with each other. So a caller
+//! never sees them disagree. The public path of this module is [`crate::partitions::worker`].
 
 mod directory;
 mod failures;
@@ -62,8 +74,9 @@ pub use windows::{Assignment, DrainWindow};
 /// | run one job on all partitions | [`assignment`](Self::assignment) |
 /// | report on single tasks | [`record_task_count`](Self::record_task_count), [`set_failed_work`](Self::set_failed_work) |
 ///
-/// Inputs may come at any time, even before you have polled the outputs of earlier ones. If jobs run on other threads,
-/// put the worker behind one mutex, and never keep that locked during a job or a request.
+/// Inputs may come at any time, even before you have polled the outputs of earlier ones. If jobs
+/// run on other threads, put the worker behind one mutex, and never keep that locked during a job
+/// or a request.
 ///
 /// It is not `Clone`, because a copy would not know of the other copy's holds.
 ///
@@ -96,9 +109,12 @@ pub struct Worker {
     directory: Directory,
     views: Views,
     reports: Reports,
-    /// The plan as the machine knows it.
+    /// The partitions that the plan of load balancing assigns to this worker, as last passed to the
+    /// machine. `None` if the worker shares by count.
     planned: Option<PartitionSet>,
-    /// Whether the store's schema predates plans. It would grant again whatever the worker declines.
+    /// Whether the store's schema predates plans. Such a store grants by count, so it would grant a
+    /// partition again as soon as the worker released it for the plan. The worker then follows no
+    /// plan.
     ignores_plans: bool,
     /// The number in the latest [`Diagnostic::NoRoom`].
     without_room: u32,
@@ -106,9 +122,11 @@ pub struct Worker {
     postponed_moves: u32,
     /// The time of the latest input.
     now: Instant,
-    /// The time of the latest input before the latest lease request was polled.
+    /// The value of `now` when the caller polled the latest lease request.
     asked_at: Instant,
-    /// An answer that came with that same time.
+    /// An answer, with its request's number, that was passed in with a time no later than
+    /// `asked_at`. The caller may have read its clock before the request, so the answer waits for
+    /// an input with a later time.
     undated: Option<(u64, Answer)>,
     outputs: VecDeque<Output>,
     /// The deadline that the caller has last polled.
@@ -183,12 +201,14 @@ impl Worker {
         self.settings.terms
     }
 
-    /// Returns whether the worker is drained: it has released all partitions, and takes none until it resumes.
+    /// Returns whether the worker is drained: it has released all partitions, and takes none until
+    /// it resumes.
     pub const fn is_drained(&self) -> bool {
         self.steering.is_drained()
     }
 
-    /// Returns whether the worker has stopped, which is final. It still answers [lookups](Self::owner_of).
+    /// Returns whether the worker has stopped, which is final. It still answers
+    /// [lookups](Self::owner_of).
     pub fn is_stopped(&self) -> bool {
         self.machine.is_stopped()
     }
@@ -203,18 +223,22 @@ impl Worker {
 
     /// Handles the answer to [`Output::Ask`], or ignores it if that request is no longer in flight.
     ///
-    /// Read `now` after the answer has arrived, because other workers' leases are timed from it. If the clock has not
-    /// advanced since the request, the answer waits for the next input with a later time.
+    /// Read `now` after the answer has arrived, because other workers' leases are timed from it. If
+    /// the clock has not advanced since the request, the answer waits for the next input with a
+    /// later time.
     pub fn handle_answer(&mut self, now: Instant, number: u64, answer: Answer) {
         if now <= self.asked_at && self.machine.in_flight() == Some(number) {
+            // The worker counts from an answer's arrival until other workers' leases have certainly
+            // expired. With a time from before the request, it would report their expiry too soon,
+            // and the store would evict a worker that is still running.
             self.undated.get_or_insert((number, answer));
         } else {
             self.handle_dated_answer(now, number, answer);
         }
     }
 
-    /// Like [`handle_answer`](Self::handle_answer), but never waits for a later time. Use it if your
-    /// clock can stand still during a request, as virtual time does.
+    /// Like [`handle_answer`](Self::handle_answer), but never waits for a later time. Use it if
+    /// your clock can stand still during a request, as virtual time does.
     ///
     /// The worker then cannot notice a `now` from before the request. Such a time makes other
     /// workers' leases seem to expire too soon, so it can give a partition two owners.
@@ -222,14 +246,16 @@ impl Worker {
         self.input(now, |worker, now| worker.apply_answer(now, number, answer));
     }
 
-    /// Handles the failure of [`Output::Ask`]. A persistent error, such as a wrong password, gets a longer backoff.
+    /// Handles the failure of [`Output::Ask`]. A persistent error, such as a wrong password, gets a
+    /// longer backoff.
     pub fn handle_failure(&mut self, now: Instant, number: u64, is_persistent: bool) {
         self.input(now, |worker, now| worker.machine.handle_failure(now, number, is_persistent));
     }
 
     /// Handles every deadline that has passed. Calling it early, late or twice does no harm.
     pub fn handle_timeout(&mut self, now: Instant) {
-        // The caller's timer is spent, even if it has fired early.
+        // The caller's timer has fired, so it must be set again. If it fired early, the deadline is
+        // unchanged, and no new `ScheduleAt` would be emitted without this reset.
         self.scheduled = None;
         self.input(now, |worker, now| {
             worker.machine.handle_timeout(now);
@@ -241,19 +267,23 @@ impl Worker {
     /// Replaces the set of partitions that a rebalance must leave with this worker. Pin a partition
     /// while a move would lose its state, as when saves fail. Do not pin it because its jobs fail.
     ///
-    /// A pinned partition stays live. By count, the worker gives up other partitions instead, as far
-    /// as it has any. It makes the postponed moves at the first renewal after their pins have ended.
+    /// A pinned partition stays live. By count, the worker gives up other partitions instead, as
+    /// far as it has any. It makes the postponed moves at the first renewal after their pins have
+    /// ended.
     ///
     /// A pin does not take back a revocation, and does not hold against a drain, a shutdown or the
     /// expiry of the lease. It also yields if a plan needs the room under the worker's
-    /// [limit](Settings::with_max_partitions). It stays in the set even so, until you replace the set.
+    /// [limit](Settings::with_max_partitions). It stays in the set even so, until you replace the
+    /// set.
     #[doc(alias("unsaved", "dirty"))]
     pub fn set_pinned(&mut self, partitions: PartitionSet) {
         self.machine.set_pinned(partitions);
     }
 
-    /// Moves all partitions to the other workers, and takes none until [`handle_resume`](Self::handle_resume). The drain is
-    /// [announced](Machine::handle_announced_drain) first. The worker also obeys `n-and-i drain` and `n-and-i resume`.
+    /// Moves all partitions to the other workers, and takes none until
+    /// [`handle_resume`](Self::handle_resume). The drain is
+    /// [announced](Machine::handle_announced_drain) first. The worker also obeys `n-and-i drain`
+    /// and `n-and-i resume`.
     ///
     /// Unless `is_forced`, the worker resumes by itself if it turns out that no member is left.
     ///
@@ -269,7 +299,8 @@ impl Worker {
     }
 
     /// Starts a graceful shutdown, which revokes every partition: at once, or after it is
-    /// [announced](Settings::with_announced_stop). Keep polling until the worker [has stopped](Self::is_stopped).
+    /// [announced](Settings::with_announced_stop). Keep polling until the worker [has
+    /// stopped](Self::is_stopped).
     #[doc(alias = "shutdown")]
     pub fn handle_leave(&mut self, now: Instant) {
         self.input(now, |worker, now| {
@@ -282,7 +313,8 @@ impl Worker {
         });
     }
 
-    /// Stops immediately. Running jobs may finish until the lease expires, and only then do others get the partitions.
+    /// Stops immediately. Running jobs may finish until the lease expires, and only then do others
+    /// get the partitions.
     #[doc(alias = "abort")]
     pub fn handle_stop(&mut self, now: Instant) {
         self.input(now, |worker, now| worker.machine.handle_stop(now));
@@ -293,7 +325,8 @@ impl Worker {
     /// Returns the next output. Call this until it returns `None`.
     #[must_use = "the caller must perform every output"]
     pub fn poll_output(&mut self) -> Option<Output> {
-        // Holds that end together are released in one step.
+        // `end_hold` only notes that a partition has drained. Releasing here lets one request carry
+        // all partitions whose holds have ended since the previous poll.
         if let Some(drained) = self.holds.take_drained() {
             self.input(self.now, |worker, now| worker.machine.handle_finished_on(now, &drained));
         }
@@ -306,8 +339,9 @@ impl Worker {
             .or_else(|| self.poll_schedule())
     }
 
-    /// Returns the deadline for calling [`handle_timeout`](Self::handle_timeout), or `None` once the worker has stopped
-    /// and has no lookup to serve. It is not in the future if an ended hold or a lookup has caused an output.
+    /// Returns the deadline for calling [`handle_timeout`](Self::handle_timeout), or `None` once
+    /// the worker has stopped and has no lookup to serve. It is not in the future if an ended hold
+    /// or a lookup has caused an output.
     #[must_use = "the caller must call `handle_timeout` at this time"]
     pub fn poll_timeout(&self) -> Option<Instant> {
         let deadlines = [
@@ -320,6 +354,7 @@ impl Worker {
         deadlines.into_iter().flatten().min().filter(|deadline| *deadline < Instant::MAX)
     }
 
+    /// Returns the lease machine's next output, translated for the caller.
     fn poll_lease(&mut self) -> Option<Output> {
         Some(match self.machine.poll_output()? {
             partitions::Output::Report(diagnostic) => Output::Report(Diagnostic::Lease(diagnostic)),
@@ -330,11 +365,13 @@ impl Worker {
                 self.asked_at = self.now;
                 Output::Ask(request)
             }
-            // The machine's deadline comes last, and is only one of the worker's.
+            // This is the machine's last output. The worker has more deadlines than the machine, so
+            // `poll_schedule` emits the earliest of them instead.
             partitions::Output::ScheduleAt(_) => return None,
         })
     }
 
+    /// Returns `ScheduleAt` if the deadline has changed since the caller last polled it.
     fn poll_schedule(&mut self) -> Option<Output> {
         let deadline = self.poll_timeout();
         let announced = core::mem::replace(&mut self.scheduled, deadline);
@@ -346,7 +383,9 @@ impl Worker {
     /// Applies the deadlines that have passed, then `input`, and then what follows from it.
     fn input<T>(&mut self, now: Instant, input: impl FnOnce(&mut Self, Instant) -> T) -> T {
         self.now = self.now.max(now);
-        // The holds must end with the lease, even if the input brings the same partitions back.
+        // Expire the lease first, and let the holds see that. Suppose that the lease has run out,
+        // and the input is an answer that grants the same partitions again. Another worker may have
+        // owned them in between. In a single step the holds would see no change, and stay valid.
         self.machine.handle_tick(self.now);
         if let Some(overdue) = self.holds.overdue(self.now) {
             let partitions = self.holds.cut_off(&overdue);
@@ -365,6 +404,7 @@ impl Worker {
         output
     }
 
+    /// Passes an answer to the machine. The other parts get it too, unless it is outdated.
     fn apply_answer(&mut self, now: Instant, number: u64, answer: Answer) {
         if let Answer::Renewed(renewed) = &answer
             && self.machine.in_flight() == Some(number)
@@ -389,10 +429,11 @@ impl Worker {
         self.views.handle_renewal();
     }
 
-    /// Passes the drain command and the plan on to the machine, and the result on to the holds.
+    /// Lets the parts catch up after an input: passes the drain command and the plan on to the
+    /// machine, and the machine's state on to the holds.
     fn settle(&mut self) {
-        // The drain comes first. A drain command also empties the worker's plan, and a machine that is
-        // still a member would revoke everything for that plan at once, without an announcement.
+        // The drain comes first. A drain command also empties the worker's plan, and a machine that
+        // is still a member would revoke everything for that plan at once, without an announcement.
         while let Some(step) = self.steering.apply(self.now, &mut self.machine) {
             self.report(Diagnostic::Drain(step));
         }
@@ -406,6 +447,7 @@ impl Worker {
         self.check_postponed_moves();
     }
 
+    /// Reports a change in the number of moves that pins hold back.
     fn check_postponed_moves(&mut self) {
         let partitions = self.machine.postponed_moves();
         if partitions != self.postponed_moves {
@@ -414,15 +456,19 @@ impl Worker {
         }
     }
 
+    /// Reports a change in the number of partitions that no member has room for under its limit.
     fn check_room(&mut self) {
         let partitions = match self.planned {
             _ if self.is_stopped() || self.steering.is_leaving() => 0,
             Some(_) => self.placer.without_room(),
-            // After a cold start, the other workers usually join before this one is full.
+            // By count, the shortage is estimated from the number of members. After a cold start
+            // that number is briefly too low, but the others usually join before this worker is
+            // full. So raise no alarm until it is.
             None if self.without_room == 0 && !self.machine.refuses_share() => 0,
             None => self.machine.beyond_limits(),
         };
         if partitions > 0 {
+            // A standby waits to replace a member. With partitions unowned, it is needed now.
             self.machine.end_standby(self.now);
         }
         if core::mem::replace(&mut self.without_room, partitions) != partitions {
@@ -430,6 +476,7 @@ impl Worker {
         }
     }
 
+    /// Updates the holds from the machine's state, and tells the caller of new revocations.
     fn follow_machine(&mut self) {
         let revoked = self.holds.follow(self.now, &self.machine);
         if !revoked.is_empty() {
@@ -445,6 +492,7 @@ impl Worker {
     }
 }
 
+/// Returns the interval of a group with these parameters.
 fn interval(terms: Terms) -> Duration {
     Duration::from_millis(terms.interval_millis.into())
 }

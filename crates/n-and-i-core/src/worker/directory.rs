@@ -1,4 +1,17 @@
-//! The cache of the other workers' partitions and addresses. Its answers are hints, never ownership.
+//! The cache of the other workers' partitions and addresses. Its answers are hints, never
+//! ownership.
+//!
+//! A lookup happens for every forwarded request, so it cannot ask the store. The directory answers
+//! from a copy of the *view*, the store's list of workers with their partitions and *notes*. A note
+//! is a line of text that a worker publishes, with its address among other things. The view has a
+//! version, so an unchanged copy is cheap to confirm. Nothing is read until the first lookup.
+//!
+//! | part | job |
+//! |---|---|
+//! | [`owners`] | keeps the owner of each partition |
+//! | [`schedule`] | decides when to ask the store |
+//! | [`conflicts`] | notices an address that several workers have published |
+//! | [`suspects`] | notices a peer that renews but cannot be reached |
 
 mod conflicts;
 mod lookup;
@@ -30,13 +43,15 @@ const SMALL_VIEW: usize = 16;
 /// The cached owners, and when to refresh them.
 #[derive(Debug)]
 pub(super) struct Directory {
+    /// The id of the worker that this cache belongs to.
     local: WorkerId,
     interval: Duration,
     schedule: Schedule,
     owners: Owners,
     conflicts: Conflicts,
     pub(super) suspects: Suspects,
-    /// The local worker's note in the latest view, until the next renewal.
+    /// The local worker's note in the latest view, with that view's version. The next renewal takes
+    /// it.
     own_note: Option<(ViewVersion, Note)>,
     /// Whether the request in flight asks only for the version.
     is_checking: bool,
@@ -86,12 +101,13 @@ impl Directory {
             _ if !self.schedule.has_view() => Err(Miss::NoView),
             _ => self.owners.get(partition).cloned().ok_or(Miss::Unassigned),
         };
-        // Another count is an answer too. It needs a refresh only when the cache is old.
+        // `OtherCount` tells the caller how to go on, so it is as good as an owner: it causes a
+        // refresh only if the cache is old.
         let is_answered = matches!(owner, Ok(_) | Err(Miss::OtherCount(_)));
         Lookup { owner, refresh: self.schedule.handle_lookup(now, is_answered) }
     }
 
-    /// Starts to keep the cache current. The next key may be remote, and the registry may be unreachable by then.
+    /// Starts to keep the cache current, unless that has begun already.
     pub(super) fn handle_first_use(&mut self) {
         self.schedule.handle_first_use();
     }
@@ -104,17 +120,24 @@ impl Directory {
     /// Records that a peer could not be reached, and starts a read if it is time to check on it.
     pub(super) fn handle_failed_attempt(&mut self, now: Instant, peer: &Peer) {
         if self.suspects.handle_failed_attempt(now, peer) {
-            // The version does not tell who is silent.
+            // A crashed worker falls silent without changing the view's version, so only a full
+            // read shows whether the peer still renews.
             self.schedule.forget_version();
             self.schedule.handle_possible_change();
         }
     }
 
-    /// Returns the worker's stored note, if a view has shown it since the previous renewal and is still current.
+    /// Confirms the cache by a renewal's version, or schedules a refresh.
+    ///
+    /// Returns the worker's own note as the store has it, if a view has shown it since the previous
+    /// renewal and that view is still current.
     pub(super) fn handle_renewal(&mut self, now: Instant, renewed: &Renewed) -> Option<Note> {
         if self.conflicts.take_recheck(now) {
             self.schedule.forget_version();
         }
+        // Revision 0 means that the guard of a move between stores withholds the assignment. The
+        // real owners may still be in the old store, so this renewal's version cannot confirm the
+        // cache.
         if renewed.revision == 0 {
             // The worker waits for a move, so the renewal says nothing about the real owners.
             self.schedule.handle_possible_change();
@@ -125,7 +148,7 @@ impl Directory {
         (renewed.version == Some(version) && renewed.note != 0).then_some(note)
     }
 
-    /// Returns false if the reply does not fit the request.
+    /// Applies the reply to a request of the cache. Returns false if it does not fit the request.
     pub(super) fn handle_reply(&mut self, now: Instant, reply: &ViewReply) -> bool {
         let are_recent = self.schedule.are_owners_recent(now);
         match reply {
@@ -136,7 +159,8 @@ impl Directory {
                 self.schedule.watch_for_changes(now, view);
                 self.schedule.handle_view(now, view.version, view.has_expired());
                 if shows_guards(view, self.interval.as_millis().try_into().unwrap_or(u32::MAX)) {
-                    // The group has moved away, and guards serve no key.
+                    // The group has moved to another store. The members here are only its guards,
+                    // which keep the name occupied and serve no request.
                     self.owners = Owners::default();
                 } else {
                     self.owners.apply(view, self.local, are_recent);
@@ -148,6 +172,8 @@ impl Directory {
             ViewReply::NoGroup => {
                 self.schedule.handle_no_group(now);
                 self.suspects.handle_outage();
+                // The store may just have lost its data. The cached owners then keep working, so
+                // forget them only when their leases must have ended.
                 if !are_recent {
                     self.owners = Owners::default();
                 }
@@ -157,7 +183,7 @@ impl Directory {
         true
     }
 
-    /// Returns the number of consecutive failures.
+    /// Ends a refresh that has failed. Returns the number of consecutive failures.
     pub(super) fn handle_failure(&mut self, now: Instant) -> u32 {
         self.suspects.handle_outage();
         self.schedule.handle_refresh_failure(now)
@@ -197,14 +223,16 @@ impl Directory {
         deadlines.into_iter().flatten().min()
     }
 
-    /// Returns whether an unchanged version could wrongly confirm that the worker is alone. A refused
-    /// worker and a standby without a note do not change the version, so only a read shows them.
+    /// Returns whether an unchanged version could wrongly confirm that the worker is alone. A
+    /// refused worker and a standby without a note do not change the version, so only a read shows
+    /// them.
     fn may_overlook_successor(&self) -> bool {
         let is_worker = self.local_id().is_some();
         is_worker && self.owners.is_alone() && self.owners.worker_count() <= SMALL_VIEW
     }
 
-    /// An unreadable note counts as an empty one.
+    /// Returns the local worker's note, or `None` if the view does not list that worker. A missing
+    /// or unreadable note counts as an empty one.
     fn own_note(&self, view: &View) -> Option<Note> {
         let own = view.workers.iter().find(|worker| worker.id == self.local)?;
         Some(own.note.as_ref().map(|note| Note::decode(note.text())).unwrap_or_default())

@@ -45,12 +45,14 @@ impl FailedWork {
         Self { partition, task: None, streak, error, impact: Impact::Stopped }
     }
 
+    /// Returns whether the work is running in spite of its failures.
     fn is_running(&self, now: Instant) -> bool {
         self.impact == Impact::KeepsRunning || self.streak.is_running(now)
     }
 }
 
-/// Reports the worst of one partition's failures.
+/// Sums up the failures of one partition, or returns `None` if there are none. The count and the
+/// error are those of the longest streak. The flags say whether a move could help.
 pub(super) fn summarize(
     now: Instant,
     failures: &[&FailedWork],

@@ -1,4 +1,13 @@
 //! The register of holds, which alone decides when a revoked partition is released.
+//!
+//! When the store revokes a partition, jobs may still run on it, and the next owner must not start
+//! before they end. So each job runs under a [`Hold`], and the register counts the holds of each
+//! partition. A revoked partition is released with its last hold, or at its drain deadline if a
+//! hold never ends.
+//!
+//! The register cannot reach the holds that it has handed out. To void them, it numbers each
+//! partition's *tenures*: the unbroken periods in which this worker owns it. A hold carries the
+//! number of its tenure, and counts for nothing once that has ended.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -21,10 +30,13 @@ use crate::worker_id::WorkerId;
 pub struct Hold {
     worker: WorkerId,
     partition: u16,
+    /// The tenure in which the hold began.
     tenure: u32,
+    /// The fencing token for the job's side effects.
     token: i64,
-    /// The lease's token when the tenure began, and when the hold did.
+    /// The lease's token when the tenure began.
     first_token: i64,
+    /// The lease's token when the hold began.
     latest_token: i64,
 }
 
@@ -34,16 +46,17 @@ impl Hold {
         self.partition
     }
 
-    /// Returns the fencing token. All holds on a partition have the same one until the worker loses the partition, and
-    /// a later owner has a greater one. Only [`share_token`](Self::share_token) changes it.
+    /// Returns the fencing token. All holds on a partition have the same one until the worker loses
+    /// the partition, and a later owner has a greater one. Only [`share_token`](Self::share_token)
+    /// changes it.
     #[doc(alias = "fencing_token")]
     pub const fn token(&self) -> i64 {
         self.token
     }
 
-    /// Gives the hold the token of other work of this worker on the partition, so that neither fences
-    /// the other off. Only work that takes its token from an [assignment](super::Assignment) needs
-    /// this, because that token rises with each grant.
+    /// Gives the hold the token of other work of this worker on the partition, so that neither
+    /// fences the other off. Only work that takes its token from an [assignment](super::Assignment)
+    /// needs this, because that token rises with each grant.
     ///
     /// `tokens` are those in use, the preferred one first. The hold takes the first that its own
     /// tenure covers. It skips a token from before the worker got the partition or from after the
@@ -56,14 +69,16 @@ impl Hold {
     }
 }
 
+/// The holds of one worker, and their deadlines.
 #[derive(Debug)]
 pub(super) struct Holds {
     worker: WorkerId,
     partition_count: u32,
     drain_timeout: Duration,
-    /// One per partition from the first grant on, so that holds do not allocate.
+    /// Indexed by partition. Allocated with the first grant, so that a hold allocates nothing.
     slots: Vec<Slot>,
-    /// The machine's state when it was last followed.
+    /// A copy of the machine's state at the latest [`follow`](Self::follow), to find what has
+    /// changed: the partitions in use, those that are revoked, and the end of the lease.
     active: PartitionSet,
     draining: PartitionSet,
     leased_until: Instant,
@@ -77,10 +92,12 @@ pub(super) struct Holds {
     pub(super) shortenings: u64,
 }
 
+/// The holds on one partition in its current tenure.
 #[derive(Clone, Copy, Debug, Default)]
 struct Slot {
     /// Counts how often the worker has lost the partition. Holds of an earlier tenure are void.
     tenure: u32,
+    /// How many holds of this tenure have not ended.
     holds: u32,
     /// The token of the tenure's first hold, or zero.
     token: i64,
@@ -109,6 +126,8 @@ impl Holds {
     pub(super) fn begin(&mut self, partition: u16, token: i64) -> Hold {
         let slot = &mut self.slots[usize::from(partition)];
         slot.holds = slot.holds.saturating_add(1);
+        // The lease's token rises with the grant of any partition. Keep the first one for the whole
+        // tenure, or a newer job's writes would fence off an older job of the same worker.
         if slot.token == 0 {
             slot.token = token;
         }
@@ -122,7 +141,7 @@ impl Holds {
         }
     }
 
-    /// Returns whether this was the last hold on a revoked partition.
+    /// Ends a hold. Returns whether it was the last one on a revoked partition.
     pub(super) fn end(&mut self, hold: &Hold) -> bool {
         if !self.is_current(hold) {
             return false;
@@ -134,13 +153,15 @@ impl Holds {
         is_drained
     }
 
+    /// Returns whether this worker issued the hold, and has owned the partition ever since.
     pub(super) fn is_current(&self, hold: &Hold) -> bool {
         let slot = self.slots.get(usize::from(hold.partition));
         hold.worker == self.worker
             && slot.is_some_and(|it| it.tenure == hold.tenure && it.holds > 0)
     }
 
-    /// Returns until when the hold excludes other workers, as things stand. It is in the past for a void hold.
+    /// Returns until when the hold excludes other workers, as things stand. It is in the past for a
+    /// void hold.
     pub(super) fn drain_until(&self, hold: &Hold) -> Instant {
         if !self.is_current(hold) {
             return Instant::ORIGIN;
@@ -154,9 +175,11 @@ impl Holds {
         self.leased_until.min(deadline)
     }
 
-    /// Returns the earliest drain deadline among these partitions. It is in the past if the worker has
-    /// lost one, and [`Instant::MAX`] if none is revoked.
+    /// Returns the earliest drain deadline among these partitions. It is in the past if the worker
+    /// has lost one, and [`Instant::MAX`] if none is revoked.
     pub(super) fn first_deadline(&self, partitions: &PartitionSet) -> Instant {
+        // A partition that is no longer active is either draining or lost. Strike out the draining
+        // ones, and whatever remains is lost.
         let mut gone = partitions.difference(&self.active);
         let mut first = Instant::MAX;
         for (deadline, revoked) in &self.revocations {
@@ -168,16 +191,19 @@ impl Holds {
         if gone.is_empty() { first } else { Instant::ORIGIN }
     }
 
-    /// Adopts the machine's state. Returns a hold on each partition that it has revoked since the previous call.
+    /// Adopts the machine's state. Returns a hold on each partition that it has revoked since the
+    /// previous call.
     pub(super) fn follow(&mut self, now: Instant, machine: &Machine) -> Vec<Hold> {
         if machine.is_stopped() {
-            // A stopped worker releases nothing more, so what is left is safe until the lease expires.
+            // A stopped worker sends no more releases, so its partitions stay reserved until the
+            // lease expires. Running jobs may use that time, up to the drain timeout.
             let limit = machine.final_expiry().min(now.saturating_add(self.drain_timeout));
             self.set_leased_until(self.leased_until.min(limit));
             self.draining = PartitionSet::new();
             self.drained.clear();
             return Vec::new();
         }
+        // The machine reports `ORIGIN` when it has no lease.
         if machine.leased_until() == Instant::ORIGIN && self.leased_until != Instant::ORIGIN {
             self.expiries += 1;
         }
@@ -200,6 +226,7 @@ impl Holds {
         revoked.iter().map(|partition| self.begin(partition, machine.token())).collect()
     }
 
+    /// Moves the end of the lease, and counts a shortening if it moves earlier.
     fn set_leased_until(&mut self, time: Instant) {
         self.shortenings += u64::from(time < mem::replace(&mut self.leased_until, time));
     }
@@ -211,13 +238,15 @@ impl Holds {
         }
     }
 
+    /// Voids all holds on partitions that the worker no longer owns.
     fn end_tenures(&mut self, lost: &PartitionSet) {
         for partition in lost.iter() {
             if let Some(slot) = self.slots.get_mut(usize::from(partition)) {
                 *slot = Slot { tenure: slot.tenure.wrapping_add(1), ..Slot::default() };
             }
         }
-        // These may be granted and revoked again, and then have new holds.
+        // Forget pending releases and deadlines too. The partition may be granted and revoked
+        // again, and a leftover entry would then release it while its new holds still run.
         self.drained.retain(|partition| !lost.contains(*partition));
         self.revocations.retain_mut(|(_, set)| {
             *set = set.difference(lost);
@@ -248,6 +277,7 @@ impl Holds {
         overdue.intersection(&self.draining).iter().filter(is_held).collect()
     }
 
+    /// Returns `now` if a release waits to be polled, and otherwise the earliest drain deadline.
     pub(super) fn poll_timeout(&self, now: Instant) -> Option<Instant> {
         let deadline = self.revocations.front().filter(|_| !self.draining.is_empty());
         if self.drained.is_empty() { deadline.map(|(deadline, _)| *deadline) } else { Some(now) }

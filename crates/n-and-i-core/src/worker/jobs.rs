@@ -1,11 +1,18 @@
 //! The worker's interface for jobs: holds and their deadlines.
+//!
+//! A job begins a [`Hold`] on its partition, and ends it when it is done. In between, it asks
+//! [`Worker::is_live`] whether to start more work, and [`Worker::may_finish`] whether a side effect
+//! is still exclusive. These methods run once per job, so they emit no output themselves. Each
+//! takes the later of the caller's time and the worker's, so that an old clock reading cannot
+//! revive a lease.
 
 use super::Worker;
 use super::holds::Hold;
 use crate::time::Instant;
 
 impl Worker {
-    /// Returns a hold under which one job may run, or `None` unless the worker has a live lease on the partition.
+    /// Returns a hold under which one job may run, or `None` unless the worker has a live lease on
+    /// the partition.
     ///
     /// It causes no output, and does not allocate.
     #[must_use = "a job may start only under a hold"]
@@ -27,27 +34,27 @@ impl Worker {
         self.holds.end(&hold)
     }
 
-    /// Returns whether the job under this hold may go on with new work. Once the partition is revoked, or the lease is
-    /// about to expire, it should wrap up.
+    /// Returns whether the job under this hold may go on with new work. Once the partition is
+    /// revoked, or the lease is about to expire, it should wrap up.
     #[must_use]
     pub fn is_live(&self, now: Instant, hold: &Hold) -> bool {
         self.holds.is_current(hold) && self.machine.may_start(now.max(self.now), hold.partition())
     }
 
-    /// Returns whether the hold still excludes other workers. Ask immediately before each side effect, with a fresh
-    /// reading of the clock, and abandon the job if the answer is no. If the side effect takes time, use
-    /// [`deadline`](Self::deadline) instead.
+    /// Returns whether the hold still excludes other workers. Ask immediately before each side
+    /// effect, with a fresh reading of the clock, and abandon the job if the answer is no. If the
+    /// side effect takes time, use [`deadline`](Self::deadline) instead.
     #[must_use]
     pub fn may_finish(&self, now: Instant, hold: &Hold) -> bool {
         now.max(self.now) < self.finish_by(hold)
     }
 
-    /// Returns until when the hold excludes other workers, even if the partition is revoked now and no renewal
-    /// succeeds. Use it as the timeout of a side effect.
+    /// Returns until when the hold excludes other workers, even if the partition is revoked now and
+    /// no renewal succeeds. Use it as the timeout of a side effect.
     ///
-    /// Ask again for each side effect: renewals move the deadline, and a job that reads it only once
-    /// can never outlast one lease. A later call returns an earlier time only if the store has lost
-    /// its data and a group with other parameters has taken the name.
+    /// Ask again for each side effect: renewals move the deadline, and a job that reads it only
+    /// once can never outlast one lease. A later call returns an earlier time only if the store has
+    /// lost its data and a group with other parameters has taken the name.
     #[must_use]
     pub fn deadline(&mut self, now: Instant, hold: &Hold) -> Instant {
         // No later input may date a revocation back to before this promise.
@@ -55,11 +62,11 @@ impl Worker {
         self.holds.drain_until(hold).min(now.saturating_add(self.settings.drain_timeout))
     }
 
-    /// Returns the time from which [`may_finish`](Self::may_finish) is false, as things stand. Use it
-    /// for a timer that cancels the job.
+    /// Returns the time from which [`may_finish`](Self::may_finish) is false, as things stand. Use
+    /// it for a timer that cancels the job.
     ///
-    /// Unlike [`deadline`](Self::deadline), it is no promise: an input can move it either way. So read
-    /// it again when the timer fires, and when [`shortenings`](Self::shortenings) has changed.
+    /// Unlike [`deadline`](Self::deadline), it is no promise: an input can move it either way. So
+    /// read it again when the timer fires, and when [`shortenings`](Self::shortenings) has changed.
     #[must_use]
     pub fn finish_by(&self, hold: &Hold) -> Instant {
         self.holds.drain_until(hold)

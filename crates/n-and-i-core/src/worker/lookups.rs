@@ -1,4 +1,8 @@
-//! Owner lookups. The lease says what this worker owns, and a cache of the view names the others.
+//! The worker's interface for owner lookups.
+//!
+//! A request for a key must reach the worker that owns the key's partition. Only the lease can say
+//! that this worker is the owner. For the other workers there is a cache of the store's view of the
+//! group, which may be outdated. A wrong hint is safe, because the receiver checks its own lease.
 
 use super::Worker;
 use super::directory::{Lookup, Peer, Ticket};
@@ -14,7 +18,8 @@ pub enum Owner {
     /// The pattern `Owner::Local(_)` drops the hold without ending it, which delays the partition's
     /// next move by the whole drain timeout.
     Local(Hold),
-    /// Another worker owned the partition recently. This is a hint, so the receiver must look it up too.
+    /// Another worker owned the partition recently. This is a hint, so the receiver must look it up
+    /// too.
     Remote(Peer),
     /// The cache is empty, or the partition is between two owners. Retry after
     /// [`Output::OwnersRefreshed`](super::Output::OwnersRefreshed).
@@ -25,6 +30,8 @@ impl Worker {
     /// Returns the owner of a partition, from the lease and a cache. Poll the outputs afterwards,
     /// because a lookup may start a refresh.
     pub fn owner_of(&mut self, now: Instant, partition: u16) -> Owner {
+        // Fill the cache even if this partition is local. The next one may not be, and the store
+        // may be unreachable by then.
         self.directory.handle_first_use();
         if let Some(hold) = self.begin_hold(now, partition) {
             return Owner::Local(hold);
@@ -41,13 +48,14 @@ impl Worker {
         self.directory.look_up(self.now, partition, count)
     }
 
-    /// Refreshes the cached owners, after a forwarded request has missed. Refreshes are rate-limited.
+    /// Refreshes the cached owners, after a forwarded request has missed. Refreshes are
+    /// rate-limited.
     pub fn refresh_owners(&mut self, now: Instant) {
         self.begin_refresh(now);
     }
 
-    /// Like [`refresh_owners`](Self::refresh_owners), and returns the first refresh that starts after
-    /// this call.
+    /// Like [`refresh_owners`](Self::refresh_owners), and returns the first refresh that starts
+    /// after this call.
     pub fn begin_refresh(&mut self, now: Instant) -> Ticket {
         self.now = self.now.max(now);
         self.directory.handle_miss()

@@ -15,10 +15,11 @@ use crate::time::Instant;
 #[non_exhaustive]
 pub enum Output {
     /// Send this lease request now, and abandon any earlier one. Report the result with
-    /// [`handle_answer`](super::Worker::handle_answer) or [`handle_failure`](super::Worker::handle_failure).
+    /// [`handle_answer`](super::Worker::handle_answer) or
+    /// [`handle_failure`](super::Worker::handle_failure).
     Ask(Request),
-    /// Send this view request now, without delaying lease requests. At most two are in flight. Report the result with
-    /// [`handle_view_reply`](super::Worker::handle_view_reply) or
+    /// Send this view request now, without delaying lease requests. At most two are in flight.
+    /// Report the result with [`handle_view_reply`](super::Worker::handle_view_reply) or
     /// [`handle_view_failure`](super::Worker::handle_view_failure).
     ///
     /// Do not ignore it. A worker that publishes nothing keeps its whole group from balancing.
@@ -28,8 +29,8 @@ pub enum Output {
         /// The request.
         request: ViewRequest,
     },
-    /// From now on, [holds can begin](super::Worker::begin_hold) on exactly these partitions. This is news, not
-    /// permission: the lease can expire before you poll again, and only a hold tells.
+    /// From now on, [holds can begin](super::Worker::begin_hold) on exactly these partitions. This
+    /// is news, not permission: the lease can expire before you poll again, and only a hold tells.
     Own(PartitionSet),
     /// The worker owns nothing, so no hold can begin until the next `Own`.
     ///
@@ -45,11 +46,13 @@ pub enum Output {
     /// It announces only a planned move. A partition that is lost with an
     /// [expired](Self::Expire) lease is never revoked, so do not keep work running until `Revoke`.
     Revoke(Vec<Hold>),
-    /// A refresh of the [cached owners](super::Worker::owner_of) has ended. Retry the lookups that found none.
+    /// A refresh of the [cached owners](super::Worker::owner_of) has ended. Retry the lookups that
+    /// found none.
     OwnersRefreshed,
     /// A diagnostic to log or ignore.
     Report(Diagnostic),
-    /// Call `handle_timeout` at this instant. Replaces the previous deadline, and equals `poll_timeout`.
+    /// Call `handle_timeout` at this instant. Replaces the previous deadline, and equals
+    /// `poll_timeout`.
     ScheduleAt(Instant),
 }
 
@@ -73,7 +76,8 @@ pub enum Diagnostic {
         /// The partitions that still had a hold.
         partitions: PartitionSet,
     },
-    /// A view request has failed or timed out. The worker retries with backoff, and its lease is not affected.
+    /// A view request has failed or timed out. The worker retries with backoff, and its lease is
+    /// not affected.
     ViewFailed {
         /// The request's number.
         number: u64,
@@ -82,10 +86,11 @@ pub enum Diagnostic {
         /// The number of consecutive failures, including this one.
         attempt: u32,
     },
-    /// The number of partitions that stay unowned because of [limits](super::Settings::with_max_partitions) has changed.
+    /// The number of partitions that stay unowned because of
+    /// [limits](super::Settings::with_max_partitions) has changed.
     NoRoom {
-        /// The number in the whole group; 0 once there is room again, or the worker is no longer a member. By count, the
-        /// worker assumes that all members have its own limit.
+        /// The number in the whole group; 0 once there is room again, or the worker is no longer a
+        /// member. By count, the worker assumes that all members have its own limit.
         partitions: u32,
     },
     /// The number of partitions that the worker keeps beyond its share, because they are
@@ -94,8 +99,8 @@ pub enum Diagnostic {
         /// The number on this worker; 0 once no move waits any more.
         partitions: u32,
     },
-    /// Several members have published one address, so requests reach the wrong worker. Only a worker that looks owners
-    /// up notices this. It reports its own address, once.
+    /// Several members have published one address, so requests reach the wrong worker. Only a
+    /// worker that looks owners up notices this. It reports its own address, once.
     AddressShared {
         /// The address.
         address: String,

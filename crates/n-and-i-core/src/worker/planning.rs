@@ -1,4 +1,8 @@
-//! Planning, the worker's only slow step. `poll_output` runs it, unless the caller takes it first.
+//! Decides when to compute a plan for load balancing, the worker's only slow step.
+//!
+//! `poll_output` runs the computation, unless the caller takes it first to run it outside its lock.
+//! In place, it could delay a renewal of the lease. So in a large group it waits until there is
+//! time before the next deadline, or at most until the next renewal has completed.
 
 use core::time::Duration;
 
@@ -14,9 +18,9 @@ impl Worker {
     /// Takes the planning job that [`poll_output`](Self::poll_output) would otherwise run in place.
     ///
     /// Planning for a large group takes milliseconds. If jobs on other threads share the worker's
-    /// lock, call this before each `poll_output`. [Run](Planning::run) the job without the lock, and
-    /// pass its result to [`handle_planned`](Self::handle_planned). Until then the worker keeps its
-    /// lease, but publishes nothing and reads no new plan.
+    /// lock, call this before each `poll_output`. [Run](Planning::run) the job without the lock,
+    /// and pass its result to [`handle_planned`](Self::handle_planned). Until then the worker keeps
+    /// its lease, but publishes nothing and reads no new plan.
     #[must_use = "run the job, and pass its result to `handle_planned`"]
     pub fn take_planning(&mut self) -> Option<Planning> {
         let (view, has_waited) = self.views.unplanned.as_ref()?;
@@ -34,6 +38,7 @@ impl Worker {
         self.input(now, |worker, _| worker.placer.handle_planned(planned));
     }
 
+    /// Returns whether planning would end before the lease needs attention again.
     fn has_time_to_plan(&self) -> bool {
         let done_at = self.now.saturating_add(PLANNING_TIME);
         self.machine.in_flight().is_none()

@@ -1,4 +1,7 @@
 //! The worker's interface for forwarders: who it is, and which peers they cannot reach.
+//!
+//! Code that forwards requests records each attempt here. The [directory](super::directory) decides
+//! when failed attempts mean that a peer runs at an unreachable address.
 
 use super::Worker;
 use super::directory::Peer;
@@ -36,12 +39,14 @@ impl Worker {
         !self.directory.suspects.is_empty()
     }
 
+    /// Forgets the peers that nobody has tried to reach for a long time.
     pub(super) fn expire_failed_attempts(&mut self, now: Instant) {
         self.directory.suspects.handle_timeout(now);
         self.report_reachability();
     }
 
-    /// Passes changes in the set of unreachable peers on to the caller and to the worker's note.
+    /// Passes changes in the set of unreachable peers on to the caller, and to the worker's note,
+    /// the line of text that it publishes for the rest of the group.
     pub(super) fn report_reachability(&mut self) {
         let mut has_changed = false;
         while let Some(diagnostic) = self.directory.suspects.poll_diagnostic() {

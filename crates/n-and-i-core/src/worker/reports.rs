@@ -1,4 +1,9 @@
 //! Collects the loads and failures of jobs, and turns them into the placer's samples.
+//!
+//! Jobs report at any rate, but the placer, which balances the partitions, wants one *sample* per
+//! period: the load of each owned partition since the previous sample, and its worst failure. So
+//! the reports are summed up here, and passed on with a renewal when the placer asks. A consumer
+//! that records no loads is balanced by its task counts instead.
 
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
@@ -16,8 +21,8 @@ use crate::time::Instant;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum TaskCount {
-    /// The tasks are still being loaded. The worker measures no load, so that the partition does not
-    /// look idle.
+    /// The tasks are still being loaded. The worker measures no load, so that the partition does
+    /// not look idle.
     Loading,
     /// The number of tasks.
     Known(usize),
@@ -40,11 +45,12 @@ impl Worker {
         self.placer.set_records_time(self.reports.is_balancing);
     }
 
-    /// Records how many tasks a partition has. `None` forgets the number, as when the partition is lost.
+    /// Records how many tasks a partition has. `None` forgets the number, as when the partition is
+    /// lost.
     ///
-    /// Until the first [load](Self::record_load) is recorded, load balancing evens out these numbers.
-    /// They also tell whether [failed tasks](Self::set_failed_work) are the majority. Without load
-    /// balancing, this does nothing.
+    /// Until the first [load](Self::record_load) is recorded, load balancing evens out these
+    /// numbers. They also tell whether [failed tasks](Self::set_failed_work) are the majority.
+    /// Without load balancing, this does nothing.
     pub fn record_task_count(&mut self, partition: u16, count: Option<TaskCount>) {
         match count {
             Some(count) if self.reports.is_balancing => self.reports.tasks.insert(partition, count),
@@ -91,7 +97,8 @@ impl Worker {
             return;
         }
         self.reports.failed_jobs.retain(|partition, _| self.machine.active().contains(*partition));
-        // No job starts while the lease is in its drain window, which must not count as a low load.
+        // Measure only under an open lease. Shortly before a lease expires, no job may start, and
+        // the partitions would look idle although they are not.
         let owned = self.machine.lease().map(|lease| lease.partitions).unwrap_or_default();
         let loads = self.reports.take_loads(now, &owned);
         let failures = self.reports.failures(now, &owned);
@@ -99,18 +106,24 @@ impl Worker {
     }
 }
 
+/// What the consumer has recorded for the next sample.
 #[derive(Debug, Default)]
 pub(super) struct Reports {
+    /// Whether the worker balances by load. Otherwise loads and task counts are ignored.
     is_balancing: bool,
-    /// Whether any work has ever failed. Until then, a worker that shares by count takes no samples.
+    /// Whether any work has ever failed. Until then, a worker that shares by count takes no
+    /// samples.
     has_failed: bool,
+    /// When the previous sample was taken.
     sampled_at: Option<Instant>,
     /// Once a load is recorded, task counts are never used as loads again.
     unit: Unit,
+    /// The sum of each partition's recorded loads since then.
     loads: BTreeMap<u16, f64>,
     tasks: BTreeMap<u16, TaskCount>,
-    /// The streaks that the worker counts, and those that its caller counts.
+    /// The failures from `record_failure`, whose streaks the worker counts.
     failed_jobs: BTreeMap<u16, FailedWork>,
+    /// The failures from `set_failed_work`, whose streaks the caller counts.
     failed_work: Vec<FailedWork>,
 }
 
@@ -119,6 +132,7 @@ impl Reports {
         Self { is_balancing, ..Self::default() }
     }
 
+    /// Notes that a job begins. After a failure that is a restart, from which recovery is timed.
     pub(super) fn handle_start(&mut self, now: Instant, partition: u16) {
         if let Some(work) = self.failed_jobs.get_mut(&partition) {
             work.streak.handle_restart(now);
@@ -131,6 +145,7 @@ impl Reports {
         let previous = self.sampled_at.replace(now).unwrap_or(now);
         let seconds = now.saturating_duration_since(previous).as_secs_f64();
         let recorded = mem::take(&mut self.loads);
+        // A recorded load is an amount per period, so a task counts as one unit per second.
         let amount = |partition| match self.unit {
             Unit::Recorded => recorded.get(&partition).copied().unwrap_or(0.0),
             Unit::Tasks => self.task_count(partition).unwrap_or(0) as f64 * seconds,
@@ -143,7 +158,9 @@ impl Reports {
     fn failures(&self, now: Instant, owned: &PartitionSet) -> Vec<Failing> {
         let mut current: Vec<_> = self.failed_jobs.values().chain(&self.failed_work).collect();
         current.retain(|work| owned.contains(work.partition) && work.streak.is_notable(now));
-        // The whole order is fixed, so that a note does not alternate between equally bad failures.
+        // Sorting by partition groups the failures. Sorting by task and error too decides ties the
+        // same way each time. Otherwise the published error could alternate between equally bad
+        // failures.
         current.sort_by_key(|&work| (work.partition, &work.task, &work.error));
         current
             .chunk_by(|work, next| work.partition == next.partition)

@@ -8,15 +8,18 @@ use core::time::Duration;
 use crate::partitions::Terms;
 use crate::placement::Note;
 
-/// The settings of a [`Worker`](super::Worker). `n_and_i::Config::worker_settings` derives them from a configuration.
+/// The settings of a [`Worker`](super::Worker). `n_and_i::Config::worker_settings` derives them
+/// from a configuration.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Settings {
     pub(super) terms: Terms,
     pub(super) standby: Duration,
     pub(super) drain_timeout: Duration,
     pub(super) address: Option<String>,
+    /// The worker's relative capacity, or `None` without load balancing.
     pub(super) weight: Option<NonZeroU32>,
     pub(super) max_partitions: Option<NonZeroU32>,
+    /// `None` stands for the default, which depends on the address.
     announces_stop: Option<bool>,
 }
 
@@ -34,14 +37,15 @@ impl Settings {
         }
     }
 
-    /// Sets how long the worker waits to replace a leaving member before it joins. The default is 1.5 intervals.
+    /// Sets how long the worker waits to replace a leaving member before it joins. The default is
+    /// 1.5 intervals.
     #[must_use]
     pub fn with_standby(self, standby: Duration) -> Self {
         Self { standby, ..self }
     }
 
-    /// Sets how long holds may delay the release of a revoked partition. The default is 20 s. Make it longer than your
-    /// longest job.
+    /// Sets how long holds may delay the release of a revoked partition. The default is 20 s. Make
+    /// it longer than your longest job.
     #[must_use]
     #[doc(alias = "with_time_to_finish")]
     pub fn with_drain_timeout(self, drain_timeout: Duration) -> Self {
@@ -60,15 +64,16 @@ impl Settings {
         Self { weight: Some(weight), ..self }
     }
 
-    /// Limits how many partitions the worker holds at once. Those that nobody has room for stay unowned, which it
-    /// [reports](super::Diagnostic::NoRoom).
+    /// Limits how many partitions the worker holds at once. Those that nobody has room for stay
+    /// unowned, which it [reports](super::Diagnostic::NoRoom).
     #[must_use]
     pub fn with_max_partitions(self, max: NonZeroU32) -> Self {
         Self { max_partitions: Some(max), ..self }
     }
 
-    /// Sets whether a graceful shutdown is [announced](crate::partitions::Machine::handle_announced_leave). The default
-    /// is `true` for a worker with an address, and `false` otherwise.
+    /// Sets whether a graceful shutdown is
+    /// [announced](crate::partitions::Machine::handle_announced_leave). The default is `true` for a
+    /// worker with an address, and `false` otherwise.
     #[must_use]
     pub fn with_announced_stop(self, announces: bool) -> Self {
         Self { announces_stop: Some(announces), ..self }
@@ -78,8 +83,9 @@ impl Settings {
         self.announces_stop.unwrap_or(self.address.is_some())
     }
 
-    /// Sets the address that [lookups](super::Worker::owner_of) of other workers return for this one. A worker
-    /// with an address polls eagerly while partitions move to it, because requests wait for them.
+    /// Sets the address that [lookups](super::Worker::owner_of) of other workers return for this
+    /// one. A worker with an address polls eagerly while partitions move to it, because requests
+    /// wait for them.
     ///
     /// # Errors
     /// Unless the address has 1 to 255 bytes and no control characters.

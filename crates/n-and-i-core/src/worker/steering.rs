@@ -1,4 +1,12 @@
-//! Drain and resume commands, from the worker's own process or from an operator.
+//! Decides whether the worker drains: gives up all its partitions, and takes none until it resumes.
+//!
+//! Commands come from the worker's own process, or from an operator through the store, and the
+//! latest one wins. A command only sets the intent. [`Steering::apply`] then moves the lease
+//! machine towards it step by step, so commands may follow each other at any speed.
+//!
+//! A drain that is not forced must not stop all work. It is refused if the worker knows that it is
+//! alone. Two workers can still drain at once, each counting on the other, so the drain is also
+//! cancelled if it [turns out](last_worker) to have left no member.
 
 mod last_worker;
 
@@ -47,16 +55,21 @@ impl fmt::Display for DrainError {
 
 impl core::error::Error for DrainError {}
 
+/// The latest drain command, and how far the worker has carried it out.
 #[derive(Debug, Default)]
 pub(super) struct Steering {
     /// The latest command.
     wish: Wish,
     /// The drain as the machine knows it.
     progress: Progress,
+    /// Whether a graceful shutdown has begun.
     is_stopping: bool,
-    /// The stamp of the latest command from outside. Each is obeyed once, so the process can override it.
+    /// The stamp of the latest operator's command. The store repeats the command with every
+    /// renewal. Obeying each stamp only once lets the process override it with a later command of
+    /// its own.
     obeyed: u64,
-    /// Whether the latest renewal showed no other member. A recovering table does not know all members yet.
+    /// Whether the latest renewal showed no other member. It is false while the store recovers from
+    /// data loss, because not all members have reported back yet.
     is_alone: bool,
     last_worker: LastWorkerCheck,
 }
@@ -65,7 +78,9 @@ pub(super) struct Steering {
 enum Wish {
     #[default]
     Serve,
+    /// Drain, but resume if that leaves the group without a member.
     DrainUnlessLast,
+    /// Drain in any case.
     Drain,
 }
 
@@ -91,6 +106,7 @@ impl Steering {
         self.is_stopping || self.wants_drain()
     }
 
+    /// Records a drain command of the worker's own process, unless it must be refused.
     pub(super) fn request_drain(
         &mut self,
         is_forced: bool,
@@ -105,7 +121,8 @@ impl Steering {
                 return Err(DrainError::LastWorker);
             }
             self.wish = Wish::DrainUnlessLast;
-            // The machine may not have seen the resume before this drain.
+            // `apply` restarts the check only when it starts a drain. If it has not seen the resume
+            // between an earlier drain and this one, it starts none, so restart the check here.
             self.last_worker = LastWorkerCheck::Unannounced;
         }
         Ok(())
@@ -119,10 +136,13 @@ impl Steering {
         self.is_stopping = true;
     }
 
+    /// Notes what a lease request that is being sent tells the store.
     pub(super) fn handle_request(&mut self, intent: Says) {
         self.last_worker.handle_request(intent);
     }
 
+    /// Applies the member count and the operator's command of a renewal. Returns
+    /// [`DrainStep::Cancelled`] if the drain has left no member.
     pub(super) fn handle_renewal(
         &mut self,
         now: Instant,
@@ -135,7 +155,8 @@ impl Steering {
         if is_cancelled {
             self.wish = Wish::Serve;
         }
-        // A command that the store has lost stays in force.
+        // A renewal without a command changes nothing. The store may have lost its data, and a
+        // drained worker must not resume because of that.
         if let Some(command) = &renewed.advice.command
             && replace(&mut self.obeyed, command.stamp) != command.stamp
         {

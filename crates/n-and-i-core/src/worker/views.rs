@@ -1,4 +1,9 @@
-//! The worker's view requests: one for placement and one for lookups may be in flight, each with a timeout.
+//! Tracks the worker's view requests, and routes their replies.
+//!
+//! The *view* is the store's list of the group's workers, with their partitions and what they have
+//! published. Two parts of the worker need it: the placer to publish and to plan, and the directory
+//! to look owners up. Each may have one request in flight, so that neither waits for the other. A
+//! request that times out counts as failed, and its late reply is ignored.
 
 use alloc::boxed::Box;
 
@@ -8,12 +13,14 @@ use super::{Worker, interval};
 use crate::partitions::{View, ViewReply, ViewRequest};
 use crate::time::Instant;
 
+/// The view requests in flight.
 #[derive(Debug, Default)]
 pub(super) struct Views {
+    /// How many requests were sent, which is also the number of the latest one.
     sent: u64,
     placement: Option<InFlight>,
     lookup: Option<InFlight>,
-    /// A view to plan from, and whether a renewal has completed since it arrived.
+    /// A view that the placer has asked for, and has not planned from yet.
     pub(super) unplanned: Option<(Box<View>, bool)>,
 }
 
@@ -35,6 +42,7 @@ impl Views {
         }
     }
 
+    /// Abandons the placer's request and view, when the worker has stopped. Lookups go on.
     pub(super) fn stop_placement(&mut self) {
         self.placement = None;
         self.unplanned = None;
@@ -48,11 +56,13 @@ impl Views {
         [self.placement, self.lookup].into_iter().flatten()
     }
 
+    /// Ends the request with this number, and returns it if it was in flight.
     fn take(&mut self, number: u64) -> Option<InFlight> {
         let is_it = |it: &mut InFlight| it.number == number;
         self.placement.take_if(is_it).or_else(|| self.lookup.take_if(is_it))
     }
 
+    /// Records a request as in flight, and returns the output that sends it.
     fn send(&mut self, request: ViewRequest, purpose: Purpose, deadline: Instant) -> Output {
         self.sent += 1;
         let lane = if purpose == Purpose::Lookup { &mut self.lookup } else { &mut self.placement };
@@ -67,13 +77,15 @@ impl Worker {
         self.views.in_flight().any(|it| it.number == number)
     }
 
-    /// Returns the number of the view request in flight that refreshes the cached owners. During a move, a
-    /// [`Locator`](crate::partitions::guard::Locator) chooses the registry for that request.
+    /// Returns the number of the view request in flight that refreshes the cached owners. During a
+    /// move, a [`Locator`](crate::partitions::guard::Locator) chooses the registry for that
+    /// request.
     pub fn lookup_in_flight(&self) -> Option<u64> {
         self.views.lookup.map(|it| it.number)
     }
 
-    /// Handles the reply to [`Output::AskView`], or ignores it if that request is no longer in flight.
+    /// Handles the reply to [`Output::AskView`], or ignores it if that request is no longer in
+    /// flight.
     pub fn handle_view_reply(&mut self, now: Instant, number: u64, reply: ViewReply) {
         self.input(now, |worker, now| {
             let Some(request) = worker.views.take(number) else { return };
@@ -93,7 +105,8 @@ impl Worker {
         });
     }
 
-    /// Handles the failure of [`Output::AskView`]. If your store keeps no view, report each request as failed.
+    /// Handles the failure of [`Output::AskView`]. If your store keeps no view, report each request
+    /// as failed.
     pub fn handle_view_failure(&mut self, now: Instant, number: u64) {
         self.input(now, |worker, now| {
             if let Some(request) = worker.views.take(number) {
@@ -102,6 +115,7 @@ impl Worker {
         });
     }
 
+    /// Fails the requests that have timed out.
     pub(super) fn expire_view_requests(&mut self, now: Instant) {
         for request in self.views.in_flight().filter(|it| now >= it.deadline) {
             self.views.take(request.number);
@@ -120,6 +134,8 @@ impl Worker {
         self.outputs.extend(is_lookup.then_some(Output::OwnersRefreshed));
     }
 
+    /// Returns the next view request of the directory or the placer. Runs a pending planning job in
+    /// between, because the placer sends nothing until it has the result.
     pub(super) fn poll_view_request(&mut self) -> Option<Output> {
         let now = self.now;
         if self.views.lookup.is_none()
@@ -129,6 +145,7 @@ impl Worker {
         }
         if let Some(planning) = self.take_planning() {
             self.handle_planned(now, planning.run());
+            // The new plan may have caused outputs that come before view requests, so start over.
             return self.poll_output();
         }
         if self.is_stopped() {

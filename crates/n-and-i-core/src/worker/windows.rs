@@ -14,6 +14,7 @@ use crate::time::Instant;
 #[derive(Clone, Debug)]
 pub struct Assignment {
     lease: Lease,
+    /// How often the worker's lease had expired until that moment.
     expiries: u64,
 }
 
@@ -29,6 +30,7 @@ impl Assignment {
 #[derive(Clone, Copy, Debug)]
 pub struct DrainWindow {
     expiries: u64,
+    /// When the window closes if the lease lasts that long.
     limit: Instant,
 }
 
@@ -36,8 +38,9 @@ impl Worker {
     /// Returns what the worker owns, or `None` if it owns nothing. It is for work that covers all
     /// partitions at once. A job on one partition needs only a [hold](Self::begin_hold).
     ///
-    /// Read it whenever you have polled the outputs, and start work only before [`Lease::ends`]. When
-    /// its partitions change, [open a drain window](Self::open_drain_window) for the running work.
+    /// Read it whenever you have polled the outputs, and start work only before [`Lease::ends`].
+    /// When its partitions change, [open a drain window](Self::open_drain_window) for the running
+    /// work.
     pub fn assignment(&self) -> Option<Assignment> {
         let lease = self.machine.lease()?;
         Some(Assignment { lease, expiries: self.holds.expiries })
@@ -65,6 +68,8 @@ impl Worker {
     /// Once the lease has expired, the window stays closed.
     #[must_use]
     pub fn drain_window_deadline(&self, window: DrainWindow) -> Instant {
+        // After an expiry, another worker may have owned the partitions. A later lease must not
+        // reopen the window, even if it covers the same ones.
         if window.expiries == self.holds.expiries {
             self.holds.within_lease(window.limit)
         } else {

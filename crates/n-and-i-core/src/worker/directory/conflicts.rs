@@ -1,4 +1,9 @@
 //! Watches the views that lookups read for an address that several workers share.
+//!
+//! Requests for one of those workers reach the other, so this is worth a warning. But a restarted
+//! worker shares its address with its crashed predecessor until the store evicts that. So a shared
+//! address is reported only once a restart cannot explain it. Until then, a later read is
+//! scheduled.
 
 use alloc::string::String;
 use core::time::Duration;
@@ -13,12 +18,15 @@ use crate::worker_id::WorkerId;
 pub(super) struct Conflicts {
     /// When to read the view again, because a restart could still explain a shared address.
     recheck_at: Option<Instant>,
+    /// The address of the latest warning, which is not repeated.
     reported: Option<String>,
+    /// The warning, until it is polled.
     pending: Option<Diagnostic>,
 }
 
 impl Conflicts {
-    /// A worker reports only its own address, and a gateway any.
+    /// Checks a view. A worker reports only its own address, so that one fault does not make the
+    /// whole group warn. A gateway has no address, and reports any.
     pub(super) fn handle_view(&mut self, now: Instant, view: &View, local: WorkerId) {
         let is_gateway = local.as_u128() == 0;
         let mut shared = SharedAddress::all_in(view);

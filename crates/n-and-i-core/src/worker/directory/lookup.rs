@@ -3,14 +3,16 @@
 use super::owners::Peer;
 use super::schedule::Ticket;
 
-/// What the cache knows about a partition, from [`cached_owner`](crate::partitions::Worker::cached_owner).
+/// What the cache knows about a partition, from
+/// [`cached_owner`](crate::partitions::Worker::cached_owner).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Lookup {
     /// The other worker that owned the partition recently.
     pub owner: Result<Peer, Miss>,
     /// Set if the cache is empty or older than a lease, and the store is not known to be down. Wait
-    /// for this refresh, for at most [`MAX_WAIT`](super::MAX_WAIT), and look the partition up again.
+    /// for this refresh, for at most [`MAX_WAIT`](super::MAX_WAIT), and look the partition up
+    /// again.
     pub refresh: Option<Ticket>,
 }
 

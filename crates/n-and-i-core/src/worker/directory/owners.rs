@@ -1,4 +1,8 @@
 //! The cached owner of each partition.
+//!
+//! Each view replaces the cache, with one exception. After the store has lost its data, the workers
+//! still hold their leases and serve requests, while the view lists neither their partitions nor
+//! their addresses yet. The cache keeps what it knew of both, so that requests keep flowing.
 
 use alloc::borrow::ToOwned;
 use alloc::collections::BTreeMap;
@@ -31,7 +35,8 @@ impl Peer {
         self.0.1.as_deref()
     }
 
-    /// A worker's address never changes, so a `known` address stays valid when the registry loses the note.
+    /// Describes a worker of the view. `known` is its entry in the previous cache. A worker's
+    /// address never changes, so the known one stays valid if the store has lost the published one.
     fn new(worker: &WorkerView, known: Option<&Self>) -> Self {
         let published = worker.note.as_ref().and_then(|note| Note::decode(note.text()).address);
         let address = published.or_else(|| known?.address().map(str::to_owned));
@@ -56,6 +61,7 @@ pub(super) struct Owners {
 }
 
 impl Owners {
+    /// Returns the number of partitions of the cached group, or `None` if there is no group.
     pub(super) fn partition_count(&self) -> Option<u32> {
         u32::try_from(self.by_partition.len()).ok().filter(|&count| count > 0)
     }
@@ -72,8 +78,8 @@ impl Owners {
         self.worker_count
     }
 
-    /// Adopts a view. Leaves out the `local` worker, because only its lease tells what it owns. `are_recent` says
-    /// whether the cached owners may still hold their leases.
+    /// Adopts a view. Leaves out the `local` worker, because only its lease tells what it owns.
+    /// `are_recent` says whether the cached owners may still hold their leases.
     pub(super) fn apply(&mut self, view: &View, local: WorkerId, are_recent: bool) {
         let is_successor =
             |worker: &WorkerView| worker.id != local && worker.phase != Phase::Leaving;

@@ -1,7 +1,12 @@
 //! Decides when to read the view, as a pure state machine.
 //!
-//! One request is in flight at a time. A *refresh* asks for the view's version, and reads the view if that has changed.
-//! The version also stays the same when all workers crash, so without renewals it is trusted only for a while.
+//! Lookups need current owners, but a view is large, and every worker and gateway reads it from one
+//! store. So a *refresh* first asks only for the view's version, and reads the view if that has
+//! changed. One request is in flight at a time. A renewal carries the version too, so a member of a
+//! stable group needs no refresh at all.
+//!
+//! The version also stays the same when all workers crash. So an unchanged version is *trusted*
+//! only for a while after a read or a renewal has shown that the group is alive.
 //!
 //! | input | request |
 //! |---|---|
@@ -9,7 +14,8 @@
 //! | a lookup finds no owner, or nothing has confirmed the cache for half an interval | refresh |
 //! | a caller reports a miss | refresh, with a read unless a read or a renewal has confirmed the cache within an interval |
 //!
-//! A pause follows each refresh. It is shorter while [partitions move](changes), and longer after failures.
+//! A pause follows each refresh. It is shorter while [partitions move](changes), and longer after
+//! failures.
 
 mod changes;
 
@@ -24,8 +30,8 @@ use changes::Changes;
 pub const MAX_WAIT: Duration = Duration::from_secs(1);
 /// Caps the pause between two refreshes, so that a caller's turn comes well within [`MAX_WAIT`].
 const MAX_PAUSE: Duration = Duration::from_millis(250);
-/// For how many intervals after a read or a renewal an unchanged version confirms the cache. A silent group takes as
-/// long to expire.
+/// For how many intervals after a read or a renewal an unchanged version confirms the cache. A
+/// silent group takes as long to expire.
 const TRUSTED_INTERVALS: u32 = 6;
 
 /// Returns how long a view request may normally take.
@@ -33,6 +39,7 @@ pub(crate) fn request_timeout(interval: Duration) -> Duration {
     (interval / 2).max(MAX_WAIT)
 }
 
+/// What the directory should do next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Action {
     CheckVersion,
@@ -46,14 +53,18 @@ pub(super) enum Action {
 #[derive(Clone, Copy, Debug)]
 pub struct Ticket(u64);
 
+/// When the cache was last confirmed, and when to refresh it.
 #[derive(Default, Debug)]
 pub(super) struct Schedule {
     interval: Duration,
+    /// Whether a refresh was asked for and has not started yet.
     must_refresh: bool,
     /// How many refreshes have started, and how many have ended.
     started: u64,
     ended: u64,
+    /// How many refreshes in a row have failed.
     refresh_failures: u32,
+    /// When the pause after the latest refresh ends.
     next_refresh: Instant,
     /// When the latest refresh started.
     started_at: Instant,
@@ -62,7 +73,8 @@ pub(super) struct Schedule {
     /// The version of the cached view, and when the registry last confirmed the cache.
     version: Option<ViewVersion>,
     confirmed_at: Option<Instant>,
-    /// When the leases of the cached owners end, unless they were renewed since the registry last showed the group.
+    /// When the leases of the cached owners end, unless they were renewed since the registry last
+    /// showed the group.
     leased_until: Instant,
     /// Until when an unchanged version confirms the cache.
     trusted_until: Instant,
@@ -108,8 +120,8 @@ impl Schedule {
         now < self.leased_until
     }
 
-    /// Returns how long the request in flight may take. A large view can be slow, so a read gets twice the time of the
-    /// previous one, within limits.
+    /// Returns how long the request in flight may take. A large view can be slow, so a read gets
+    /// twice the time of the previous one, within limits.
     pub(super) fn timeout(&self) -> Duration {
         let usual = request_timeout(self.interval);
         self.read_since.map_or(usual, |_| (2 * self.read_time).clamp(usual, 4 * usual))
@@ -122,8 +134,10 @@ impl Schedule {
         self.must_refresh |= self.started == 0;
     }
 
-    /// Returns a ticket if the caller should wait, because the cache is missing or older than a lease. Nobody waits
-    /// during an outage.
+    /// Asks for a refresh if a lookup has found no owner, or the cache is half an interval old.
+    ///
+    /// Returns a ticket if the caller should wait for that refresh, because the cache is missing or
+    /// older than a lease. While refreshes fail, waiting would only delay every request.
     pub(super) fn handle_lookup(&mut self, now: Instant, has_owner: bool) -> Option<Ticket> {
         let age = self.confirmed_at.map_or(Duration::MAX, |at| now.saturating_duration_since(at));
         if has_owner && age <= self.interval / 2 {
@@ -132,17 +146,20 @@ impl Schedule {
         if self.started == self.ended {
             self.must_refresh = true;
             if now.saturating_duration_since(self.next_refresh) > self.lease() {
-                // An old failure says nothing about the registry's present state.
+                // Nobody has tried for a whole lease, so the store may have recovered. Forget the
+                // failures, so that this lookup waits for the refresh.
                 self.refresh_failures = 0;
             }
         }
         (age > self.lease() && self.refresh_failures == 0).then_some(Ticket(self.ended + 1))
     }
 
-    /// Returns a ticket for the next refresh. The one in flight may have read the view before the miss.
+    /// Asks for a refresh after a forwarded request has missed. The ticket is for the next refresh
+    /// to start, because the one in flight may have read the view before the miss.
     pub(super) fn handle_miss(&mut self) -> Ticket {
         self.must_refresh = true;
-        // The version never changes on a server that the workers have left. Only a read shows their silence.
+        // The workers may all have crashed, or moved to another server. The version then never
+        // changes, and only a read shows their silence. So shorten the trust in the version.
         self.trusted_until =
             self.trusted_until.min(self.trusted_since.saturating_add(self.interval));
         Ticket(self.started + 1)
@@ -158,10 +175,15 @@ impl Schedule {
         self.version = None;
     }
 
-    /// `version` is `None` if the registry offers no view.
+    /// Confirms the cache if a renewal carries its version, and otherwise asks for a refresh.
+    /// `version` is `None` if the store offers no view.
     pub(super) fn handle_renewal(&mut self, now: Instant, version: Option<ViewVersion>) {
+        // The cache says that the group has expired, but this renewal shows it alive. If the
+        // server's clock has stepped back, the version can be the same as before, and would confirm
+        // the wrong cache. So force a read.
         if self.has_expired {
-            // The group is alive. If the server's clock has stepped back, even the version is the same.
+            // The group is alive. If the server's clock has stepped back, even the version is the
+            // same.
             self.version = None;
         }
         match version {
@@ -173,6 +195,8 @@ impl Schedule {
 
     // ---- the outcomes of requests ----
 
+    /// Ends the refresh if the version confirms the cache. Otherwise the refresh goes on, and the
+    /// next [`poll_action`](Self::poll_action) reads the view.
     pub(super) fn handle_version(&mut self, now: Instant, version: ViewVersion) {
         if self.version == Some(version) && now < self.trusted_until {
             self.leased_until = now.saturating_add(self.lease());
@@ -180,11 +204,13 @@ impl Schedule {
         }
     }
 
-    /// Call this before [`handle_view`](Self::handle_view), which ends the refresh and sets the pause.
+    /// Looks for signs of moving partitions in a view. Call this before
+    /// [`handle_view`](Self::handle_view), which sets the pause from them.
     pub(super) fn watch_for_changes(&mut self, now: Instant, view: &View) {
         self.changes.handle_view(now, view);
     }
 
+    /// Ends the refresh with a view that was read.
     pub(super) fn handle_view(&mut self, now: Instant, version: ViewVersion, has_expired: bool) {
         (self.version, self.has_expired) = (Some(version), has_expired);
         self.trust(now);
@@ -196,7 +222,7 @@ impl Schedule {
         self.succeed(now);
     }
 
-    /// Returns the number of consecutive failures.
+    /// Ends the refresh with a failure. Returns the number of consecutive failures.
     pub(super) fn handle_refresh_failure(&mut self, now: Instant) -> u32 {
         self.refresh_failures = self.refresh_failures.saturating_add(1);
         self.end_refresh(now);
@@ -207,6 +233,7 @@ impl Schedule {
 
     /// Returns what to do next. Report the outcome of a request before you poll again.
     pub(super) fn poll_action(&mut self, now: Instant) -> Action {
+        // No request is in flight, so an unfinished refresh has checked the version in vain.
         if self.is_refreshing() {
             self.start_read(now)
         } else if self.must_refresh && now >= self.next_refresh {
@@ -225,6 +252,7 @@ impl Schedule {
         self.must_refresh.then_some(self.next_refresh)
     }
 
+    /// Returns how long a worker's lease lasts.
     fn lease(&self) -> Duration {
         2 * self.interval
     }
@@ -235,6 +263,7 @@ impl Schedule {
         Action::ReadView
     }
 
+    /// Records that a read or a renewal has confirmed the cache.
     fn trust(&mut self, now: Instant) {
         self.confirmed_at = Some(now);
         self.trusted_since = now;

@@ -15,8 +15,9 @@ use crate::time::Instant;
 use crate::worker::Diagnostic;
 use crate::worker_id::WorkerId;
 
-/// One sighting proves nothing, because Redis only estimates who is silent. A crashed worker can
-/// look alive until its eviction after two intervals, so this is twice as many as it can get.
+/// How many *sightings* confirm a suspect: reads, an interval apart, that show it as an active
+/// member. One proves nothing, because Redis only estimates who is silent. A crashed worker can
+/// look alive until its eviction after two intervals, so it gets at most half of these.
 const SIGHTINGS: u32 = 4;
 /// After a longer pause between two sightings, in intervals, the count starts over. The whole group
 /// may have stood still meanwhile, and then nobody has evicted a crashed worker.
@@ -35,6 +36,7 @@ pub(in crate::worker) struct Suspects {
 #[derive(Debug)]
 struct Suspect {
     peer: Peer,
+    /// When the latest attempt to reach the peer failed.
     failed_at: Instant,
     sightings: u32,
     /// The time of the latest sighting, or else of the failure that began the count.
@@ -57,6 +59,7 @@ impl Suspects {
 
     /// Records a failed attempt. Returns whether the view must be read for the next sighting.
     pub(super) fn handle_failed_attempt(&mut self, now: Instant, peer: &Peer) -> bool {
+        // A peer without an address cannot have a wrong one.
         if peer.address().is_none() {
             return false;
         }
@@ -76,6 +79,8 @@ impl Suspects {
         true
     }
 
+    /// Clears the suspects that are no longer active members, and counts a sighting of the others
+    /// if one is due.
     pub(super) fn handle_view(&mut self, now: Instant, view: &View) {
         self.retain(|suspect| {
             let worker = view.workers.iter().find(|worker| worker.id == suspect.peer.id());
@@ -95,11 +100,13 @@ impl Suspects {
         }
     }
 
-    /// Starts every count over, because a store that fails or has lost the group evicts nobody.
+    /// Forgets the unconfirmed suspects. A store that fails or has lost the group evicts nobody, so
+    /// a crashed worker could stay listed long enough to be confirmed.
     pub(super) fn handle_outage(&mut self) {
         self.retain(Suspect::is_confirmed);
     }
 
+    /// Forgets the suspects without a recent failed attempt.
     pub(in crate::worker) fn handle_timeout(&mut self, now: Instant) {
         let interval = self.interval;
         self.retain(|suspect| now < suspect.expires_at(interval));
@@ -109,7 +116,8 @@ impl Suspects {
         self.diagnostics.pop_front()
     }
 
-    /// Only the expiry of a confirmed suspect causes an output, so the others need no timer.
+    /// Returns when the first confirmed suspect expires. The expiry of the others causes no output,
+    /// so they need no timer.
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         self.confirmed().map(|suspect| suspect.expires_at(self.interval)).min()
     }
@@ -118,6 +126,7 @@ impl Suspects {
         self.by_id.values().filter(|suspect| suspect.is_confirmed())
     }
 
+    /// Removes the suspects that need not be kept, and takes back the warning for confirmed ones.
     fn retain(&mut self, must_keep: impl Fn(&Suspect) -> bool) {
         self.by_id.retain(|_, suspect| {
             let is_kept = must_keep(suspect);
@@ -140,6 +149,7 @@ impl Suspect {
         !self.is_confirmed() && self.failed_at >= self.counted_at.saturating_add(interval)
     }
 
+    /// Resets the count of an unconfirmed suspect after more than [`MAX_PAUSE_INTERVALS`].
     fn start_over_after_pause(&mut self, now: Instant, interval: Duration) {
         let pause = now.saturating_duration_since(self.counted_at);
         if !self.is_confirmed() && pause > MAX_PAUSE_INTERVALS * interval {

@@ -1,4 +1,5 @@
-//! Finds out whether partitions are moving, so that refreshes may follow each other quickly (rule 16).
+//! Finds out whether partitions are moving, so that refreshes may follow each other quickly (rule
+//! 16).
 //!
 //! A miss alone is no sign of a change: the owner may have crashed, or the partition may have no
 //! owner for good. There are two signs, and both count only in a group with addresses:
@@ -20,7 +21,9 @@ pub(super) struct Changes {
     /// The version of the latest view, and how many workers it lists.
     version: Option<ViewVersion>,
     workers: u32,
+    /// Whether any worker has published an address. Otherwise no request waits for a refresh.
     has_addresses: bool,
+    /// Whether the view shows a standby, or a leaving worker that still has partitions.
     expects_hand_over: bool,
     /// When the latest sign of a change was seen.
     since: Option<Instant>,
@@ -63,7 +66,9 @@ impl Changes {
     }
 }
 
-/// A new worker often reads its first view in the very change that it has caused.
+/// Returns whether a first view shows a change in progress: a free partition, or a member without
+/// any. There is no earlier version to compare with, and a new worker often reads its first view
+/// during the very change that it has caused.
 fn looks_unsettled(view: &View) -> bool {
     let is_newcomer =
         |worker: &WorkerView| worker.phase == Phase::Member && worker.partitions.is_empty();
