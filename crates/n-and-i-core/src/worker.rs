@@ -37,9 +37,9 @@ use crate::time::Instant;
 use crate::worker_id::WorkerId;
 use directory::Directory;
 use holds::Holds;
-use reports::Reports;
+use reports::WorkReports;
 use steering::Steering;
-use views::Views;
+use views::ViewRequests;
 
 pub use directory::{Lookup, MAX_WAIT, Miss, Peer, Ticket};
 pub use failures::{FailedWork, Impact};
@@ -50,6 +50,9 @@ pub use reports::TaskCount;
 pub use settings::{InvalidAddress, Settings};
 pub use steering::{DrainError, DrainStep};
 pub use windows::{Assignment, DrainWindow};
+
+/// The id of every [gateway](Worker::gateway). No request carries it, and no member has it.
+const GATEWAY_ID: WorkerId = WorkerId::from_u128(0);
 
 /// The state machine of a whole worker. The [module](crate::partitions::worker) has an example.
 ///
@@ -107,8 +110,8 @@ pub struct Worker {
     placer: Placer,
     steering: Steering,
     directory: Directory,
-    views: Views,
-    reports: Reports,
+    views: ViewRequests,
+    reports: WorkReports,
     /// The partitions that the plan of load balancing assigns to this worker, as last passed to the
     /// machine. `None` if the worker shares by count.
     planned: Option<PartitionSet>,
@@ -153,8 +156,8 @@ impl Worker {
             placer,
             steering: Steering::default(),
             directory: Directory::new(id, interval(terms)),
-            views: Views::default(),
-            reports: Reports::new(weight.is_some()),
+            views: ViewRequests::default(),
+            reports: WorkReports::new(weight.is_some()),
             planned: None,
             ignores_plans: false,
             without_room: 0,
@@ -173,8 +176,7 @@ impl Worker {
     /// Creates a worker that never joins the group, and only [looks owners up](Self::owner_of). It
     /// [has stopped](Self::is_stopped) from the start, and sends only view requests.
     pub fn gateway(settings: Settings, now: Instant) -> Self {
-        // No request carries this id, and no member has it.
-        let mut worker = Self::new(WorkerId::from_u128(0), settings, now);
+        let mut worker = Self::new(GATEWAY_ID, settings, now);
         worker.handle_stop(now);
         worker
     }
@@ -332,9 +334,7 @@ impl Worker {
         }
         self.poll_lease()
             .or_else(|| self.outputs.pop_front())
-            .or_else(|| {
-                self.placer.poll_diagnostic().map(|it| Output::Report(Diagnostic::Placement(it)))
-            })
+            .or_else(|| self.poll_placement_diagnostic())
             .or_else(|| self.poll_view_request())
             .or_else(|| self.poll_schedule())
     }
@@ -344,12 +344,21 @@ impl Worker {
     /// or a lookup has caused an output.
     #[must_use = "the caller must call `handle_timeout` at this time"]
     pub fn poll_timeout(&self) -> Option<Instant> {
+        // An undated answer needs an input with any later time.
+        let undated = if self.undated.is_some() {
+            Some(self.asked_at.saturating_add(Duration::from_nanos(1)))
+        } else {
+            None
+        };
+        // No refresh can start while one is in flight, so its timer would cause a busy loop.
+        let directory =
+            if self.views.is_looking_up() { None } else { self.directory.poll_timeout() };
         let deadlines = [
             self.machine.poll_timeout(),
-            self.undated.as_ref().map(|_| self.asked_at.saturating_add(Duration::from_nanos(1))),
+            undated,
             self.holds.poll_timeout(self.now),
             self.views.poll_timeout(),
-            self.directory.poll_timeout().filter(|_| !self.views.is_looking_up()),
+            directory,
         ];
         deadlines.into_iter().flatten().min().filter(|deadline| *deadline < Instant::MAX)
     }
@@ -371,11 +380,19 @@ impl Worker {
         })
     }
 
+    fn poll_placement_diagnostic(&mut self) -> Option<Output> {
+        let diagnostic = self.placer.poll_diagnostic()?;
+        Some(Output::Report(Diagnostic::Placement(diagnostic)))
+    }
+
     /// Returns `ScheduleAt` if the deadline has changed since the caller last polled it.
     fn poll_schedule(&mut self) -> Option<Output> {
         let deadline = self.poll_timeout();
-        let announced = core::mem::replace(&mut self.scheduled, deadline);
-        deadline.filter(|_| deadline != announced).map(Output::ScheduleAt)
+        if deadline == self.scheduled {
+            return None;
+        }
+        self.scheduled = deadline;
+        deadline.map(Output::ScheduleAt)
     }
 
     // ---- the wiring of the parts ----
@@ -395,7 +412,9 @@ impl Worker {
             self.machine.handle_finished_on(self.now, &overdue);
         }
         self.follow_machine();
-        if let Some((number, answer)) = self.undated.take_if(|_| now > self.asked_at) {
+        if now > self.asked_at
+            && let Some((number, answer)) = self.undated.take()
+        {
             self.apply_answer(self.now, number, answer);
             self.settle();
         }
@@ -409,13 +428,13 @@ impl Worker {
         if let Answer::Renewed(renewed) = &answer
             && self.machine.in_flight() == Some(number)
         {
-            self.spread_renewal(now, renewed);
+            self.share_renewal(now, renewed);
         }
         self.machine.handle_answer(now, number, answer);
     }
 
     /// Passes a renewal on to the parts beside the machine.
-    fn spread_renewal(&mut self, now: Instant, renewed: &Renewed) {
+    fn share_renewal(&mut self, now: Instant, renewed: &Renewed) {
         if let Some(step) = self.steering.handle_renewal(now, renewed, interval(self.terms())) {
             self.report(Diagnostic::Drain(step));
         }
@@ -437,7 +456,7 @@ impl Worker {
         while let Some(step) = self.steering.apply(self.now, &mut self.machine) {
             self.report(Diagnostic::Drain(step));
         }
-        let planned = self.placer.planned().filter(|_| !self.ignores_plans);
+        let planned = if self.ignores_plans { None } else { self.placer.planned() };
         if planned != self.planned.as_ref() {
             self.planned = planned.cloned();
             self.machine.handle_plan(self.now, self.planned.clone());
@@ -471,7 +490,8 @@ impl Worker {
             // A standby waits to replace a member. With partitions unowned, it is needed now.
             self.machine.end_standby(self.now);
         }
-        if core::mem::replace(&mut self.without_room, partitions) != partitions {
+        if partitions != self.without_room {
+            self.without_room = partitions;
             self.report(Diagnostic::NoRoom { partitions });
         }
     }

@@ -21,15 +21,16 @@ mod suspects;
 
 use core::time::Duration;
 
+use super::GATEWAY_ID;
 use super::output::Diagnostic;
 use crate::partitions::guard::shows_guards;
 use crate::partitions::{Renewed, View, ViewReply, ViewRequest, ViewVersion};
 use crate::placement::Note;
 use crate::time::Instant;
 use crate::worker_id::WorkerId;
-use conflicts::Conflicts;
-use owners::Owners;
-use schedule::{Action, Schedule};
+use conflicts::AddressConflicts;
+use owners::CachedOwners;
+use schedule::{RefreshAction, RefreshSchedule};
 use suspects::Suspects;
 
 pub use lookup::{Lookup, Miss};
@@ -46,9 +47,9 @@ pub(super) struct Directory {
     /// The id of the worker that this cache belongs to.
     local: WorkerId,
     interval: Duration,
-    schedule: Schedule,
-    owners: Owners,
-    conflicts: Conflicts,
+    schedule: RefreshSchedule,
+    owners: CachedOwners,
+    conflicts: AddressConflicts,
     pub(super) suspects: Suspects,
     /// The local worker's note in the latest view, with that view's version. The next renewal takes
     /// it.
@@ -62,9 +63,9 @@ impl Directory {
         Self {
             local,
             interval,
-            schedule: Schedule::new(interval),
-            owners: Owners::default(),
-            conflicts: Conflicts::default(),
+            schedule: RefreshSchedule::new(interval),
+            owners: CachedOwners::default(),
+            conflicts: AddressConflicts::default(),
             suspects: Suspects::new(interval),
             own_note: None,
             is_checking: false,
@@ -73,7 +74,7 @@ impl Directory {
 
     /// Returns the local worker's id. A gateway has none.
     pub(super) fn local_id(&self) -> Option<WorkerId> {
-        (self.local.as_u128() != 0).then_some(self.local)
+        if self.local == GATEWAY_ID { None } else { Some(self.local) }
     }
 
     /// Returns whether anybody has looked an owner up.
@@ -145,7 +146,8 @@ impl Directory {
             self.schedule.handle_renewal(now, renewed.version);
         }
         let (version, note) = self.own_note.take()?;
-        (renewed.version == Some(version) && renewed.note != 0).then_some(note)
+        let is_still_stored = renewed.version == Some(version) && renewed.note != 0;
+        if is_still_stored { Some(note) } else { None }
     }
 
     /// Applies the reply to a request of the cache. Returns false if it does not fit the request.
@@ -158,10 +160,11 @@ impl Directory {
             ViewReply::View(view) => {
                 self.schedule.watch_for_changes(now, view);
                 self.schedule.handle_view(now, view.version, view.has_expired());
-                if shows_guards(view, self.interval.as_millis().try_into().unwrap_or(u32::MAX)) {
+                let interval_millis = self.interval.as_millis().try_into().unwrap_or(u32::MAX);
+                if shows_guards(view, interval_millis) {
                     // The group has moved to another store. The members here are only its guards,
                     // which keep the name occupied and serve no request.
-                    self.owners = Owners::default();
+                    self.owners = CachedOwners::default();
                 } else {
                     self.owners.apply(view, self.local, are_recent);
                 }
@@ -175,7 +178,7 @@ impl Directory {
                 // The store may just have lost its data. The cached owners then keep working, so
                 // forget them only when their leases must have ended.
                 if !are_recent {
-                    self.owners = Owners::default();
+                    self.owners = CachedOwners::default();
                 }
             }
             _ => return false,
@@ -202,13 +205,13 @@ impl Directory {
     /// Returns the next request and its timeout. Report its outcome before you poll again.
     pub(super) fn poll_request(&mut self, now: Instant) -> Option<(ViewRequest, Duration)> {
         let mut action = self.schedule.poll_action(now);
-        if action == Action::CheckVersion && self.may_overlook_successor() {
+        if action == RefreshAction::CheckVersion && self.may_overlook_successor() {
             action = self.schedule.start_read(now);
         }
         let request = match action {
-            Action::CheckVersion => ViewRequest::Version,
-            Action::ReadView => ViewRequest::Read,
-            Action::Wait(_) => return None,
+            RefreshAction::CheckVersion => ViewRequest::Version,
+            RefreshAction::ReadView => ViewRequest::Read,
+            RefreshAction::Wait(_) => return None,
         };
         self.is_checking = request == ViewRequest::Version;
         Some((request, self.schedule.timeout()))

@@ -65,16 +65,24 @@ pub(super) fn summarize(
     };
     let mut failing = Failing::new(worst.partition, worst.streak.count(now), error);
 
+    // Only failures that another worker might not have speak for a move. Once one streak is
+    // persistent, shorter ones do not count: occasional errors of other tasks would otherwise add
+    // up to a majority.
     let threshold = failing.count.min(Failing::PERSISTENT);
     let mut counted: Vec<_> = failures.to_vec();
     counted.retain(|work| work.impact != Impact::BadInput && work.streak.count(now) >= threshold);
-    let is_whole = |failures: &[&FailedWork]| {
-        failures.iter().any(|work| work.task.is_none())
-            || task_count.is_some_and(|count| 2 * failures.len() > count)
-    };
-    failing.is_partial = !is_whole(&counted);
+    failing.is_partial = !affect_whole_partition(&counted, task_count);
     failing.onset = counted.iter().map(|work| work.streak.onset()).max().unwrap_or_default();
+
+    // A move would interrupt the work that runs again. So the partition counts as running unless
+    // the stopped work alone affects it as a whole.
     counted.retain(|work| !work.is_running(now));
-    failing.is_running = !failing.is_partial && !is_whole(&counted);
+    failing.is_running = !failing.is_partial && !affect_whole_partition(&counted, task_count);
     Some(failing)
+}
+
+/// Returns whether the partition's work fails as a whole, or more than half of its tasks do.
+fn affect_whole_partition(failures: &[&FailedWork], task_count: Option<usize>) -> bool {
+    failures.iter().any(|work| work.task.is_none())
+        || task_count.is_some_and(|count| 2 * failures.len() > count)
 }

@@ -76,7 +76,7 @@ pub(super) struct Holds {
     partition_count: u32,
     drain_timeout: Duration,
     /// Indexed by partition. Allocated with the first grant, so that a hold allocates nothing.
-    slots: Vec<Slot>,
+    by_partition: Vec<PartitionHolds>,
     /// A copy of the machine's state at the latest [`follow`](Self::follow), to find what has
     /// changed: the partitions in use, those that are revoked, and the end of the lease.
     active: PartitionSet,
@@ -94,7 +94,7 @@ pub(super) struct Holds {
 
 /// The holds on one partition in its current tenure.
 #[derive(Clone, Copy, Debug, Default)]
-struct Slot {
+struct PartitionHolds {
     /// Counts how often the worker has lost the partition. Holds of an earlier tenure are void.
     tenure: u32,
     /// How many holds of this tenure have not ended.
@@ -111,7 +111,7 @@ impl Holds {
             worker,
             partition_count,
             drain_timeout,
-            slots: Vec::new(),
+            by_partition: Vec::new(),
             active: PartitionSet::new(),
             draining: PartitionSet::new(),
             leased_until: Instant::ORIGIN,
@@ -124,19 +124,19 @@ impl Holds {
 
     /// Registers a hold on a partition that the machine has in use.
     pub(super) fn begin(&mut self, partition: u16, token: i64) -> Hold {
-        let slot = &mut self.slots[usize::from(partition)];
-        slot.holds = slot.holds.saturating_add(1);
+        let entry = &mut self.by_partition[usize::from(partition)];
+        entry.holds = entry.holds.saturating_add(1);
         // The lease's token rises with the grant of any partition. Keep the first one for the whole
         // tenure, or a newer job's writes would fence off an older job of the same worker.
-        if slot.token == 0 {
-            slot.token = token;
+        if entry.token == 0 {
+            entry.token = token;
         }
         Hold {
             worker: self.worker,
             partition,
-            tenure: slot.tenure,
-            token: slot.token,
-            first_token: slot.first_token,
+            tenure: entry.tenure,
+            token: entry.token,
+            first_token: entry.first_token,
             latest_token: token,
         }
     }
@@ -146,18 +146,20 @@ impl Holds {
         if !self.is_current(hold) {
             return false;
         }
-        let slot = &mut self.slots[usize::from(hold.partition)];
-        slot.holds -= 1;
-        let is_drained = slot.holds == 0 && self.draining.contains(hold.partition);
-        self.drained.extend(is_drained.then_some(hold.partition));
+        let entry = &mut self.by_partition[usize::from(hold.partition)];
+        entry.holds -= 1;
+        let is_drained = entry.holds == 0 && self.draining.contains(hold.partition);
+        if is_drained {
+            self.drained.push(hold.partition);
+        }
         is_drained
     }
 
     /// Returns whether this worker issued the hold, and has owned the partition ever since.
     pub(super) fn is_current(&self, hold: &Hold) -> bool {
-        let slot = self.slots.get(usize::from(hold.partition));
+        let entry = self.by_partition.get(usize::from(hold.partition));
         hold.worker == self.worker
-            && slot.is_some_and(|it| it.tenure == hold.tenure && it.holds > 0)
+            && entry.is_some_and(|entry| entry.tenure == hold.tenure && entry.holds > 0)
     }
 
     /// Returns until when the hold excludes other workers, as things stand. It is in the past for a
@@ -208,41 +210,54 @@ impl Holds {
             self.expiries += 1;
         }
         self.set_leased_until(machine.leased_until());
-        let (active, draining) = (machine.active(), machine.giving());
-        if (&self.active, &self.draining) == (active, draining) {
+        let active = machine.active();
+        let draining = machine.giving();
+        if self.active == *active && self.draining == *draining {
             return Vec::new();
         }
         let revoked = draining.difference(&self.draining);
+        // Lost are the partitions that left `active` or were draining, and are not draining now.
+        // One that was draining and is active again has been released and granted anew.
         let lost = self.active.difference(active).union(&self.draining).difference(draining);
+        // A partition can be granted and revoked between two calls. It needs a tenure too.
         let granted = active.union(&revoked).difference(&self.active);
         self.active.clone_from(active);
         self.draining.clone_from(draining);
         self.end_tenures(&lost);
         self.begin_tenures(&granted, machine.token());
-        self.shortenings += u64::from(!revoked.is_empty() || !lost.is_empty());
+        if !revoked.is_empty() || !lost.is_empty() {
+            self.shortenings += 1;
+        }
         if !revoked.is_empty() {
             self.revocations.push_back((now.saturating_add(self.drain_timeout), revoked.clone()));
         }
+        // These holds go to the caller, so that it can stop work that has no hold of its own.
         revoked.iter().map(|partition| self.begin(partition, machine.token())).collect()
     }
 
     /// Moves the end of the lease, and counts a shortening if it moves earlier.
     fn set_leased_until(&mut self, time: Instant) {
-        self.shortenings += u64::from(time < mem::replace(&mut self.leased_until, time));
+        if time < self.leased_until {
+            self.shortenings += 1;
+        }
+        self.leased_until = time;
     }
 
     fn begin_tenures(&mut self, granted: &PartitionSet, token: i64) {
-        self.slots.resize(self.partition_count as usize, Slot::default());
+        self.by_partition.resize(self.partition_count as usize, PartitionHolds::default());
         for partition in granted.iter() {
-            self.slots[usize::from(partition)].first_token = token;
+            self.by_partition[usize::from(partition)].first_token = token;
         }
     }
 
     /// Voids all holds on partitions that the worker no longer owns.
     fn end_tenures(&mut self, lost: &PartitionSet) {
         for partition in lost.iter() {
-            if let Some(slot) = self.slots.get_mut(usize::from(partition)) {
-                *slot = Slot { tenure: slot.tenure.wrapping_add(1), ..Slot::default() };
+            if let Some(entry) = self.by_partition.get_mut(usize::from(partition)) {
+                *entry = PartitionHolds {
+                    tenure: entry.tenure.wrapping_add(1),
+                    ..PartitionHolds::default()
+                };
             }
         }
         // Forget pending releases and deadlines too. The partition may be granted and revoked
@@ -256,7 +271,10 @@ impl Holds {
 
     /// Returns the partitions to release because their last hold has ended.
     pub(super) fn take_drained(&mut self) -> Option<PartitionSet> {
-        (!self.drained.is_empty()).then(|| mem::take(&mut self.drained).into_iter().collect())
+        if self.drained.is_empty() {
+            return None;
+        }
+        Some(mem::take(&mut self.drained).into_iter().collect())
     }
 
     /// Returns the partitions to release because their drain deadline has passed.
@@ -273,13 +291,19 @@ impl Holds {
         if first_deadline.is_none_or(|deadline| deadline > self.leased_until) {
             return PartitionSet::new();
         }
-        let is_held = |partition: &u16| self.slots[usize::from(*partition)].holds > 0;
+        let is_held = |partition: &u16| self.by_partition[usize::from(*partition)].holds > 0;
         overdue.intersection(&self.draining).iter().filter(is_held).collect()
     }
 
     /// Returns `now` if a release waits to be polled, and otherwise the earliest drain deadline.
     pub(super) fn poll_timeout(&self, now: Instant) -> Option<Instant> {
-        let deadline = self.revocations.front().filter(|_| !self.draining.is_empty());
-        if self.drained.is_empty() { deadline.map(|(deadline, _)| *deadline) } else { Some(now) }
+        if !self.drained.is_empty() {
+            return Some(now);
+        }
+        // A stopped worker keeps its revocations for their deadlines, but has nothing to release.
+        if self.draining.is_empty() {
+            return None;
+        }
+        self.revocations.front().map(|(deadline, _)| *deadline)
     }
 }

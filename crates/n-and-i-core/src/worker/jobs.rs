@@ -57,7 +57,9 @@ impl Worker {
     /// lost its data and a group with other parameters has taken the name.
     #[must_use]
     pub fn deadline(&mut self, now: Instant, hold: &Hold) -> Instant {
-        // No later input may date a revocation back to before this promise.
+        // The result is a promise that rests on a revocation happening at `now` or later. Advance
+        // the worker's time, or an input with an older clock reading could start the drain timeout
+        // earlier, and release the partition before the promised time.
         self.now = self.now.max(now);
         self.holds.drain_until(hold).min(now.saturating_add(self.settings.drain_timeout))
     }

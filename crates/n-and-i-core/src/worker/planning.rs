@@ -14,6 +14,10 @@ use crate::time::Instant;
 /// More than it takes to plan for a large group.
 const PLANNING_TIME: Duration = Duration::from_millis(50);
 
+/// Up to this many workers and partitions, planning is too quick to delay a renewal.
+const SMALL_GROUP_WORKERS: usize = 64;
+const SMALL_GROUP_PARTITIONS: u32 = 1_024;
+
 impl Worker {
     /// Takes the planning job that [`poll_output`](Self::poll_output) would otherwise run in place.
     ///
@@ -23,14 +27,14 @@ impl Worker {
     /// its lease, but publishes nothing and reads no new plan.
     #[must_use = "run the job, and pass its result to `handle_planned`"]
     pub fn take_planning(&mut self) -> Option<Planning> {
-        let (view, has_waited) = self.views.unplanned.as_ref()?;
+        let unplanned = self.views.unplanned.as_ref()?;
         // Planning for a large group waits for a renewal that it could delay. In a small group,
         // waiting would only prolong hand-offs.
-        if is_large(view) && !has_waited && !self.has_time_to_plan() {
+        if is_large(&unplanned.view) && !unplanned.has_seen_renewal && !self.has_time_to_plan() {
             return None;
         }
-        let (view, _) = self.views.unplanned.take()?;
-        Some(self.placer.prepare_plan(*view))
+        let unplanned = self.views.unplanned.take()?;
+        Some(self.placer.prepare_plan(*unplanned.view))
     }
 
     /// Handles the result of the job from [`take_planning`](Self::take_planning).
@@ -47,5 +51,5 @@ impl Worker {
 }
 
 fn is_large(view: &View) -> bool {
-    view.workers.len() > 64 || view.terms.partitions > 1_024
+    view.workers.len() > SMALL_GROUP_WORKERS || view.terms.partitions > SMALL_GROUP_PARTITIONS
 }

@@ -61,8 +61,8 @@ impl Worker {
     /// Counts a failed job. After three in a row, `n-and-i inspect` shows the error, and load
     /// balancing tries the partition on another worker.
     pub fn record_failure(&mut self, now: Instant, partition: u16, error: impl Display) {
-        let first = || FailedWork::new(partition, Streak::default(), String::new());
-        let work = self.reports.failed_jobs.entry(partition).or_insert_with(first);
+        let no_failures = || FailedWork::new(partition, Streak::default(), String::new());
+        let work = self.reports.failed_jobs.entry(partition).or_insert_with(no_failures);
         work.streak.handle_failure(now);
         work.error = error.to_string();
         self.reports.has_failed = true;
@@ -80,7 +80,9 @@ impl Worker {
     /// [its tasks](Self::record_task_count). Work that has recovered, or whose partition the worker
     /// does not own, is ignored.
     pub fn set_failed_work(&mut self, work: Vec<FailedWork>) {
-        self.reports.has_failed |= !work.is_empty();
+        if !work.is_empty() {
+            self.reports.has_failed = true;
+        }
         self.reports.failed_work = work;
     }
 
@@ -108,7 +110,7 @@ impl Worker {
 
 /// What the consumer has recorded for the next sample.
 #[derive(Debug, Default)]
-pub(super) struct Reports {
+pub(super) struct WorkReports {
     /// Whether the worker balances by load. Otherwise loads and task counts are ignored.
     is_balancing: bool,
     /// Whether any work has ever failed. Until then, a worker that shares by count takes no
@@ -127,7 +129,7 @@ pub(super) struct Reports {
     failed_work: Vec<FailedWork>,
 }
 
-impl Reports {
+impl WorkReports {
     pub(super) fn new(is_balancing: bool) -> Self {
         Self { is_balancing, ..Self::default() }
     }

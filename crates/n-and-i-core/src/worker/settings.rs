@@ -114,7 +114,8 @@ pub struct InvalidAddress {
 
 impl fmt::Display for InvalidAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (address, limit) = (&self.address, Note::MAX_ADDRESS);
+        let address = &self.address;
+        let limit = Note::MAX_ADDRESS;
         write!(f, "address is {address:?}, must have 1 to {limit} bytes and no control characters")
     }
 }

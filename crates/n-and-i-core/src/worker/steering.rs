@@ -11,7 +11,6 @@
 mod last_worker;
 
 use core::fmt;
-use core::mem::replace;
 use core::time::Duration;
 
 use crate::partitions::{Machine, Renewed, Says};
@@ -59,9 +58,9 @@ impl core::error::Error for DrainError {}
 #[derive(Debug, Default)]
 pub(super) struct Steering {
     /// The latest command.
-    wish: Wish,
+    intent: DrainIntent,
     /// The drain as the machine knows it.
-    progress: Progress,
+    progress: DrainProgress,
     /// Whether a graceful shutdown has begun.
     is_stopping: bool,
     /// The stamp of the latest operator's command. The store repeats the command with every
@@ -75,7 +74,7 @@ pub(super) struct Steering {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-enum Wish {
+enum DrainIntent {
     #[default]
     Serve,
     /// Drain, but resume if that leaves the group without a member.
@@ -85,7 +84,7 @@ enum Wish {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-enum Progress {
+enum DrainProgress {
     #[default]
     Serving,
     Draining,
@@ -94,11 +93,11 @@ enum Progress {
 
 impl Steering {
     pub(super) const fn wants_drain(&self) -> bool {
-        !matches!(self.wish, Wish::Serve)
+        !matches!(self.intent, DrainIntent::Serve)
     }
 
     pub(super) const fn is_drained(&self) -> bool {
-        self.wants_drain() && matches!(self.progress, Progress::Drained)
+        self.wants_drain() && matches!(self.progress, DrainProgress::Drained)
     }
 
     /// Returns whether the worker wants no partitions.
@@ -114,13 +113,14 @@ impl Steering {
     ) -> Result<(), DrainError> {
         if self.is_stopping || machine.is_stopped() {
             return Err(DrainError::Stopped);
-        } else if is_forced {
-            self.wish = Wish::Drain;
+        }
+        if is_forced {
+            self.intent = DrainIntent::Drain;
         } else if !self.wants_drain() {
             if self.is_alone && machine.lease().is_some() {
                 return Err(DrainError::LastWorker);
             }
-            self.wish = Wish::DrainUnlessLast;
+            self.intent = DrainIntent::DrainUnlessLast;
             // `apply` restarts the check only when it starts a drain. If it has not seen the resume
             // between an earlier drain and this one, it starts none, so restart the check here.
             self.last_worker = LastWorkerCheck::Unannounced;
@@ -129,7 +129,7 @@ impl Steering {
     }
 
     pub(super) const fn request_resume(&mut self) {
-        self.wish = Wish::Serve;
+        self.intent = DrainIntent::Serve;
     }
 
     pub(super) const fn handle_leave(&mut self) {
@@ -137,8 +137,8 @@ impl Steering {
     }
 
     /// Notes what a lease request that is being sent tells the store.
-    pub(super) fn handle_request(&mut self, intent: Says) {
-        self.last_worker.handle_request(intent);
+    pub(super) fn handle_request(&mut self, says: Says) {
+        self.last_worker.handle_request(says);
     }
 
     /// Applies the member count and the operator's command of a renewal. Returns
@@ -151,41 +151,42 @@ impl Steering {
     ) -> Option<DrainStep> {
         self.is_alone = renewed.members == 1 && !renewed.is_filling;
         let was_last = self.last_worker.handle_renewal(now, renewed, interval);
-        let is_cancelled = was_last && self.wish == Wish::DrainUnlessLast;
+        let is_cancelled = was_last && self.intent == DrainIntent::DrainUnlessLast;
         if is_cancelled {
-            self.wish = Wish::Serve;
+            self.intent = DrainIntent::Serve;
         }
         // A renewal without a command changes nothing. The store may have lost its data, and a
         // drained worker must not resume because of that.
         if let Some(command) = &renewed.advice.command
-            && replace(&mut self.obeyed, command.stamp) != command.stamp
+            && command.stamp != self.obeyed
         {
-            self.wish = if command.drain { Wish::Drain } else { Wish::Serve };
+            self.obeyed = command.stamp;
+            self.intent = if command.drain { DrainIntent::Drain } else { DrainIntent::Serve };
         }
-        is_cancelled.then_some(DrainStep::Cancelled)
+        if is_cancelled { Some(DrainStep::Cancelled) } else { None }
     }
 
     /// Takes the next step towards the latest command. Call it until it returns `None`.
     pub(super) fn apply(&mut self, now: Instant, machine: &mut Machine) -> Option<DrainStep> {
         match (self.wants_drain(), self.progress) {
-            (true, Progress::Serving) => {
+            (true, DrainProgress::Serving) => {
                 machine.handle_announced_drain(now);
                 self.last_worker = LastWorkerCheck::Unannounced;
-                self.progress = Progress::Draining;
+                self.progress = DrainProgress::Draining;
                 Some(DrainStep::Started)
             }
-            (true, Progress::Draining)
+            (true, DrainProgress::Draining)
                 if machine.is_drained()
                     && machine.active().is_empty()
                     && machine.giving().is_empty() =>
             {
-                self.progress = Progress::Drained;
+                self.progress = DrainProgress::Drained;
                 Some(DrainStep::Completed)
             }
-            (false, Progress::Draining | Progress::Drained) => {
+            (false, DrainProgress::Draining | DrainProgress::Drained) => {
                 machine.handle_resume(now);
                 self.last_worker = LastWorkerCheck::Idle;
-                self.progress = Progress::Serving;
+                self.progress = DrainProgress::Serving;
                 Some(DrainStep::Resumed)
             }
             _ => None,

@@ -15,30 +15,37 @@ use crate::time::Instant;
 
 /// The view requests in flight.
 #[derive(Debug, Default)]
-pub(super) struct Views {
+pub(super) struct ViewRequests {
     /// How many requests were sent, which is also the number of the latest one.
     sent: u64,
-    placement: Option<InFlight>,
-    lookup: Option<InFlight>,
+    placement: Option<SentRequest>,
+    lookup: Option<SentRequest>,
     /// A view that the placer has asked for, and has not planned from yet.
-    pub(super) unplanned: Option<(Box<View>, bool)>,
+    pub(super) unplanned: Option<UnplannedView>,
+}
+
+#[derive(Debug)]
+pub(super) struct UnplannedView {
+    pub(super) view: Box<View>,
+    /// Whether a renewal has completed since the view arrived. Planning waits for one at most.
+    pub(super) has_seen_renewal: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct InFlight {
+struct SentRequest {
     number: u64,
     purpose: Purpose,
     deadline: Instant,
 }
 
-impl Views {
+impl ViewRequests {
     pub(super) const fn is_looking_up(&self) -> bool {
         self.lookup.is_some()
     }
 
     pub(super) fn handle_renewal(&mut self) {
-        if let Some((_, has_waited)) = &mut self.unplanned {
-            *has_waited = true;
+        if let Some(unplanned) = &mut self.unplanned {
+            unplanned.has_seen_renewal = true;
         }
     }
 
@@ -49,24 +56,24 @@ impl Views {
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        self.in_flight().map(|it| it.deadline).min()
+        self.in_flight().map(|request| request.deadline).min()
     }
 
-    fn in_flight(&self) -> impl Iterator<Item = InFlight> + use<> {
+    fn in_flight(&self) -> impl Iterator<Item = SentRequest> + use<> {
         [self.placement, self.lookup].into_iter().flatten()
     }
 
     /// Ends the request with this number, and returns it if it was in flight.
-    fn take(&mut self, number: u64) -> Option<InFlight> {
-        let is_it = |it: &mut InFlight| it.number == number;
-        self.placement.take_if(is_it).or_else(|| self.lookup.take_if(is_it))
+    fn take(&mut self, number: u64) -> Option<SentRequest> {
+        let has_number = |request: &mut SentRequest| request.number == number;
+        self.placement.take_if(has_number).or_else(|| self.lookup.take_if(has_number))
     }
 
     /// Records a request as in flight, and returns the output that sends it.
     fn send(&mut self, request: ViewRequest, purpose: Purpose, deadline: Instant) -> Output {
         self.sent += 1;
         let lane = if purpose == Purpose::Lookup { &mut self.lookup } else { &mut self.placement };
-        *lane = Some(InFlight { number: self.sent, purpose, deadline });
+        *lane = Some(SentRequest { number: self.sent, purpose, deadline });
         Output::AskView { number: self.sent, request }
     }
 }
@@ -74,14 +81,14 @@ impl Views {
 impl Worker {
     /// Returns whether a view request is in flight and has not timed out. You may cancel any other.
     pub fn awaits_view(&self, number: u64) -> bool {
-        self.views.in_flight().any(|it| it.number == number)
+        self.views.in_flight().any(|request| request.number == number)
     }
 
     /// Returns the number of the view request in flight that refreshes the cached owners. During a
     /// move, a [`Locator`](crate::partitions::guard::Locator) chooses the registry for that
     /// request.
     pub fn lookup_in_flight(&self) -> Option<u64> {
-        self.views.lookup.map(|it| it.number)
+        self.views.lookup.map(|request| request.number)
     }
 
     /// Handles the reply to [`Output::AskView`], or ignores it if that request is no longer in
@@ -89,18 +96,14 @@ impl Worker {
     pub fn handle_view_reply(&mut self, now: Instant, number: u64, reply: ViewReply) {
         self.input(now, |worker, now| {
             let Some(request) = worker.views.take(number) else { return };
-            match (request.purpose, reply) {
-                (Purpose::Lookup, reply) if !worker.directory.handle_reply(now, &reply) => {
-                    worker.fail_view_request(now, request);
-                }
-                (Purpose::Lookup, _) if worker.directory.is_refreshing() => {}
-                (Purpose::Lookup, _) => worker.outputs.push_back(Output::OwnersRefreshed),
-                (_, ViewReply::View(view)) if worker.placer.awaits_view() => {
-                    worker.views.unplanned = Some((view, false));
-                }
-                (_, reply) => worker.placer.handle_reply(now, reply),
+            if request.purpose == Purpose::Lookup {
+                worker.apply_lookup_reply(now, request, &reply);
+            } else {
+                worker.apply_placement_reply(now, reply);
             }
-            worker.outputs.extend(worker.directory.poll_diagnostic().map(Output::Report));
+            if let Some(diagnostic) = worker.directory.poll_diagnostic() {
+                worker.report(diagnostic);
+            }
             worker.report_reachability();
         });
     }
@@ -115,15 +118,39 @@ impl Worker {
         });
     }
 
+    fn apply_lookup_reply(&mut self, now: Instant, request: SentRequest, reply: &ViewReply) {
+        let fits_request = self.directory.handle_reply(now, reply);
+        if !fits_request {
+            self.fail_view_request(now, request);
+        } else if !self.directory.is_refreshing() {
+            // A refresh that has only learned of a new version goes on, and reads the view next.
+            self.outputs.push_back(Output::OwnersRefreshed);
+        }
+    }
+
+    fn apply_placement_reply(&mut self, now: Instant, reply: ViewReply) {
+        match reply {
+            // Planning is slow, so keep the view until `take_planning` finds time for it.
+            ViewReply::View(view) if self.placer.awaits_view() => {
+                self.views.unplanned = Some(UnplannedView { view, has_seen_renewal: false });
+            }
+            reply => self.placer.handle_reply(now, reply),
+        }
+    }
+
     /// Fails the requests that have timed out.
     pub(super) fn expire_view_requests(&mut self, now: Instant) {
-        for request in self.views.in_flight().filter(|it| now >= it.deadline) {
+        for request in self.views.in_flight().filter(|request| now >= request.deadline) {
             self.views.take(request.number);
             self.fail_view_request(now, request);
         }
     }
 
-    fn fail_view_request(&mut self, now: Instant, InFlight { number, purpose, .. }: InFlight) {
+    fn fail_view_request(
+        &mut self,
+        now: Instant,
+        SentRequest { number, purpose, .. }: SentRequest,
+    ) {
         let is_lookup = purpose == Purpose::Lookup;
         let attempt = if is_lookup {
             self.directory.handle_failure(now)
@@ -131,7 +158,10 @@ impl Worker {
             self.placer.handle_failure(now)
         };
         self.report(Diagnostic::ViewFailed { number, purpose, attempt });
-        self.outputs.extend(is_lookup.then_some(Output::OwnersRefreshed));
+        if is_lookup {
+            // Callers that wait for this refresh must hear that it has ended, even without success.
+            self.outputs.push_back(Output::OwnersRefreshed);
+        }
     }
 
     /// Returns the next view request of the directory or the placer. Runs a pending planning job in

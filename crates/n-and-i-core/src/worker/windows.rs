@@ -29,6 +29,7 @@ impl Assignment {
 /// [`Worker::open_drain_window`]. It means nothing to another worker.
 #[derive(Clone, Copy, Debug)]
 pub struct DrainWindow {
+    /// How often the worker's lease had expired when the assignment was read.
     expiries: u64,
     /// When the window closes if the lease lasts that long.
     limit: Instant,

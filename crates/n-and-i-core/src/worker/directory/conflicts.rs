@@ -11,11 +11,11 @@ use core::time::Duration;
 use crate::partitions::View;
 use crate::placement::SharedAddress;
 use crate::time::Instant;
-use crate::worker::Diagnostic;
+use crate::worker::{Diagnostic, GATEWAY_ID};
 use crate::worker_id::WorkerId;
 
 #[derive(Default, Debug)]
-pub(super) struct Conflicts {
+pub(super) struct AddressConflicts {
     /// When to read the view again, because a restart could still explain a shared address.
     recheck_at: Option<Instant>,
     /// The address of the latest warning, which is not repeated.
@@ -24,19 +24,19 @@ pub(super) struct Conflicts {
     pending: Option<Diagnostic>,
 }
 
-impl Conflicts {
-    /// Checks a view. A worker reports only its own address, so that one fault does not make the
-    /// whole group warn. A gateway has no address, and reports any.
+impl AddressConflicts {
+    /// Checks a view. A worker reports only its own address. A gateway has none, and reports any.
     pub(super) fn handle_view(&mut self, now: Instant, view: &View, local: WorkerId) {
-        let is_gateway = local.as_u128() == 0;
         let mut shared = SharedAddress::all_in(view);
-        shared.retain(|it| is_gateway || it.workers.iter().any(|worker| worker.id == local));
+        if local != GATEWAY_ID {
+            shared.retain(|conflict| conflict.workers.iter().any(|worker| worker.id == local));
+        }
         self.recheck_at = None;
-        if shared.iter().any(|it| Some(&it.address) == self.reported.as_ref()) {
+        if shared.iter().any(|conflict| Some(&conflict.address) == self.reported.as_ref()) {
             return;
         }
         if let Some(SharedAddress { address, workers, .. }) =
-            shared.iter().find(|it| it.is_confirmed)
+            shared.iter().find(|conflict| conflict.is_confirmed)
         {
             self.reported = Some(address.clone());
             self.pending = Some(Diagnostic::AddressShared {

@@ -21,18 +21,24 @@ use crate::worker_id::WorkerId;
 
 /// A worker that a lookup has named as an owner. Cheap to clone.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Peer(Arc<(WorkerId, Option<String>)>);
+pub struct Peer(Arc<PeerDetails>);
+
+#[derive(PartialEq, Eq)]
+struct PeerDetails {
+    id: WorkerId,
+    address: Option<String>,
+}
 
 impl Peer {
     /// Returns the worker's id. A restarted process has a new one.
     pub fn id(&self) -> WorkerId {
-        self.0.0
+        self.0.id
     }
 
     /// Returns the worker's address. It is `None` if the worker has none, runs an older
     /// version, or has joined a moment ago and not yet published it.
     pub fn address(&self) -> Option<&str> {
-        self.0.1.as_deref()
+        self.0.address.as_deref()
     }
 
     /// Describes a worker of the view. `known` is its entry in the previous cache. A worker's
@@ -40,7 +46,7 @@ impl Peer {
     fn new(worker: &WorkerView, known: Option<&Self>) -> Self {
         let published = worker.note.as_ref().and_then(|note| Note::decode(note.text()).address);
         let address = published.or_else(|| known?.address().map(str::to_owned));
-        Self(Arc::new((worker.id, address)))
+        Self(Arc::new(PeerDetails { id: worker.id, address }))
     }
 }
 
@@ -52,7 +58,7 @@ impl fmt::Debug for Peer {
 
 /// The remote owners, indexed by partition. Empty if the group does not exist.
 #[derive(Default, Debug)]
-pub(super) struct Owners {
+pub(super) struct CachedOwners {
     by_partition: Vec<Option<Peer>>,
     /// Whether the latest view showed no other worker that could take a partition.
     is_alone: bool,
@@ -60,7 +66,7 @@ pub(super) struct Owners {
     worker_count: usize,
 }
 
-impl Owners {
+impl CachedOwners {
     /// Returns the number of partitions of the cached group, or `None` if there is no group.
     pub(super) fn partition_count(&self) -> Option<u32> {
         u32::try_from(self.by_partition.len()).ok().filter(|&count| count > 0)
@@ -88,11 +94,13 @@ impl Owners {
         self.is_alone = view.has_expired() || !has_successor;
         self.worker_count = view.workers.len();
         if view.has_expired() {
-            return self.by_partition.clear();
+            self.by_partition.clear();
+            return;
         }
         let known: BTreeMap<_, _> =
             self.by_partition.iter().flatten().map(|peer| (peer.id(), peer)).collect();
-        let count = view.terms.partitions.min(1 << 16) as usize;
+        // A partition is a `u16`. The limit keeps a corrupt view from causing a huge allocation.
+        let count = view.terms.partitions.min(1 << u16::BITS) as usize;
         let mut owners = vec![None; count];
         let mut assign = |partition: u16, owner: Option<&Peer>| {
             if let Some(entry) = owners.get_mut(usize::from(partition)) {
@@ -100,12 +108,17 @@ impl Owners {
             }
         };
         if are_recent && count == self.by_partition.len() {
-            // Leases outlive data loss, so the previous owners are about to claim these partitions.
-            view.unknown.iter().for_each(|partition| assign(partition, self.get(partition.into())));
+            // After data loss, the store does not know who owns these partitions. The leases
+            // outlive the loss, so the previous owners are about to claim them again.
+            for partition in view.unknown.iter() {
+                assign(partition, self.get(partition.into()));
+            }
         }
         for worker in view.workers.iter().filter(|worker| worker.id != local) {
             let peer = Peer::new(worker, known.get(&worker.id).copied());
-            worker.partitions.iter().for_each(|partition| assign(partition, Some(&peer)));
+            for partition in worker.partitions.iter() {
+                assign(partition, Some(&peer));
+            }
         }
         self.by_partition = owners;
     }

@@ -24,12 +24,14 @@ use core::time::Duration;
 use crate::partitions::pace::RoundTrips;
 use crate::partitions::{View, ViewVersion};
 use crate::time::Instant;
-use changes::Changes;
+use changes::ChangeDetector;
 
 /// How long a lookup should wait for a refresh of the cached owners.
 pub const MAX_WAIT: Duration = Duration::from_secs(1);
 /// Caps the pause between two refreshes, so that a caller's turn comes well within [`MAX_WAIT`].
 const MAX_PAUSE: Duration = Duration::from_millis(250);
+/// How often the pause doubles while refreshes fail.
+const MAX_DOUBLINGS: u32 = 2;
 /// For how many intervals after a read or a renewal an unchanged version confirms the cache. A
 /// silent group takes as long to expire.
 const TRUSTED_INTERVALS: u32 = 6;
@@ -41,7 +43,7 @@ pub(crate) fn request_timeout(interval: Duration) -> Duration {
 
 /// What the directory should do next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Action {
+pub(super) enum RefreshAction {
     CheckVersion,
     ReadView,
     /// Poll again at this time, or after the next input.
@@ -55,7 +57,7 @@ pub struct Ticket(u64);
 
 /// When the cache was last confirmed, and when to refresh it.
 #[derive(Default, Debug)]
-pub(super) struct Schedule {
+pub(super) struct RefreshSchedule {
     interval: Duration,
     /// Whether a refresh was asked for and has not started yet.
     must_refresh: bool,
@@ -69,7 +71,7 @@ pub(super) struct Schedule {
     /// When the latest refresh started.
     started_at: Instant,
     round_trips: RoundTrips,
-    changes: Changes,
+    changes: ChangeDetector,
     /// The version of the cached view, and when the registry last confirmed the cache.
     version: Option<ViewVersion>,
     confirmed_at: Option<Instant>,
@@ -87,7 +89,7 @@ pub(super) struct Schedule {
     read_time: Duration,
 }
 
-impl Schedule {
+impl RefreshSchedule {
     pub(super) fn new(interval: Duration) -> Self {
         Self { interval, ..Self::default() }
     }
@@ -124,14 +126,16 @@ impl Schedule {
     /// twice the time of the previous one, within limits.
     pub(super) fn timeout(&self) -> Duration {
         let usual = request_timeout(self.interval);
-        self.read_since.map_or(usual, |_| (2 * self.read_time).clamp(usual, 4 * usual))
+        if self.read_since.is_some() { (2 * self.read_time).clamp(usual, 4 * usual) } else { usual }
     }
 
     // ---- inputs from callers and from the lease loop ----
 
     /// Starts to keep the cache current.
     pub(super) fn handle_first_use(&mut self) {
-        self.must_refresh |= self.started == 0;
+        if self.started == 0 {
+            self.must_refresh = true;
+        }
     }
 
     /// Asks for a refresh if a lookup has found no owner, or the cache is half an interval old.
@@ -143,7 +147,7 @@ impl Schedule {
         if has_owner && age <= self.interval / 2 {
             return None;
         }
-        if self.started == self.ended {
+        if !self.is_refreshing() {
             self.must_refresh = true;
             if now.saturating_duration_since(self.next_refresh) > self.lease() {
                 // Nobody has tried for a whole lease, so the store may have recovered. Forget the
@@ -151,7 +155,8 @@ impl Schedule {
                 self.refresh_failures = 0;
             }
         }
-        (age > self.lease() && self.refresh_failures == 0).then_some(Ticket(self.ended + 1))
+        let should_wait = age > self.lease() && self.refresh_failures == 0;
+        if should_wait { Some(Ticket(self.ended + 1)) } else { None }
     }
 
     /// Asks for a refresh after a forwarded request has missed. The ticket is for the next refresh
@@ -167,7 +172,9 @@ impl Schedule {
 
     /// Starts a refresh if the cache is in use.
     pub(super) fn handle_possible_change(&mut self) {
-        self.must_refresh |= self.started > 0;
+        if self.started > 0 {
+            self.must_refresh = true;
+        }
     }
 
     /// Makes the next refresh read the view.
@@ -182,8 +189,6 @@ impl Schedule {
         // server's clock has stepped back, the version can be the same as before, and would confirm
         // the wrong cache. So force a read.
         if self.has_expired {
-            // The group is alive. If the server's clock has stepped back, even the version is the
-            // same.
             self.version = None;
         }
         match version {
@@ -212,7 +217,8 @@ impl Schedule {
 
     /// Ends the refresh with a view that was read.
     pub(super) fn handle_view(&mut self, now: Instant, version: ViewVersion, has_expired: bool) {
-        (self.version, self.has_expired) = (Some(version), has_expired);
+        self.version = Some(version);
+        self.has_expired = has_expired;
         self.trust(now);
         self.succeed(now);
     }
@@ -232,24 +238,26 @@ impl Schedule {
     // ---- output ----
 
     /// Returns what to do next. Report the outcome of a request before you poll again.
-    pub(super) fn poll_action(&mut self, now: Instant) -> Action {
+    pub(super) fn poll_action(&mut self, now: Instant) -> RefreshAction {
         // No request is in flight, so an unfinished refresh has checked the version in vain.
         if self.is_refreshing() {
             self.start_read(now)
         } else if self.must_refresh && now >= self.next_refresh {
-            (self.must_refresh, self.started) = (false, self.started + 1);
-            if now.saturating_duration_since(self.next_refresh) >= self.interval / 4 {
+            self.must_refresh = false;
+            self.started += 1;
+            let idle_time = now.saturating_duration_since(self.next_refresh);
+            if idle_time >= self.interval / 4 {
                 self.changes.handle_first_refresh(now);
             }
             self.started_at = now;
-            if self.version.is_some() { Action::CheckVersion } else { self.start_read(now) }
+            if self.version.is_some() { RefreshAction::CheckVersion } else { self.start_read(now) }
         } else {
-            Action::Wait(self.poll_timeout())
+            RefreshAction::Wait(self.poll_timeout())
         }
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        self.must_refresh.then_some(self.next_refresh)
+        if self.must_refresh { Some(self.next_refresh) } else { None }
     }
 
     /// Returns how long a worker's lease lasts.
@@ -258,9 +266,9 @@ impl Schedule {
     }
 
     /// Makes the refresh that has started read the view.
-    pub(super) fn start_read(&mut self, now: Instant) -> Action {
+    pub(super) fn start_read(&mut self, now: Instant) -> RefreshAction {
         self.read_since = Some(now);
-        Action::ReadView
+        RefreshAction::ReadView
     }
 
     /// Records that a read or a renewal has confirmed the cache.
@@ -272,7 +280,8 @@ impl Schedule {
     }
 
     fn succeed(&mut self, now: Instant) {
-        (self.confirmed_at, self.refresh_failures) = (Some(now), 0);
+        self.confirmed_at = Some(now);
+        self.refresh_failures = 0;
         self.end_refresh(now);
     }
 
@@ -289,7 +298,7 @@ impl Schedule {
     fn pause(&self, now: Instant) -> Duration {
         let usual = (self.interval / 32).min(MAX_PAUSE);
         if self.refresh_failures > 0 {
-            return usual * (1 << self.refresh_failures.min(2));
+            return usual * (1 << self.refresh_failures.min(MAX_DOUBLINGS));
         }
         let pace = self.changes.pace(now, self.interval, self.round_trips);
         pace.map_or(usual, |pace| pace.pause(usual))
@@ -304,10 +313,10 @@ mod tests {
         Instant::from_elapsed(Duration::from_millis(millis))
     }
 
-    fn reading() -> Schedule {
-        let mut schedule = Schedule::new(Duration::from_millis(3_200));
+    fn reading() -> RefreshSchedule {
+        let mut schedule = RefreshSchedule::new(Duration::from_millis(3_200));
         schedule.handle_first_use();
-        assert_eq!(schedule.poll_action(at(0)), Action::ReadView);
+        assert_eq!(schedule.poll_action(at(0)), RefreshAction::ReadView);
         schedule
     }
 
@@ -316,14 +325,14 @@ mod tests {
         let mut schedule = reading();
         let ticket = schedule.handle_miss();
         schedule.handle_view(at(0), ViewVersion::of(1), false);
-        assert_eq!(schedule.poll_action(at(0)), Action::Wait(Some(at(100))));
-        assert_eq!(schedule.poll_action(at(100)), Action::CheckVersion);
+        assert_eq!(schedule.poll_action(at(0)), RefreshAction::Wait(Some(at(100))));
+        assert_eq!(schedule.poll_action(at(100)), RefreshAction::CheckVersion);
         schedule.handle_version(at(100), ViewVersion::of(2));
-        assert_eq!(schedule.poll_action(at(100)), Action::ReadView);
+        assert_eq!(schedule.poll_action(at(100)), RefreshAction::ReadView);
         assert!(!schedule.has_ended(ticket));
         schedule.handle_view(at(100), ViewVersion::of(2), false);
         assert!(schedule.has_ended(ticket));
-        assert_eq!(schedule.poll_action(at(100)), Action::Wait(None));
+        assert_eq!(schedule.poll_action(at(100)), RefreshAction::Wait(None));
     }
 
     #[test]
@@ -332,8 +341,8 @@ mod tests {
         for (now, retry) in [(0, 200), (200, 600), (600, 1_000)] {
             schedule.handle_refresh_failure(at(now));
             assert!(schedule.handle_lookup(at(now), false).is_none());
-            assert_eq!(schedule.poll_action(at(now)), Action::Wait(Some(at(retry))));
-            assert_eq!(schedule.poll_action(at(retry)), Action::ReadView);
+            assert_eq!(schedule.poll_action(at(now)), RefreshAction::Wait(Some(at(retry))));
+            assert_eq!(schedule.poll_action(at(retry)), RefreshAction::ReadView);
         }
     }
 }

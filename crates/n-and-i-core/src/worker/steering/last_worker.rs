@@ -23,9 +23,7 @@ pub(super) enum LastWorkerCheck {
     Announced,
     /// The PostgreSQL schema of release 601fc46 counts a drained worker's vacant place as a member
     /// for half an interval. So the check goes on until all such places have expired.
-    AwaitsVacancies {
-        until: Instant,
-    },
+    AwaitsVacancies { until: Instant },
 }
 
 impl LastWorkerCheck {

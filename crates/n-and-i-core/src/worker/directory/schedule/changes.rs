@@ -1,5 +1,5 @@
 //! Finds out whether partitions are moving, so that refreshes may follow each other quickly (rule
-//! 16).
+//! 16 of [`crate::rules::partitions`]).
 //!
 //! A miss alone is no sign of a change: the owner may have crashed, or the partition may have no
 //! owner for good. There are two signs, and both count only in a group with addresses:
@@ -17,7 +17,7 @@ use crate::time::Instant;
 
 /// What the views have shown of changes.
 #[derive(Default, Debug)]
-pub(super) struct Changes {
+pub(super) struct ChangeDetector {
     /// The version of the latest view, and how many workers it lists.
     version: Option<ViewVersion>,
     workers: u32,
@@ -29,7 +29,7 @@ pub(super) struct Changes {
     since: Option<Instant>,
 }
 
-impl Changes {
+impl ChangeDetector {
     pub(super) fn handle_view(&mut self, now: Instant, view: &View) {
         let previous = self.version.replace(view.version);
         self.workers = u32::try_from(view.workers.len()).unwrap_or(u32::MAX);
