@@ -64,7 +64,7 @@ impl Share {
     /// `task_id % n == i` for either pair alone would assign some tasks to two workers.
     pub fn pair(self) -> Option<Pair> {
         let [pair, previous] = self.pairs;
-        (pair == previous).then_some(pair)
+        if pair == previous { Some(pair) } else { None }
     }
 
     /// Returns whether the task with this number belongs to both pairs. Unlike

@@ -296,7 +296,7 @@ impl Machine {
                 self.report_schedule(now);
             }
             (HandOffPhase::Refused { .. }, Failure::Unknown | Failure::Repeatable) => {
-                self.back_off(now)
+                self.back_off(now);
             }
             // The lost reply may have granted a place. A retry returns the same place.
             (HandOffPhase::StandingBy { until, .. }, Failure::Unknown | Failure::Repeatable)
@@ -334,7 +334,7 @@ impl Machine {
     pub(super) fn continue_leaving(&mut self, now: u64) {
         match self.phase {
             HandOffPhase::Draining { announced, is_drained: true, .. } => {
-                self.leave(now, announced)
+                self.leave(now, announced);
             }
             HandOffPhase::Announcing | HandOffPhase::Lingering { .. }
                 if self.owned.is_none() || self.failures > 0 =>
