@@ -22,7 +22,7 @@ fn check(
 
 /// Nothing answered yet.
 fn started() -> Worker {
-    Worker::start(400)
+    Worker::start_at(400)
 }
 
 /// An index is held, from interval 100; the next registration is due at 1,400.
@@ -170,7 +170,7 @@ fn expiries() {
         "counted from the last answer, be it a refusal",
         Worker::settled(),
         |worker| {
-            worker.fail(10, Failure::TooLate { at: server(3_510) });
+            worker.fail_after(10, Failure::TooLate { at: server(3_510) });
             worker.take();
             worker.sleep_until(3_700);
         },
@@ -195,25 +195,25 @@ fn failures() {
     check(
         "not executed",
         Worker::settled(),
-        |worker| worker.fail(10, Failure::NotExecuted),
+        |worker| worker.fail_after(10, Failure::NotExecuted),
         [failed(1, 0)],
     );
     check(
         "unknown outcome",
         Worker::settled(),
-        |worker| worker.fail(10, Failure::Unknown),
+        |worker| worker.fail_after(10, Failure::Unknown),
         [failed(1, 990), scheduled(990, 190)],
     );
     check(
         "refused for its interval",
         Worker::settled(),
-        |worker| worker.fail(10, Failure::Mismatch { interval: millis(2_000) }),
+        |worker| worker.fail_after(10, Failure::Mismatch { interval: millis(2_000) }),
         [failed(1, 125), scheduled(125, 190)],
     );
     check(
         "before the first reply",
         started(),
-        |worker| worker.fail(10, Failure::NotExecuted),
+        |worker| worker.fail_after(10, Failure::NotExecuted),
         [failed(1, 125), scheduled_with_nothing_held(125)],
     );
     check(
@@ -221,10 +221,10 @@ fn failures() {
         Worker::settled(),
         |worker| {
             for _ in 0..3 {
-                worker.fail(10, Failure::NotExecuted);
+                worker.fail_after(10, Failure::NotExecuted);
             }
             worker.take();
-            worker.fail(65, Failure::NotExecuted);
+            worker.fail_after(65, Failure::NotExecuted);
         },
         [expired(102, 1_200), failed(4, 250), scheduled_with_nothing_held(250)],
     );
@@ -236,7 +236,7 @@ fn failures() {
             worker.sleep_until(2_399);
             worker.take();
             worker.sleep_until(2_400);
-            worker.fail(10, Failure::NotExecuted);
+            worker.fail_after(10, Failure::NotExecuted);
         },
         [gave_up(2), failed(3, 500), scheduled_with_nothing_held(500)],
     );
@@ -276,7 +276,7 @@ fn steps_of_the_server_clock() {
     check(
         "seen by a refusal",
         Worker::settled(),
-        |worker| worker.fail(10, Failure::TooLate { at: server(9_000) }),
+        |worker| worker.fail_after(10, Failure::TooLate { at: server(9_000) }),
         [ClockStepped { by: 5_490_000 }, failed(1, 125), scheduled_with_nothing_held(125)],
     );
 }

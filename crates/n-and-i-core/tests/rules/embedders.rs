@@ -30,7 +30,7 @@ fn reporting_a_drain_after_an_expiry_does_not_stop_the_worker() {
     let mut worker = Worker::settled();
     worker.register(counted(1, None));
     assert_eq!(worker.take_changes_in_words(), ["Rebalancing"]);
-    worker.input(3_600, Machine::handle_drained);
+    worker.input_at(3_600, Machine::handle_drained);
     assert!(!worker.machine.is_stopped());
     worker.register_all([counted(1, 3), counted(1, 3)]);
     assert_eq!(worker.take_changes_in_words(), ["1 of 3 since 105"]);

@@ -57,7 +57,7 @@ fn a_pair_is_the_held_index_and_the_count_of_the_interval_it_is_from() {
         },
     ];
     for case in cases {
-        let mut worker = Worker::start(case.start);
+        let mut worker = Worker::start_at(case.start);
         worker.register(case.first);
         assert_eq!(implied(&worker.take()), None, "{}: nothing held yet", case.name);
 

@@ -54,7 +54,7 @@ fn what_two_intervals_in_a_row_give_is_owned() {
         ),
     ];
     for (name, replies, changes) in cases {
-        let mut worker = Worker::start(400);
+        let mut worker = Worker::start_at(400);
         assert_eq!(worker.take_changes_in_words(), [""; 0], "a worker owns nothing at first");
         worker.register_all(replies.iter().copied());
         assert_eq!(worker.take_changes_in_words(), changes, "{name}");

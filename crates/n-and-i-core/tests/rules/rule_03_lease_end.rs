@@ -19,7 +19,7 @@ fn a_lease_ends_a_gap_after_the_next_slot_counted_from_the_request() {
         ("a later turn, slow there", counted(2, 3).outward(190), 2_500 + INTERVAL + GAP),
     ];
     for (name, reply, ends) in cases {
-        let mut worker = Worker::start(400);
+        let mut worker = Worker::start_at(400);
         worker.register_all([counted(1, None), counted(1, 3), reply]);
         let lease = worker.machine.lease().expect(name);
         assert_eq!(lease.ends, at(ends), "{name}");
@@ -29,7 +29,7 @@ fn a_lease_ends_a_gap_after_the_next_slot_counted_from_the_request() {
 /// A worker whose lease on 1 of 3 ends by the cap, at 3,700, before its turn's deadline, at
 /// 3,740: the server's clock drifted, so that it registered early for its turn.
 fn capped() -> Worker {
-    let mut worker = Worker::start(400);
+    let mut worker = Worker::start_at(400);
     worker.register_all([counted(1, None), counted(1, 3)]);
     worker.step_server(-40);
     worker.register(counted(1, 3));
@@ -69,7 +69,7 @@ fn what_is_held_outlives_a_capped_lease_until_the_deadline_of_the_slot() {
 fn a_capped_lease_ends_for_the_same_reason_however_late_that_is_noticed() {
     // The next turn is at 3,750, after the lease, at 3,700, its end, or at 3,540, within it.
     let joined = |index| {
-        let mut worker = Worker::start(400);
+        let mut worker = Worker::start_at(400);
         worker.register_all([counted(1, None), counted(1, 3), counted(index, 3)]);
         assert_eq!(worker.lease_in_words(), "1 of 3 since 102 until 3700");
         worker.take();
@@ -77,7 +77,7 @@ fn a_capped_lease_ends_for_the_same_reason_however_late_that_is_noticed() {
     };
     let failed = || {
         let mut worker = capped();
-        worker.fail(10, Failure::Unknown);
+        worker.fail_after(10, Failure::Unknown);
         worker
     };
     let cases: [(&str, &dyn Fn() -> Worker, &str); 4] = [
@@ -122,7 +122,7 @@ fn work_may_be_finished_until_nobody_can_have_been_handed_it() {
         ("an earlier turn, at 3,300", &[counted(0, 3), counted(0, 3)], 3_300 + 1_425),
     ];
     for (name, replies, drain_until) in cases {
-        let mut worker = Worker::start(400);
+        let mut worker = Worker::start_at(400);
         worker.register_all([counted(1, None), counted(1, 3)]);
         worker.register_all(replies.iter().copied());
         let lease = worker.machine.lease().expect(name);

@@ -28,7 +28,7 @@ fn the_next_registration_is_at_the_slot_in_the_next_interval() {
 }
 
 fn next_request_after(reply: Counted) -> n_and_i_core::Instant {
-    let mut worker = Worker::start(400);
+    let mut worker = Worker::start_at(400);
     worker.register(reply);
     assert_eq!(worker.machine.in_flight(), None);
     worker.take();

@@ -11,9 +11,9 @@ fn whatever_keeps_a_lease_from_being_renewed_ends_it_at_the_same_time() {
     // The lease ends at 3,700, the registration is due at 3,500.
     let cases: [(&str, &Happens); 4] = [
         ("hangs", &|_| {}),
-        ("fails once, then hangs", &|worker| worker.fail(10, Failure::NotExecuted)),
-        ("unknown outcome", &|worker| worker.fail(10, Failure::Unknown)),
-        ("refused", &|worker| worker.fail(10, Failure::Mismatch { interval: millis(2_000) })),
+        ("fails once, then hangs", &|worker| worker.fail_after(10, Failure::NotExecuted)),
+        ("unknown outcome", &|worker| worker.fail_after(10, Failure::Unknown)),
+        ("refused", &|worker| worker.fail_after(10, Failure::Mismatch { interval: millis(2_000) })),
     ];
     for (name, happens) in cases {
         let mut worker = Worker::settled();
@@ -49,15 +49,15 @@ fn a_reply_handled_at_the_deadline_is_too_late() {
 fn a_worker_that_expired_stands_as_after_a_restart() {
     let mut expired = Worker::settled();
     for _ in 0..3 {
-        expired.fail(10, Failure::NotExecuted);
+        expired.fail_after(10, Failure::NotExecuted);
     }
-    expired.fail(40, Failure::NotExecuted);
+    expired.fail_after(40, Failure::NotExecuted);
     expired.sleep_until(3_700);
     assert_eq!(expired.take_changes_in_words(), ["Expired"]);
     let next_request = expired.await_request().sent;
     assert_eq!(next_request, at(3_925));
 
-    let mut restarted = Worker::start(3_925);
+    let mut restarted = Worker::start_at(3_925);
 
     for worker in [&mut expired, &mut restarted] {
         worker.register_all([counted(1, 3), counted(1, 3)]);
@@ -72,7 +72,7 @@ fn a_worker_that_expired_stands_as_after_a_restart() {
 fn a_reply_can_be_so_late_that_what_it_gives_is_over() {
     // Sent at 400, counted at 980: the turn of 1 of 3 is at 1,500 by the server's clock, and
     // counted from the request the deadline is 400 + 520 + 200.
-    let mut worker = Worker::start(400);
+    let mut worker = Worker::start_at(400);
     worker.sleep_until(1_119);
     let reply = counted(1, 3).reply(server(980));
     worker.reply(at(1_120), reply);

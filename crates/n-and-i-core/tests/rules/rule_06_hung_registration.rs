@@ -4,7 +4,7 @@ use crate::support::{Counted, INTERVAL, Worker, at, counted, just_before, millis
 
 #[test]
 fn a_registration_is_given_up_after_exactly_one_interval() {
-    let mut worker = Worker::start(400);
+    let mut worker = Worker::start_at(400);
     worker.take();
     let hung = worker.request;
     assert_eq!(worker.machine.poll_timeout(), Some(at(400 + INTERVAL)));
@@ -30,7 +30,7 @@ fn a_registration_is_given_up_after_exactly_one_interval() {
 
 #[test]
 fn a_registration_is_never_waited_for_for_good() {
-    let mut worker = Worker::start(400);
+    let mut worker = Worker::start_at(400);
     let mut attempts = vec![worker.request.attempt];
     for round in 1..=20 {
         worker.sleep_until(400 + round * INTERVAL);
@@ -45,14 +45,14 @@ fn a_registration_is_never_waited_for_for_good() {
 #[test]
 fn answers_to_an_attempt_that_is_over_are_refused() {
     let reply = counted(0, 1).reply(server(450));
-    let given_up = Worker::start(400);
+    let given_up = Worker::start_at(400);
 
     let mut handled = given_up.clone();
     handled.sleep_until(400 + INTERVAL);
     let mut answered = given_up.clone();
     answered.register(counted(0, None));
     let mut failed = given_up.clone();
-    failed.fail(10, Failure::NotExecuted);
+    failed.fail_after(10, Failure::NotExecuted);
     let mut stopped = given_up.clone();
     stopped.stop(at(410));
 
@@ -90,13 +90,13 @@ fn a_request_carries_the_server_time_at_which_it_is_given_up_estimated_low() {
         ("slow both ways", counted(1, 3).outward(30).inward(70), 1_570 + INTERVAL - 70),
     ];
     for (name, reply, not_after) in cases {
-        let mut worker = Worker::start(400);
+        let mut worker = Worker::start_at(400);
         assert_eq!(worker.request.not_after, None, "{name}: nothing known of the server yet");
         worker.register(reply);
         assert_eq!(worker.await_request().not_after, Some(server(not_after)), "{name}");
 
         // The estimate holds for the next attempts, too.
-        worker.fail(10, Failure::NotExecuted);
+        worker.fail_after(10, Failure::NotExecuted);
         let retry = server(not_after).as_micros() + 10_000;
         let retry = Some(ServerTime::from_micros(retry));
         assert_eq!(worker.await_request().not_after, retry, "{name}");
@@ -105,8 +105,8 @@ fn a_request_carries_the_server_time_at_which_it_is_given_up_estimated_low() {
 
 #[test]
 fn a_failure_tells_nothing_of_the_server_time() {
-    let mut worker = Worker::start(400);
-    worker.fail(10, Failure::Unknown);
-    worker.fail(10, Failure::NotExecuted);
+    let mut worker = Worker::start_at(400);
+    worker.fail_after(10, Failure::Unknown);
+    worker.fail_after(10, Failure::NotExecuted);
     assert_eq!(worker.await_request().not_after, None);
 }

@@ -19,13 +19,13 @@ fn what_certainly_did_not_run_is_retried_with_back_off() {
         ("refused", &|_| MISMATCH),
     ];
     for (name, failure) in cases {
-        let mut worker = Worker::start(400);
+        let mut worker = Worker::start_at(400);
         // An eighth, a quarter, a half, one, and one from then on.
         for delay in [125, 250, 500, 1_000, 1_000, 1_000] {
             worker.await_request();
             worker.take();
             let failure = failure(&worker);
-            worker.fail(0, failure);
+            worker.fail_after(0, failure);
             let failed_at = worker.now;
             assert_eq!(worker.take_changes_in_words(), [""; 0], "{name}");
             let next = worker.await_request().sent;
@@ -36,12 +36,12 @@ fn what_certainly_did_not_run_is_retried_with_back_off() {
 
 #[test]
 fn a_success_restarts_the_back_off() {
-    let mut worker = Worker::start(400);
+    let mut worker = Worker::start_at(400);
     for _ in 0..4 {
-        worker.fail(0, MISMATCH);
+        worker.fail_after(0, MISMATCH);
     }
     worker.register(counted(0, None));
-    worker.fail(0, MISMATCH);
+    worker.fail_after(0, MISMATCH);
     assert_eq!(worker.machine.poll_timeout(), Some(worker.now.saturating_add(millis(125))));
 }
 
@@ -53,7 +53,7 @@ fn a_member_retries_twice_before_the_back_off() {
         for _ in 0..2 {
             let first = worker.await_request().sent;
             for micros in [0, 31_250, 125_000, 375_000, 875_000, 1_875_000, 2_875_000] {
-                worker.fail(0, failure);
+                worker.fail_after(0, failure);
                 let since_first = worker.await_request().sent.saturating_duration_since(first);
                 assert_eq!(since_first.as_micros(), micros, "{failure:?}");
             }
@@ -66,7 +66,7 @@ fn a_member_retries_twice_before_the_back_off() {
 fn slow_failures_do_not_delay_the_last_retry_that_can_renew_the_lease() {
     let mut worker = Worker::settled();
     for _ in 0..3 {
-        worker.fail(20, Failure::NotExecuted);
+        worker.fail_after(20, Failure::NotExecuted);
     }
     assert_eq!(worker.await_request().sent, at(3_500 + 20 + 125));
 }
@@ -75,7 +75,7 @@ fn slow_failures_do_not_delay_the_last_retry_that_can_renew_the_lease() {
 fn a_repeat_has_its_own_deadline_and_renews_the_lease_as_the_first_copy_would_have() {
     let mut worker = Worker::settled();
     let first = worker.await_request();
-    worker.fail(10, Failure::Repeatable);
+    worker.fail_after(10, Failure::Repeatable);
     let repeat = worker.request;
     assert_eq!((repeat.sent, repeat.not_after), (at(3_510), Some(server(4_510))));
 
@@ -89,7 +89,7 @@ fn a_repeat_has_its_own_deadline_and_renews_the_lease_as_the_first_copy_would_ha
 #[test]
 fn a_repeat_that_is_counted_in_the_next_interval_gives_no_pair() {
     let mut worker = Worker::settled();
-    worker.fail(10, Failure::Repeatable);
+    worker.fail_after(10, Failure::Repeatable);
     worker.register(counted(1, 3).outward(500));
     assert_eq!(worker.lease_in_words(), "none");
 }
@@ -98,8 +98,8 @@ fn a_repeat_that_is_counted_in_the_next_interval_gives_no_pair() {
 fn a_leaving_worker_keeps_its_place_if_the_repeat_succeeds() {
     let mut worker = Worker::settled();
     worker.await_request();
-    worker.input(3_500, Machine::handle_leave);
-    worker.fail(10, Failure::Repeatable);
+    worker.input_at(3_500, Machine::handle_leave);
+    worker.fail_after(10, Failure::Repeatable);
     worker.register(counted(1, 3));
     let is_announcement = |output: &Output| matches!(output, Output::HandOff { .. });
     assert!(worker.take().iter().any(is_announcement));
@@ -107,10 +107,10 @@ fn a_leaving_worker_keeps_its_place_if_the_repeat_succeeds() {
 
 #[test]
 fn hangs_and_unknown_outcomes_count_for_the_back_off() {
-    let mut worker = Worker::start(400);
+    let mut worker = Worker::start_at(400);
     worker.sleep_until(400 + INTERVAL);
-    worker.fail(0, Failure::Unknown);
-    worker.fail(0, Failure::NotExecuted);
+    worker.fail_after(0, Failure::Unknown);
+    worker.fail_after(0, Failure::NotExecuted);
     assert_eq!(worker.await_request().sent, worker.now);
     assert_eq!(worker.now, at(400 + 2 * INTERVAL + 500));
 }
@@ -133,9 +133,9 @@ fn after_an_unknown_outcome_the_next_is_at_the_slot_in_the_next_interval() {
         ("slow there, known in what may be the next", counted(1, 3).outward(100), 400, 3_500),
     ];
     for (name, reply, after, next) in cases {
-        let mut worker = Worker::start(400);
+        let mut worker = Worker::start_at(400);
         worker.register(reply);
-        worker.fail(after, Failure::Unknown);
+        worker.fail_after(after, Failure::Unknown);
         worker.take();
         assert_eq!(worker.await_request().sent, at(next), "{name}");
     }
@@ -143,12 +143,12 @@ fn after_an_unknown_outcome_the_next_is_at_the_slot_in_the_next_interval() {
 
 #[test]
 fn after_an_unknown_outcome_an_interval_passes_while_slot_or_server_time_are_unknown() {
-    let no_reply = Worker::start(400);
-    let mut no_count = Worker::start(400);
+    let no_reply = Worker::start_at(400);
+    let mut no_count = Worker::start_at(400);
     no_count.register(counted(1, None));
     for mut worker in [no_reply, no_count] {
         let sent = worker.await_request().sent;
-        worker.fail(150, Failure::Unknown);
+        worker.fail_after(150, Failure::Unknown);
         let next = worker.await_request().sent;
         assert!(next >= sent.saturating_add(millis(INTERVAL)), "{next:?}");
         assert!(next <= sent.saturating_add(millis(INTERVAL + 150)), "{next:?}");
@@ -158,19 +158,19 @@ fn after_an_unknown_outcome_an_interval_passes_while_slot_or_server_time_are_unk
 /// Sent at phase 900 of an interval, counted and failed in the next one.
 #[test]
 fn a_worker_is_not_counted_twice_in_one_interval_after_an_unknown_outcome() {
-    let no_reply = Worker::start(900);
-    let mut no_count = Worker::start(900);
+    let no_reply = Worker::start_at(900);
+    let mut no_count = Worker::start_at(900);
     no_count.register(counted(1, None));
-    let mut turn_known = Worker::start(900);
+    let mut turn_known = Worker::start_at(900);
     turn_known.register(counted(1, 3));
     for _ in 0..4 {
-        turn_known.fail(0, Failure::NotExecuted);
+        turn_known.fail_after(0, Failure::NotExecuted);
     }
     let cases =
         [("nothing known", no_reply), ("count unknown", no_count), ("turn known", turn_known)];
     for (name, mut worker) in cases {
         worker.await_request();
-        worker.fail(200, Failure::Unknown);
+        worker.fail_after(200, Failure::Unknown);
         let failed_in = timing().interval_at(worker.server_time());
         worker.await_request();
         let next_in = timing().interval_at(worker.server_time());
@@ -183,13 +183,13 @@ fn a_failure_takes_nothing_that_is_held() {
     for failure in [Failure::NotExecuted, MISMATCH, Failure::TooLate { at: server(3_510) }] {
         let mut worker = Worker::settled();
         let lease = worker.machine.lease();
-        worker.fail(10, failure);
+        worker.fail_after(10, failure);
         assert_eq!(worker.machine.lease(), lease, "{failure:?}");
         assert_eq!(worker.take_changes_in_words(), [""; 0], "{failure:?}");
     }
     // The retry renews the lease.
     let mut worker = Worker::settled();
-    worker.fail(10, Failure::NotExecuted);
+    worker.fail_after(10, Failure::NotExecuted);
     worker.register(counted(1, 3));
     assert_eq!(worker.lease_in_words(), "1 of 3 since 102 until 4700");
 }
@@ -209,7 +209,7 @@ fn a_server_clock_that_jumped_ahead_refuses_once_not_for_ever() {
         }
         refusals += 1;
         assert!(refusals < 3, "refused for ever");
-        worker.fail(0, Failure::TooLate { at: server_time });
+        worker.fail_after(0, Failure::TooLate { at: server_time });
     }
     assert_eq!(refusals, 1);
 }
@@ -218,7 +218,7 @@ fn a_server_clock_that_jumped_ahead_refuses_once_not_for_ever() {
 fn a_refusal_without_a_possible_server_time_is_a_failure_like_any_other() {
     let mut worker = Worker::settled();
     let not_after = worker.await_request().not_after.expect("the server's time is known");
-    worker.fail(0, Failure::TooLate { at: BEYOND });
+    worker.fail_after(0, Failure::TooLate { at: BEYOND });
     let next = ServerTime::from_micros(not_after.as_micros() + 125_000);
     assert_eq!(worker.await_request().not_after, Some(next), "the clock is not set by it");
     assert!(worker.machine.lease().is_some());
@@ -249,7 +249,7 @@ fn a_reply_that_makes_no_sense_leaves_the_registration_in_flight() {
         ),
     ];
     for (reply, invalid, message) in cases {
-        let mut worker = Worker::start(400);
+        let mut worker = Worker::start_at(400);
         worker.take();
         let attempt = worker.request.attempt;
         let rejected = worker.reject(|machine| machine.handle_reply(at(450), attempt, reply));
@@ -257,7 +257,7 @@ fn a_reply_that_makes_no_sense_leaves_the_registration_in_flight() {
         assert_eq!(invalid.to_string(), message);
 
         // As the embedder is told to report it.
-        worker.fail(50, Failure::Unknown);
+        worker.fail_after(50, Failure::Unknown);
         assert!(!worker.take().iter().any(|output| matches!(output, Output::Register { .. })));
     }
 }

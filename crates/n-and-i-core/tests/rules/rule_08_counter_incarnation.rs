@@ -11,7 +11,7 @@ fn an_index_counts_only_in_the_incarnation_that_gave_it() {
         ("the open interval's does not matter", counted(1, 3).stamp(9).previous_stamp(7), true),
     ];
     for (name, reply, implies) in cases {
-        let mut worker = Worker::start(400);
+        let mut worker = Worker::start_at(400);
         worker.register_all([held, reply]);
         assert_eq!(implied(&worker.take()), implies.then(|| pair(1, 3)), "{name}");
     }
@@ -26,7 +26,7 @@ fn a_recreated_counter_costs_two_agreeing_intervals() {
     let memory_lost: &[Counted] =
         &[counted(1, 3).previous_stamp(None), counted(1, 3), counted(1, 3)];
     for (name, replies) in [("renewed", recovered), ("memory of stamps lost", memory_lost)] {
-        let mut worker = Worker::start(400);
+        let mut worker = Worker::start_at(400);
         worker.register_all([counted(1, None), counted(1, 3), lost]);
         assert_eq!(worker.take_changes_in_words(), ["1 of 3 since 102"]);
         worker.register(replies[0]);
@@ -40,7 +40,7 @@ fn a_recreated_counter_costs_two_agreeing_intervals() {
 
 #[test]
 fn nothing_is_owned_while_every_counter_is_lost() {
-    let mut worker = Worker::start(400);
+    let mut worker = Worker::start_at(400);
     worker.take();
     for generation in 0..20 {
         worker.register(counted(0, 1).stamp(generation).previous_stamp(generation + 1_000));

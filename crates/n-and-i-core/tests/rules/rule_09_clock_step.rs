@@ -32,7 +32,7 @@ fn a_step_is_more_than_round_trips_and_a_quarter_of_the_gap_explain() {
         (slow_there, -250_001, true),
     ];
     for ((first, second), micros, stepped) in cases {
-        let mut worker = Worker::start(400);
+        let mut worker = Worker::start_at(400);
         worker.register(first);
         worker.step_server_micros(micros);
         worker.register(second);
@@ -43,7 +43,7 @@ fn a_step_is_more_than_round_trips_and_a_quarter_of_the_gap_explain() {
 #[test]
 fn a_slow_answer_does_not_hide_a_step_from_the_next() {
     for (micros, stepped) in [(50_000, false), (50_001, true), (-50_000, false), (-50_001, true)] {
-        let mut worker = Worker::start(400);
+        let mut worker = Worker::start_at(400);
         worker.register_all([counted(1, None), counted(1, 3).outward(150).inward(100)]);
         worker.step_server_micros(micros);
         worker.register(counted(1, 3));
@@ -106,7 +106,7 @@ fn a_refusal_shows_a_step_as_well_as_a_reply_does() {
     worker.step_server(5_000);
     worker.await_request();
     let server_time = worker.server_time();
-    worker.fail(0, Failure::TooLate { at: server_time });
+    worker.fail_after(0, Failure::TooLate { at: server_time });
     let outputs = worker.take();
     assert!(saw_step(&outputs));
     assert_eq!(changes_in_words(&outputs), ["ClockStepped"]);
@@ -136,7 +136,7 @@ fn a_new_worker_owns_nothing_for_one_and_a_half_intervals() {
     // The first of three, whose turn is at 300. Counted by a first registration at this phase,
     // it registers again at 1,300, 2,300, 3,300.
     for (phase, owned_from) in [(400, 2_300), (725, 2_300), (726, 3_300), (999, 3_300)] {
-        let mut worker = Worker::start(phase);
+        let mut worker = Worker::start_at(phase);
         while worker.machine.lease().is_none() {
             worker.register(counted(0, 3));
         }

@@ -21,9 +21,9 @@ fn who_was_refused_owns_nothing_for_two_of_the_other_intervals() {
         ("no interval at all", &[0], 2_500),
     ];
     for (name, groups, owned_from) in cases {
-        let mut worker = Worker::start(400);
+        let mut worker = Worker::start_at(400);
         for &group in groups {
-            worker.fail(1, mismatch(group));
+            worker.fail_after(1, mismatch(group));
         }
         worker.register(counted(1, None));
         for _ in 0..10 {
@@ -37,8 +37,8 @@ fn who_was_refused_owns_nothing_for_two_of_the_other_intervals() {
 
 #[test]
 fn a_refusal_is_waited_out_once() {
-    let mut worker = Worker::start(400);
-    worker.fail(1, mismatch(941));
+    let mut worker = Worker::start_at(400);
+    worker.fail_after(1, mismatch(941));
     worker.register_all([counted(1, None), counted(1, 3), counted(1, 3), counted(1, 3)]);
     assert_eq!(worker.lease_in_words(), "1 of 3 since 103 until 4700");
     worker.register(counted(1, 3));
@@ -48,7 +48,7 @@ fn a_refusal_is_waited_out_once() {
 #[test]
 fn an_owner_that_is_refused_gives_its_pair_up_once_it_is_counted_again() {
     let mut worker = Worker::settled();
-    worker.fail(1, mismatch(2_000));
+    worker.fail_after(1, mismatch(2_000));
     assert_eq!(worker.take_changes_in_words(), [""; 0]);
 
     worker.register(counted(1, 3));

@@ -4,8 +4,8 @@ use crate::support::{Worker, at, changes_in_words, counted};
 
 #[test]
 fn only_an_owner_is_told_when_it_stops() {
-    let started = Worker::start(400);
-    let mut replied = Worker::start(400);
+    let started = Worker::start_at(400);
+    let mut replied = Worker::start_at(400);
     replied.register_all([counted(1, None), counted(1, 3)]);
     let owner = Worker::settled();
     let mut renewing = Worker::settled();

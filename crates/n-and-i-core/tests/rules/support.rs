@@ -157,7 +157,7 @@ pub(crate) struct Worker {
 
 impl Worker {
     /// A worker that starts at this local time; its first request is on the way.
-    pub(crate) fn start(start: u64) -> Self {
+    pub(crate) fn start_at(start: u64) -> Self {
         Self::of(Machine::new(timing(), at(start)), start)
     }
 
@@ -174,7 +174,7 @@ impl Worker {
     /// A worker that is index 1 of 3 since stage 102. It registered last at 2,500; its lease
     /// ends at 3,700, its next registration is due at 3,500.
     pub(crate) fn settled() -> Self {
-        let mut worker = Self::start(400);
+        let mut worker = Self::start_at(400);
         worker.register_all([counted(1, None), counted(1, 3), counted(1, 3)]);
         assert_eq!(worker.lease_in_words(), "1 of 3 since 102 until 3700");
         worker.take();
@@ -184,7 +184,7 @@ impl Worker {
     // ---- inputs ----
 
     /// Any input at this local time.
-    pub(crate) fn input(&mut self, now: u64, input: impl FnOnce(&mut Machine, Instant)) {
+    pub(crate) fn input_at(&mut self, now: u64, input: impl FnOnce(&mut Machine, Instant)) {
         input(&mut self.machine, at(now));
         self.drain(at(now));
     }
@@ -210,7 +210,7 @@ impl Worker {
     }
 
     /// The next registration fails this many milliseconds after it was sent.
-    pub(crate) fn fail(&mut self, after: u64, failure: Failure) {
+    pub(crate) fn fail_after(&mut self, after: u64, failure: Failure) {
         self.await_request();
         let arrival = self.request.sent.saturating_add(millis(after));
         self.sleep_until_just_before(arrival);

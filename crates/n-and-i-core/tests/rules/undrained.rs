@@ -7,7 +7,7 @@ use crate::support::{Worker, at, counted, pair, report, server};
 
 /// A worker that agrees on 1 of 3 by this reply, at 2,500, but has not been drained since.
 fn granted_undrained() -> Worker {
-    let mut worker = Worker::start(400);
+    let mut worker = Worker::start_at(400);
     worker.register_all([counted(1, None), counted(1, 3)]);
     let request = worker.await_request();
     worker.take();
