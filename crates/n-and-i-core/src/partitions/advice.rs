@@ -48,7 +48,10 @@ impl Command {
 
     /// Reverses [`Self::to_signed`]. Returns `None` for 0.
     pub fn from_signed(stored: i64) -> Option<Self> {
-        (stored != 0).then_some(Self { stamp: stored.unsigned_abs(), drain: stored > 0 })
+        if stored == 0 {
+            return None;
+        }
+        Some(Self { stamp: stored.unsigned_abs(), drain: stored > 0 })
     }
 }
 

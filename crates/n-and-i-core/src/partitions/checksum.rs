@@ -8,9 +8,10 @@ pub(super) struct Checksum(u64);
 
 impl Checksum {
     pub(super) const EMPTY: Self = Self(0xcbf2_9ce4_8422_2325);
+    const FNV_PRIME: u64 = 0x0100_0000_01b3;
 
     pub(super) fn add(self, text: &str) -> Self {
-        let add = |sum: u64, byte| (sum ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+        let add = |sum: u64, byte| (sum ^ u64::from(byte)).wrapping_mul(Self::FNV_PRIME);
         Self(text.bytes().fold(self.0, add))
     }
 }

@@ -66,7 +66,7 @@ use super::messages::{Answer, Renewed, Request, Says};
 use super::terms::Terms;
 use crate::time::Instant;
 use crate::worker_id::WorkerId;
-use membership::{Membership, Verdict};
+use membership::{GuardMembership, Verdict};
 
 pub(crate) use locator::shows_guards;
 pub use locator::{Location, Locator};
@@ -79,8 +79,8 @@ pub use step::{Blocked, Progress, Step};
 #[doc(alias("migration", "moved_from"))]
 pub struct Guard {
     terms: Terms,
-    membership: Membership,
-    stage: Stage,
+    membership: GuardMembership,
+    stage: MoveStage,
     /// Whether the new registry has refused the latest request.
     is_refused: bool,
     /// Whether the latest answer was withheld, and left the worker with no surplus.
@@ -90,7 +90,7 @@ pub struct Guard {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Stage {
+enum MoveStage {
     /// The old and the new place are not compared yet.
     New,
     /// They are the same. The group needs no guard, and would be blocked by one.
@@ -106,7 +106,7 @@ enum Stage {
 pub struct Check {
     /// `None` for a registration of the pairs protocol.
     request: Option<Request>,
-    state: State,
+    state: CheckState,
     verdict: Verdict,
     /// The number of the latest request to the old registry.
     asked: u64,
@@ -117,7 +117,7 @@ pub struct Check {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum State {
+enum CheckState {
     New,
     Comparing,
     Renewing { may_sleep: bool },
@@ -139,7 +139,7 @@ impl Check {
     const fn new(request: Option<Request>) -> Self {
         Self {
             request,
-            state: State::New,
+            state: CheckState::New,
             verdict: Verdict::Wait,
             asked: 0,
             was_settled: false,
@@ -154,8 +154,8 @@ impl Guard {
     pub fn new(worker: WorkerId, terms: Terms, now: Instant) -> Self {
         Self {
             terms,
-            membership: Membership::new(worker, Self::old_terms(terms), now),
-            stage: Stage::New,
+            membership: GuardMembership::new(worker, Self::old_terms(terms), now),
+            stage: MoveStage::New,
             is_refused: false,
             is_settled: false,
             is_unassigned: false,
@@ -174,14 +174,14 @@ impl Guard {
 
     /// Returns whether the worker has taken over from the old group, or needs no guard.
     pub const fn may_own(&self) -> bool {
-        matches!(self.stage, Stage::SamePlace | Stage::TakenOver)
+        matches!(self.stage, MoveStage::SamePlace | MoveStage::TakenOver)
     }
 
     /// Handles the result of [`Step::Compare`]. In doubt pass `false`: a needless guard blocks the group, but a missing
     /// one lets a task have two owners.
     pub const fn handle_comparison(&mut self, is_same_place: bool) {
-        if matches!(self.stage, Stage::New) {
-            self.stage = if is_same_place { Stage::SamePlace } else { Stage::Started };
+        if matches!(self.stage, MoveStage::New) {
+            self.stage = if is_same_place { MoveStage::SamePlace } else { MoveStage::Started };
         }
     }
 
@@ -209,15 +209,15 @@ impl Guard {
     pub fn poll_step(&mut self, now: Instant, check: &mut Check) -> Step {
         loop {
             let step = match check.state {
-                State::New => self.begin(check),
-                State::Comparing => self.compare(now, check),
-                State::Renewing { may_sleep } => self.renew(now, check, may_sleep),
-                State::Sleeping { until } if now >= until => {
+                CheckState::New => self.begin(check),
+                CheckState::Comparing => self.compare(now, check),
+                CheckState::Renewing { may_sleep } => self.renew(now, check, may_sleep),
+                CheckState::Sleeping { until } if now >= until => {
                     self.start_renewal(now, check, false);
                     None
                 }
-                State::Sleeping { .. } => self.decide(check),
-                State::Decided => Some(self.conclude(check)),
+                CheckState::Sleeping { .. } => self.decide(check),
+                CheckState::Decided => Some(self.conclude(check)),
             };
             if let Some(step) = step {
                 return step;
@@ -237,7 +237,7 @@ impl Guard {
             }
             check.was_settled = was_settled;
         }
-        check.state = State::Comparing;
+        check.state = CheckState::Comparing;
         None
     }
 
@@ -252,13 +252,15 @@ impl Guard {
 
     fn compare(&mut self, now: Instant, check: &mut Check) -> Option<Step> {
         match self.stage {
-            Stage::New => return Some(Step::Compare),
-            Stage::SamePlace => {
+            MoveStage::New => return Some(Step::Compare),
+            MoveStage::SamePlace => {
                 check.verdict = Verdict::Clear { token: 0 };
-                check.state = State::Decided;
+                check.state = CheckState::Decided;
             }
             // Renew the guard first. The worker's lease is timed from before both requests.
-            _ => self.start_renewal(now, check, true),
+            MoveStage::Started | MoveStage::Waiting | MoveStage::TakenOver => {
+                self.start_renewal(now, check, true)
+            }
         }
         None
     }
@@ -266,7 +268,7 @@ impl Guard {
     fn start_renewal(&mut self, now: Instant, check: &mut Check, may_sleep: bool) {
         self.membership.handle_renewal(now);
         check.verdict = Verdict::Wait;
-        check.state = State::Renewing { may_sleep };
+        check.state = CheckState::Renewing { may_sleep };
     }
 
     fn renew(&mut self, now: Instant, check: &mut Check, may_sleep: bool) -> Option<Step> {
@@ -274,8 +276,8 @@ impl Guard {
             check.asked = request.number;
             return Some(Step::AskOld(request));
         }
-        if let Some(until) = self.membership.imminent_takeover(now).filter(|_| may_sleep) {
-            check.state = State::Sleeping { until };
+        if may_sleep && let Some(until) = self.membership.imminent_takeover(now) {
+            check.state = CheckState::Sleeping { until };
             return Some(Step::SleepUntil(until));
         }
         self.decide(check)
@@ -283,14 +285,14 @@ impl Guard {
 
     /// Advances the stage by the old registry's verdict.
     fn decide(&mut self, check: &mut Check) -> Option<Step> {
-        check.state = State::Decided;
+        check.state = CheckState::Decided;
         match (self.stage, check.verdict) {
-            (Stage::Started, Verdict::Wait) => {
-                self.stage = Stage::Waiting;
+            (MoveStage::Started, Verdict::Wait) => {
+                self.stage = MoveStage::Waiting;
                 Some(Step::Report(Progress::Waits))
             }
-            (Stage::Started | Stage::Waiting, Verdict::Clear { .. }) => {
-                self.stage = Stage::TakenOver;
+            (MoveStage::Started | MoveStage::Waiting, Verdict::Clear { .. }) => {
+                self.stage = MoveStage::TakenOver;
                 Some(Step::Report(Progress::TookOver))
             }
             _ => None,
@@ -306,7 +308,7 @@ impl Guard {
                 }
                 Step::AskNew(request)
             }
-            (Verdict::Wait, _) if self.stage == Stage::TakenOver => {
+            (Verdict::Wait, _) if self.stage == MoveStage::TakenOver => {
                 Step::Fail(Blocked::OldGroupIsBack)
             }
             (Verdict::Wait, None) => Step::Fail(Blocked::OldGroupRuns),

@@ -6,7 +6,6 @@ mod era;
 mod exchange;
 mod expiry;
 mod holdings;
-mod inside;
 mod lease;
 mod limit;
 mod notice;
@@ -26,7 +25,7 @@ use crate::partitions::set::PartitionSet;
 use crate::partitions::terms::Terms;
 use crate::time::Instant;
 use crate::worker_id::WorkerId;
-use durations::{Durations, Failure};
+use durations::{Durations, FailureKind};
 use eager::EagerPolls;
 use era::KnownEra;
 use exchange::Exchange;
@@ -34,9 +33,9 @@ use expiry::ExpiryTracker;
 use holdings::Holdings;
 use lease::LeaseTimer;
 use notice::Notice;
-use outbox::Outbox;
+use outbox::MachineOutbox;
 use pins::Pins;
-use plan::Plan;
+use plan::OwnPlan;
 use silence::Silence;
 
 pub use output::{Diagnostic, Lease, Output, Reason};
@@ -77,7 +76,7 @@ pub struct Machine {
     durations: Durations,
     max_partitions: Option<NonZeroU32>,
 
-    phase: Phase,
+    phase: MachinePhase,
     /// Set while a worker that has announced its departure still works. Its phase is `Drained`.
     notice: Option<Notice>,
     /// The group's size at the latest renewal.
@@ -95,17 +94,17 @@ pub struct Machine {
     era: KnownEra,
     lease: LeaseTimer,
     holdings: Holdings,
-    plan: Plan,
+    plan: OwnPlan,
     pins: Pins,
     expiry: ExpiryTracker,
     silence: Silence,
     /// `None` if the worker never polls eagerly.
     eager: Option<EagerPolls>,
-    outbox: Outbox,
+    outbox: MachineOutbox,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-enum Phase {
+enum MachinePhase {
     Standby { until: Instant },
     Member,
     Drained,
@@ -113,7 +112,7 @@ enum Phase {
     Stopped,
 }
 
-impl Phase {
+impl MachinePhase {
     const fn takes_partitions(self) -> bool {
         matches!(self, Self::Standby { .. } | Self::Member)
     }
@@ -139,7 +138,11 @@ impl Machine {
             terms,
             durations,
             max_partitions: None,
-            phase: if patience.is_zero() { Phase::Member } else { Phase::Standby { until } },
+            phase: if patience.is_zero() {
+                MachinePhase::Member
+            } else {
+                MachinePhase::Standby { until }
+            },
             notice: None,
             members: 0,
             was_standby: false,
@@ -150,12 +153,12 @@ impl Machine {
             era: KnownEra::new(),
             lease: LeaseTimer::default(),
             holdings: Holdings::new(time_to_finish),
-            plan: Plan::default(),
+            plan: OwnPlan::default(),
             pins: Pins::default(),
             expiry: ExpiryTracker::new(durations.lease),
             silence: Silence::default(),
             eager: None,
-            outbox: Outbox::new(),
+            outbox: MachineOutbox::new(),
         }
     }
 
@@ -170,7 +173,10 @@ impl Machine {
     pub fn lease(&self) -> Option<Lease> {
         let ends = self.lease.open_until(&self.durations)?;
         let active = self.holdings.active();
-        (!active.is_empty()).then(|| Lease {
+        if active.is_empty() {
+            return None;
+        }
+        Some(Lease {
             partitions: active.clone(),
             token: self.holdings.token(),
             ends,
@@ -202,12 +208,12 @@ impl Machine {
 
     /// Returns the number of the request in flight. The caller may cancel any other request.
     pub fn in_flight(&self) -> Option<u64> {
-        self.exchange.is_in_flight().then_some(self.exchange.number())
+        if self.exchange.is_in_flight() { Some(self.exchange.number()) } else { None }
     }
 
     /// Returns whether the machine has stopped, which is final.
     pub fn is_stopped(&self) -> bool {
-        self.phase == Phase::Stopped
+        self.phase == MachinePhase::Stopped
     }
 
     // ---- inputs ----
@@ -220,12 +226,12 @@ impl Machine {
         let now = self.advance(now);
         if self.exchange.awaits(now, number) {
             match answer {
-                _ if answer.check(self.terms).is_err() => self.fail(now, Failure::Transient),
+                _ if answer.check(self.terms).is_err() => self.fail(now, FailureKind::Transient),
                 Answer::Renewed(renewed) => self.apply_renewal(now, &renewed),
                 Answer::NewEra { era, number, is_sure } => {
                     self.apply_new_era(now, era, number, is_sure);
                 }
-                Answer::Stale => self.fail(now, Failure::Transient),
+                Answer::Stale => self.fail(now, FailureKind::Transient),
                 Answer::Occupied { terms, seen, .. } => self.apply_conflict(now, terms, seen),
             }
             self.advance(now);
@@ -237,7 +243,9 @@ impl Machine {
     pub fn handle_failure(&mut self, now: Instant, number: u64, is_persistent: bool) {
         let now = self.advance(now);
         if self.exchange.awaits(now, number) {
-            self.fail(now, if is_persistent { Failure::Persistent } else { Failure::Transient });
+            let failure =
+                if is_persistent { FailureKind::Persistent } else { FailureKind::Transient };
+            self.fail(now, failure);
         }
     }
 
@@ -246,7 +254,7 @@ impl Machine {
         let now = self.advance(now);
         if self.exchange.is_due(now) {
             if self.exchange.is_in_flight() {
-                self.fail(now, Failure::Transient);
+                self.fail(now, FailureKind::Transient);
             } else {
                 self.queue_request(now);
             }
@@ -282,7 +290,7 @@ impl Machine {
     pub fn handle_leave(&mut self, now: Instant) {
         let now = self.advance(now);
         match self.phase {
-            Phase::Leaving | Phase::Stopped => {}
+            MachinePhase::Leaving | MachinePhase::Stopped => {}
             // A standby may already have been promoted.
             _ if self.era.id().is_some() => self.start_leaving(now),
             // The registry has no record of the worker.
@@ -328,5 +336,32 @@ impl Machine {
         ];
         // A deadline that has saturated lies beyond the range of the clock.
         deadlines.into_iter().flatten().min().filter(|&deadline| deadline < Instant::MAX)
+    }
+}
+
+/// What the [`Worker`](crate::partitions::Worker) needs to keep its holds in step with the machine.
+impl Machine {
+    /// Applies the deadlines of the lease and the drain, without any other input.
+    pub(crate) fn handle_tick(&mut self, now: Instant) {
+        self.advance(now);
+    }
+
+    /// Returns the partitions that are not revoked, even while the lease is in its drain window.
+    pub(crate) const fn active(&self) -> &PartitionSet {
+        self.holdings.active()
+    }
+
+    /// Returns whether a job may start on the partition. Unlike [`Machine::lease`], it does not allocate.
+    pub(crate) fn may_start(&self, now: Instant, partition: u16) -> bool {
+        self.lease.open_until(&self.durations).is_some_and(|end| now < end)
+            && self.active().contains(partition)
+    }
+
+    pub(crate) const fn final_expiry(&self) -> Instant {
+        self.final_expiry
+    }
+
+    pub(crate) const fn token(&self) -> i64 {
+        self.holdings.token()
     }
 }

@@ -54,12 +54,13 @@ impl PartitionSet {
     pub fn union(&self, other: &Self) -> Self {
         let mut ranges: Vec<(u16, u16)> =
             Vec::with_capacity(self.ranges.len() + other.ranges.len());
-        let (mut a, mut b) = (self.ranges.iter().peekable(), other.ranges.iter().peekable());
+        let mut ours = self.ranges.iter().peekable();
+        let mut theirs = other.ranges.iter().peekable();
         loop {
-            let next = match (a.peek(), b.peek()) {
-                (Some(one), Some(two)) if one <= two => a.next(),
-                (_, Some(_)) => b.next(),
-                (_, None) => a.next(),
+            let next = match (ours.peek(), theirs.peek()) {
+                (Some(our_range), Some(their_range)) if our_range <= their_range => ours.next(),
+                (_, Some(_)) => theirs.next(),
+                (_, None) => ours.next(),
             };
             let Some(&(first, last)) = next else { return Self { ranges } };
             match ranges.last_mut() {
@@ -127,8 +128,8 @@ impl PartitionSet {
             if left == 0 {
                 break;
             }
-            let last = last
-                .min(u16::try_from(u32::from(first).saturating_add(left - 1)).unwrap_or(u16::MAX));
+            let last_wanted = u32::from(first).saturating_add(left - 1);
+            let last = last.min(u16::try_from(last_wanted).unwrap_or(u16::MAX));
             ranges.push((first, last));
             left -= u32::from(last) - u32::from(first) + 1;
         }
@@ -193,7 +194,8 @@ impl FromStr for PartitionSet {
         }
         for range in text.split(',') {
             let (first, last) = range.split_once('-').unwrap_or((range, range));
-            let (first, last) = (number(first)?, number(last)?);
+            let first = number(first)?;
+            let last = number(last)?;
             let follows =
                 ranges.last().is_none_or(|&(_, end)| u32::from(first) > u32::from(end) + 1);
             if first > last || !follows {

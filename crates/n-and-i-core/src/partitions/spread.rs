@@ -40,7 +40,8 @@ mod tests {
     #[test]
     fn positions_are_distinct_and_evenly_spaced_around_the_circle() {
         for len in 0..40 {
-            for (count, offset) in (0..45).flat_map(|count| [0, 1, 7, 4_095].map(|it| (count, it)))
+            for (count, offset) in
+                (0..45).flat_map(|count| [0, 1, 7, 4_095].map(|offset| (count, offset)))
             {
                 let picked: Vec<_> = positions(len, count, offset).collect();
                 assert_eq!(picked.len(), count.min(len));

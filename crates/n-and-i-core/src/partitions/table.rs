@@ -15,8 +15,8 @@ use super::terms::Terms;
 use super::view::Phase;
 use crate::time::ServerTime;
 use membership::NOT_QUEUED;
-use state::Record;
-use time::Times;
+use state::WorkerRecord;
+use time::RequestTimes;
 
 pub use notes::Notes;
 pub use state::Table;
@@ -38,8 +38,11 @@ impl Table {
         at: ServerTime,
         server: Option<u128>,
     ) -> Answer {
-        let table = kept.as_ref().map_or(at, |table| table.time_of(request, at));
-        Self::apply(kept, terms, request, Times { clock: at, table }, server)
+        let table = match kept {
+            Some(table) => table.time_of(request, at),
+            None => at,
+        };
+        Self::apply(kept, terms, request, RequestTimes { clock: at, table }, server)
     }
 
     /// Like [`answer`](Self::answer), but follows a clock that steps back, exactly as the Redis script and the PostgreSQL
@@ -51,26 +54,28 @@ impl Table {
         at: ServerTime,
         server: Option<u128>,
     ) -> Answer {
-        Self::apply(kept, terms, request, Times { clock: at, table: at }, server)
+        Self::apply(kept, terms, request, RequestTimes { clock: at, table: at }, server)
     }
 
     fn apply(
         kept: &mut Option<Self>,
         terms: Terms,
         request: &Request,
-        times: Times,
+        times: RequestTimes,
         server: Option<u128>,
     ) -> Answer {
-        let (terms, at) = (request.terms.unwrap_or(terms), times.clock);
+        let terms = request.terms.unwrap_or(terms);
+        let at = times.clock;
         let table = kept.get_or_insert_with(|| Self::start_era(terms, request, at, server, 0));
         if let Some(refusal) = table.open_table(terms, request, times, server) {
             return refusal;
         }
-        table.serve(request, times, server).unwrap_or_else(|| {
-            *table = Self::start_era(terms, request, at, server, table.token);
-            table.number_answer(at);
-            table.announce_era()
-        })
+        if let Some(answer) = table.serve(request, times, server) {
+            return answer;
+        }
+        *table = Self::start_era(terms, request, at, server, table.token);
+        table.number_answer(at);
+        table.announce_era()
     }
 
     /// Returns the group's parameters.
@@ -84,7 +89,12 @@ impl Table {
     }
 
     /// Applies the request and returns the reply. Returns `None` after data loss; `answer` then starts a new era.
-    fn serve(&mut self, request: &Request, times: Times, server: Option<u128>) -> Option<Answer> {
+    fn serve(
+        &mut self,
+        request: &Request,
+        times: RequestTimes,
+        server: Option<u128>,
+    ) -> Option<Answer> {
         let at = times.table;
         self.number_answer(times.clock);
         if request.era != Some(self.era) {
@@ -130,7 +140,7 @@ impl Table {
 
     /// The reply carries the assignment only if the caller's revision is outdated. A recovering table does not rebalance,
     /// and a worker with a plan rebalances by itself.
-    fn build_reply(&self, caller: &Record, request: &Request) -> Answer {
+    fn build_reply(&self, caller: &WorkerRecord, request: &Request) -> Answer {
         let is_recovering = !self.unknown.is_empty();
         let target = if caller.phase == Phase::Member { caller.target.count } else { 0 };
         let owned = caller.assigned.len();
@@ -138,15 +148,23 @@ impl Table {
             _ if is_recovering => (0, false),
             Some(planned) => {
                 let first_missing = planned.difference(&caller.assigned).iter().next();
-                (0, first_missing.is_some_and(|it| u32::from(it) < self.terms.partitions))
+                (
+                    0,
+                    first_missing
+                        .is_some_and(|partition| u32::from(partition) < self.terms.partitions),
+                )
             }
             None => (owned.saturating_sub(target), owned < target),
+        };
+        let assignment = if caller.revision == request.revision {
+            None
+        } else {
+            Some(Granted { partitions: caller.assigned.clone(), token: caller.token })
         };
         Answer::Renewed(Renewed {
             number: self.answers,
             revision: caller.revision,
-            has: (caller.revision != request.revision)
-                .then(|| Granted { partitions: caller.assigned.clone(), token: caller.token }),
+            has: assignment,
             give: surplus,
             more: lacks_some,
             waits: caller.phase == Phase::Standby,

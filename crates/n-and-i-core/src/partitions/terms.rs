@@ -16,6 +16,8 @@ pub struct Terms {
 }
 
 impl Terms {
+    pub(super) const MAX_PARTITIONS: u32 = 1 << 16;
+
     /// Validates an interval and a partition count.
     ///
     /// # Errors
@@ -29,7 +31,7 @@ impl Terms {
         {
             return Err(InvalidTerms::Interval(interval));
         }
-        if !(1..=1 << 16).contains(&partitions) {
+        if !(1..=Self::MAX_PARTITIONS).contains(&partitions) {
             return Err(InvalidTerms::Partitions(partitions));
         }
         Ok(Self { interval_millis: millis, partitions })

@@ -42,7 +42,9 @@ impl Locator {
     ) -> Location {
         let occupant = match reply {
             Some(ViewReply::View(view)) => {
-                self.latest.insert((view.version, Occupant::of(view, terms))).1
+                let occupant = Occupant::of(view, terms);
+                self.latest = Some((view.version, occupant));
+                occupant
             }
             Some(ViewReply::Version(version)) => match self.latest {
                 Some((known, occupant)) if known == *version => occupant,

@@ -17,7 +17,7 @@ pub(super) enum Verdict {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Membership {
+pub(super) struct GuardMembership {
     machine: Machine,
     sent: Instant,
     /// The longest interval that was seen in the old registry, in milliseconds.
@@ -31,7 +31,7 @@ pub(super) struct Membership {
     is_contested: bool,
 }
 
-impl Membership {
+impl GuardMembership {
     pub(super) fn new(worker: WorkerId, terms: Terms, now: Instant) -> Self {
         Self {
             machine: Machine::new(worker, terms, now, Duration::ZERO, Duration::ZERO),
@@ -78,7 +78,8 @@ impl Membership {
             }
             Answer::Occupied { terms, .. } => {
                 self.longest_interval = self.longest_interval.max(terms.interval_millis);
-                (self.era, self.clear_until) = (None, Instant::ORIGIN);
+                self.era = None;
+                self.clear_until = Instant::ORIGIN;
             }
             _ => {}
         }
@@ -90,10 +91,11 @@ impl Membership {
     /// A worker with pairs renews its guard once per interval. By then the old group's keys would have expired, which
     /// looks like data loss and costs two more intervals.
     pub(super) fn imminent_takeover(&self, now: Instant) -> Option<Instant> {
+        if self.era.is_some() {
+            return None;
+        }
         let soon = Duration::from_millis(self.machine.terms().interval_millis.into()) / 16;
-        self.machine
-            .poll_timeout()
-            .filter(|&at| self.era.is_none() && at < now.saturating_add(soon))
+        self.machine.poll_timeout().filter(|&deadline| deadline < now.saturating_add(soon))
     }
 
     fn judge(&mut self, now: Instant, renewed: &Renewed) -> Verdict {
@@ -103,9 +105,9 @@ impl Membership {
         // Revision 0: the old registry is itself a `Moved` that waits.
         let is_member = renewed.revision != 0 && now < self.machine.leased_until();
         // A registry that recovers from data loss does not know of the old workers' leases.
-        let are_over =
+        let have_old_leases_expired =
             !renewed.is_filling || now < self.clear_until || self.has_outwaited_old_leases();
-        if !(is_member && are_over) {
+        if !(is_member && have_old_leases_expired) {
             return Verdict::Wait;
         }
         self.clear_until = self.machine.leased_until();

@@ -14,7 +14,10 @@ pub(super) fn rewrite(request: &mut Request, terms: Terms, is_settled: bool) {
         request.returns = all;
         return;
     }
-    request.returns = request.planned.as_ref().map(|set| all.difference(set)).unwrap_or_default();
+    request.returns = match &request.planned {
+        Some(planned) => all.difference(planned),
+        None => PartitionSet::new(),
+    };
     // Revision 0 asks for a token. No stored revision is below 1, so this never looks like a rollback.
     request.revision = 1;
     // A plain renewal would omit the name, which the registry needs if it has evicted the worker.
@@ -26,6 +29,8 @@ pub(super) fn withhold(answer: &mut Answer) -> bool {
     let Answer::Renewed(renewed) = answer else { return false };
     // Revision 0: the new registry is itself a `Moved` that waits, and does the rewriting.
     let is_settled = renewed.revision != 0 && renewed.give == 0;
-    (renewed.revision, renewed.has, renewed.give) = (0, None, 0);
+    renewed.revision = 0;
+    renewed.has = None;
+    renewed.give = 0;
     is_settled
 }

@@ -10,6 +10,12 @@ pub(super) const MIN_DELAY: Duration = Duration::from_nanos(1);
 /// Above this many members, workers that wait for partitions poll half as often.
 const LARGE_GROUP: u32 = 100;
 
+const JITTER_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
+
+const SUPERSEDED_INTERVALS: u32 = 720;
+
+const MAX_BACKOFF_DOUBLINGS: u32 = 2;
+
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Durations {
     pub(super) interval: Duration,
@@ -43,31 +49,33 @@ impl Durations {
 
     /// Returns the delay between the requests of a worker that expects a grant.
     pub(super) fn poll(&self, members: u32) -> Duration {
-        self.renewal / if members > LARGE_GROUP { 2 } else { 4 }
+        if members > LARGE_GROUP { self.renewal / 2 } else { self.renewal / 4 }
     }
 
     /// Returns the renewal delay minus up to an eighth, so that workers that started together drift apart.
     /// The answer number seeds the jitter, because no two workers get the same number.
     pub(super) fn jittered_renewal(&self, answer: u64) -> Duration {
         let range = u64::try_from(self.renewal.as_nanos() / 8).unwrap_or(u64::MAX).max(1);
-        let jitter = answer.wrapping_mul(0x9e37_79b9_7f4a_7c15) % range;
+        let jitter = answer.wrapping_mul(JITTER_MULTIPLIER) % range;
         self.renewal.saturating_sub(Duration::from_nanos(jitter))
     }
 
     /// Returns the retry delay, which doubles at most twice.
-    pub(super) fn backoff(&self, failure: Failure, earlier_failures: u32) -> Duration {
+    pub(super) fn backoff(&self, failure: FailureKind, earlier_failures: u32) -> Duration {
         let base = match failure {
-            Failure::Transient => self.interval / 32,
-            Failure::Persistent => self.interval / 4,
-            Failure::Superseded => return (self.interval * 720).max(MIN_DELAY),
+            FailureKind::Transient => self.interval / 32,
+            FailureKind::Persistent => self.interval / 4,
+            FailureKind::Superseded => {
+                return (self.interval * SUPERSEDED_INTERVALS).max(MIN_DELAY);
+            }
         };
-        (base * (1 << earlier_failures.min(2))).max(MIN_DELAY)
+        (base * (1 << earlier_failures.min(MAX_BACKOFF_DOUBLINGS))).max(MIN_DELAY)
     }
 }
 
 /// Whether a quick retry can help.
 #[derive(Clone, Copy)]
-pub(super) enum Failure {
+pub(super) enum FailureKind {
     Transient,
     Persistent,
     /// Another group has refused a drained worker, which has no use for the name.

@@ -68,5 +68,5 @@ impl KnownEra {
 
 /// Decodes a number of a message, where 0 means none.
 fn from_wire(number: u64) -> Option<u64> {
-    (number != 0).then_some(number)
+    if number == 0 { None } else { Some(number) }
 }

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use super::durations::{Durations, Failure, MIN_DELAY};
+use super::durations::{Durations, FailureKind, MIN_DELAY};
 use super::output::Diagnostic;
 use crate::partitions::messages::{Request, Says};
 use crate::partitions::set::PartitionSet;
@@ -11,7 +11,7 @@ use crate::time::Instant;
 /// The worker's latest request. At most one is in flight, and only its answer counts (rule 2).
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Exchange {
-    state: State,
+    state: RequestState,
     number: u64,
     /// The time of the input that triggered the request, which is never after the actual send.
     sent_at: Instant,
@@ -31,7 +31,7 @@ pub(super) struct Exchange {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-enum State {
+enum RequestState {
     /// In flight, but the caller has not polled the request yet.
     Queued,
     /// In flight.
@@ -46,7 +46,7 @@ impl Exchange {
     /// Queues the first request.
     pub(super) const fn new(now: Instant, timeout: Duration) -> Self {
         Self {
-            state: State::Queued,
+            state: RequestState::Queued,
             number: 1,
             sent_at: now,
             times_out_at: now.saturating_add(timeout),
@@ -96,19 +96,19 @@ impl Exchange {
     }
 
     pub(super) const fn is_queued(&self) -> bool {
-        matches!(self.state, State::Queued)
+        matches!(self.state, RequestState::Queued)
     }
 
     pub(super) const fn is_in_flight(&self) -> bool {
-        matches!(self.state, State::Queued | State::Sent)
+        matches!(self.state, RequestState::Queued | RequestState::Sent)
     }
 
     /// Returns when the request in flight times out, or else when the next request is due.
     pub(super) const fn deadline(&self) -> Option<Instant> {
         match self.state {
-            State::Queued | State::Sent => Some(self.times_out_at),
-            State::Scheduled(at) => Some(at),
-            State::Idle => None,
+            RequestState::Queued | RequestState::Sent => Some(self.times_out_at),
+            RequestState::Scheduled(at) => Some(at),
+            RequestState::Idle => None,
         }
     }
 
@@ -123,16 +123,19 @@ impl Exchange {
 
     /// Queues a new request, abandoning the one in flight. A retry times out in time for the `last_retry`.
     pub(super) fn queue(&mut self, now: Instant, last_retry: Option<Instant>) {
-        self.state = State::Queued;
+        self.state = RequestState::Queued;
         self.number += 1;
         self.sent_at = now;
         let timeout = now.saturating_add(self.timeout);
-        let last_retry = last_retry.filter(|&at| self.consecutive_failures > 0 && now < at);
-        self.times_out_at = last_retry.map_or(timeout, |at| at.min(timeout));
+        let is_retry = self.consecutive_failures > 0;
+        self.times_out_at = match last_retry {
+            Some(last_retry) if is_retry && now < last_retry => last_retry.min(timeout),
+            _ => timeout,
+        };
     }
 
     pub(super) fn mark_sent(&mut self, request: &Request) {
-        self.state = State::Sent;
+        self.state = RequestState::Sent;
         self.is_outdated = false;
         self.sent_intent = request.says;
         self.sent_revision = request.revision;
@@ -151,7 +154,7 @@ impl Exchange {
     }
 
     pub(super) const fn succeed(&mut self) {
-        self.state = State::Idle;
+        self.state = RequestState::Idle;
         self.consecutive_failures = 0;
     }
 
@@ -159,13 +162,15 @@ impl Exchange {
     pub(super) fn fail(
         &mut self,
         now: Instant,
-        failure: Failure,
+        failure: FailureKind,
         last_retry: Option<Instant>,
         durations: &Durations,
     ) -> Diagnostic {
         let mut delay = durations.backoff(failure, self.consecutive_failures);
-        if let Some(at) = last_retry.filter(|&at| self.sent_at < at) {
-            let left = at.saturating_duration_since(now);
+        if let Some(last_retry) = last_retry
+            && self.sent_at < last_retry
+        {
+            let left = last_retry.saturating_duration_since(now);
             // A retry just before the last one would have no time for its answer.
             if left < delay + durations.last_retry / 2 {
                 delay = left.max(MIN_DELAY);
@@ -177,17 +182,17 @@ impl Exchange {
     }
 
     pub(super) const fn schedule(&mut self, at: Instant) {
-        self.state = State::Scheduled(at);
+        self.state = RequestState::Scheduled(at);
     }
 
     /// Brings a scheduled request forward to `latest`, unless it is due sooner.
     pub(super) fn expedite(&mut self, latest: Instant) {
-        if let State::Scheduled(at) = self.state {
+        if let RequestState::Scheduled(at) = self.state {
             self.schedule(at.min(latest));
         }
     }
 
     pub(super) const fn cancel(&mut self) {
-        self.state = State::Idle;
+        self.state = RequestState::Idle;
     }
 }

@@ -6,6 +6,8 @@ use core::time::Duration;
 use crate::partitions::messages::{Request, Seen};
 use crate::time::Instant;
 
+const SAMPLES_PER_LEASE: u32 = 16;
+
 /// Tracks which leases have certainly expired, in this group (rule 4) and in a conflicting group (rule 10).
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct ExpiryTracker {
@@ -44,7 +46,7 @@ impl ExpiryTracker {
 
     /// Starts timing an answer. Samples at most 16 per lease, to bound the queue.
     pub(super) fn record_answer(&mut self, now: Instant, number: u64) {
-        let spacing = self.lease / 16;
+        let spacing = self.lease / SAMPLES_PER_LEASE;
         if self.answers.back().is_none_or(|&(_, at)| now.saturating_duration_since(at) >= spacing) {
             self.answers.push_back((number, now));
         }
@@ -91,10 +93,14 @@ impl ExpiryTracker {
     /// Fills in the watermark, and the fingerprint of a conflicting group whose leases have expired.
     pub(super) fn write_to(&self, request: &mut Request, sent_at: Instant) {
         request.over = self.watermark.unwrap_or(0);
-        request.silent = self
-            .conflict
-            .filter(|&(_, since)| sent_at.saturating_duration_since(since) >= self.wait())
-            .map(|(fingerprint, _)| fingerprint);
+        request.silent = match self.conflict {
+            Some((fingerprint, since))
+                if sent_at.saturating_duration_since(since) >= self.wait() =>
+            {
+                Some(fingerprint)
+            }
+            _ => None,
+        };
     }
 
     /// Returns how long a running lease can last, allowing for clock drift of one part in 64.

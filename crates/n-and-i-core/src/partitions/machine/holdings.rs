@@ -47,7 +47,7 @@ impl Holdings {
 
     /// Returns when the drain times out, or `None` if no partition is draining.
     pub(super) fn drain_deadline(&self) -> Option<Instant> {
-        self.drain_deadline.filter(|_| !self.draining.is_empty())
+        if self.draining.is_empty() { None } else { self.drain_deadline }
     }
 
     /// Returns whether the consumer may be working on any partition.

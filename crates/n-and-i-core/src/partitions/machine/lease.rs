@@ -11,18 +11,18 @@ use crate::time::Instant;
 /// start, closes for the drain window, and then expires.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct LeaseTimer {
-    current: Option<Period>,
-    unconfirmed: Option<Renewal>,
+    current: Option<LeasePeriod>,
+    unconfirmed: Option<RenewalTimes>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-struct Period {
+struct LeasePeriod {
     start: Instant,
     end: Instant,
     is_open: bool,
 }
 
-impl Period {
+impl LeasePeriod {
     const fn closes_at(self, durations: &Durations) -> Instant {
         self.end.saturating_sub(durations.drain_window)
     }
@@ -30,7 +30,7 @@ impl Period {
 
 /// The round trip of a successful request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Renewal {
+pub(super) struct RenewalTimes {
     pub(super) sent_at: Instant,
     pub(super) answered_at: Instant,
 }
@@ -57,16 +57,16 @@ impl LeaseTimer {
     /// Extends the lease. If the registry cannot detect data loss, a renewal counts only once a later one confirms it.
     pub(super) fn renew(
         &mut self,
-        renewal: Renewal,
+        renewal: RenewalTimes,
         detects_data_loss: bool,
         durations: &Durations,
     ) {
         let confirmed =
             if detects_data_loss { Some(renewal) } else { self.confirm(renewal, durations) };
-        if let Some(Renewal { sent_at: start, .. }) = confirmed {
+        if let Some(RenewalTimes { sent_at: start, .. }) = confirmed {
             let end = start.saturating_add(durations.lease);
             let is_open = self.current.is_some_and(|period| period.is_open);
-            self.current = Some(Period { start, end, is_open });
+            self.current = Some(LeasePeriod { start, end, is_open });
         }
     }
 
@@ -78,7 +78,7 @@ impl LeaseTimer {
     }
 
     /// Returns the earlier renewal that `next` confirms, if any. `next` then awaits confirmation in its place.
-    fn confirm(&mut self, next: Renewal, durations: &Durations) -> Option<Renewal> {
+    fn confirm(&mut self, next: RenewalTimes, durations: &Durations) -> Option<RenewalTimes> {
         let is_too_soon = self.unconfirmed.is_some_and(|earlier| {
             next.sent_at < earlier.answered_at.saturating_add(durations.confirmation)
         });

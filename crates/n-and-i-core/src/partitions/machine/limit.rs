@@ -2,7 +2,7 @@
 
 use core::num::NonZeroU32;
 
-use super::{Machine, Phase};
+use super::{Machine, MachinePhase};
 use crate::partitions::set::PartitionSet;
 use crate::time::Instant;
 
@@ -27,14 +27,19 @@ impl Machine {
     /// Returns how many partitions would stay unowned by count if all members had this worker's limit.
     pub(crate) fn beyond_limits(&self) -> u32 {
         let is_in_group = self.phase.takes_partitions() && self.members > 0;
-        let capacity = self.max_partitions.map(|max| max.get().saturating_mul(self.members));
-        capacity.filter(|_| is_in_group).map_or(0, |it| self.terms.partitions.saturating_sub(it))
+        match self.max_partitions {
+            Some(max) if is_in_group => {
+                let capacity = max.get().saturating_mul(self.members);
+                self.terms.partitions.saturating_sub(capacity)
+            }
+            _ => 0,
+        }
     }
 
     /// Makes a standby join at once, because the members have no room for some partitions.
     pub(crate) fn end_standby(&mut self, now: Instant) {
-        if matches!(self.phase, Phase::Standby { .. }) {
-            self.phase = Phase::Member;
+        if matches!(self.phase, MachinePhase::Standby { .. }) {
+            self.phase = MachinePhase::Member;
             self.announce_change(now);
         }
     }
@@ -46,7 +51,8 @@ impl Machine {
     pub(super) fn wanted(&self) -> Option<PartitionSet> {
         match self.plan.wanted() {
             Some(planned) => Some(self.holdings.missing(planned).lowest(self.room())),
-            None => self.refuses_share().then(PartitionSet::new),
+            None if self.refuses_share() => Some(PartitionSet::new()),
+            None => None,
         }
     }
 

@@ -10,14 +10,14 @@ use crate::time::Instant;
 pub(super) struct Notice {
     ends_at: Instant,
     /// The group's size before the announcement, until the registry has acknowledged it.
-    members: Option<u32>,
+    members_before: Option<u32>,
     /// Whether the worker shuts down afterwards, rather than staying drained.
     pub(super) stops: bool,
 }
 
 /// How long a notice lasts after the registry has acknowledged it, by who takes the partitions.
 #[derive(Clone, Copy)]
-pub(super) struct Periods {
+pub(super) struct NoticePeriods {
     pub(super) for_members: Duration,
     pub(super) for_successor: Duration,
 }
@@ -25,7 +25,7 @@ pub(super) struct Periods {
 impl Notice {
     /// An announcement that gets no answer within a renewal period ends the notice.
     pub(super) const fn new(now: Instant, members: u32, renewal: Duration) -> Self {
-        Self { ends_at: now.saturating_add(renewal), members: Some(members), stops: false }
+        Self { ends_at: now.saturating_add(renewal), members_before: Some(members), stops: false }
     }
 
     pub(super) const fn ends_at(&self) -> Instant {
@@ -38,11 +38,11 @@ impl Notice {
         now: Instant,
         intent: Says,
         renewed: &Renewed,
-        periods: Periods,
+        periods: NoticePeriods,
     ) {
-        let Some(before) = self.members.take() else { return };
+        let Some(before) = self.members_before.take() else { return };
         if intent != Says::Leaves {
-            self.members = Some(renewed.members);
+            self.members_before = Some(renewed.members);
             return;
         }
         // If the group has not shrunk, a standby has taken the place.

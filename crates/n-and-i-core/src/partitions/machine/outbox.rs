@@ -9,13 +9,13 @@ use crate::time::Instant;
 
 /// Queues diagnostics, and remembers the ownership and the deadline that the caller last polled.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Outbox {
+pub(super) struct MachineOutbox {
     reports: VecDeque<Diagnostic>,
     ownership: Result<PartitionSet, Reason>,
     deadline: Option<Instant>,
 }
 
-impl Outbox {
+impl MachineOutbox {
     pub(super) const fn new() -> Self {
         Self { reports: VecDeque::new(), ownership: Err(Reason::Starting), deadline: None }
     }
@@ -38,22 +38,27 @@ impl Outbox {
         let has_changed = match (&lease, &self.ownership) {
             (Some(lease), Ok(announced)) => lease.partitions != *announced,
             (None, &Err(announced)) => {
-                announced != reason
-                    && (matches!(announced, Reason::Expired | Reason::Drained)
-                        || matches!(reason, Reason::NoPartition | Reason::Drained))
+                let was_lasting = matches!(announced, Reason::Expired | Reason::Drained);
+                let is_lasting = matches!(reason, Reason::NoPartition | Reason::Drained);
+                announced != reason && (was_lasting || is_lasting)
             }
             _ => true,
         };
         if !has_changed {
             return None;
         }
-        self.ownership = lease.as_ref().map(|lease| lease.partitions.clone()).ok_or(reason);
-        Some(lease.map_or(Output::Expire(reason), Output::Own))
+        if let Some(lease) = lease {
+            self.ownership = Ok(lease.partitions.clone());
+            Some(Output::Own(lease))
+        } else {
+            self.ownership = Err(reason);
+            Some(Output::Expire(reason))
+        }
     }
 
     /// Returns an output if there is a new deadline.
     pub(super) fn poll_deadline(&mut self, deadline: Option<Instant>) -> Option<Output> {
         let announced = mem::replace(&mut self.deadline, deadline);
-        deadline.filter(|_| deadline != announced).map(Output::ScheduleAt)
+        if deadline == announced { None } else { deadline.map(Output::ScheduleAt) }
     }
 }

@@ -5,7 +5,7 @@ use crate::partitions::set::PartitionSet;
 
 /// The worker's part of the plan, and whether the registry's state lets the worker follow it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub(super) struct Plan {
+pub(super) struct OwnPlan {
     partitions: Option<PartitionSet>,
     is_recovering: bool,
     had_view: bool,
@@ -14,20 +14,22 @@ pub(super) struct Plan {
     is_suspended: bool,
 }
 
-impl Plan {
+impl OwnPlan {
     /// Returns the partitions to acquire, or `None` to share by count.
     pub(super) fn wanted(&self) -> Option<&PartitionSet> {
-        self.partitions.as_ref().filter(|_| !self.is_suspended)
+        if self.is_suspended { None } else { self.partitions.as_ref() }
     }
 
     /// Returns the only partitions to keep. A recovering table does not rebalance, so the worker then keeps all.
     pub(super) fn enforced(&self) -> Option<&PartitionSet> {
-        self.wanted().filter(|_| !self.is_recovering)
+        if self.is_recovering { None } else { self.wanted() }
     }
 
     /// Returns whether the plan has changed.
     pub(super) fn replace(&mut self, partitions: Option<PartitionSet>) -> bool {
-        core::mem::replace(&mut self.partitions, partitions) != self.partitions
+        let has_changed = partitions != self.partitions;
+        self.partitions = partitions;
+        has_changed
     }
 
     pub(super) const fn record_renewal(&mut self, renewed: &Renewed) {

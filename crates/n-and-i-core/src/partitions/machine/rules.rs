@@ -3,11 +3,11 @@
 use core::mem;
 use core::time::Duration;
 
-use super::durations::{Durations, Failure, MIN_DELAY};
-use super::lease::Renewal;
-use super::notice::Periods;
+use super::durations::{Durations, FailureKind, MIN_DELAY};
+use super::lease::RenewalTimes;
+use super::notice::NoticePeriods;
 use super::output::{Diagnostic, Reason};
-use super::{Machine, Phase};
+use super::{Machine, MachinePhase};
 use crate::partitions::messages::{Era, Granted, Renewed, Request, Says, Seen};
 use crate::partitions::set::PartitionSet;
 use crate::partitions::terms::Terms;
@@ -43,7 +43,7 @@ impl Machine {
         self.holdings.expire();
         self.era.forget_revision();
         let was_claiming = mem::take(&mut self.must_claim);
-        if self.phase == Phase::Leaving {
+        if self.phase == MachinePhase::Leaving {
             self.stop();
         } else if was_claiming && self.exchange.is_in_flight() {
             // Abandon the claim: it would keep the old fencing token, and another owner may come in between.
@@ -54,11 +54,11 @@ impl Machine {
     // ---- requests ----
 
     pub(super) fn queue_request(&mut self, now: Instant) {
-        if let Phase::Standby { until } = self.phase
+        if let MachinePhase::Standby { until } = self.phase
             && now >= until
             && self.overdue_answer(now).is_none()
         {
-            self.phase = Phase::Member;
+            self.phase = MachinePhase::Member;
         }
         self.expiry.advance_watermark(now);
         self.exchange.queue(now, self.last_retry());
@@ -67,16 +67,21 @@ impl Machine {
     /// Returns when to send the last request that can keep the work from being interrupted (rule 1).
     fn last_retry(&self) -> Option<Instant> {
         let closes_at = self.lease.open_until(&self.durations)?;
-        self.holdings.is_in_use().then(|| closes_at.saturating_sub(self.durations.last_retry))
+        if !self.holdings.is_in_use() {
+            return None;
+        }
+        Some(closes_at.saturating_sub(self.durations.last_retry))
     }
 
     /// Builds the queued request. Each part of the state fills in its own fields.
     pub(super) fn build_request(&self) -> Request {
         let intent = match self.phase {
             _ if self.must_claim => Says::Claims,
-            Phase::Standby { until } if self.exchange.sent_at() < until => Says::StandsBy,
-            Phase::Drained | Phase::Leaving => Says::Leaves,
-            Phase::Standby { .. } | Phase::Member | Phase::Stopped => Says::Stays,
+            MachinePhase::Standby { until } if self.exchange.sent_at() < until => Says::StandsBy,
+            MachinePhase::Drained | MachinePhase::Leaving => Says::Leaves,
+            MachinePhase::Standby { .. } | MachinePhase::Member | MachinePhase::Stopped => {
+                Says::Stays
+            }
         };
         let mut request = Request::new(self.worker, intent);
         request.number = self.exchange.number();
@@ -100,11 +105,13 @@ impl Machine {
     /// Returns an answer since which every healthy worker has renewed, if the standby should check for that (rule 13).
     /// It starts one renewal before its timeout, so that the registry has the result in time.
     fn overdue_answer(&self, now: Instant) -> Option<u64> {
-        let Phase::Standby { until } = self.phase else { return None };
+        let MachinePhase::Standby { until } = self.phase else { return None };
         let Durations { renewal, lease, .. } = self.durations;
         let checks = until.saturating_sub(renewal)..until.saturating_add(lease);
-        let answer = self.expiry.latest_answer_by(checks.start.saturating_sub(2 * renewal));
-        answer.filter(|_| self.was_standby && checks.contains(&now))
+        if !self.was_standby || !checks.contains(&now) {
+            return None;
+        }
+        self.expiry.latest_answer_by(checks.start.saturating_sub(2 * renewal))
     }
 
     // ---- answers ----
@@ -112,19 +119,22 @@ impl Machine {
     pub(super) fn apply_renewal(&mut self, now: Instant, renewed: &Renewed) {
         let was_refusing = self.plan.wanted().is_none() && self.refuses_share();
         self.record_renewal(now, renewed);
-        let has_declined = renewed.has.as_ref().is_some_and(|it| self.apply_assignment(now, it));
+        let has_declined = match &renewed.has {
+            Some(granted) => self.apply_assignment(now, granted),
+            None => false,
+        };
         let has_joined = self.exchange.sent_intent() == Says::Stays && !renewed.waits;
-        if has_joined && matches!(self.phase, Phase::Standby { .. }) {
-            self.phase = Phase::Member;
+        if has_joined && matches!(self.phase, MachinePhase::Standby { .. }) {
+            self.phase = MachinePhase::Member;
         }
         if let Some(mut notice) = self.notice {
-            let periods = Periods {
+            let periods = NoticePeriods {
                 for_members: self.durations.renewal,
                 for_successor: self.notice_for_successor(),
             };
             notice.handle_renewal(now, self.exchange.sent_intent(), renewed, periods);
             self.notice = Some(notice);
-        } else if self.phase != Phase::Leaving {
+        } else if self.phase != MachinePhase::Leaving {
             self.rebalance(now, renewed.give);
             self.update_idle_reason(renewed);
         } else if self.holdings.is_handed_over() {
@@ -159,7 +169,7 @@ impl Machine {
     }
 
     fn record_renewal(&mut self, now: Instant, renewed: &Renewed) {
-        let renewal = Renewal { sent_at: self.exchange.sent_at(), answered_at: now };
+        let renewal = RenewalTimes { sent_at: self.exchange.sent_at(), answered_at: now };
         self.exchange.record_renewal(now);
         self.era.record_renewal(renewed, self.exchange.sent_revision());
         self.expiry.record_answer(now, renewed.number);
@@ -170,15 +180,16 @@ impl Machine {
         self.track_change(now, renewed);
         self.members = renewed.members;
         self.outbox.report(Diagnostic::Renewed { members: renewed.members });
-        if renewed.waits && !mem::replace(&mut self.was_standby, true) {
+        if renewed.waits && !self.was_standby {
+            self.was_standby = true;
             self.outbox.report(Diagnostic::StandsBy);
         }
     }
 
     /// Returns whether the worker has declined partitions for lack of room.
     fn apply_assignment(&mut self, now: Instant, granted: &Granted) -> bool {
-        if matches!(self.phase, Phase::Standby { .. }) && !granted.partitions.is_empty() {
-            self.phase = Phase::Member;
+        if matches!(self.phase, MachinePhase::Standby { .. }) && !granted.partitions.is_empty() {
+            self.phase = MachinePhase::Member;
             self.outbox.report(Diagnostic::TookOver);
         }
         // The answer to a request from before a resume carries no fresh fencing token.
@@ -189,9 +200,10 @@ impl Machine {
         if let Some(planned) = self.plan.enforced() {
             self.holdings.decline_unplanned(granted, planned);
         }
-        let has_declined = self.max_partitions.is_some_and(|max| {
-            self.holdings.decline_excess(granted, max.get(), self.terms.partitions)
-        });
+        let has_declined = match self.max_partitions {
+            Some(max) => self.holdings.decline_excess(granted, max.get(), self.terms.partitions),
+            None => false,
+        };
         self.holdings.accept(now, granted, self.era.detects_data_loss());
         has_declined
     }
@@ -209,9 +221,12 @@ impl Machine {
         // Keep `Expired` while the worker may still get its previous partitions back.
         let may_recover = self.idle_reason == Reason::Expired
             && (renewed.is_filling || self.holdings.has_unconfirmed());
-        if self.holdings.active().is_empty() && self.phase == Phase::Member && !may_recover {
+        if self.holdings.active().is_empty() && self.phase == MachinePhase::Member && !may_recover {
             let is_crowded = renewed.members > self.terms.partitions && !renewed.is_filling;
-            let is_surplus = self.plan.enforced().map_or(is_crowded, PartitionSet::is_empty);
+            let is_surplus = match self.plan.enforced() {
+                Some(planned) => planned.is_empty(),
+                None => is_crowded,
+            };
             self.idle_reason = if is_surplus { Reason::NoPartition } else { Reason::Rebalancing };
         }
     }
@@ -219,7 +234,7 @@ impl Machine {
     fn next_request_delay(&self, now: Instant, renewed: &Renewed) -> Duration {
         if let Some(delay) = self.eager_delay(now) {
             delay
-        } else if renewed.more || matches!(self.phase, Phase::Standby { .. }) {
+        } else if renewed.more || matches!(self.phase, MachinePhase::Standby { .. }) {
             self.durations.poll(renewed.members)
         } else if self.holdings.has_unconfirmed() {
             self.durations.confirmation
@@ -258,7 +273,7 @@ impl Machine {
         self.must_claim =
             self.lease.end().is_some_and(|end| now < end) && self.holdings.is_in_use();
         if is_repeated {
-            return self.fail(now, Failure::Transient);
+            return self.fail(now, FailureKind::Transient);
         }
         self.exchange.succeed();
         self.queue_request(now);
@@ -276,18 +291,19 @@ impl Machine {
         self.outbox.report(Diagnostic::Refused { own: self.terms, group: terms });
         if self.is_drained() && !self.holdings.is_in_use() {
             // Its requests would disturb the group that has the name now (rule 12).
-            let diagnostic = self.exchange.fail(now, Failure::Superseded, None, &self.durations);
+            let diagnostic =
+                self.exchange.fail(now, FailureKind::Superseded, None, &self.durations);
             return self.outbox.report(diagnostic);
         }
-        self.fail(now, Failure::Persistent);
+        self.fail(now, FailureKind::Persistent);
         if takeover_at > now && !self.is_drained() {
             self.exchange.expedite(takeover_at);
         }
     }
 
     /// Schedules a retry, or stops a leaving worker that has nothing left to hand over.
-    pub(super) fn fail(&mut self, now: Instant, failure: Failure) {
-        if self.phase == Phase::Leaving
+    pub(super) fn fail(&mut self, now: Instant, failure: FailureKind) {
+        if self.phase == MachinePhase::Leaving
             && (self.holdings.is_handed_over() || self.lease.end().is_none())
         {
             return self.stop();
@@ -314,7 +330,8 @@ impl Machine {
             // The request in flight keeps the worker's record.
             self.exchange.mark_outdated();
         }
-        (self.phase, self.notice) = (Phase::Leaving, None);
+        self.phase = MachinePhase::Leaving;
+        self.notice = None;
         self.idle_reason = Reason::Stopped;
         self.holdings.revoke_all(now);
         if !self.exchange.is_in_flight() {
@@ -336,7 +353,8 @@ impl Machine {
 
     pub(super) fn stop(&mut self) {
         self.final_expiry = self.final_expiry.max(self.leased_until());
-        (self.phase, self.notice) = (Phase::Stopped, None);
+        self.phase = MachinePhase::Stopped;
+        self.notice = None;
         self.idle_reason = Reason::Stopped;
         self.exchange.cancel();
         self.lease.clear();

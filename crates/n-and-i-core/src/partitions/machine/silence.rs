@@ -6,6 +6,9 @@ use super::durations::Durations;
 use crate::partitions::messages::Renewed;
 use crate::partitions::terms::Terms;
 
+const SILENT_INTERVALS: u32 = 5;
+const MAX_DOUBLINGS: u8 = 2;
+
 /// Decides when a drained worker stops renewing, and for how long.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Silence {
@@ -26,16 +29,20 @@ impl Silence {
         if renewed.is_filling {
             return None;
         }
-        let Some((_, theirs)) = renewed.refused.filter(|_| is_idle && renewed.members == 0) else {
-            self.fruitless = 0;
-            return None;
+        let is_in_the_way = is_idle && renewed.members == 0;
+        let theirs = match renewed.refused {
+            Some((_, theirs)) if is_in_the_way => theirs,
+            _ => {
+                self.fruitless = 0;
+                return None;
+            }
         };
         // A refused worker waits for two intervals, and may take one to notice the silence and one to act on it. The
         // rest allows for other drained workers, which fall silent at their next renewal.
-        let silence = durations.interval.max(Durations::new(theirs).interval) * 5;
+        let silence = durations.interval.max(Durations::new(theirs).interval) * SILENT_INTERVALS;
         // Drained workers that are out of step break each other's silence, until it grows long enough.
         let silence = silence * (1 << self.fruitless);
-        self.fruitless = (self.fruitless + 1).min(2);
+        self.fruitless = (self.fruitless + 1).min(MAX_DOUBLINGS);
         Some((theirs, silence))
     }
 }

@@ -3,7 +3,7 @@
 
 use super::notice::Notice;
 use super::output::Reason;
-use super::{Machine, Phase};
+use super::{Machine, MachinePhase};
 use crate::partitions::set::PartitionSet;
 use crate::time::Instant;
 
@@ -41,7 +41,8 @@ impl Machine {
     pub fn handle_drain(&mut self, now: Instant) {
         let now = self.advance(now);
         if self.phase.takes_partitions() {
-            (self.phase, self.idle_reason) = (Phase::Drained, Reason::Drained);
+            self.phase = MachinePhase::Drained;
+            self.idle_reason = Reason::Drained;
             self.holdings.revoke_all(now);
             self.announce_change(now);
         }
@@ -73,7 +74,8 @@ impl Machine {
         if !self.phase.takes_partitions() || self.members < 2 || self.lease().is_none() {
             return false;
         }
-        (self.phase, self.idle_reason) = (Phase::Drained, Reason::Drained);
+        self.phase = MachinePhase::Drained;
+        self.idle_reason = Reason::Drained;
         self.notice = Some(Notice::new(now, self.members, self.durations.renewal));
         // The consumer has not seen the unconfirmed grants.
         self.holdings.revoke_except(now, &self.holdings.active().clone());
@@ -97,7 +99,8 @@ impl Machine {
         let now = self.advance(now);
         if self.is_drained() && self.notice.is_none_or(|notice| !notice.stops) {
             self.notice = None;
-            (self.phase, self.idle_reason) = (Phase::Member, Reason::Rebalancing);
+            self.phase = MachinePhase::Member;
+            self.idle_reason = Reason::Rebalancing;
             self.announce_change(now);
         }
     }
@@ -105,7 +108,7 @@ impl Machine {
     /// Returns whether the worker was told to drain. Its [revoked partitions](Machine::giving) may still be in use, and
     /// after an announcement it keeps its [lease](Machine::lease) for a moment.
     pub fn is_drained(&self) -> bool {
-        self.phase == Phase::Drained
+        self.phase == MachinePhase::Drained
     }
 
     /// Returns whether the worker waits for a partition of its plan.

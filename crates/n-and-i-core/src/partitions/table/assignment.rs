@@ -1,7 +1,7 @@
 //! Assignment. Every partition is in exactly one set: `free`, `unknown`, or one worker's `assigned`. The table never takes
 //! a partition from a live worker. Its reply revokes the surplus, and the worker releases that after draining it.
 
-use super::state::{Record, Table, Target};
+use super::state::{MemberTarget, Table, WorkerRecord};
 use crate::partitions::messages::{Request, Says};
 use crate::partitions::set::PartitionSet;
 use crate::partitions::spread::{self, MAX_SPREAD_PARTITIONS};
@@ -9,7 +9,7 @@ use crate::time::ServerTime;
 
 impl Table {
     /// After data loss, assigns the caller the partitions that it still leases, unless another worker owns them.
-    pub(super) fn claim(&mut self, caller: &mut Record, request: &Request) {
+    pub(super) fn claim(&mut self, caller: &mut WorkerRecord, request: &Request) {
         if request.says == Says::Claims {
             let claimed = request.had.intersection(&self.unknown.union(&self.free));
             self.unknown = self.unknown.difference(&claimed);
@@ -19,7 +19,7 @@ impl Table {
     }
 
     /// Frees the partitions that the caller has drained.
-    pub(super) fn release(&mut self, caller: &mut Record, request: &Request) {
+    pub(super) fn release(&mut self, caller: &mut WorkerRecord, request: &Request) {
         let released = caller.assigned.intersection(&request.returns);
         if !released.is_empty() {
             caller.assigned = caller.assigned.difference(&released);
@@ -30,12 +30,12 @@ impl Table {
 
     /// Sets how many partitions a member should own in this generation. The targets add up to the partition count. The
     /// remainder goes to members that already own an extra partition, where possible, so that few partitions move.
-    pub(super) fn assign_target(&mut self, member: &mut Record) {
+    pub(super) fn assign_target(&mut self, member: &mut WorkerRecord) {
         if member.target.generation == self.generation {
             return;
         }
-        let (base, remainder) =
-            (self.terms.partitions / self.members, self.terms.partitions % self.members);
+        let base = self.terms.partitions / self.members;
+        let remainder = self.terms.partitions % self.members;
         self.targets_assigned += 1;
         let outdated = self
             .vacancies
@@ -44,14 +44,16 @@ impl Table {
             .count();
         let members_left = (self.members - self.targets_assigned) as usize - outdated;
         let extras_left = remainder - self.extras_assigned;
-        let has_extra = extras_left > 0
-            && (member.assigned.len() > base || extras_left as usize > members_left);
+        let owns_extra = member.assigned.len() > base;
+        let must_take_extra = extras_left as usize > members_left;
+        let has_extra = extras_left > 0 && (owns_extra || must_take_extra);
         self.extras_assigned += u32::from(has_extra);
-        member.target = Target { generation: self.generation, count: base + u32::from(has_extra) };
+        member.target =
+            MemberTarget { generation: self.generation, count: base + u32::from(has_extra) };
     }
 
     /// Returns the free partitions of the caller's plan, or else enough for its target, preferring its previous ones.
-    fn pick_free(&self, caller: &Record, request: &Request) -> PartitionSet {
+    fn pick_free(&self, caller: &WorkerRecord, request: &Request) -> PartitionSet {
         if let Some(planned) = &request.planned {
             return self.free.intersection(planned);
         }
@@ -62,7 +64,7 @@ impl Table {
     }
 
     /// Returns up to `wanted` candidates: evenly spaced ones, or the lowest if the group has very many partitions.
-    fn pick(&self, candidates: &PartitionSet, wanted: u32, caller: &Record) -> PartitionSet {
+    fn pick(&self, candidates: &PartitionSet, wanted: u32, caller: &WorkerRecord) -> PartitionSet {
         if self.terms.partitions > MAX_SPREAD_PARTITIONS {
             candidates.lowest(wanted)
         } else {
@@ -71,7 +73,7 @@ impl Table {
     }
 
     /// Grants the caller free partitions, with a new fencing token.
-    pub(super) fn grant(&mut self, caller: &mut Record, request: &Request, at: ServerTime) {
+    pub(super) fn grant(&mut self, caller: &mut WorkerRecord, request: &Request, at: ServerTime) {
         let granted = self.pick_free(caller, request);
         if !granted.is_empty() {
             self.free = self.free.difference(&granted);
@@ -79,7 +81,8 @@ impl Table {
             caller.revision += 1;
         }
         // A worker that resumes after its lease expired needs a new token too.
-        if !granted.is_empty() || (request.revision == 0 && request.says != Says::Claims) {
+        let starts_afresh = request.revision == 0 && request.says != Says::Claims;
+        if !granted.is_empty() || starts_afresh {
             let millis = i64::try_from(at.as_micros() / 1_000).unwrap_or(i64::MAX);
             self.token = millis.max(self.token + 1);
             caller.token = self.token;

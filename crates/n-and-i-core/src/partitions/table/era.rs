@@ -4,8 +4,8 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
-use super::state::{Record, Table};
-use super::time::Times;
+use super::state::{Table, WorkerRecord};
+use super::time::RequestTimes;
 use crate::partitions::messages::{Answer, Era, Request, Seen};
 use crate::partitions::set::PartitionSet;
 use crate::partitions::terms::Terms;
@@ -44,7 +44,7 @@ impl Table {
         &mut self,
         terms: Terms,
         request: &Request,
-        times: Times,
+        times: RequestTimes,
         server: Option<u128>,
     ) -> Option<Answer> {
         let at = times.clock;
@@ -65,7 +65,7 @@ impl Table {
         &mut self,
         terms: Terms,
         request: &Request,
-        times: Times,
+        times: RequestTimes,
         server: Option<u128>,
     ) -> Option<Answer> {
         let at = times.clock;
@@ -126,7 +126,7 @@ impl Table {
     }
 
     /// Whether the caller knows of a write that the table lacks.
-    pub(super) fn is_rolled_back(&self, caller: Option<&Record>, request: &Request) -> bool {
+    pub(super) fn is_rolled_back(&self, caller: Option<&WorkerRecord>, request: &Request) -> bool {
         let confirmed = if self.server.is_some() { 0 } else { request.latest };
         request.over >= self.answers
             || caller.is_some_and(|caller| {

@@ -16,7 +16,8 @@ const SWEEP_BATCH: usize = 200;
 
 /// Whether a deadline is ahead. Deadlines are set half an interval ahead, so a more distant one predates a clock step.
 pub(super) fn is_pending(deadline: ServerTime, at: ServerTime, terms: Terms) -> bool {
-    (1..=terms.micros() / 2).contains(&deadline.as_micros().saturating_sub(at.as_micros()))
+    let remaining = deadline.as_micros().saturating_sub(at.as_micros());
+    (1..=terms.micros() / 2).contains(&remaining)
 }
 
 impl Table {
@@ -80,9 +81,10 @@ impl Table {
         for _ in 0..SWEEP_BATCH.min(remaining) {
             remaining -= 1;
             let worker = self.slots[remaining];
-            let Some(record) = self.records.get(&worker).filter(|_| worker != caller) else {
+            if worker == caller {
                 continue;
-            };
+            }
+            let Some(record) = self.records.get(&worker) else { continue };
             if record.answer > self.watermark {
                 oldest_answer = oldest_answer.min(record.answer);
             } else {

@@ -2,7 +2,7 @@
 //! a standby, or leaves a vacancy for the next newcomer, so that a rolling deploy moves no other member's partitions.
 //! A drained worker stays in the leaving phase until it joins again.
 
-use super::state::{Record, Table, Target};
+use super::state::{MemberTarget, Table, WorkerRecord};
 use crate::partitions::messages::{Request, Says};
 use crate::partitions::set::PartitionSet;
 use crate::partitions::view::Phase;
@@ -16,9 +16,9 @@ const MAX_INITIAL_REVISION: u64 = 500_000_000;
 
 impl Table {
     /// Returns a record for a caller that is new or was evicted.
-    pub(super) fn admit(&mut self, request: &Request) -> Record {
+    pub(super) fn admit(&mut self, request: &Request) -> WorkerRecord {
         self.slots.push(request.worker);
-        Record {
+        WorkerRecord {
             slot: self.slots.len() - 1,
             number: 0,
             answer: 0,
@@ -28,18 +28,30 @@ impl Table {
             revision: (request.revision + 1).max(request.number.min(MAX_INITIAL_REVISION)),
             token: request.token,
             phase: Phase::Standby,
-            target: Target::default(),
+            target: MemberTarget::default(),
             assigned: PartitionSet::new(),
         }
     }
 
     /// Renews the caller's lease, which now counts from this answer.
-    pub(super) fn record_request(&self, caller: &mut Record, request: &Request, at: ServerTime) {
-        (caller.number, caller.answer, caller.last_request) = (request.number, self.answers, at);
+    pub(super) fn record_request(
+        &self,
+        caller: &mut WorkerRecord,
+        request: &Request,
+        at: ServerTime,
+    ) {
+        caller.number = request.number;
+        caller.answer = self.answers;
+        caller.last_request = at;
     }
 
     /// Moves the caller to the phase that it asks for. A standby joins at once if it is needed or cannot be queued.
-    pub(super) fn apply_intent(&mut self, caller: &mut Record, request: &Request, is_queued: bool) {
+    pub(super) fn apply_intent(
+        &mut self,
+        caller: &mut WorkerRecord,
+        request: &Request,
+        is_queued: bool,
+    ) {
         let stands_by = request.says == Says::StandsBy
             || (request.says == Says::Stays && self.may_be_overdue(request));
         match (request.says, caller.phase) {
@@ -74,17 +86,18 @@ impl Table {
     }
 
     /// Makes the caller a member, in the oldest vacancy if there is one.
-    fn join(&mut self, caller: &mut Record) {
+    fn join(&mut self, caller: &mut WorkerRecord) {
         caller.phase = Phase::Member;
         if self.vacancies.is_empty() {
             self.resize(1);
         } else {
-            (_, caller.target) = self.vacancies.remove(0);
+            let (_deadline, target) = self.vacancies.remove(0);
+            caller.target = target;
         }
     }
 
     /// Passes the caller's target on. The caller keeps its partitions until it releases them.
-    fn leave(&mut self, caller: &mut Record, request: &Request) {
+    fn leave(&mut self, caller: &mut WorkerRecord, request: &Request) {
         self.assign_target(caller);
         caller.phase = Phase::Leaving;
         if self.promote_standby(caller.target, caller.last_request) {
@@ -99,14 +112,15 @@ impl Table {
     }
 
     /// Makes the first responsive standby a member with this target. Returns false if there is none.
-    pub(super) fn promote_standby(&mut self, target: Target, at: ServerTime) -> bool {
+    pub(super) fn promote_standby(&mut self, target: MemberTarget, at: ServerTime) -> bool {
         let quarter = self.terms.micros() / 4;
         while let Some(successor) = self.standbys.pop_front() {
             if let Some(record) = self.records.get_mut(&successor)
                 && record.phase == Phase::Standby
             {
                 if at.as_micros().abs_diff(record.last_request.as_micros()) < quarter {
-                    (record.phase, record.target) = (Phase::Member, target);
+                    record.phase = Phase::Member;
+                    record.target = target;
                     return true;
                 }
                 record.last_request = NOT_QUEUED;
@@ -119,7 +133,8 @@ impl Table {
     pub(super) fn resize(&mut self, change: i32) {
         self.members = self.members.saturating_add_signed(change);
         self.generation += 1;
-        (self.targets_assigned, self.extras_assigned) = (0, 0);
+        self.targets_assigned = 0;
+        self.extras_assigned = 0;
     }
 
     /// Frees the slot of a deleted record. The worker in the last slot fills the gap.
@@ -133,7 +148,7 @@ impl Table {
     }
 
     /// Stores the caller's record, or removes a caller that shuts down and has released all of its partitions.
-    pub(super) fn save_caller(&mut self, caller: Record, request: &Request) {
+    pub(super) fn save_caller(&mut self, caller: WorkerRecord, request: &Request) {
         if caller.phase == Phase::Leaving && caller.assigned.is_empty() && !request.is_drained {
             self.remove_worker(caller.slot);
         } else {

@@ -28,12 +28,12 @@ pub struct Notes {
     plan: Stamped,
     plan_body: String,
     command_stamp: u64,
-    by_worker: BTreeMap<WorkerId, Entry>,
+    by_worker: BTreeMap<WorkerId, WorkerNotes>,
 }
 
 /// Everything that is deleted with a worker.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-struct Entry {
+struct WorkerNotes {
     note: Option<Note>,
     part: Stamped,
     command: Option<Command>,
@@ -46,7 +46,8 @@ impl Notes {
         let Some(table) = table else { return };
         self.prune(table);
         if let Answer::Renewed(renewed) = answer {
-            (renewed.version, renewed.note) = (Some(self.version(table)), self.number(worker));
+            renewed.version = Some(self.version(table));
+            renewed.note = self.note_number(worker);
             let entry = self.by_worker.get(&worker);
             renewed.advice = Advice {
                 plan: self.plan.clone(),
@@ -74,7 +75,7 @@ impl Notes {
                 if is_stored && matches!(request, ViewRequest::Publish { .. }) {
                     self.stamp = next_stamp(self.stamp, at);
                 }
-                ViewReply::Published { note: self.number(*worker) }
+                ViewReply::Published { note: self.note_number(*worker) }
             }
             ViewRequest::Propose(proposal) => self.propose(table, proposal, at),
             &ViewRequest::Command { era, expected, worker, drain } => {
@@ -99,17 +100,18 @@ impl Notes {
         }
     }
 
-    fn number(&self, worker: WorkerId) -> u64 {
+    fn note_number(&self, worker: WorkerId) -> u64 {
         self.by_worker.get(&worker).and_then(|entry| entry.note.as_ref()).map_or(0, Note::number)
     }
 
-    fn entry(&self, worker: WorkerId) -> Entry {
+    fn entry(&self, worker: WorkerId) -> WorkerNotes {
         self.by_worker.get(&worker).cloned().unwrap_or_default()
     }
 
     /// Returns whether the note was stored.
     fn publish(&mut self, table: &Table, worker: WorkerId, note: &Note) -> bool {
-        let is_new = table.records.contains_key(&worker) && note.number() > self.number(worker);
+        let is_new =
+            table.records.contains_key(&worker) && note.number() > self.note_number(worker);
         if is_new {
             self.by_worker.entry(worker).or_default().note = Some(note.clone());
         }
@@ -166,11 +168,11 @@ impl Notes {
         let workers = table.slots.iter().filter_map(|id| {
             let record = table.records.get(id)?;
             let has_target = record.target.generation == table.generation;
-            let Entry { note, part, command } = self.entry(*id);
+            let WorkerNotes { note, part, command } = self.entry(*id);
             Some(WorkerView {
                 is_silent: view.is_overdue(record.phase, record.last_request),
                 token: record.token,
-                target: has_target.then_some(record.target.count),
+                target: if has_target { Some(record.target.count) } else { None },
                 partitions: record.assigned.clone(),
                 note,
                 part,

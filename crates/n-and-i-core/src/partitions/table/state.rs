@@ -70,7 +70,7 @@ pub struct Table {
     /// `check_overdue` records its latest sweep here, within the format that every release reads.
     pub(super) grace_until: ServerTime,
 
-    pub(super) records: BTreeMap<WorkerId, Record>,
+    pub(super) records: BTreeMap<WorkerId, WorkerRecord>,
     /// The workers with a record, in the order in which a sweep pages through them.
     pub(super) slots: Vec<WorkerId>,
     /// No record's latest answer is before this one.
@@ -88,7 +88,7 @@ pub struct Table {
     pub(super) targets_assigned: u32,
     pub(super) extras_assigned: u32,
     /// The targets of members that left gracefully, each reserved for a successor until a deadline.
-    pub(super) vacancies: Vec<(ServerTime, Target)>,
+    pub(super) vacancies: Vec<(ServerTime, MemberTarget)>,
 
     /// Partitions without an owner.
     pub(super) free: PartitionSet,
@@ -101,7 +101,7 @@ pub struct Table {
 
 /// One worker's entry.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Record {
+pub(super) struct WorkerRecord {
     pub(super) slot: usize,
     /// The latest request's sequence number, answer and time.
     pub(super) number: u64,
@@ -112,13 +112,13 @@ pub(super) struct Record {
     /// The fencing token of the latest grant.
     pub(super) token: i64,
     pub(super) phase: Phase,
-    pub(super) target: Target,
+    pub(super) target: MemberTarget,
     pub(super) assigned: PartitionSet,
 }
 
 /// How many partitions a member should own. Valid only in the table's current generation.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub(super) struct Target {
+pub(super) struct MemberTarget {
     pub(super) generation: u64,
     pub(super) count: u32,
 }

@@ -9,7 +9,7 @@ use alloc::{format, vec};
 use core::fmt::{self, Write};
 use core::str::{FromStr, SplitAsciiWhitespace};
 
-use super::state::{Record, Table, Target};
+use super::state::{MemberTarget, Table, WorkerRecord};
 use crate::partitions::checksum::Checksum;
 use crate::partitions::set::PartitionSet;
 use crate::partitions::terms::Terms;
@@ -18,6 +18,8 @@ use crate::time::ServerTime;
 use crate::worker_id::WorkerId;
 
 const VERSION: u32 = 1;
+
+const WORKER_ID_DIGITS: usize = 32;
 
 /// The error from parsing a [`Table`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -51,12 +53,12 @@ impl fmt::Display for InvalidTable {
 impl core::error::Error for InvalidTable {}
 
 /// A writer that checksums its output.
-struct Summed<'a, 'b> {
+struct ChecksumWriter<'a, 'b> {
     out: &'a mut fmt::Formatter<'b>,
     sum: Checksum,
 }
 
-impl Write for Summed<'_, '_> {
+impl Write for ChecksumWriter<'_, '_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         self.sum = self.sum.add(text);
         self.out.write_str(text)
@@ -88,7 +90,7 @@ const fn after(near: u64, difference: i64) -> u64 {
 /// Such as `1 5000 12 …`. [`Table::from_str`] parses it on any platform and in any later release.
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut text = Summed { out: f, sum: Checksum::EMPTY };
+        let mut text = ChecksumWriter { out: f, sum: Checksum::EMPTY };
         self.write_group(&mut text)?;
         for worker in &self.slots {
             if let Some(record) = self.records.get(worker) {
@@ -113,7 +115,7 @@ impl Table {
         write!(text, " {last_request} {}", before(last_request, self.grace_until.as_micros()))?;
         let sweep =
             self.sweep.iter().map(|(left, oldest_answer)| format!("{left}:{oldest_answer}"));
-        let vacancies = self.vacancies.iter().map(|(until, Target { generation, count })| {
+        let vacancies = self.vacancies.iter().map(|(until, MemberTarget { generation, count })| {
             let until = before(last_request, until.as_micros());
             format!("{until}:{}:{count}", before(self.generation, *generation))
         });
@@ -134,7 +136,7 @@ impl Table {
         &self,
         text: &mut impl Write,
         worker: WorkerId,
-        record: &Record,
+        record: &WorkerRecord,
     ) -> fmt::Result {
         let phase = match record.phase {
             Phase::Standby => 'w',
@@ -169,7 +171,7 @@ impl Table {
                 "l" => Phase::Leaving,
                 _ => return Err(damaged("phase")),
             };
-            let record = Record {
+            let record = WorkerRecord {
                 slot: self.slots.len(),
                 phase,
                 number: words.read("request")?,
@@ -177,7 +179,7 @@ impl Table {
                 answer: after(self.answers, words.read("answer")?),
                 last_request: ServerTime::from_micros(after(last_request, words.read("time")?)),
                 token: self.token.wrapping_sub(words.read("token")?),
-                target: Target {
+                target: MemberTarget {
                     generation: after(self.generation, words.read("generation")?),
                     count: words.read("target")?,
                 },
@@ -192,7 +194,7 @@ impl Table {
     }
 
     /// Recomputes the member and target counters.
-    fn count(&mut self) -> Result<(), InvalidTable> {
+    fn recount_members(&mut self) -> Result<(), InvalidTable> {
         let members = self.records.values().filter(|record| record.phase == Phase::Member);
         let targets = members.map(|record| record.target);
         let targets: Vec<_> =
@@ -201,11 +203,10 @@ impl Table {
         let Some(base) = self.terms.partitions.checked_div(self.members) else { return Ok(()) };
         for target in targets.iter().filter(|target| target.generation == self.generation) {
             self.targets_assigned += 1;
-            self.extras_assigned += target
-                .count
-                .checked_sub(base)
-                .filter(|more| *more <= 1)
-                .ok_or(damaged("target"))?;
+            match target.count.checked_sub(base) {
+                Some(extra @ (0 | 1)) => self.extras_assigned += extra,
+                _ => return Err(damaged("target")),
+            }
         }
         if self.extras_assigned > self.terms.partitions % self.members {
             Err(damaged("target"))
@@ -216,12 +217,16 @@ impl Table {
 
     /// Whether every partition is in exactly one set.
     fn is_complete(&self) -> bool {
-        let mut left = vec![true; self.terms.partitions as usize];
-        let sets = self.records.values().map(|record| &record.assigned);
-        let mut all = sets.chain([&self.free, &self.unknown]).flat_map(PartitionSet::iter);
-        let is_single =
-            all.all(|partition| left.get_mut(usize::from(partition)).is_some_and(core::mem::take));
-        is_single && !left.contains(&true)
+        let mut is_listed = vec![false; self.terms.partitions as usize];
+        let assigned = self.records.values().map(|record| &record.assigned);
+        let sets = assigned.chain([&self.free, &self.unknown]);
+        for partition in sets.flat_map(PartitionSet::iter) {
+            match is_listed.get_mut(usize::from(partition)) {
+                Some(is_listed) if !*is_listed => *is_listed = true,
+                _ => return false,
+            }
+        }
+        !is_listed.contains(&false)
     }
 }
 
@@ -247,7 +252,10 @@ impl<'a> Words<'a> {
 
     fn set(&mut self, part: &'static str) -> Result<PartitionSet, InvalidTable> {
         let text = self.next(part)?;
-        if text == NONE { "" } else { text }.parse().map_err(|_| damaged(part))
+        if text == NONE {
+            return Ok(PartitionSet::new());
+        }
+        text.parse().map_err(|_| damaged(part))
     }
 
     /// Parses a list of items whose parts are separated by colons.
@@ -257,8 +265,10 @@ impl<'a> Words<'a> {
         read: impl Fn(&mut core::str::Split<'a, char>) -> Option<T>,
     ) -> Result<C, InvalidTable> {
         let text = self.next(part)?;
-        let items = text.split(',').filter(|_| text != NONE);
-        let items = items.map(|item| read(&mut item.split(':')));
+        if text == NONE {
+            return Ok(core::iter::empty().collect());
+        }
+        let items = text.split(',').map(|item| read(&mut item.split(':')));
         items.collect::<Option<C>>().ok_or(damaged(part))
     }
 }
@@ -276,7 +286,7 @@ impl FromStr for Table {
         words.next("version")?;
         let terms =
             Terms { interval_millis: words.read("interval")?, partitions: words.read("count")? };
-        if terms.partitions > 1 << 16 {
+        if terms.partitions > Terms::MAX_PARTITIONS {
             return Err(damaged("count"));
         }
         let era = words.read("era")?;
@@ -284,19 +294,22 @@ impl FromStr for Table {
             NONE => None,
             id => Some(u128::from_str_radix(id, 16).map_err(|_| damaged("server"))?),
         };
-        let (answers, watermark) = (words.read("answers")?, words.read("watermark")?);
-        let (oldest_answer, token) = (words.read("oldest")?, words.read("token")?);
+        let answers = words.read("answers")?;
+        let watermark = words.read("watermark")?;
+        let oldest_answer = words.read("oldest")?;
+        let token = words.read("token")?;
         let last_request = words.read("time")?;
         let time = |before| ServerTime::from_micros(after(last_request, before));
         let grace_until = time(words.read("grace period")?);
         let generation = words.read("generation")?;
-        let (free, unknown) = (words.set("free partitions")?, words.set("unknown partitions")?);
+        let free = words.set("free partitions")?;
+        let unknown = words.set("unknown partitions")?;
         let sweep: Vec<_> = words.list("sweep", |parts| Some((part(parts)?, part(parts)?)))?;
         let vacancies = words.list("vacancies", |parts| {
             let until = time(part(parts)?);
             Some((
                 until,
-                Target { generation: after(generation, part(parts)?), count: part(parts)? },
+                MemberTarget { generation: after(generation, part(parts)?), count: part(parts)? },
             ))
         })?;
         let standbys: Vec<&str> = words.list("waiting workers", Iterator::next)?;
@@ -329,9 +342,9 @@ impl FromStr for Table {
             refused,
         };
         table.read_records(&mut words)?;
-        table.count()?;
+        table.recount_members()?;
         let standbys = standbys.iter().map(|worker| match worker.len() {
-            32 => read_worker(worker),
+            WORKER_ID_DIGITS => read_worker(worker),
             _ => table.slots.get(worker.parse::<usize>().ok()?).copied(),
         });
         table.standbys = standbys.collect::<Option<_>>().ok_or(damaged("waiting workers"))?;

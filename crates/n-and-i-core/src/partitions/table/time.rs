@@ -10,7 +10,7 @@ use crate::time::ServerTime;
 
 /// When a request is applied.
 #[derive(Clone, Copy)]
-pub(super) struct Times {
+pub(super) struct RequestTimes {
     /// The caller's reading. Eras, answer numbers and fencing tokens use it, because they must outlast data loss.
     pub(super) clock: ServerTime,
     /// The table's time, for all deadlines.
@@ -20,12 +20,13 @@ pub(super) struct Times {
 impl Table {
     /// Returns the table's time for a request. A hand-made request measures nothing, so its clock is trusted.
     pub(super) fn time_of(&self, request: &Request, clock: ServerTime) -> ServerTime {
-        let Some((number, elapsed)) = request.elapsed.filter(|_| clock < self.last_request) else {
+        if clock >= self.last_request {
             return clock;
-        };
-        let Some(caller) = self.records.get(&request.worker).filter(|it| it.number == number)
-        else {
-            return self.last_request;
+        }
+        let Some((number, elapsed)) = request.elapsed else { return clock };
+        let caller = match self.records.get(&request.worker) {
+            Some(caller) if caller.number == number => caller,
+            _ => return self.last_request,
         };
         // Run slightly slow, so that the clocks catch up after a step back.
         let micros = u64::try_from(elapsed.as_micros() * 15 / 16).unwrap_or(u64::MAX);

@@ -4,7 +4,7 @@ use alloc::borrow::ToOwned;
 use core::fmt;
 use core::str::{FromStr, Lines};
 
-use super::{Entry, Notes};
+use super::{Notes, WorkerNotes};
 use crate::partitions::advice::{Command, Stamped};
 use crate::partitions::note::Note;
 use crate::partitions::table::text::InvalidTable;
@@ -16,7 +16,7 @@ impl fmt::Display for Notes {
         let Some(era) = self.era else { return Ok(()) };
         writeln!(f, "{era} {} {}", self.stamp, self.command_stamp)?;
         writeln!(f, "{} {}\n{}", self.plan.stamp, self.plan.text, self.plan_body)?;
-        self.by_worker.iter().try_for_each(|(id, Entry { note, part, command })| {
+        self.by_worker.iter().try_for_each(|(id, WorkerNotes { note, part, command })| {
             let (number, text) = note.as_ref().map_or((0, ""), |note| (note.number(), note.text()));
             writeln!(f, "{id} {}", command.map_or(0, Command::to_signed))?;
             writeln!(f, "{number} {text}\n{} {}", part.stamp, part.text)
@@ -45,9 +45,11 @@ fn parse(lines: &mut Lines<'_>) -> Option<Notes> {
     };
     while let Some(line) = lines.next() {
         let (id, command) = line.split_once(' ')?;
-        let (note, part) = (parse_stamped(lines)?, parse_stamped(lines)?);
+        let note = parse_stamped(lines)?;
+        let part = parse_stamped(lines)?;
         let note = Note::new(note.stamp, note.text).ok();
-        let entry = Entry { note, part, command: Command::from_signed(command.parse().ok()?) };
+        let entry =
+            WorkerNotes { note, part, command: Command::from_signed(command.parse().ok()?) };
         notes.by_worker.insert(WorkerId::from_u128(u128::from_str_radix(id, 16).ok()?), entry);
     }
     Some(notes)
