@@ -1,7 +1,9 @@
-//! What a registry stores for workers to follow: the plan, each worker's part of it, and drain commands.
+//! What a registry stores for workers to follow: the plan, each worker's part of it, and drain
+//! commands.
 //!
-//! Each write gets a *stamp*: the registry's time in microseconds, or the previous stamp plus one if that is greater. So
-//! a stamp does not repeat after data loss. The registry parses no text, and exclusivity depends on none of this.
+//! Each write gets a *stamp*: the registry's time in microseconds, or the previous stamp plus one
+//! if that is greater. So a stamp does not repeat after data loss. The registry parses no text, and
+//! exclusivity depends on none of this.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -74,8 +76,9 @@ impl Proposal {
     /// The maximum length of the body and the parts together, in bytes.
     pub const MAX_LEN: usize = 2 << 20;
 
-    /// Creates a proposal that applies only while the plan's stamp is `expected`. It keeps the parts of unlisted
-    /// workers, and the body if that is `None`. If a worker is listed twice, its last part counts.
+    /// Creates a proposal that applies only while the plan's stamp is `expected`. It keeps the
+    /// parts of unlisted workers, and the body if that is `None`. If a worker is listed twice, its
+    /// last part counts.
     ///
     /// # Errors
     /// If a limit is exceeded, or a text is not printable ASCII.
@@ -118,7 +121,8 @@ impl Proposal {
         self.body.as_deref()
     }
 
-    /// Returns the parts that change. A registry skips those of workers that are not in the lease table.
+    /// Returns the parts that change. A registry skips those of workers that are not in the lease
+    /// table.
     pub fn parts(&self) -> &[(WorkerId, String)] {
         &self.parts
     }

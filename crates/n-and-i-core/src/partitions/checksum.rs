@@ -7,9 +7,11 @@ use core::fmt::{self, Write};
 pub(super) struct Checksum(u64);
 
 impl Checksum {
+    /// The checksum of no text, which FNV calls the offset basis.
     pub(super) const EMPTY: Self = Self(0xcbf2_9ce4_8422_2325);
     const FNV_PRIME: u64 = 0x0100_0000_01b3;
 
+    /// Returns the checksum of the text so far, followed by `text`.
     pub(super) fn add(self, text: &str) -> Self {
         let add = |sum: u64, byte| (sum ^ u64::from(byte)).wrapping_mul(Self::FNV_PRIME);
         Self(text.bytes().fold(self.0, add))

@@ -1,11 +1,12 @@
 //! The rules of a move to another registry or name, which `Registry::moved_from` follows.
 //!
-//! Each new worker also joins a guard group under the old name, with parameters that no service uses. The old registry
-//! admits either the guards or the old workers, never both. A worker renews its [`Guard`] before each of its own
-//! requests, so the guard outlasts the lease that the request earns. A [`Locator`] tells owner lookups which
-//! registry to believe.
+//! Each new worker also joins a guard group under the old name, with parameters that no service
+//! uses. The old registry admits either the guards or the old workers, never both. A worker renews
+//! its [`Guard`] before each of its own requests, so the guard outlasts the lease that the request
+//! earns. A [`Locator`] tells owner lookups which registry to believe.
 //!
-//! Wrap each request of the worker in a [`Check`], and perform [steps](Step) until one ends the check:
+//! Wrap each request of the worker in a [`Check`], and perform [steps](Step) until one ends the
+//! check:
 //!
 //! ```
 //! use std::time::Duration;
@@ -35,16 +36,20 @@
 //!             match guard.poll_step(now, &mut check) {
 //!                 Step::Compare => guard.handle_comparison(false),
 //!                 Step::AskOld(request) => {
-//!                     let answer = Table::answer(&mut old, Guard::old_terms(terms), &request, at, Some(1));
+//!                     let old_terms = Guard::old_terms(terms);
+//!                     let answer = Table::answer(&mut old, old_terms, &request, at, Some(1));
 //!                     guard.handle_old_answer(now, &mut check, &answer);
 //!                 }
 //!                 Step::SleepUntil(time) => now = now.max(time),
 //!                 Step::Report(_) => {}
 //!                 Step::AskNew(request) => {
 //!                     let answer = Table::answer(&mut new, terms, &request, at, Some(1));
-//!                     break machine.handle_answer(now, number, guard.handle_new_answer(check, answer));
+//!                     let answer = guard.handle_new_answer(check, answer);
+//!                     break machine.handle_answer(now, number, answer);
 //!                 }
-//!                 Step::Register | Step::Fail(_) => break machine.handle_failure(now, number, false),
+//!                 Step::Register | Step::Fail(_) => {
+//!                     break machine.handle_failure(now, number, false);
+//!                 }
 //!             }
 //!         }
 //!     }
@@ -83,12 +88,14 @@ pub struct Guard {
     stage: MoveStage,
     /// Whether the new registry has refused the latest request.
     is_refused: bool,
-    /// Whether the latest answer was withheld, and left the worker with no surplus.
+    /// Whether the latest answer was withheld from the waiting worker, and demanded no surplus. The
+    /// next request then need not release anything.
     is_settled: bool,
     /// Whether the new registry's latest assignment was empty.
     is_unassigned: bool,
 }
 
+/// How far the move has come for this worker. It never goes back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum MoveStage {
     /// The old and the new place are not compared yet.
@@ -97,31 +104,40 @@ enum MoveStage {
     SamePlace,
     /// They differ, and the old registry has not answered the guard yet.
     Started,
+    /// An old worker may still hold a lease.
     Waiting,
+    /// The old group has ended, and the worker may own partitions.
     TakenOver,
 }
 
-/// One request of the worker on its way past the [`Guard`]. Drop the check if one of its steps fails or times out.
+/// One request of the worker on its way past the [`Guard`]. Drop the check if one of its steps
+/// fails or times out.
 #[derive(Clone, Debug)]
 pub struct Check {
     /// `None` for a registration of the pairs protocol.
     request: Option<Request>,
     state: CheckState,
     verdict: Verdict,
-    /// The number of the latest request to the old registry.
+    /// The number of the latest request to the old registry, which its answer is matched with.
     asked: u64,
-    /// Whether the worker was settled when the check began.
+    /// The guard's `is_settled` when the check began.
     was_settled: bool,
     /// Whether the worker must not learn of its assignment.
     withholds: bool,
 }
 
+/// How far a check has come.
 #[derive(Clone, Copy, Debug)]
 enum CheckState {
+    /// No step has been polled yet.
     New,
+    /// Waits to learn whether the old and the new place are the same.
     Comparing,
+    /// Renews the guard in the old registry. A check sleeps at most once.
     Renewing { may_sleep: bool },
+    /// Waits until a silent old group can be taken over.
     Sleeping { until: Instant },
+    /// The verdict is final, and the next step ends the check.
     Decided,
 }
 
@@ -149,8 +165,9 @@ impl Check {
 }
 
 impl Guard {
-    /// Creates the guard of a worker whose new group has these `terms`. They must be those of the worker's machine,
-    /// with 0 partitions for pairs. A lease request on other terms [fails](Blocked::OtherTerms).
+    /// Creates the guard of a worker whose new group has these `terms`. They must be those of the
+    /// worker's machine, with 0 partitions for pairs. A lease request on other terms
+    /// [fails](Blocked::OtherTerms).
     pub fn new(worker: WorkerId, terms: Terms, now: Instant) -> Self {
         Self {
             terms,
@@ -164,6 +181,8 @@ impl Guard {
 
     /// Returns the parameters of the guard group in the old registry, given those of the new group.
     pub const fn old_terms(terms: Terms) -> Terms {
+        // One millisecond more gives terms that no service uses, so the guards and the old workers
+        // refuse each other. It also makes the guard's lease a little longer than the worker's.
         Terms { interval_millis: terms.interval_millis.saturating_add(1), partitions: 1 }
     }
 
@@ -177,8 +196,8 @@ impl Guard {
         matches!(self.stage, MoveStage::SamePlace | MoveStage::TakenOver)
     }
 
-    /// Handles the result of [`Step::Compare`]. In doubt pass `false`: a needless guard blocks the group, but a missing
-    /// one lets a task have two owners.
+    /// Handles the result of [`Step::Compare`]. In doubt pass `false`: a needless guard blocks the
+    /// group, but a missing one lets a task have two owners.
     pub const fn handle_comparison(&mut self, is_same_place: bool) {
         if matches!(self.stage, MoveStage::New) {
             self.stage = if is_same_place { MoveStage::SamePlace } else { MoveStage::Started };
@@ -216,6 +235,7 @@ impl Guard {
                     self.start_renewal(now, check, false);
                     None
                 }
+                // The caller has polled before the time. Leave the takeover to a later check.
                 CheckState::Sleeping { .. } => self.decide(check),
                 CheckState::Decided => Some(self.conclude(check)),
             };
@@ -225,11 +245,15 @@ impl Guard {
         }
     }
 
+    /// Starts a check. Like the other states' functions, it returns `None` if it has only advanced
+    /// the check, and has no step for the caller.
     fn begin(&mut self, check: &mut Check) -> Option<Step> {
         if let Some(request) = &check.request {
             if request.terms.is_some_and(|terms| terms != self.terms) {
                 return Some(Step::Fail(Blocked::OtherTerms));
             }
+            // Take the flag, so that after a lost answer the next request releases everything
+            // again.
             let was_settled = mem::take(&mut self.is_settled);
             if self.steps_aside(request) {
                 let request = request.clone();
@@ -241,15 +265,20 @@ impl Guard {
         None
     }
 
-    /// Returns whether the worker lets its guard lapse, because it owns nothing and would only keep others out.
+    /// Returns whether the worker lets its guard lapse, because it owns nothing and would only keep
+    /// others out.
     fn steps_aside(&self, request: &Request) -> bool {
-        // The guards of the group that has refused the worker may have other terms.
+        // The new registry runs a group with other terms. The guards of that group may have other
+        // terms too, and this guard would keep them out of the old registry.
         let is_refused = self.is_refused && holds_nothing(request);
-        // A rollback needs the old name.
+        // Workers that are refused under the old name may be a rollback of the move. A drained
+        // worker does no work, so its guard must not keep them out.
         let is_drained = request.is_drained && request.says == Says::Leaves && self.is_unassigned;
         is_refused || (is_drained && self.membership.is_contested())
     }
 
+    /// Asks once whether the two places are the same, and starts the guard's renewal if they are
+    /// not.
     fn compare(&mut self, now: Instant, check: &mut Check) -> Option<Step> {
         match self.stage {
             MoveStage::New => return Some(Step::Compare),
@@ -257,7 +286,8 @@ impl Guard {
                 check.verdict = Verdict::Clear { token: 0 };
                 check.state = CheckState::Decided;
             }
-            // Renew the guard first. The worker's lease is timed from before both requests.
+            // Renew the guard before the worker's request goes out. The worker's lease is timed
+            // from before both requests, so it ends before the guard's does.
             MoveStage::Started | MoveStage::Waiting | MoveStage::TakenOver => {
                 self.start_renewal(now, check, true)
             }
@@ -271,6 +301,8 @@ impl Guard {
         check.state = CheckState::Renewing { may_sleep };
     }
 
+    /// Returns the guard's next request to the old registry. Once there is none, it sleeps for an
+    /// imminent takeover, or decides.
     fn renew(&mut self, now: Instant, check: &mut Check, may_sleep: bool) -> Option<Step> {
         if let Some(request) = self.membership.poll_request(now) {
             check.asked = request.number;
@@ -299,10 +331,14 @@ impl Guard {
         }
     }
 
+    /// Returns the step that ends the check: the worker's request passes, passes without effect on
+    /// what the worker owns, or fails.
     fn conclude(&self, check: &mut Check) -> Step {
         match (check.verdict, check.request.clone()) {
             (Verdict::Clear { .. }, None) => Step::Register,
             (Verdict::Clear { token }, Some(mut request)) => {
+                // Carry the old registry's fencing token over, so that the new registry's grants
+                // have greater ones than any old worker had.
                 if holds_nothing(&request) {
                     request.token = request.token.max(token);
                 }
@@ -319,7 +355,8 @@ impl Guard {
         }
     }
 
-    /// Keeps a waiting worker a member of the new group, so that it can start at once, but withholds every grant.
+    /// Keeps a waiting worker a member of the new group, so that it can start at once, but
+    /// withholds every grant.
     fn ask_for_nothing(&self, check: &mut Check, mut request: Request) -> Step {
         check.withholds = true;
         waiting::rewrite(&mut request, self.terms, check.was_settled);
@@ -327,6 +364,7 @@ impl Guard {
     }
 }
 
+/// Returns whether the sender leases no partition: it holds no assignment, and claims none.
 fn holds_nothing(request: &Request) -> bool {
     request.revision == 0 && request.says != Says::Claims
 }

@@ -1,4 +1,13 @@
-//! The worker's state machine: its inputs, outputs and getters.
+//! The state machine that keeps one worker's lease on its partitions.
+//!
+//! A worker may use a partition only while no other worker can, although requests get lost and the
+//! registry may lose its data. So the worker times its lease on its own clock, from when it sent
+//! the request, and drops every partition when that time is up. It releases a partition only after
+//! its *consumer*, the code that does the work, has drained it.
+//!
+//! This file has the inputs, outputs and getters. Each submodule keeps one part of the state, and
+//! `rules` has the transitions that involve several parts. "Rule 5" and the like refer to [the
+//! protocol](mod@crate::rules::partitions).
 
 mod durations;
 mod eager;
@@ -49,8 +58,8 @@ pub use output::{Diagnostic, Lease, Output, Reason};
 /// | deadline | [`poll_timeout`] | when to call `handle_timeout` at the latest |
 /// | getters | [`lease`], [`finish_by`], [`in_flight`], [`is_stopped`] | |
 ///
-/// Inputs may be handled at any time, even before you have drained the outputs of earlier ones. Calling
-/// `handle_timeout` early, late or twice does no harm.
+/// Inputs may be handled at any time, even before you have drained the outputs of earlier ones.
+/// Calling `handle_timeout` early, late or twice does no harm.
 ///
 /// [`handle_answer`]: Machine::handle_answer
 /// [`handle_failure`]: Machine::handle_failure
@@ -83,7 +92,8 @@ pub struct Machine {
     members: u32,
     /// Whether the registry ever queued the worker as a standby.
     was_standby: bool,
-    /// Whether the worker has yet to claim its partitions in a new era.
+    /// Whether the registry has lost its data, and the worker has yet to tell it which partitions
+    /// it still leases.
     must_claim: bool,
     /// The reason to report while the worker owns nothing.
     idle_reason: Reason,
@@ -103,12 +113,18 @@ pub struct Machine {
     outbox: MachineOutbox,
 }
 
+/// The worker's role as the worker sees it. The registry learns of a change with the next request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum MachinePhase {
+    /// Waits to replace a member that leaves. From `until` on, it asks to join anyway.
     Standby { until: Instant },
+    /// Takes its share of the partitions.
     Member,
+    /// Gives up its share, but keeps renewing, and can resume.
     Drained,
+    /// Shuts down: drains and releases its partitions, and then stops.
     Leaving,
+    /// Sends no more requests. This is final.
     Stopped,
 }
 
@@ -121,9 +137,10 @@ impl MachinePhase {
 impl Machine {
     /// Creates a worker and queues its first request. The id `worker` must never be reused.
     ///
-    /// Every request carries `terms`, so a group with other parameters [refuses](Diagnostic::Refused) the worker.
-    /// `patience` is the standby timeout: how long the worker waits to replace a leaving member before it joins.
-    /// `time_to_finish` is the drain timeout: how long the consumer may keep working on a revoked partition.
+    /// Every request carries `terms`, so a group with other parameters
+    /// [refuses](Diagnostic::Refused) the worker. `patience` is the standby timeout: how long the
+    /// worker waits to replace a leaving member before it joins. `time_to_finish` is the drain
+    /// timeout: how long the consumer may keep working on a revoked partition.
     pub fn new(
         worker: WorkerId,
         terms: Terms,
@@ -169,7 +186,8 @@ impl Machine {
         self.terms
     }
 
-    /// Returns the lease, or `None` if the worker owns nothing. Every renewal extends its deadlines.
+    /// Returns the lease, or `None` if the worker owns nothing. Every renewal extends its
+    /// deadlines.
     pub fn lease(&self) -> Option<Lease> {
         let ends = self.lease.open_until(&self.durations)?;
         let active = self.holdings.active();
@@ -184,8 +202,8 @@ impl Machine {
         })
     }
 
-    /// Returns when the lease expires unless it is renewed, or [`Instant::ORIGIN`] without a lease. Until then, no
-    /// other worker gets a partition that this worker has not released.
+    /// Returns when the lease expires unless it is renewed, or [`Instant::ORIGIN`] without a lease.
+    /// Until then, no other worker gets a partition that this worker has not released.
     pub const fn leased_until(&self) -> Instant {
         match self.lease.end() {
             Some(end) => end,
@@ -193,8 +211,8 @@ impl Machine {
         }
     }
 
-    /// Returns the drain deadline of the [revoked partitions](Machine::giving), or `None` if none is draining.
-    /// A renewal can extend the deadline.
+    /// Returns the drain deadline of the [revoked partitions](Machine::giving), or `None` if none
+    /// is draining. A renewal can extend the deadline.
     #[doc(alias = "drain_deadline")]
     pub fn finish_by(&self) -> Option<Instant> {
         self.holdings.drain_deadline().map(|deadline| deadline.min(self.leased_until()))
@@ -218,10 +236,11 @@ impl Machine {
 
     // ---- inputs ----
 
-    /// Handles the answer to request `number`, or ignores it if that request is no longer in flight. An
-    /// [invalid](Answer::check) answer counts as a failure.
+    /// Handles the answer to request `number`, or ignores it if that request is no longer in
+    /// flight. An [invalid](Answer::check) answer counts as a failure.
     ///
-    /// Read `now` after the answer has arrived. An earlier time makes other workers' leases seem to expire too soon.
+    /// Read `now` after the answer has arrived. An earlier time makes other workers' leases seem to
+    /// expire too soon.
     pub fn handle_answer(&mut self, now: Instant, number: u64, answer: Answer) {
         let now = self.advance(now);
         if self.exchange.awaits(now, number) {
@@ -238,8 +257,8 @@ impl Machine {
         }
     }
 
-    /// Handles the failure of request `number`. A persistent error, such as a wrong password, gets a longer backoff
-    /// than a transient error.
+    /// Handles the failure of request `number`. A persistent error, such as a wrong password, gets
+    /// a longer backoff than a transient error.
     pub fn handle_failure(&mut self, now: Instant, number: u64, is_persistent: bool) {
         let now = self.advance(now);
         if self.exchange.awaits(now, number) {
@@ -261,8 +280,8 @@ impl Machine {
         }
     }
 
-    /// Queues a request immediately, abandoning the one in flight. This also ends a drained worker's
-    /// [silence](Diagnostic::FallsSilent).
+    /// Queues a request immediately, abandoning the one in flight. This also ends a drained
+    /// worker's [silence](Diagnostic::FallsSilent).
     #[doc(alias = "renew_now")]
     pub fn handle_hurry(&mut self, now: Instant) {
         let now = self.advance(now);
@@ -278,28 +297,33 @@ impl Machine {
         self.release_all_draining(now);
     }
 
-    /// Releases the revoked partitions among `partitions`. Call this when the consumer has drained them.
+    /// Releases the revoked partitions among `partitions`. Call this when the consumer has drained
+    /// them.
     pub fn handle_finished_on(&mut self, now: Instant, partitions: &PartitionSet) {
         let now = self.advance(now);
         self.release(now, partitions);
     }
 
-    /// Starts a graceful shutdown, which revokes every partition. The machine [stops](Machine::is_stopped) once
-    /// they are [released](Machine::handle_finished) and the registry has acknowledged the release.
+    /// Starts a graceful shutdown, which revokes every partition. The machine
+    /// [stops](Machine::is_stopped) once they are [released](Machine::handle_finished) and the
+    /// registry has acknowledged the release.
     #[doc(alias = "shutdown")]
     pub fn handle_leave(&mut self, now: Instant) {
         let now = self.advance(now);
         match self.phase {
             MachinePhase::Leaving | MachinePhase::Stopped => {}
-            // A standby may already have been promoted.
+            // The registry has answered, so it may have a record of the worker. Even a standby must
+            // announce that it leaves: the registry may have made it a member since the latest
+            // answer, and would keep its place until it is evicted.
             _ if self.era.id().is_some() => self.start_leaving(now),
-            // The registry has no record of the worker.
+            // The registry admits only workers that name its era. This worker knows none, so there
+            // is nothing to hand over.
             _ => self.stop(),
         }
     }
 
-    /// Stops immediately, with a final [`Output::Expire`] if the worker owns partitions. Other workers get them
-    /// when the lease expires.
+    /// Stops immediately, with a final [`Output::Expire`] if the worker owns partitions. Other
+    /// workers get them when the lease expires.
     #[doc(alias = "abort")]
     pub fn handle_stop(&mut self, now: Instant) {
         self.advance(now);
@@ -340,8 +364,10 @@ impl Machine {
 }
 
 /// What the [`Worker`](crate::partitions::Worker) needs to keep its holds in step with the machine.
+/// A hold stands for one job that runs on a partition.
 impl Machine {
-    /// Applies the deadlines of the lease and the drain, without any other input.
+    /// Applies the deadlines of the lease and the drain. Unlike [`Machine::handle_timeout`], it
+    /// neither starts a scheduled renewal nor times a request out.
     pub(crate) fn handle_tick(&mut self, now: Instant) {
         self.advance(now);
     }
@@ -351,16 +377,20 @@ impl Machine {
         self.holdings.active()
     }
 
-    /// Returns whether a job may start on the partition. Unlike [`Machine::lease`], it does not allocate.
+    /// Returns whether a job may start on the partition. Unlike [`Machine::lease`], it does not
+    /// allocate.
     pub(crate) fn may_start(&self, now: Instant, partition: u16) -> bool {
         self.lease.open_until(&self.durations).is_some_and(|end| now < end)
             && self.active().contains(partition)
     }
 
+    /// Returns when the lease of a stopped machine would have expired. No other worker gets its
+    /// unreleased partitions before then, so running jobs may still finish.
     pub(crate) const fn final_expiry(&self) -> Instant {
         self.final_expiry
     }
 
+    /// Returns the fencing token of the latest grant, or 0 before the first.
     pub(crate) const fn token(&self) -> i64 {
         self.holdings.token()
     }

@@ -1,4 +1,9 @@
 //! The messages between a worker and the registry.
+//!
+//! There is one kind of [`Request`], which joins, renews, releases and leaves. Each repeats all
+//! that the registry has not acknowledged, so a lost request needs no special retry. An [`Answer`]
+//! carries the assignment only if the worker's *revision*, the version of its assignment, is
+//! outdated.
 
 use core::fmt;
 use core::num::ParseIntError;
@@ -54,18 +59,19 @@ impl FromStr for Era {
 pub struct Request {
     /// The sender.
     pub worker: WorkerId,
-    /// The sequence number. The registry refuses a request that is not newer than the worker's previous one.
+    /// The sequence number. The registry refuses a request that is not newer than the worker's
+    /// previous one.
     pub number: u64,
     /// The latest era (epoch) that the worker has seen.
     pub era: Option<Era>,
     /// The revision of the assignment that the worker holds; 0 for none.
     pub revision: u64,
-    /// The expiry watermark; 0 for none. By the worker's clock, every lease renewed by the answer with this number,
-    /// or by an earlier answer, has expired.
+    /// The expiry watermark; 0 for none. By the worker's clock, every lease renewed by the answer
+    /// with this number, or by an earlier answer, has expired.
     #[doc(alias = "watermark")]
     pub over: u64,
-    /// The number of the answer that last renewed the lease, from which the registry infers a rollback. 0 before the
-    /// era's first renewal, or if the registry detects data loss by itself.
+    /// The number of the answer that last renewed the lease, from which the registry infers a
+    /// rollback. 0 before the era's first renewal, or if the registry detects data loss by itself.
     pub latest: u64,
     /// The greatest fencing token that the worker has seen; 0 if the registry cannot have lost it.
     pub token: i64,
@@ -75,27 +81,31 @@ pub struct Request {
     /// The drained partitions that the worker releases.
     #[doc(alias = "released")]
     pub returns: PartitionSet,
-    /// The previously assigned partitions. In a [claim](Says::Claims), the worker still holds a lease on them.
-    /// Otherwise its lease has expired, and it prefers to get them back.
+    /// The previously assigned partitions. In a [claim](Says::Claims), the worker still holds a
+    /// lease on them. Otherwise its lease has expired, and it prefers to get them back.
     #[doc(alias = "previous")]
     pub had: PartitionSet,
-    /// The fingerprint of a conflicting group that has been inactive until all of its leases expired. If the
-    /// fingerprint still matches, the worker takes over the group's name.
+    /// The fingerprint of a conflicting group that has been inactive until all of its leases
+    /// expired. If the fingerprint still matches, the worker takes over the group's name.
     #[doc(alias = "takeover")]
     pub silent: Option<Seen>,
-    /// The partitions that the worker's plan assigns to it and that it lacks. The registry grants those that are free and
-    /// no others, and revokes none. `None` shares by count.
+    /// The partitions that the worker's plan assigns to it and that it lacks. The registry grants
+    /// those that are free and no others, and revokes none. `None` shares by count.
     pub planned: Option<PartitionSet>,
-    /// Whether a worker that [leaves](Says::Leaves) keeps running. It then keeps its record, and leaves no vacancy.
+    /// Whether a worker that [leaves](Says::Leaves) keeps running. It then keeps its record, and
+    /// leaves no vacancy.
     pub is_drained: bool,
-    /// The number of an answer since which every healthy worker has renewed; 0 for none. A standby that asks to
-    /// [join](Says::Stays) keeps waiting while a worker has not, because it may soon replace that worker.
+    /// The number of an answer since which every healthy worker has renewed; 0 for none. A standby
+    /// that asks to [join](Says::Stays) keeps waiting while a worker has not, because it may soon
+    /// replace that worker.
     pub overdue: u64,
-    /// The parameters by which the sender times its lease. A registry must apply the request on these terms, or fail it.
-    /// `None` in a hand-made request, which takes those of the group that it is sent for.
+    /// The parameters by which the sender times its lease. A registry must apply the request on
+    /// these terms, or fail it. `None` in a hand-made request, which takes those of the group that
+    /// it is sent for.
     pub terms: Option<Terms>,
-    /// The number of the sender's latest successful request, or 0, and the time since its answer by the sender's clock.
-    /// [`Table::answer`](super::Table::answer) keeps time with it. `None` in a hand-made request.
+    /// The number of the sender's latest successful request, or 0, and the time since its answer by
+    /// the sender's clock. [`Table::answer`](super::Table::answer) keeps time with it. `None` in a
+    /// hand-made request.
     pub elapsed: Option<(u64, Duration)>,
 }
 
@@ -151,14 +161,15 @@ pub struct Seen(pub u128);
 pub enum Answer {
     /// The lease was renewed.
     Renewed(Renewed),
-    /// The request did not name the current era. The lease was not renewed, and the worker must retry.
+    /// The request did not name the current era. The lease was not renewed, and the worker must
+    /// retry.
     NewEra {
         /// The current era.
         era: Era,
         /// The sequence number of this answer within the era.
         number: u64,
-        /// Whether the registry detects its own data loss. If not, a grant or renewal counts only once a later answer
-        /// confirms it.
+        /// Whether the registry detects its own data loss. If not, a grant or renewal counts only
+        /// once a later answer confirms it.
         #[doc(alias = "detects_data_loss")]
         is_sure: bool,
     },
@@ -222,7 +233,8 @@ pub struct Renewed {
     /// The assignment, or `None` if the worker already holds the current revision.
     #[doc(alias = "assignment")]
     pub has: Option<Granted>,
-    /// The number of revoked partitions, including those already draining. The worker chooses which to release.
+    /// The number of revoked partitions, including those already draining. The worker chooses which
+    /// to release.
     #[doc(alias = "revoke")]
     pub give: u32,
     /// Whether another grant is pending, so that the worker should poll faster.
@@ -230,16 +242,21 @@ pub struct Renewed {
     /// Whether the worker is a standby.
     #[doc(alias = "standby")]
     pub waits: bool,
-    /// Whether the table is recovering: unclaimed partitions stay reserved until the leases of earlier eras expire.
+    /// Whether the table is recovering: unclaimed partitions stay reserved until the leases of
+    /// earlier eras expire.
     #[doc(alias = "recovering")]
     pub is_filling: bool,
-    /// The number of members in the group, including vacancies. A drained worker gets 0 if only vacancies are left.
+    /// The number of members in the group, including vacancies. A drained worker gets 0 if only
+    /// vacancies are left.
     pub members: u32,
-    /// The number of workers recently refused for conflicting parameters, and the parameters of one of them.
+    /// The number of workers recently refused for conflicting parameters, and the parameters of one
+    /// of them.
     pub refused: Option<(u32, Terms)>,
-    /// The version of the group's view after this request, or `None` if the registry offers no view.
+    /// The version of the group's view after this request, or `None` if the registry offers no
+    /// view.
     pub version: Option<ViewVersion>,
-    /// The number of the worker's stored note; 0 for none. If its latest note has another, the worker publishes it again.
+    /// The number of the worker's stored note; 0 for none. If its latest note has another, the
+    /// worker publishes it again.
     pub note: u64,
     /// The plan's header, and what the registry holds for this worker.
     pub advice: Advice,

@@ -3,7 +3,8 @@
 use alloc::string::String;
 use core::fmt;
 
-/// One line of text that a worker publishes, such as its address. The registry stores it without parsing it.
+/// One line of text that a worker publishes, such as its address. The registry stores it without
+/// parsing it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Note {
     number: u64,
@@ -16,7 +17,8 @@ impl Note {
     /// The greatest sequence number. Lua's floating-point numbers represent it exactly.
     pub const MAX_NUMBER: u64 = 999_999_999_999_999;
 
-    /// Creates a note. It replaces only notes with a lower `number`, so a delayed duplicate is harmless.
+    /// Creates a note. It replaces only notes with a lower `number`, so a delayed duplicate is
+    /// harmless.
     ///
     /// # Errors
     /// If the number is 0 or too great, or if the text is too long or contains a control character.

@@ -54,6 +54,7 @@ impl PartitionSet {
     pub fn union(&self, other: &Self) -> Self {
         let mut ranges: Vec<(u16, u16)> =
             Vec::with_capacity(self.ranges.len() + other.ranges.len());
+        // Merge the two sorted lists, always taking the range that starts first.
         let mut ours = self.ranges.iter().peekable();
         let mut theirs = other.ranges.iter().peekable();
         loop {
@@ -74,6 +75,7 @@ impl PartitionSet {
     /// Returns the intersection if `keep_common` is set, and otherwise the difference.
     fn filtered(&self, other: &Self, keep_common: bool) -> Self {
         let mut ranges = Vec::new();
+        // Both lists are sorted, so one pass over each is enough.
         let mut others = other.ranges.iter().copied().peekable();
         for &(first, last) in &self.ranges {
             // The first partition of this range that is still unprocessed.
@@ -93,6 +95,8 @@ impl PartitionSet {
                     ranges.push((next, from - 1));
                 }
                 next = u32::from(to) + 1;
+                // This range of `other` may also overlap our next range, so it must stay in the
+                // iterator.
                 if to > last {
                     break;
                 }
@@ -196,6 +200,8 @@ impl FromStr for PartitionSet {
             let (first, last) = range.split_once('-').unwrap_or((range, range));
             let first = number(first)?;
             let last = number(last)?;
+            // Accept only the form that `Display` writes. Ranges that touch or overlap would make
+            // equal sets compare as different.
             let follows =
                 ranges.last().is_none_or(|&(_, end)| u32::from(first) > u32::from(end) + 1);
             if first > last || !follows {

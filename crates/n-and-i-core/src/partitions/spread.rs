@@ -1,15 +1,19 @@
 //! Chooses which partitions move, so that each worker's partitions stay evenly spaced (rule 8).
 //!
-//! Task `id` is in partition `id % count`. A worker with a contiguous run would get all tasks of a young table.
+//! Task `id` is in partition `id % count`. While a database table has only a few consecutive ids, a
+//! worker with a contiguous run of partitions would get all of them, and the others none. So the
+//! registry grants, and a worker gives up, every k-th of the candidates.
 
 use alloc::vec::Vec;
 
 use super::set::PartitionSet;
 
-/// Groups with more partitions keep contiguous runs. Redis blocks while its script parses a set, range by range.
+/// Groups with more partitions keep contiguous runs. Redis blocks while its script parses a set,
+/// range by range.
 pub(crate) const MAX_SPREAD_PARTITIONS: u32 = 4_096;
 
-/// Returns up to `count` evenly spaced `candidates`, for a worker that owns `owned` to take or to give up.
+/// Returns up to `count` evenly spaced `candidates`, for a worker that owns `owned` to take or to
+/// give up.
 pub(super) fn pick(candidates: &PartitionSet, count: u32, owned: &PartitionSet) -> PartitionSet {
     if count == 0 {
         return PartitionSet::new();
@@ -22,14 +26,18 @@ pub(super) fn pick(candidates: &PartitionSet, count: u32, owned: &PartitionSet) 
 /// Returns up to `count` evenly spaced positions below `len`, in ascending order. Both are at most
 /// [`MAX_SPREAD_PARTITIONS`].
 ///
-/// `offset` rotates the pattern. Callers pass the worker's lowest partition, which differs from worker to worker.
-/// Otherwise all workers would give up neighbouring partitions, and a newcomer would get those in clusters.
+/// `offset` rotates the pattern. Callers pass the worker's lowest partition, which differs from
+/// worker to worker. Otherwise all workers would give up neighbouring partitions, and a newcomer
+/// would get those in clusters.
 pub(crate) fn positions(
     len: usize,
     count: usize,
     offset: usize,
 ) -> impl DoubleEndedIterator<Item = usize> {
     let count = count.min(len);
+    // Position `step` is `step * len / count + offset`, with the offset reduced to less than one
+    // gap of `len / count`, so that the last position stays below `len`. Dividing last keeps the
+    // gaps within one of each other.
     (0..count).map(move |step| (step * len + offset * count % len) / count)
 }
 

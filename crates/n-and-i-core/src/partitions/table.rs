@@ -1,5 +1,13 @@
-//! The lease table's main routine. The Redis script and the PostgreSQL functions have the same steps, with the same names,
-//! in the same order.
+//! The lease table: the registry's side of the protocol.
+//!
+//! The table records which worker owns each partition, and must never give one to two workers. It
+//! grants only free partitions. A partition becomes free when its owner releases it, or when
+//! another worker reports that the owner's lease has expired. The registry's clock never decides
+//! that.
+//!
+//! This file has the main routine, and the submodules have its steps. The *caller* is the worker
+//! whose request is being applied. The Redis script and the PostgreSQL functions have the same
+//! steps, with the same names, in the same order.
 
 mod assignment;
 mod era;
@@ -26,11 +34,13 @@ impl Table {
     /// Applies a request to the stored table, and returns the answer.
     ///
     /// - `kept` is the stored table: `None` before the first request and after data loss.
-    /// - `terms` apply only to a hand-made request. A machine's request carries [its own](Request::terms).
-    /// - `at` is the store's clock, or the worker's wall clock if the store has none. The workers' clocks need not agree:
-    ///   the table's time does not go back for a machine's request.
-    /// - `server` must change whenever the registry may have lost writes. Pass `None` if the registry cannot detect that.
-    ///   A failover must then take longer than the clock skew between the servers.
+    /// - `terms` apply only to a hand-made request. A machine's request carries [its
+    ///   own](Request::terms).
+    /// - `at` is the store's clock, or the worker's wall clock if the store has none. The workers'
+    ///   clocks need not agree: the table's time does not go back for a machine's request.
+    /// - `server` must change whenever the registry may have lost writes. Pass `None` if the
+    ///   registry cannot detect that. A failover must then take longer than the clock skew between
+    ///   the servers.
     pub fn answer(
         kept: &mut Option<Self>,
         terms: Terms,
@@ -45,8 +55,8 @@ impl Table {
         Self::apply(kept, terms, request, RequestTimes { clock: at, table }, server)
     }
 
-    /// Like [`answer`](Self::answer), but follows a clock that steps back, exactly as the Redis script and the PostgreSQL
-    /// functions do. Use it only if one clock times all requests.
+    /// Like [`answer`](Self::answer), but follows a clock that steps back, exactly as the Redis
+    /// script and the PostgreSQL functions do. Use it only if one clock times all requests.
     pub fn answer_by_server_clock(
         kept: &mut Option<Self>,
         terms: Terms,
@@ -57,6 +67,8 @@ impl Table {
         Self::apply(kept, terms, request, RequestTimes { clock: at, table: at }, server)
     }
 
+    /// Applies a request: creates the table if there is none, checks the terms, and serves the
+    /// caller.
     fn apply(
         kept: &mut Option<Self>,
         terms: Terms,
@@ -73,6 +85,8 @@ impl Table {
         if let Some(answer) = table.serve(request, times, server) {
             return answer;
         }
+        // The table has lost writes, so its records cannot be trusted. Keep only the fencing token,
+        // which must not go back.
         *table = Self::start_era(terms, request, at, server, table.token);
         table.number_answer(at);
         table.announce_era()
@@ -88,7 +102,8 @@ impl Table {
         self.members
     }
 
-    /// Applies the request and returns the reply. Returns `None` after data loss; `answer` then starts a new era.
+    /// Applies the request and returns the reply. Returns `None` if it finds that the table has
+    /// lost writes. The table may then be half updated, and must be replaced by a new era.
     fn serve(
         &mut self,
         request: &Request,
@@ -102,6 +117,8 @@ impl Table {
         }
         let caller = self.records.get(&request.worker);
         if caller.is_some_and(|caller| request.number <= caller.number) {
+            // A delayed request could release a partition that the caller has since been granted
+            // again (rule 2).
             return Some(Answer::Stale);
         } else if self.is_rolled_back(caller, request) {
             return None;
@@ -112,13 +129,15 @@ impl Table {
 
         let mut caller =
             self.records.remove(&request.worker).unwrap_or_else(|| self.admit(request));
+        // Read this first, because `record_request` overwrites the marker.
         let is_queued = caller.last_request != NOT_QUEUED;
         self.record_request(&mut caller, request, at);
         self.apply_intent(&mut caller, request, is_queued);
         self.claim(&mut caller, request);
         self.release(&mut caller, request);
         if !expiry::is_pending(self.grace_until, at, self.terms) {
-            // An eviction may promote the caller or move it to another slot.
+            // Put the caller's record back for the sweep. An eviction may promote the caller or
+            // move it to another slot, and both would miss a record that is not in the table.
             self.records.insert(request.worker, caller);
             self.check_overdue(request, at);
             self.evict_expired(request.worker, at);
@@ -129,7 +148,9 @@ impl Table {
             self.assign_target(&mut caller);
             self.grant(&mut caller, request, times.clock);
         }
-        // A lost write may have granted the same partitions to another worker.
+        // The reply is about to report a changed assignment. If the server has failed over, a lost
+        // write may have granted the same partitions to another worker. A plain renewal confers
+        // nothing new, so it skips the check (rule 5).
         if caller.revision != request.revision && self.may_have_lost_writes(server) {
             return None;
         }
@@ -138,8 +159,9 @@ impl Table {
         Some(reply)
     }
 
-    /// The reply carries the assignment only if the caller's revision is outdated. A recovering table does not rebalance,
-    /// and a worker with a plan rebalances by itself.
+    /// Builds the reply to a renewal, which carries the assignment only if the caller's revision is
+    /// outdated. It demands no surplus while the table recovers from data loss, nor from a worker
+    /// with a plan, which rebalances by itself.
     fn build_reply(&self, caller: &WorkerRecord, request: &Request) -> Answer {
         let is_recovering = !self.unknown.is_empty();
         let target = if caller.phase == Phase::Member { caller.target.count } else { 0 };
@@ -147,6 +169,8 @@ impl Table {
         let (surplus, lacks_some) = match &request.planned {
             _ if is_recovering => (0, false),
             Some(planned) => {
+                // A planned partition that is out of range can never be granted, and must not keep
+                // the caller polling.
                 let first_missing = planned.difference(&caller.assigned).iter().next();
                 (
                     0,
@@ -169,7 +193,9 @@ impl Table {
             more: lacks_some,
             waits: caller.phase == Phase::Standby,
             is_filling: is_recovering,
-            // Vacancies must not hide from a drained worker that no member is left.
+            // Vacancies count as members, because a successor is expected to fill them. But a
+            // drained worker reads this number to learn whether anyone still does the work. If only
+            // vacancies remain, report 0.
             members: if request.is_drained && self.is_deserted() { 0 } else { self.members },
             refused: self.refused(),
             ..Renewed::default()

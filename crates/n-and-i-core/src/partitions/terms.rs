@@ -16,13 +16,14 @@ pub struct Terms {
 }
 
 impl Terms {
+    /// Partitions are numbered with 16 bits.
     pub(super) const MAX_PARTITIONS: u32 = 1 << 16;
 
     /// Validates an interval and a partition count.
     ///
     /// # Errors
-    /// If the interval is not a number of whole milliseconds, from 1 ms to [`Timing::MAX_INTERVAL`], or the number of
-    /// partitions is not from 1 to 65,536.
+    /// If the interval is not a number of whole milliseconds, from 1 ms to
+    /// [`Timing::MAX_INTERVAL`], or the number of partitions is not from 1 to 65,536.
     pub fn new(interval: Duration, partitions: u32) -> Result<Self, InvalidTerms> {
         let millis = u32::try_from(interval.as_millis()).unwrap_or(0);
         if Duration::from_millis(millis.into()) != interval
@@ -37,6 +38,7 @@ impl Terms {
         Ok(Self { interval_millis: millis, partitions })
     }
 
+    /// Returns the interval in microseconds, the unit of the registry's clock.
     pub(crate) const fn micros(self) -> u64 {
         self.interval_millis as u64 * 1_000
     }

@@ -11,9 +11,11 @@ use super::checksum::Checksum;
 pub struct ViewVersion(Checksum);
 
 impl ViewVersion {
-    /// Returns the version in the renewals of a store whose schema predates views, plans and drains.
+    /// Returns the version in the renewals of a store whose schema predates views, plans and
+    /// drains.
     ///
-    /// No view has this version. So a worker that needs one keeps asking, and gets the remedy or notices the upgrade.
+    /// No view has this version. So a worker that needs one keeps asking, and gets the remedy or
+    /// notices the upgrade.
     #[doc(hidden)]
     pub fn outdated_schema() -> Self {
         Self::of("outdated schema")

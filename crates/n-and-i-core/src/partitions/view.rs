@@ -1,4 +1,8 @@
-//! The view of a group, and the messages that read it and publish notes. Exclusivity depends on none of these.
+//! The view of a group, and the messages that read it and publish notes.
+//!
+//! A lease tells a worker only its own partitions. To forward a request or to balance load, it also
+//! needs the *view*: all workers, their partitions, and the *note* that each has published, such as
+//! its address. A view is outdated as soon as it is read, so exclusivity depends on none of this.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -13,18 +17,21 @@ use super::version::ViewVersion;
 use crate::time::ServerTime;
 use crate::worker_id::WorkerId;
 
-/// A request that reads a group's view or publishes to it. It never changes a lease, and is safe to retry.
+/// A request that reads a group's view or publishes to it. It never changes a lease, and is safe to
+/// retry.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub enum ViewRequest {
-    /// Stores a note, if the worker is in the lease table and has no note with the same or a greater number.
+    /// Stores a note, if the worker is in the lease table and has no note with the same or a
+    /// greater number.
     Publish {
         /// The author.
         worker: WorkerId,
         /// The note. The registry deletes it when the worker leaves the table.
         note: Note,
     },
-    /// Stores a note like `Publish`, but keeps the view's version, so that no cached view is outdated.
+    /// Stores a note like `Publish`, but keeps the view's version, so that no cached view is
+    /// outdated.
     Report {
         /// The author.
         worker: WorkerId,
@@ -33,8 +40,8 @@ pub enum ViewRequest {
     },
     /// Changes the plan, by compare-and-set on its stamp. Keeps the view's version.
     Propose(Proposal),
-    /// Stores a command, by compare-and-set on the group's latest command. So of two operators who have read the same
-    /// view, only one succeeds. Keeps the view's version.
+    /// Stores a command, by compare-and-set on the group's latest command. So of two operators who
+    /// have read the same view, only one succeeds. Keeps the view's version.
     Command {
         /// The [era](View::era) in which the command applies.
         era: Era,
@@ -92,7 +99,8 @@ pub enum ViewReply {
     NoGroup,
 }
 
-/// A group's workers, their partitions and their notes. It is a hint: only a lease proves ownership.
+/// A group's workers, their partitions and their notes. It is a hint: only a lease proves
+/// ownership.
 #[doc(alias = "snapshot")]
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
@@ -148,12 +156,14 @@ impl View {
         }
     }
 
-    /// Returns whether the group has been idle for six intervals, so that the listed workers own nothing.
+    /// Returns whether the group has been idle for six intervals, so that the listed workers own
+    /// nothing.
     pub const fn has_expired(&self) -> bool {
         self.micros_since(self.last_request) > 6 * self.terms.micros()
     }
 
-    /// Returns whether a worker whose latest request arrived at `last_request` [is silent](WorkerView::is_silent).
+    /// Returns whether a worker whose latest request arrived at `last_request` [is
+    /// silent](WorkerView::is_silent).
     pub const fn is_overdue(&self, phase: Phase, last_request: ServerTime) -> bool {
         match phase {
             Phase::Standby => self.micros_since(last_request) >= self.terms.micros() / 4,
@@ -176,12 +186,13 @@ pub struct WorkerView {
     pub name: Option<String>,
     /// The worker's role in the group.
     pub phase: Phase,
-    /// Whether the worker has sent no request for an interval, or a standby for a quarter. Redis estimates this.
+    /// Whether the worker has sent no request for an interval, or a standby for a quarter. Redis
+    /// estimates this.
     pub is_silent: bool,
     /// The fencing token of the latest grant.
     pub token: i64,
-    /// How many partitions a member should own; `None` until its first request after a membership change. It has no
-    /// meaning in the other phases.
+    /// How many partitions a member should own; `None` until its first request after a membership
+    /// change. It has no meaning in the other phases.
     pub target: Option<u32>,
     /// The assigned partitions, including those that are draining.
     pub partitions: PartitionSet,

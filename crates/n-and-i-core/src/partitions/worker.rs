@@ -1,7 +1,8 @@
-//! A complete worker as one state machine: its lease, its holds, load balancing, drains and owner lookups.
+//! A complete worker as one state machine: its lease, its holds, load balancing, drains and owner
+//! lookups.
 //!
-//! Work runs under a [`Hold`]. The worker hands a partition to the next owner only when its last hold has ended, or
-//! its drain deadline has passed.
+//! Work runs under a [`Hold`]. The worker hands a partition to the next owner only when its last
+//! hold has ended, or its drain deadline has passed.
 //!
 //! ```
 //! use std::time::Duration;
@@ -28,7 +29,8 @@
 //!     while let Some(output) = worker.poll_output() {
 //!         match output {
 //!             Output::Ask(request) => {
-//!                 let mut answer = Table::answer(&mut table, terms, &request, server_time(), Some(1));
+//!                 let at = server_time();
+//!                 let mut answer = Table::answer(&mut table, terms, &request, at, Some(1));
 //!                 notes.annotate(table.as_ref(), id, &mut answer);
 //!                 worker.handle_answer(clock(), request.number, answer);
 //!             }
@@ -59,14 +61,16 @@
 //!
 //! Exclusivity rests on four things that the worker cannot check:
 //!
-//! - **Work stops by its hold.** An expired lease emits no [`Output::Revoke`]. Long-lived work stops
-//!   once [`Worker::is_live`] is false, and all work asks [`Worker::may_finish`] before a side effect.
-//! - **One monotonic clock.** Every `now` comes from the same clock and origin, read right before the call. The clock
-//!   must count during a system suspend, like `n_and_i::boot_time`. Never use the wall clock.
+//! - **Work stops by its hold.** An expired lease emits no [`Output::Revoke`]. Long-lived work
+//!   stops once [`Worker::is_live`] is false, and all work asks [`Worker::may_finish`] before a
+//!   side effect.
+//! - **One monotonic clock.** Every `now` comes from the same clock and origin, read right before
+//!   the call. The clock must count during a system suspend, like `n_and_i::boot_time`. Never use
+//!   the wall clock.
 //! - **A new random id for each `Worker`.** Two workers with one id own the same partitions.
 //!   [`WorkerId`](crate::WorkerId) says how to get one.
-//! - **Each answer belongs to its request.** Close a connection that has timed out, or its late reply passes for the next
-//!   one. Pass no reply of an earlier `Worker` to a new one.
+//! - **Each answer belongs to its request.** Close a connection that has timed out, or its late
+//!   reply passes for the next one. Pass no reply of an earlier `Worker` to a new one.
 
 pub use crate::worker::{
     Assignment, Diagnostic, DrainError, DrainStep, DrainWindow, FailedWork, Hold, Impact,

@@ -13,15 +13,16 @@ pub enum Location {
 
 /// The state machine that finds the real owners during a move.
 ///
-/// The new registry assigns partitions to workers that still wait, so its view is wrong until the takeover. Send each
-/// request of a lookup to the old registry first, and pass the reply to [`locate`](Self::locate). Placement, notes and
-/// commands always use the new registry.
+/// The new registry assigns partitions to workers that still wait, so its view is wrong until the
+/// takeover. Send each request of a lookup to the old registry first, and pass the reply to
+/// [`locate`](Self::locate). Placement, notes and commands always use the new registry.
 #[derive(Clone, Debug, Default)]
 pub struct Locator {
     /// The latest view of the old place, so that an unchanged version needs no further read.
     latest: Option<(ViewVersion, Occupant)>,
 }
 
+/// Who uses the group's name in the old registry.
 #[derive(Clone, Copy, Debug)]
 enum Occupant {
     OldGroup,
@@ -30,7 +31,8 @@ enum Occupant {
 }
 
 impl Locator {
-    /// Returns whose reply the lookup gets. `reply` is the old registry's, or `None` if the request has failed.
+    /// Returns whose reply the lookup gets. `reply` is the old registry's, or `None` if the request
+    /// has failed.
     ///
     /// `terms` are those of the new group. `is_waiting` says whether the reader is a worker that
     /// [may not own](super::Guard::may_own) anything yet. It is false for a gateway.
@@ -55,7 +57,8 @@ impl Locator {
         };
         match occupant {
             Occupant::OldGroup => Location::Old,
-            // The old group may share by pairs or be unreachable. No owner is better than a wrong one.
+            // The old group may share by pairs or be unreachable. No owner is better than a wrong
+            // one.
             Occupant::Nobody if is_waiting => Location::Old,
             Occupant::Guards | Occupant::Nobody => Location::New,
         }
@@ -74,10 +77,12 @@ impl Occupant {
     }
 }
 
-/// Returns whether a view lists guards instead of owners, for a reader that is configured with this interval.
+/// Returns whether a view lists guards instead of owners, for a reader that is configured with this
+/// interval.
 ///
-/// The store has no marker for a guard, and a move may change the interval. So an interval that is no multiple of
-/// 10 ms counts too, unless it is the reader's own or a worker has published a note, which guards never do.
+/// The store has no marker for a guard, and a move may change the interval. So an interval that is
+/// no multiple of 10 ms counts too, unless it is the reader's own or a worker has published a note,
+/// which guards never do.
 pub(crate) fn shows_guards(view: &View, own_interval_millis: u32) -> bool {
     let interval = view.terms.interval_millis;
     let is_unusual = interval != own_interval_millis && !interval.is_multiple_of(10);

@@ -1,6 +1,9 @@
 //! One worker's membership in the old registry.
 //!
-//! The guards form a group with parameters that no service uses. So the guards and the old workers refuse each other.
+//! The guards form a group with parameters that no service uses. So the guards and the old workers
+//! refuse each other, and a guard with a lease proves that no old worker has one. The exception is
+//! data loss, after which the registry admits a guard without knowing of the old leases. The guard
+//! then waits them out on its own clock.
 
 use core::time::Duration;
 
@@ -12,13 +15,16 @@ use crate::{Instant, WorkerId};
 pub(super) enum Verdict {
     /// An old worker may hold a lease.
     Wait,
-    /// No old worker holds a lease or gets one within two intervals. None had a greater fencing token than this.
+    /// No old worker holds a lease or gets one within two intervals. None had a greater fencing
+    /// token than this.
     Clear { token: i64 },
 }
 
+/// Runs a [`Machine`] for the guard in the old registry, and judges its answers.
 #[derive(Clone, Debug)]
 pub(super) struct GuardMembership {
     machine: Machine,
+    /// When the latest request was sent.
     sent: Instant,
     /// The longest interval that was seen in the old registry, in milliseconds.
     longest_interval: u32,
@@ -26,6 +32,7 @@ pub(super) struct GuardMembership {
     era: Option<(Era, Instant)>,
     /// Until when the latest `Clear` keeps old workers out.
     clear_until: Instant,
+    /// The greatest fencing token that the old registry has granted to this guard.
     token: i64,
     /// Whether the latest answer showed workers on other terms, running or refused.
     is_contested: bool,
@@ -63,9 +70,11 @@ impl GuardMembership {
         }
     }
 
+    /// Handles the old registry's answer to request `number`, and returns what it allows.
     pub(super) fn handle_answer(&mut self, now: Instant, number: u64, answer: &Answer) -> Verdict {
         self.machine.handle_answer(now, number, answer.clone());
-        // Nobody works on the guards' partition.
+        // The guards' group has one partition, on which nobody works. If it is revoked, there is
+        // nothing to drain.
         self.machine.handle_finished(now);
         self.is_contested = matches!(
             answer,
@@ -86,10 +95,11 @@ impl GuardMembership {
         Verdict::Wait
     }
 
-    /// Returns when to ask again, if a silent old group can be taken over within a sixteenth of an interval.
+    /// Returns when to ask again, if a silent old group can be taken over within a sixteenth of an
+    /// interval.
     ///
-    /// A worker with pairs renews its guard once per interval. By then the old group's keys would have expired, which
-    /// looks like data loss and costs two more intervals.
+    /// A worker with pairs renews its guard once per interval. By then the old group's keys would
+    /// have expired, which looks like data loss and costs two more intervals.
     pub(super) fn imminent_takeover(&self, now: Instant) -> Option<Instant> {
         if self.era.is_some() {
             return None;
@@ -98,13 +108,17 @@ impl GuardMembership {
         self.machine.poll_timeout().filter(|&deadline| deadline < now.saturating_add(soon))
     }
 
+    /// Returns `Clear` if the guard holds a lease, and no lease of an old worker can be left.
     fn judge(&mut self, now: Instant, renewed: &Renewed) -> Verdict {
         if let Some(granted) = &renewed.has {
             self.token = self.token.max(granted.token);
         }
-        // Revision 0: the old registry is itself a `Moved` that waits.
+        // A renewal with revision 0 was withheld: the old registry is itself the target of an
+        // earlier move, and still waits for that to finish. So it proves nothing.
         let is_member = renewed.revision != 0 && now < self.machine.leased_until();
-        // A registry that recovers from data loss does not know of the old workers' leases.
+        // A registry that recovers from data loss does not know of the old workers' leases. There
+        // are none all the same if this guard has kept them out without a gap, or has waited for a
+        // whole lease since the loss.
         let have_old_leases_expired =
             !renewed.is_filling || now < self.clear_until || self.has_outwaited_old_leases();
         if !(is_member && have_old_leases_expired) {
@@ -114,7 +128,8 @@ impl GuardMembership {
         Verdict::Clear { token: self.token }
     }
 
-    /// Returns whether every lease from before this epoch has expired, on clocks that differ by up to 1 part in 64.
+    /// Returns whether every lease from before this epoch has expired, on clocks that differ by up
+    /// to 1 part in 64.
     fn has_outwaited_old_leases(&self) -> bool {
         let lease = 2 * Duration::from_millis(self.longest_interval.into());
         self.era.is_some_and(|(_, since)| self.sent >= since.saturating_add(lease + lease / 64))

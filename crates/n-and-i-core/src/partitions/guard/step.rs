@@ -16,13 +16,13 @@ pub enum Step {
     /// Send this request to the old registry, under the old name, and call
     /// [`Guard::handle_old_answer`](super::Guard::handle_old_answer).
     AskOld(Request),
-    /// Wait for at most a sixteenth of an interval, until a silent old group can be taken over. Polling sooner is safe,
-    /// and leaves the takeover to a later check.
+    /// Wait for at most a sixteenth of an interval, until a silent old group can be taken over.
+    /// Polling sooner is safe, and leaves the takeover to a later check.
     SleepUntil(Instant),
     /// An event to log or ignore.
     Report(Progress),
-    /// Send this request to the new registry in place of the worker's own, and pass the answer through
-    /// [`Guard::handle_new_answer`](super::Guard::handle_new_answer).
+    /// Send this request to the new registry in place of the worker's own, and pass the answer
+    /// through [`Guard::handle_new_answer`](super::Guard::handle_new_answer).
     AskNew(Request),
     /// Send the registration of the pairs protocol to the new registry.
     Register,
@@ -48,7 +48,8 @@ pub enum Blocked {
     OldGroupRuns,
     /// The guard no longer rules out a lease of an old worker. Retry with backoff.
     OldGroupIsBack,
-    /// The guard was created with other terms than the worker's machine, so it might not outlast the lease.
+    /// The guard was created with other terms than the worker's machine, so it might not outlast
+    /// the lease.
     OtherTerms,
 }
 

@@ -1,13 +1,17 @@
 //! The requests and answers of a worker that waits for the old group to end.
 //!
-//! The new registry assigns it partitions, but the worker is not told, and stays at revision 0. So its first request
-//! after the wait gets its assignment with a fresh token.
+//! The new registry assigns it partitions, but the worker is not told, and stays at revision 0. So
+//! its first request after the wait gets its assignment with a fresh token.
 
 use crate::partitions::{Answer, PartitionSet, Request, Says, Terms};
 
-/// Releases partitions for the worker, which does not know of them. `is_settled` comes from the previous [`withhold`].
+/// Rewrites a waiting worker's request. The worker does not know its partitions, so it cannot
+/// release a surplus. This releases all of them instead, and the registry grants the right number
+/// again.
 ///
-/// A settled worker must draw no fencing token. That would change the view's version, and outdate plans and caches.
+/// The worker *is settled* if the previous [`withhold`] found no surplus. It then releases only
+/// what is outside its plan, and must draw no fencing token: each new token changes the view's
+/// version, which outdates plans and caches.
 pub(super) fn rewrite(request: &mut Request, terms: Terms, is_settled: bool) {
     let all = PartitionSet::all(terms.partitions);
     if !is_settled || request.says == Says::Leaves {
@@ -18,16 +22,22 @@ pub(super) fn rewrite(request: &mut Request, terms: Terms, is_settled: bool) {
         Some(planned) => all.difference(planned),
         None => PartitionSet::new(),
     };
-    // Revision 0 asks for a token. No stored revision is below 1, so this never looks like a rollback.
+    // The worker sends revision 0, to which the registry responds with a new token. So send 1
+    // instead. A revision above the stored one would look like a rollback, but no stored revision
+    // is below 1.
     request.revision = 1;
-    // A plain renewal would omit the name, which the registry needs if it has evicted the worker.
+    // With token 0, this would pass for a plain renewal, which adapters send in a short form
+    // without the worker's name. The registry needs the name if it has evicted the worker and must
+    // admit it again.
     request.token = request.token.max(1);
 }
 
-/// Removes the assignment from an answer. Returns whether the worker may keep that assignment.
+/// Removes the assignment from an answer. Returns whether the worker is settled: the registry
+/// demands no surplus, so the assignment can stay as it is.
 pub(super) fn withhold(answer: &mut Answer) -> bool {
     let Answer::Renewed(renewed) = answer else { return false };
-    // Revision 0: the new registry is itself a `Moved` that waits, and does the rewriting.
+    // If the revision is 0 already, the new registry is itself the target of another move that
+    // waits. Its guard rewrites the requests, and needs to see revision 0 in them.
     let is_settled = renewed.revision != 0 && renewed.give == 0;
     renewed.revision = 0;
     renewed.has = None;

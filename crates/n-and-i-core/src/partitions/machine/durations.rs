@@ -10,12 +10,18 @@ pub(super) const MIN_DELAY: Duration = Duration::from_nanos(1);
 /// Above this many members, workers that wait for partitions poll half as often.
 const LARGE_GROUP: u32 = 100;
 
+/// 2^64 divided by the golden ratio. Multiplying by it scatters consecutive numbers.
 const JITTER_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
+/// How many intervals a refused, drained worker waits between requests: an hour at an interval of
+/// five seconds.
 const SUPERSEDED_INTERVALS: u32 = 720;
 
+/// How often the retry delay doubles. After transient failures it thus stays short enough for many
+/// retries within one lease.
 const MAX_BACKOFF_DOUBLINGS: u32 = 2;
 
+/// The durations for one group's terms.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Durations {
     pub(super) interval: Duration,
@@ -27,9 +33,11 @@ pub(super) struct Durations {
     pub(super) renewal: Duration,
     /// Long enough to open a connection, and short enough for three attempts within a lease.
     pub(super) request_timeout: Duration,
-    /// How long before the drain window the last retry is sent. After data loss, two round trips must fit.
+    /// How long before the drain window the last retry is sent. After data loss, two round trips
+    /// must fit.
     pub(super) last_retry: Duration,
-    /// How long after an answer a request must be sent to confirm that the answer was not rolled back.
+    /// How long after an answer a request must be sent to confirm that the answer was not rolled
+    /// back.
     pub(super) confirmation: Duration,
 }
 
@@ -52,8 +60,8 @@ impl Durations {
         if members > LARGE_GROUP { self.renewal / 2 } else { self.renewal / 4 }
     }
 
-    /// Returns the renewal delay minus up to an eighth, so that workers that started together drift apart.
-    /// The answer number seeds the jitter, because no two workers get the same number.
+    /// Returns the renewal delay minus up to an eighth, so that workers that started together drift
+    /// apart. The answer number seeds the jitter, because no two workers get the same number.
     pub(super) fn jittered_renewal(&self, answer: u64) -> Duration {
         let range = u64::try_from(self.renewal.as_nanos() / 8).unwrap_or(u64::MAX).max(1);
         let jitter = answer.wrapping_mul(JITTER_MULTIPLIER) % range;
@@ -76,7 +84,9 @@ impl Durations {
 /// Whether a quick retry can help.
 #[derive(Clone, Copy)]
 pub(super) enum FailureKind {
+    /// A timeout, a lost connection or an unusable answer.
     Transient,
+    /// An error that is likely to last, such as a wrong password or a refusal.
     Persistent,
     /// Another group has refused a drained worker, which has no use for the name.
     Superseded,

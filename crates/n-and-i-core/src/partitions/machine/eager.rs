@@ -1,4 +1,8 @@
-//! Finds out since when a worker with an address has expected partitions (rule 16).
+//! Makes a worker with an address poll eagerly while it expects partitions (rule 16).
+//!
+//! Other processes forward requests to such a worker, and those wait while a partition has no
+//! owner. The registry cannot notify the next owner, so only faster polls shorten the wait. This
+//! module finds out when a change began and ended, and [`Pace`] turns that into a pause.
 
 use core::time::Duration;
 

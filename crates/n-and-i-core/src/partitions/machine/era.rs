@@ -1,13 +1,19 @@
-//! The worker's view of the registry's current era (epoch).
+//! What the worker knows of the registry's current era.
+//!
+//! An *era*, or epoch, is one lifetime of the lease table. A registry that has lost writes may not
+//! notice by itself. So each request repeats what the worker last heard, and if the worker is ahead
+//! of the table, the registry starts a new era.
 
 use crate::partitions::messages::{Era, Renewed, Request};
 
-/// The state that a worker echoes in its requests, so that the registry can detect data loss (rule 5).
+/// The state that a worker echoes in its requests, so that the registry can detect data loss
+/// (rule 5).
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct KnownEra {
     id: Option<Era>,
     detects_data_loss: bool,
-    /// The revision of the assignment that the worker holds.
+    /// The revision of the assignment that the worker holds. The registry sends the assignment only
+    /// if its own revision differs.
     revision: Option<u64>,
     /// The number of the latest answer that renewed the lease.
     latest_renewal: Option<u64>,
@@ -22,11 +28,13 @@ impl KnownEra {
         self.id
     }
 
-    /// Returns whether the registry detects its own data loss. If not, renewals and grants need confirmation.
+    /// Returns whether the registry detects its own data loss. If not, renewals and grants need
+    /// confirmation.
     pub(super) const fn detects_data_loss(&self) -> bool {
         self.detects_data_loss
     }
 
+    /// Returns whether the worker has renewed its lease in this era.
     pub(super) const fn has_renewed(&self) -> bool {
         self.latest_renewal.is_some()
     }
@@ -45,9 +53,13 @@ impl KnownEra {
         self.revision = None;
     }
 
+    /// Records a renewal. `sent_revision` is the revision that its request named.
     pub(super) fn record_renewal(&mut self, renewed: &Renewed, sent_revision: u64) {
         self.latest_renewal = from_wire(renewed.number);
-        // If the lease expired in flight, an answer without an assignment refers to one that the worker has dropped.
+        // An answer without an assignment means "unchanged since `sent_revision`". If the lease
+        // expired while the request was in flight, the worker has dropped that assignment and
+        // forgotten its revision. Adopting the revision now would keep the registry from ever
+        // sending the assignment again.
         if renewed.has.is_some() || self.revision == from_wire(sent_revision) {
             self.revision = from_wire(renewed.revision);
         }

@@ -1,4 +1,8 @@
 //! The request in flight, or the wait for the next one.
+//!
+//! An answer means something only together with its request: the lease counts from when that was
+//! sent, and the answer acknowledges only what that request said. So the worker has at most one
+//! request in flight, remembers what it sent, and ignores the answers to all others.
 
 use core::time::Duration;
 
@@ -26,7 +30,7 @@ pub(super) struct Exchange {
     sent_intent: Says,
     sent_revision: u64,
     sent_released: PartitionSet,
-    /// Whether the request named the partitions to grant.
+    /// Whether the request named the partitions to grant, instead of asking for a share by count.
     sent_plan: bool,
 }
 
@@ -81,7 +85,9 @@ impl Exchange {
         self.sent_plan
     }
 
-    /// Returns the value of [`Request::elapsed`].
+    /// Returns the number of the latest request that renewed the lease, and the time from its
+    /// answer to the current request. A store without a clock keeps time with
+    /// [these](Request::elapsed).
     pub(super) fn elapsed(&self) -> (u64, Duration) {
         let (number, answered_at) = self.renewed;
         (number, self.sent_at.saturating_duration_since(answered_at))
@@ -91,6 +97,7 @@ impl Exchange {
         self.is_outdated
     }
 
+    /// Notes that another request must follow as soon as the one in flight is answered.
     pub(super) const fn mark_outdated(&mut self) {
         self.is_outdated = true;
     }
@@ -121,7 +128,11 @@ impl Exchange {
         self.is_in_flight() && number == self.number && !self.is_due(now)
     }
 
-    /// Queues a new request, abandoning the one in flight. A retry times out in time for the `last_retry`.
+    /// Queues a new request, abandoning the one in flight.
+    ///
+    /// `last_retry` is the latest time at which a request can still keep the lease open. After a
+    /// failure, the new request times out by then. Otherwise a hanging retry would use up the time
+    /// for the last one.
     pub(super) fn queue(&mut self, now: Instant, last_retry: Option<Instant>) {
         self.state = RequestState::Queued;
         self.number += 1;
@@ -134,6 +145,7 @@ impl Exchange {
         };
     }
 
+    /// Remembers what the request says, now that the caller has polled it.
     pub(super) fn mark_sent(&mut self, request: &Request) {
         self.state = RequestState::Sent;
         self.is_outdated = false;
@@ -143,22 +155,27 @@ impl Exchange {
         self.sent_plan = request.planned.is_some();
     }
 
-    /// Takes the partitions that the request released, so that each release is acknowledged only once.
+    /// Takes the partitions that the request released, so that each release is acknowledged only
+    /// once.
     pub(super) fn take_released(&mut self) -> PartitionSet {
         core::mem::take(&mut self.sent_released)
     }
 
+    /// Ends the request in flight, whose answer has renewed the lease.
     pub(super) const fn record_renewal(&mut self, now: Instant) {
         self.renewed = (self.number, now);
         self.succeed();
     }
 
+    /// Ends the request in flight, and resets the backoff. The caller must queue or schedule the
+    /// next.
     pub(super) const fn succeed(&mut self) {
         self.state = RequestState::Idle;
         self.consecutive_failures = 0;
     }
 
-    /// Schedules a retry with backoff, but no later than a `last_retry` that is still to be sent. Returns the diagnostic to report.
+    /// Schedules a retry with backoff, but no later than a `last_retry` that is still to be sent.
+    /// Returns the diagnostic to report.
     pub(super) fn fail(
         &mut self,
         now: Instant,
@@ -171,7 +188,8 @@ impl Exchange {
             && self.sent_at < last_retry
         {
             let left = last_retry.saturating_duration_since(now);
-            // A retry just before the last one would have no time for its answer.
+            // Skip to the last retry if the backoff would end after it, or shortly before it. A
+            // retry in that gap would be abandoned before its answer could arrive.
             if left < delay + durations.last_retry / 2 {
                 delay = left.max(MIN_DELAY);
             }

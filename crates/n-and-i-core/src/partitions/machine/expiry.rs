@@ -1,4 +1,13 @@
 //! Times the leases of other workers, because the registry's clock is not trusted to expire them.
+//!
+//! The registry numbers its answers. A lease counts from when its request was sent, so when this
+//! worker receives answer N, every lease from answer N or earlier has already begun. One lease
+//! later by this worker's clock, they have all expired. The worker then reports N as the *expiry
+//! watermark*, and the registry evicts the workers that have had no later answer.
+//!
+//! A group with other terms under the same name is timed likewise. Each refusal carries a
+//! *fingerprint* of that group's data, which changes with every renewal. Once the fingerprint has
+//! been the same for a lease, the worker may take the name over.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
@@ -6,9 +15,11 @@ use core::time::Duration;
 use crate::partitions::messages::{Request, Seen};
 use crate::time::Instant;
 
+/// Bounds the queue of answers. Skipping an answer only delays the watermark, which is safe.
 const SAMPLES_PER_LEASE: u32 = 16;
 
-/// Tracks which leases have certainly expired, in this group (rule 4) and in a conflicting group (rule 10).
+/// Tracks which leases have certainly expired, in this group (rule 4) and in a conflicting group
+/// (rule 10).
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct ExpiryTracker {
     lease: Duration,
@@ -18,7 +29,8 @@ pub(super) struct ExpiryTracker {
     watermark: Option<u64>,
     /// The fingerprint of the conflicting group, and since when it has been unchanged.
     conflict: Option<(Seen, Instant)>,
-    /// The longest lease that may still be running. A conflicting group's leases can outlast its table.
+    /// The longest lease that may still be running. A conflicting group's leases can outlast its
+    /// table.
     longest_lease: Duration,
 }
 
@@ -44,7 +56,7 @@ impl ExpiryTracker {
         sample.map(|&(number, _)| number).or(self.watermark)
     }
 
-    /// Starts timing an answer. Samples at most 16 per lease, to bound the queue.
+    /// Starts timing an answer, unless it follows the previous sample too closely.
     pub(super) fn record_answer(&mut self, now: Instant, number: u64) {
         let spacing = self.lease / SAMPLES_PER_LEASE;
         if self.answers.back().is_none_or(|&(_, at)| now.saturating_duration_since(at) >= spacing) {
@@ -52,12 +64,15 @@ impl ExpiryTracker {
         }
     }
 
+    /// Raises the watermark to the latest sampled answer whose leases have all expired.
     pub(super) fn advance_watermark(&mut self, now: Instant) {
         let wait = self.wait();
         while let Some(&(number, at)) = self.answers.front()
             && now.saturating_duration_since(at) >= wait
         {
             self.watermark = Some(number);
+            // This wait has also outlasted the leases of any conflicting group from before the
+            // answer. From now on, only this group's leases matter.
             self.longest_lease = self.lease;
             self.answers.pop_front();
         }
@@ -69,7 +84,8 @@ impl ExpiryTracker {
         self.answers.clear();
     }
 
-    /// Records a conflicting group. Returns when its leases will have expired if its fingerprint stays the same.
+    /// Records a conflicting group. Returns when its leases will have expired if its fingerprint
+    /// stays the same.
     pub(super) fn record_conflict(
         &mut self,
         now: Instant,
@@ -90,7 +106,8 @@ impl ExpiryTracker {
         self.conflict = None;
     }
 
-    /// Fills in the watermark, and the fingerprint of a conflicting group whose leases have expired.
+    /// Fills in the watermark, and the fingerprint of a conflicting group whose leases have
+    /// expired.
     pub(super) fn write_to(&self, request: &mut Request, sent_at: Instant) {
         request.over = self.watermark.unwrap_or(0);
         request.silent = match self.conflict {

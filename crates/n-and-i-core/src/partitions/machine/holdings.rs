@@ -1,4 +1,13 @@
 //! The worker's partitions, from grant to release.
+//!
+//! The registry knows only which partitions are assigned to the worker. The worker must tell more
+//! apart, because it may not use every assigned partition: a grant may not be safe yet, or the
+//! partition may be on its way out. An answer can still list a partition that the worker has
+//! drained, and must not put it back to work. So the worker keeps one set for each stage.
+//!
+//! Some registries cannot detect that a failover has lost their latest writes. Their grants are
+//! *unconfirmed* until a later answer shows that they have survived. All other grants are active at
+//! once.
 
 use alloc::collections::VecDeque;
 use core::mem;
@@ -9,7 +18,8 @@ use crate::partitions::set::PartitionSet;
 use crate::partitions::spread::{self, MAX_SPREAD_PARTITIONS};
 use crate::time::Instant;
 
-/// The partitions assigned to the worker. Each moves through `unconfirmed`, `active`, `draining` and `released`.
+/// The partitions assigned to the worker. Each moves through `unconfirmed`, `active`, `draining`
+/// and `released`.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Holdings {
     /// Grants that may yet be rolled back unnoticed, with their arrival times, oldest first.
@@ -61,10 +71,12 @@ impl Holdings {
         self.active.len() + self.draining.len() + unconfirmed.sum::<u32>()
     }
 
+    /// Returns whether any grant awaits confirmation.
     pub(super) fn has_unconfirmed(&self) -> bool {
         !self.unconfirmed.is_empty()
     }
 
+    /// Returns whether the registry has yet to acknowledge a release.
     pub(super) fn has_pending_release(&self) -> bool {
         !self.released.is_empty()
     }
@@ -74,7 +86,8 @@ impl Holdings {
         !self.is_in_use() && !self.has_pending_release()
     }
 
-    /// Adopts an assignment. New partitions await confirmation unless the registry detects data loss.
+    /// Adopts an assignment. New partitions await confirmation unless the registry detects data
+    /// loss.
     pub(super) fn accept(&mut self, now: Instant, granted: &Granted, detects_data_loss: bool) {
         let usable = self.reconcile(&granted.partitions);
         self.token = granted.token;
@@ -82,6 +95,8 @@ impl Holdings {
             self.active = usable;
         } else {
             self.active = self.active.intersection(&usable);
+            // A grant that is already waiting keeps its arrival time. Otherwise every new
+            // assignment would restart its wait.
             let mut new = usable.difference(&self.active);
             for (_, grant) in &mut self.unconfirmed {
                 *grant = grant.intersection(&usable);
@@ -90,38 +105,46 @@ impl Holdings {
             self.unconfirmed.push_back((now, new));
             self.unconfirmed.retain(|(_, grant)| !grant.is_empty());
         }
+        // The registry has had its chance to grant the previous partitions, so stop asking for
+        // them.
         if !granted.partitions.is_empty() {
             self.previous = PartitionSet::new();
         }
     }
 
-    /// Releases the new partitions of an assignment without a drain, since the consumer never saw them.
+    /// Releases the new partitions of an assignment without a drain, since the consumer never saw
+    /// them.
     pub(super) fn decline(&mut self, granted: &Granted) {
         let usable = self.reconcile(&granted.partitions);
-        // Partitions are active during the notice period of a departure.
+        // A departing worker keeps working during its notice period. So its active partitions stay
+        // active as long as they are assigned, and only the others are released.
         self.active = self.active.intersection(&usable);
         self.released = self.released.union(&usable.difference(&self.active));
     }
 
-    /// Like `decline`, but leaves the active and the planned partitions for `accept`.
+    /// Releases the new partitions of an assignment that are outside the plan. Call it before
+    /// `accept`, which then skips them.
     pub(super) fn decline_unplanned(&mut self, granted: &Granted, planned: &PartitionSet) {
         let unused = self.reconcile(&granted.partitions).difference(&self.active);
         self.released = self.released.union(&unused.difference(planned));
     }
 
-    /// Like `decline`, but leaves as many new partitions for `accept` as fit within `max`, preferring the previous ones.
-    /// Returns whether it has declined any.
+    /// Releases as many new partitions of an assignment as exceed the worker's limit `max`, and
+    /// returns whether there were any. Call it before `accept`, which then skips them. `total` is
+    /// the group's partition count.
     pub(super) fn decline_excess(&mut self, granted: &Granted, max: u32, total: u32) -> bool {
         let usable = self.reconcile(&granted.partitions);
         let new = self.missing(&usable);
         let excess = (usable.len() + self.draining.len()).saturating_sub(max).min(new.len());
+        // Decline first what the worker did not have before its lease expired (rule 6).
         let unfamiliar = pick(&new.difference(&self.previous), excess, total);
         let others = pick(&new.difference(&unfamiliar), excess - unfamiliar.len(), total);
         self.released = self.released.union(&unfamiliar).union(&others);
         excess > 0
     }
 
-    /// Drops the draining and released partitions that are no longer assigned. Returns the rest of the assignment.
+    /// Drops the draining and released partitions that are no longer assigned. Returns the rest of
+    /// the assignment.
     fn reconcile(&mut self, assigned: &PartitionSet) -> PartitionSet {
         self.draining = self.draining.intersection(assigned);
         self.released = self.released.intersection(assigned);
@@ -138,8 +161,9 @@ impl Holdings {
         }
     }
 
-    /// Drains active partitions, so that `total` are draining or released. Spares the `pinned` ones,
-    /// and returns by how many partitions it falls short.
+    /// Revokes active partitions until `total` are draining or released. The registry repeats its
+    /// demand until it has the release, so those already on their way out count. Spares the
+    /// `pinned` ones, and returns by how many partitions it falls short.
     pub(super) fn revoke(
         &mut self,
         now: Instant,
@@ -156,7 +180,8 @@ impl Holdings {
         missing - revoked.len()
     }
 
-    /// Drains all active partitions, and releases the unconfirmed ones, which the consumer never saw.
+    /// Drains all active partitions, and releases the unconfirmed ones, which the consumer never
+    /// saw.
     pub(super) fn revoke_all(&mut self, now: Instant) {
         self.revoke_except(now, &PartitionSet::new());
     }
@@ -171,12 +196,15 @@ impl Holdings {
         self.drain(now, &self.active.difference(kept));
     }
 
-    /// Returns the partitions of `planned` that the registry has yet to grant, or to grant again after their release.
+    /// Returns the partitions of `planned` that the registry has yet to grant, or to grant again
+    /// after their release.
     pub(super) fn missing(&self, planned: &PartitionSet) -> PartitionSet {
         let unused = planned.difference(&self.active).difference(&self.draining);
         self.unconfirmed.iter().fold(unused, |missing, (_, grant)| missing.difference(grant))
     }
 
+    /// Moves active partitions to `draining`. All draining partitions share one deadline, which
+    /// starts again.
     fn drain(&mut self, now: Instant, revoked: &PartitionSet) {
         if !revoked.is_empty() {
             self.active = self.active.difference(revoked);
@@ -193,6 +221,7 @@ impl Holdings {
         !drained.is_empty()
     }
 
+    /// Forgets released partitions, once the registry has answered a request that listed them.
     pub(super) fn acknowledge_release(&mut self, partitions: &PartitionSet) {
         self.released = self.released.difference(partitions);
     }
@@ -223,7 +252,8 @@ impl Holdings {
     }
 }
 
-/// Returns `count` partitions to give up: evenly spaced ones, or the highest if the group has very many partitions.
+/// Returns `count` partitions to give up: evenly spaced ones, or the highest if the group has very
+/// many partitions.
 fn pick(candidates: &PartitionSet, count: u32, partition_count: u32) -> PartitionSet {
     if partition_count > MAX_SPREAD_PARTITIONS {
         candidates.highest(count)

@@ -1,4 +1,11 @@
 //! The deadlines of the worker's own lease (rule 1).
+//!
+//! The lease must end before the other workers consider it expired. They count from when they
+//! receive an answer, so this worker counts from earlier: when it sent the request.
+//!
+//! Some registries cannot detect that a failover has lost their latest writes. After such a loss,
+//! the others would time an older renewal than this worker does. So a renewal there counts only
+//! once it is *confirmed*: a request that was sent a while after its answer has succeeded too.
 
 use core::time::Duration;
 
@@ -7,14 +14,16 @@ use crate::time::Instant;
 
 /// Times the one lease that covers all of the worker's partitions.
 ///
-/// A lease counts from when its request was *sent*, so a slow answer cannot extend it. It is *open* while tasks may
-/// start, closes for the drain window, and then expires.
+/// A lease counts from when its request was *sent*, so a slow answer cannot extend it. It is *open*
+/// while tasks may start, closes for the drain window, and then expires.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct LeaseTimer {
     current: Option<LeasePeriod>,
+    /// The renewal that awaits confirmation, if the registry cannot detect data loss.
     unconfirmed: Option<RenewalTimes>,
 }
 
+/// The time that the latest valid renewal covers.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct LeasePeriod {
     start: Instant,
@@ -23,6 +32,7 @@ struct LeasePeriod {
 }
 
 impl LeasePeriod {
+    /// Returns when the drain window begins.
     const fn closes_at(self, durations: &Durations) -> Instant {
         self.end.saturating_sub(durations.drain_window)
     }
@@ -54,7 +64,8 @@ impl LeaseTimer {
         self.open_until(durations).or(self.end())
     }
 
-    /// Extends the lease. If the registry cannot detect data loss, a renewal counts only once a later one confirms it.
+    /// Extends the lease. If the registry cannot detect data loss, a renewal counts only once a
+    /// later one confirms it.
     pub(super) fn renew(
         &mut self,
         renewal: RenewalTimes,
@@ -77,11 +88,14 @@ impl LeaseTimer {
         }
     }
 
-    /// Returns the earlier renewal that `next` confirms, if any. `next` then awaits confirmation in its place.
+    /// Returns the earlier renewal that `next` confirms, if any. `next` then awaits confirmation in
+    /// its place.
     fn confirm(&mut self, next: RenewalTimes, durations: &Durations) -> Option<RenewalTimes> {
         let is_too_soon = self.unconfirmed.is_some_and(|earlier| {
             next.sent_at < earlier.answered_at.saturating_add(durations.confirmation)
         });
+        // Keep the earlier renewal waiting. If each quick poll replaced it, none would ever be old
+        // enough to be confirmed.
         if is_too_soon { None } else { self.unconfirmed.replace(next) }
     }
 

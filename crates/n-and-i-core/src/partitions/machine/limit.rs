@@ -1,4 +1,8 @@
 //! The most partitions that a worker holds at once (rule 15).
+//!
+//! The registry does not know the limit, and grants each member an even share. So the worker
+//! enforces the limit itself: it releases the excess of a grant at once, and while it is full it
+//! asks for nothing more.
 
 use core::num::NonZeroU32;
 
@@ -7,8 +11,8 @@ use crate::partitions::set::PartitionSet;
 use crate::time::Instant;
 
 impl Machine {
-    /// Limits how many partitions the worker holds at once, including those that still drain. The rest of its share
-    /// stays unowned, because sharing by count gives no other worker more for it.
+    /// Limits how many partitions the worker holds at once, including those that still drain. The
+    /// rest of its share stays unowned, because sharing by count gives no other worker more for it.
     #[must_use]
     pub fn with_max_partitions(self, max: NonZeroU32) -> Self {
         Self { max_partitions: Some(max), ..self }
@@ -24,7 +28,8 @@ impl Machine {
         self.max_partitions.map_or(u32::MAX, |max| max.get().saturating_sub(self.holdings.count()))
     }
 
-    /// Returns how many partitions would stay unowned by count if all members had this worker's limit.
+    /// Returns how many partitions would stay unowned by count if all members had this worker's
+    /// limit.
     pub(crate) fn beyond_limits(&self) -> u32 {
         let is_in_group = self.phase.takes_partitions() && self.members > 0;
         match self.max_partitions {
@@ -44,10 +49,11 @@ impl Machine {
         }
     }
 
-    /// Returns the value of [`Request::planned`](crate::partitions::Request::planned).
+    /// Returns the partitions to [ask for](crate::partitions::Request::planned), or `None` to ask
+    /// for a share by count.
     ///
-    /// The registry knows nothing of limits. So a full worker that shares by count asks for an empty set, or the
-    /// registry would keep granting what the worker has just declined.
+    /// The registry knows nothing of limits. So a full worker that shares by count asks for an
+    /// empty set, or the registry would keep granting what the worker has just declined.
     pub(super) fn wanted(&self) -> Option<PartitionSet> {
         match self.plan.wanted() {
             Some(planned) => Some(self.holdings.missing(planned).lowest(self.room())),

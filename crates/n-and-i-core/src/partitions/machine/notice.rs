@@ -1,11 +1,16 @@
 //! The notice period between announcing a departure and revoking the partitions (rule 14).
+//!
+//! The other members learn of their larger shares only when they next renew. If a departing worker
+//! released its partitions at once, they would lie unowned until then. So the worker first tells
+//! the registry that it leaves, and keeps working until its successors poll for the partitions.
 
 use core::time::Duration;
 
 use crate::partitions::messages::{Renewed, Says};
 use crate::time::Instant;
 
-/// Times a departure, so that the other members already poll for the partitions when they are released.
+/// Times a departure, so that the other members already poll for the partitions when they are
+/// released.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Notice {
     ends_at: Instant,
@@ -23,7 +28,8 @@ pub(super) struct NoticePeriods {
 }
 
 impl Notice {
-    /// An announcement that gets no answer within a renewal period ends the notice.
+    /// Starts the notice. Unless the registry acknowledges the announcement, it ends after one
+    /// `renewal` period, so that an outage cannot hold up the departure.
     pub(super) const fn new(now: Instant, members: u32, renewal: Duration) -> Self {
         Self { ends_at: now.saturating_add(renewal), members_before: Some(members), stops: false }
     }
@@ -32,7 +38,8 @@ impl Notice {
         self.ends_at
     }
 
-    /// Handles the answer to a request with this `intent`.
+    /// Handles the answer to a request with this `intent`. The first answer that acknowledges the
+    /// departure sets when the notice ends, and later ones change nothing.
     pub(super) fn handle_renewal(
         &mut self,
         now: Instant,
@@ -42,12 +49,16 @@ impl Notice {
     ) {
         let Some(before) = self.members_before.take() else { return };
         if intent != Says::Leaves {
+            // This request did not announce the departure, so keep waiting for one that does. Its
+            // answer has a more recent group size to compare with.
             self.members_before = Some(renewed.members);
             return;
         }
         // If the group has not shrunk, a standby has taken the place.
         let has_successor = renewed.members >= before;
-        // The last worker's drain may still be cancelled.
+        // The last member has no successor to wait for, so its shutdown goes ahead at once. If it
+        // only drains, it keeps its partitions for the notice period: the `Worker` may cancel the
+        // drain on learning that it was the last, and then no work is interrupted.
         let is_last = renewed.members == 0 && self.stops;
         let period = if is_last {
             Duration::ZERO

@@ -1,4 +1,7 @@
 //! Turns changes of state into outputs.
+//!
+//! Ownership and the deadline are not queued. They are compared with what the caller last polled,
+//! so a caller that polls late gets the current state, and never an outdated lease.
 
 use alloc::collections::VecDeque;
 use core::mem;
@@ -11,6 +14,7 @@ use crate::time::Instant;
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct MachineOutbox {
     reports: VecDeque<Diagnostic>,
+    /// The partitions that the caller was last told it owns, or why it owns none.
     ownership: Result<PartitionSet, Reason>,
     deadline: Option<Instant>,
 }
@@ -28,8 +32,9 @@ impl MachineOutbox {
         self.reports.pop_front().map(Output::Report)
     }
 
-    /// Returns an output if ownership has changed. While the worker owns nothing, a new reason counts as a change
-    /// only if it replaces `Expired` or `Drained`, or is the long-lasting `NoPartition` or `Drained`.
+    /// Returns an output if ownership has changed. While the worker owns nothing, a new reason
+    /// counts as a change only if it replaces `Expired` or `Drained`, or is the long-lasting
+    /// `NoPartition` or `Drained`.
     pub(super) fn poll_ownership(
         &mut self,
         lease: Option<Lease>,
@@ -38,6 +43,9 @@ impl MachineOutbox {
         let has_changed = match (&lease, &self.ownership) {
             (Some(lease), Ok(announced)) => lease.partitions != *announced,
             (None, &Err(announced)) => {
+                // `Starting` and `Rebalancing` pass quickly, and an output for each step between
+                // them would be noise. But a consumer must learn when the worker will stay idle,
+                // and when it has recovered from an expiry or a drain.
                 let was_lasting = matches!(announced, Reason::Expired | Reason::Drained);
                 let is_lasting = matches!(reason, Reason::NoPartition | Reason::Drained);
                 announced != reason && (was_lasting || is_lasting)

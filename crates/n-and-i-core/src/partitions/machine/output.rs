@@ -23,8 +23,9 @@ pub enum Output {
     /// Send this request to the registry now, and abandon any earlier request.
     #[doc(alias = "send")]
     Ask(Request),
-    /// Call `handle_timeout` at this instant. Replaces the previous deadline, and equals `poll_timeout`.
-    /// It is not repeated, so if your timer can fire early, set it from `poll_timeout` instead.
+    /// Call `handle_timeout` at this instant. Replaces the previous deadline, and equals
+    /// `poll_timeout`. It is not repeated, so if your timer can fire early, set it from
+    /// `poll_timeout` instead.
     ScheduleAt(Instant),
 }
 
@@ -82,15 +83,17 @@ pub enum Diagnostic {
         /// The time since the last successful renewal was sent.
         after: Duration,
     },
-    /// A group with other parameters or another protocol holds the name. The worker owns nothing while that group runs.
+    /// A group with other parameters or another protocol holds the name. The worker owns nothing
+    /// while that group runs.
     Refused {
         /// The parameters that the machine was created with.
         own: Terms,
         /// The parameters of the conflicting group.
         group: Terms,
     },
-    /// The worker is drained, the group has no member, and workers with other parameters are refused. The worker pauses
-    /// its renewals, so that they can take over. Resuming or leaving ends the pause.
+    /// The worker is drained, the group has no member, and workers with other parameters are
+    /// refused. The worker pauses its renewals, so that they can take over. Resuming or leaving
+    /// ends the pause.
     FallsSilent {
         /// The parameters of one refused worker.
         refused: Terms,

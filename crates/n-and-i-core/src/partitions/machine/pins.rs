@@ -3,12 +3,14 @@
 //! A partition whose state cannot be saved would lose that state if it moved, so the consumer pins
 //! it. The registry never takes a partition from a live worker. It only repeats in every answer how
 //! many the worker should give up, and a plan stays in force too. So the worker can postpone a
-//! revocation without telling anyone, and the first renewal after the pin has ended makes up for it.
+//! revocation without telling anyone, and the first renewal after the pin has ended makes up for
+//! it.
 
 use super::Machine;
 use crate::partitions::set::PartitionSet;
 use crate::time::Instant;
 
+/// The partitions that the consumer has pinned.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Pins {
     partitions: PartitionSet,
@@ -24,7 +26,8 @@ impl Machine {
 
     /// Returns how many partitions the worker keeps beyond its share, because they are pinned.
     pub(crate) fn postponed_moves(&self) -> u32 {
-        // A drain, a shutdown or an expiry may have taken the partitions since the latest rebalance.
+        // A drain, a shutdown or an expiry may have taken the partitions since the latest
+        // rebalance.
         self.pins.postponed.min(self.holdings.active().len())
     }
 

@@ -1,4 +1,8 @@
 //! The partitions that a plan assigns to the worker (rule 11).
+//!
+//! Without a plan, the registry gives each member an even share: the workers *share by count*. A
+//! plan names each worker's partitions instead. The registry does not enforce it. The worker asks
+//! for the planned partitions, and gives up the others by itself.
 
 use crate::partitions::messages::Renewed;
 use crate::partitions::set::PartitionSet;
@@ -7,10 +11,13 @@ use crate::partitions::set::PartitionSet;
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct OwnPlan {
     partitions: Option<PartitionSet>,
+    /// Whether the registry has lost data, and still waits for the leases from before to expire.
     is_recovering: bool,
+    /// Whether any renewal has carried the version of a view.
     had_view: bool,
-    /// A registry that stops offering a view was rolled back to a release without plans. It would grant again whatever
-    /// the worker releases.
+    /// Whether the worker ignores the plan and shares by count. A registry that stops offering a
+    /// view was rolled back to a release without plans. It would grant again whatever the worker
+    /// releases, in an endless loop.
     is_suspended: bool,
 }
 
@@ -20,18 +27,20 @@ impl OwnPlan {
         if self.is_suspended { None } else { self.partitions.as_ref() }
     }
 
-    /// Returns the only partitions to keep. A recovering table does not rebalance, so the worker then keeps all.
+    /// Returns the only partitions to keep. A recovering table does not rebalance, so the worker
+    /// then keeps all.
     pub(super) fn enforced(&self) -> Option<&PartitionSet> {
         if self.is_recovering { None } else { self.wanted() }
     }
 
-    /// Returns whether the plan has changed.
+    /// Replaces the planned partitions, and returns whether they have changed.
     pub(super) fn replace(&mut self, partitions: Option<PartitionSet>) -> bool {
         let has_changed = partitions != self.partitions;
         self.partitions = partitions;
         has_changed
     }
 
+    /// Learns from a renewal whether the registry's state lets the worker follow the plan.
     pub(super) const fn record_renewal(&mut self, renewed: &Renewed) {
         self.is_recovering = renewed.is_filling;
         self.had_view |= renewed.version.is_some();

@@ -1,4 +1,11 @@
-//! The transitions that involve several parts of the state. [`crate::rules::partitions`] states the numbered rules.
+//! The transitions that involve several parts of the machine's state.
+//!
+//! Every input first calls `advance`, so that no answer is applied to a lease that should have
+//! expired. Every answer ends by queueing or scheduling the next request, unless the worker stops.
+//!
+//! An *era* is one lifetime of the registry's table, and data loss starts a new one. The worker
+//! then *claims* the partitions that it still leases, so that its work goes on. [The
+//! protocol](mod@crate::rules::partitions) states the numbered rules.
 
 use core::mem;
 use core::time::Duration;
@@ -16,13 +23,16 @@ use crate::time::Instant;
 impl Machine {
     // ---- time ----
 
-    /// Applies the drain and lease deadlines that have passed. Returns `now`, but no earlier than the latest request.
+    /// Applies the drain and lease deadlines that have passed. Returns `now`, but no earlier than
+    /// the latest request.
     pub(super) fn advance(&mut self, now: Instant) -> Instant {
         let now = now.max(self.exchange.sent_at());
         if self.holdings.drain_deadline().is_some_and(|deadline| now >= deadline) {
             self.release_all_draining(now);
         }
         self.end_notice_if_due(now);
+        // The consumer learns of the expiry when the drain window begins, so that its tasks can
+        // finish before the lease really ends.
         if let Some(after) = self.lease.close_if_due(now, &self.durations)
             && self.holdings.is_in_use()
         {
@@ -46,13 +56,16 @@ impl Machine {
         if self.phase == MachinePhase::Leaving {
             self.stop();
         } else if was_claiming && self.exchange.is_in_flight() {
-            // Abandon the claim: it would keep the old fencing token, and another owner may come in between.
+            // Abandon the claim in flight. A claim keeps the old fencing token, which is right only
+            // for an unbroken lease. Now another worker may own the partitions in between, with a
+            // greater token. The new request asks for a fresh one.
             self.queue_request(now);
         }
     }
 
     // ---- requests ----
 
+    /// Queues a request, abandoning the one in flight. A standby whose wait is over joins with it.
     pub(super) fn queue_request(&mut self, now: Instant) {
         if let MachinePhase::Standby { until } = self.phase
             && now >= until
@@ -64,7 +77,8 @@ impl Machine {
         self.exchange.queue(now, self.last_retry());
     }
 
-    /// Returns when to send the last request that can keep the work from being interrupted (rule 1).
+    /// Returns when to send the last request that can keep the work from being interrupted
+    /// (rule 1).
     fn last_retry(&self) -> Option<Instant> {
         let closes_at = self.lease.open_until(&self.durations)?;
         if !self.holdings.is_in_use() {
@@ -93,7 +107,8 @@ impl Machine {
         request.overdue = self.overdue_answer(self.exchange.sent_at()).unwrap_or(0);
         request.is_drained = self.is_drained();
         if request.is_drained {
-            // A name that a drained worker took over would keep out workers that can own something.
+            // Never ask to take over from a silent group with other terms. A drained worker would
+            // do no work under the name, and would keep out workers that can (rule 12).
             request.silent = None;
         }
         if self.phase.takes_partitions() {
@@ -102,20 +117,28 @@ impl Machine {
         request
     }
 
-    /// Returns an answer since which every healthy worker has renewed, if the standby should check for that (rule 13).
-    /// It starts one renewal before its timeout, so that the registry has the result in time.
+    /// Returns the number of an answer since which every healthy worker must have renewed, or
+    /// `None` if the standby need not check for overdue workers now (rule 13).
+    ///
+    /// A restarted worker should inherit the place of its crashed predecessor, which may not be
+    /// evicted yet when the standby times out. So the registry keeps the standby waiting while any
+    /// worker's latest answer is this old.
     fn overdue_answer(&self, now: Instant) -> Option<u64> {
         let MachinePhase::Standby { until } = self.phase else { return None };
         let Durations { renewal, lease, .. } = self.durations;
+        // Start one renewal before the timeout, so that the registry has checked its records in
+        // time. Stop one lease after it, by when a crashed worker has been evicted.
         let checks = until.saturating_sub(renewal)..until.saturating_add(lease);
         if !self.was_standby || !checks.contains(&now) {
             return None;
         }
+        // Take an answer from two renewals before that. A healthy worker has renewed since.
         self.expiry.latest_answer_by(checks.start.saturating_sub(2 * renewal))
     }
 
     // ---- answers ----
 
+    /// Applies an answer that renews the lease, and decides when to send the next request.
     pub(super) fn apply_renewal(&mut self, now: Instant, renewed: &Renewed) {
         let was_refusing = self.plan.wanted().is_none() && self.refuses_share();
         self.record_renewal(now, renewed);
@@ -141,12 +164,17 @@ impl Machine {
             return self.finish_leaving(now);
         }
         self.lease.open(now, &self.durations);
-        // A claim makes even a drained worker a member.
+        // The registry does not know yet that the worker is drained. This also happens after data
+        // loss, where the claim has made it a member again.
         let must_leave = self.is_drained() && self.exchange.sent_intent() != Says::Leaves;
-        // A registry without plans grants a full worker the same partitions again, which must not become a busy loop.
+        // A release usually goes out at once. But if the request named what to grant and the worker
+        // still had to decline some, the registry is of a release that ignores plans. It would
+        // grant the same partitions again, so an immediate release would be a busy loop.
         let is_futile = has_declined && self.exchange.sent_plan();
         let must_release = self.holdings.has_pending_release() && !is_futile;
-        // The answer to a full worker does not tell what it must give to a new member.
+        // A full worker sends an empty plan, and the answer to a plan never demands a surplus. If
+        // the group has grown so that the even share fits the limit, ask again by count to learn
+        // how many partitions the new members are due.
         let may_have_surplus = was_refusing && self.beyond_limits() == 0;
         if must_release || must_leave || may_have_surplus || self.exchange.is_outdated() {
             self.queue_request(now);
@@ -155,12 +183,15 @@ impl Machine {
             let delay = silence.unwrap_or_else(|| self.next_request_delay(now, renewed));
             self.exchange.schedule(now.saturating_add(delay));
         }
+        // A standby would wait in vain while the members' limits leave partitions unowned
+        // (rule 15).
         if self.plan.wanted().is_none() && self.beyond_limits() > 0 {
             self.end_standby(now);
         }
     }
 
-    /// Returns how long a drained worker pauses its renewals for refused workers, if it does (rule 12).
+    /// Returns how long a drained worker pauses its renewals for refused workers, if it does
+    /// (rule 12).
     fn fall_silent(&mut self, renewed: &Renewed) -> Option<Duration> {
         let is_idle = self.is_drained() && self.holdings.is_handed_over();
         let (refused, delay) = self.silence.handle_renewal(renewed, is_idle, &self.durations)?;
@@ -168,6 +199,7 @@ impl Machine {
         Some(delay)
     }
 
+    /// Passes a renewal to each part of the state. The assignment is left to `apply_assignment`.
     fn record_renewal(&mut self, now: Instant, renewed: &Renewed) {
         let renewal = RenewalTimes { sent_at: self.exchange.sent_at(), answered_at: now };
         self.exchange.record_renewal(now);
@@ -186,13 +218,16 @@ impl Machine {
         }
     }
 
-    /// Returns whether the worker has declined partitions for lack of room.
+    /// Adopts the assignment of an answer, and releases the new partitions that the worker cannot
+    /// use. Returns whether it has declined any for lack of room.
     fn apply_assignment(&mut self, now: Instant, granted: &Granted) -> bool {
         if matches!(self.phase, MachinePhase::Standby { .. }) && !granted.partitions.is_empty() {
             self.phase = MachinePhase::Member;
             self.outbox.report(Diagnostic::TookOver);
         }
-        // The answer to a request from before a resume carries no fresh fencing token.
+        // A worker that is drained or leaving takes nothing. Nor does one that has resumed since it
+        // sent this request: the registry gives no fresh fencing token to a worker that leaves, so
+        // its work would run under an outdated one.
         if !self.phase.takes_partitions() || self.exchange.sent_intent() == Says::Leaves {
             self.holdings.decline(granted);
             return false;
@@ -208,7 +243,8 @@ impl Machine {
         has_declined
     }
 
-    /// Activates confirmed grants, and revokes the partitions outside the plan, or else the surplus by count.
+    /// Activates confirmed grants, and revokes the partitions outside the plan, or else the surplus
+    /// by count.
     fn rebalance(&mut self, now: Instant, surplus: u32) {
         self.holdings.confirm(self.exchange.sent_at(), self.durations.confirmation);
         match self.plan.enforced().cloned() {
@@ -217,8 +253,10 @@ impl Machine {
         }
     }
 
+    /// Updates the reason that a member without partitions reports.
     fn update_idle_reason(&mut self, renewed: &Renewed) {
-        // Keep `Expired` while the worker may still get its previous partitions back.
+        // Keep `Expired` while the worker may still get its previous partitions back: the registry
+        // is recovering from data loss, or a grant awaits confirmation.
         let may_recover = self.idle_reason == Reason::Expired
             && (renewed.is_filling || self.holdings.has_unconfirmed());
         if self.holdings.active().is_empty() && self.phase == MachinePhase::Member && !may_recover {
@@ -231,6 +269,7 @@ impl Machine {
         }
     }
 
+    /// Returns the pause after a renewal. It is shorter while the worker waits for something.
     fn next_request_delay(&self, now: Instant, renewed: &Renewed) -> Duration {
         if let Some(delay) = self.eager_delay(now) {
             delay
@@ -242,7 +281,9 @@ impl Machine {
             && self.holdings.active().is_empty()
             && let Some(recovered_at) = self.expiry.next_advance()
         {
-            // The first watermark of an era frees all unclaimed partitions.
+            // After data loss, unclaimed partitions stay reserved until some worker reports that
+            // the earlier leases have expired. This worker has no work, so it reports that as soon
+            // as it can.
             recovered_at.saturating_duration_since(now).clamp(MIN_DELAY, self.durations.renewal)
         } else {
             self.durations.jittered_renewal(renewed.number)
@@ -257,7 +298,8 @@ impl Machine {
         number: u64,
         detects_data_loss: bool,
     ) {
-        // Back off if new eras follow each other without a renewal, or the worker would retry in a tight loop.
+        // Back off if new eras follow each other without a renewal, or the worker would retry in a
+        // tight loop.
         let is_repeated = !self.era.has_renewed() && self.expiry.next_advance().is_some();
         if self.era.id() != Some(era) {
             if self.era.id().is_some() {
@@ -265,6 +307,8 @@ impl Machine {
             }
             self.era.enter(era, detects_data_loss);
             self.expiry.reset_watermark();
+            // The lost writes may include whatever was not confirmed yet. The lease itself runs on,
+            // because the new era frees nothing until it has expired.
             self.lease.discard_unconfirmed();
             self.holdings.retain_in_use();
         }
@@ -284,19 +328,24 @@ impl Machine {
         let theirs = Durations::new(terms);
         self.era.forget_id();
         let takeover_at = self.expiry.record_conflict(now, fingerprint, theirs.lease);
-        // The other group started after our latest renewal. If it runs a counting protocol, its workers can own
-        // tasks after 1.5 of their intervals.
+        // Shorten our lease. The other group started after our latest renewal, and may not know of
+        // it. If that group shares by pairs, its workers can own tasks after 1.5 of their
+        // intervals, which may be sooner than our lease would end.
         let interval = self.durations.interval.min(theirs.interval).max(MIN_DELAY);
         self.lease.truncate(3 * interval / 2);
         self.outbox.report(Diagnostic::Refused { own: self.terms, group: terms });
         if self.is_drained() && !self.holdings.is_in_use() {
-            // Its requests would disturb the group that has the name now (rule 12).
+            // A drained worker has no use for the name, so it asks only rarely from now on.
+            // Otherwise it might be the first to ask after data loss, and get the name in place of
+            // the group that does the work (rule 12).
             let diagnostic =
                 self.exchange.fail(now, FailureKind::Superseded, None, &self.durations);
             return self.outbox.report(diagnostic);
         }
         self.fail(now, FailureKind::Persistent);
         if takeover_at > now && !self.is_drained() {
+            // Ask again as soon as the other group's leases can have expired, even within the
+            // backoff.
             self.exchange.expedite(takeover_at);
         }
     }
@@ -325,9 +374,11 @@ impl Machine {
         self.release(now, &self.holdings.draining().clone());
     }
 
+    /// Starts the shutdown: revokes every partition, and tells the registry.
     pub(super) fn start_leaving(&mut self, now: Instant) {
         if self.is_drained() {
-            // The request in flight keeps the worker's record.
+            // A request in flight says that the worker is drained, so the registry keeps its
+            // record. Its answer must not pass for the acknowledgement of the shutdown.
             self.exchange.mark_outdated();
         }
         self.phase = MachinePhase::Leaving;
@@ -344,6 +395,7 @@ impl Machine {
         if self.exchange.sent_intent() != Says::Leaves || self.exchange.is_outdated() {
             return self.queue_request(now);
         }
+        // Tokens are positive, so a standby whose token is still 0 never had anything to hand over.
         let was_never_promoted = self.was_standby && self.holdings.token() == 0;
         if !was_never_promoted {
             self.outbox.report(Diagnostic::HandedOver);
@@ -351,6 +403,7 @@ impl Machine {
         self.stop();
     }
 
+    /// Stops for good, without telling the registry.
     pub(super) fn stop(&mut self) {
         self.final_expiry = self.final_expiry.max(self.leased_until());
         self.phase = MachinePhase::Stopped;

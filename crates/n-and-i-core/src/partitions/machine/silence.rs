@@ -1,4 +1,9 @@
 //! A drained worker's silence, which lets refused workers take the group's name over (rule 12).
+//!
+//! Workers with other terms (another interval or partition count) are refused until the group has
+//! sent no request for a whole lease. A drained worker owns nothing, but keeps renewing. If only
+//! drained workers were left, they would keep the new workers out forever, and nobody would do the
+//! work. So a drained worker that sees refused workers and no member pauses its renewals.
 
 use core::time::Duration;
 
@@ -6,7 +11,11 @@ use super::durations::Durations;
 use crate::partitions::messages::Renewed;
 use crate::partitions::terms::Terms;
 
+/// The length of the first silence, in intervals. A refused worker waits for two, and may take one
+/// to notice the silence and one to act on it. The fifth allows for other drained workers, which
+/// fall silent only at their next renewal.
 const SILENT_INTERVALS: u32 = 5;
+/// How often the silence doubles while nobody takes over.
 const MAX_DOUBLINGS: u8 = 2;
 
 /// Decides when a drained worker stops renewing, and for how long.
@@ -17,8 +26,8 @@ pub(super) struct Silence {
 }
 
 impl Silence {
-    /// Handles a renewal. If only this worker and other drained ones keep refused workers out, returns the refused
-    /// workers' terms and how long to stay silent.
+    /// Handles a renewal. If only this worker and other drained ones keep refused workers out,
+    /// returns the refused workers' terms and how long to stay silent.
     pub(super) fn handle_renewal(
         &mut self,
         renewed: &Renewed,
@@ -37,10 +46,10 @@ impl Silence {
                 return None;
             }
         };
-        // A refused worker waits for two intervals, and may take one to notice the silence and one to act on it. The
-        // rest allows for other drained workers, which fall silent at their next renewal.
+        // The refused workers wait out the longer of the two groups' leases.
         let silence = durations.interval.max(Durations::new(theirs).interval) * SILENT_INTERVALS;
-        // Drained workers that are out of step break each other's silence, until it grows long enough.
+        // Two drained workers may be out of step, so that each renews during the other's silence. A
+        // longer silence makes the pauses overlap for long enough.
         let silence = silence * (1 << self.fruitless);
         self.fruitless = (self.fruitless + 1).min(MAX_DOUBLINGS);
         Some((theirs, silence))

@@ -1,5 +1,5 @@
-//! The inputs that change what a running worker should own: plans (rule 11), drain and resume (rule 12), and announced
-//! departures (rule 14).
+//! The inputs that change what a running worker should own: plans (rule 11), drain and resume
+//! (rule 12), and announced departures (rule 14).
 
 use super::notice::Notice;
 use super::output::Reason;
@@ -8,10 +8,12 @@ use crate::partitions::set::PartitionSet;
 use crate::time::Instant;
 
 impl Machine {
-    /// Follows a plan: revokes the partitions outside `planned`, and acquires the others as they become free. `None`
-    /// shares by count. Partitions that are out of range are ignored, and so is an unchanged plan.
+    /// Follows a plan: revokes the partitions outside `planned`, and acquires the others as they
+    /// become free. `None` shares by count. Partitions that are out of range are ignored, and so is
+    /// an unchanged plan.
     ///
-    /// No plan can give a partition two owners. But a partition that is in no member's plan stays unowned.
+    /// No plan can give a partition two owners. But a partition that is in no member's plan stays
+    /// unowned.
     pub fn handle_plan(&mut self, now: Instant, planned: Option<PartitionSet>) {
         let now = self.advance(now);
         let planned =
@@ -26,6 +28,9 @@ impl Machine {
                 self.idle_reason = Reason::Rebalancing;
             }
         }
+        // Tell the registry only if it has something to do: share by count again, grant a planned
+        // partition, or take a release. A plan that only revokes needs no request until the
+        // partitions have drained.
         if self.plan.wanted().is_none()
             || self.lacks_planned()
             || self.holdings.has_pending_release()
@@ -34,9 +39,10 @@ impl Machine {
         }
     }
 
-    /// Revokes every partition and gives up the worker's share, until [`Machine::handle_resume`]. The worker keeps
-    /// renewing, so it stays in the group's view, unless it would [keep other workers out](super::Diagnostic::FallsSilent).
-    /// Does nothing if the worker is drained or shuts down.
+    /// Revokes every partition and gives up the worker's share, until [`Machine::handle_resume`].
+    /// The worker keeps renewing, so it stays in the group's view, unless it would [keep other
+    /// workers out](super::Diagnostic::FallsSilent). Does nothing if the worker is drained or shuts
+    /// down.
     #[doc(alias = "cordon")]
     pub fn handle_drain(&mut self, now: Instant) {
         let now = self.advance(now);
@@ -48,9 +54,10 @@ impl Machine {
         }
     }
 
-    /// Like [`handle_drain`](Machine::handle_drain), but revokes the partitions only a quarter of an interval after the
-    /// registry has acknowledged the drain. By then the other members have renewed, and poll for the partitions. If a standby
-    /// takes over, only a [`Worker`](crate::partitions::Worker) with an address waits, and half as long.
+    /// Like [`handle_drain`](Machine::handle_drain), but revokes the partitions only a quarter of
+    /// an interval after the registry has acknowledged the drain. By then the other members have
+    /// renewed, and poll for the partitions. If a standby takes over, only a
+    /// [`Worker`](crate::partitions::Worker) with an address waits, and half as long.
     pub fn handle_announced_drain(&mut self, now: Instant) {
         let now = self.advance(now);
         if !self.give_notice(now) {
@@ -58,8 +65,9 @@ impl Machine {
         }
     }
 
-    /// Like [`handle_leave`](Machine::handle_leave), but starts as an [announced drain](Machine::handle_announced_drain).
-    /// So the worker leaves no vacancy for a later successor.
+    /// Like [`handle_leave`](Machine::handle_leave), but starts as an [announced
+    /// drain](Machine::handle_announced_drain). So the worker leaves no vacancy for a later
+    /// successor.
     pub fn handle_announced_leave(&mut self, now: Instant) {
         let now = self.advance(now);
         self.give_notice(now);
@@ -69,7 +77,9 @@ impl Machine {
         }
     }
 
-    /// Returns false if the worker has nothing to hand over, or nobody to hand it to.
+    /// Announces a departure, and starts the notice period in which the worker keeps working.
+    /// Returns false, and changes nothing, if the worker has nothing to hand over or nobody to hand
+    /// it to.
     fn give_notice(&mut self, now: Instant) -> bool {
         if !self.phase.takes_partitions() || self.members < 2 || self.lease().is_none() {
             return false;
@@ -77,7 +87,8 @@ impl Machine {
         self.phase = MachinePhase::Drained;
         self.idle_reason = Reason::Drained;
         self.notice = Some(Notice::new(now, self.members, self.durations.renewal));
-        // The consumer has not seen the unconfirmed grants.
+        // Keep only the active partitions. The consumer has not seen the grants that still await
+        // confirmation, so they can be released without a drain.
         self.holdings.revoke_except(now, &self.holdings.active().clone());
         self.announce_change(now);
         true
@@ -105,8 +116,9 @@ impl Machine {
         }
     }
 
-    /// Returns whether the worker was told to drain. Its [revoked partitions](Machine::giving) may still be in use, and
-    /// after an announcement it keeps its [lease](Machine::lease) for a moment.
+    /// Returns whether the worker was told to drain. Its [revoked partitions](Machine::giving) may
+    /// still be in use, and after an announcement it keeps its [lease](Machine::lease) for a
+    /// moment.
     pub fn is_drained(&self) -> bool {
         self.phase == MachinePhase::Drained
     }
@@ -116,7 +128,9 @@ impl Machine {
         self.plan.enforced().is_some_and(|set| !self.holdings.missing(set).is_empty())
     }
 
-    /// Sends a request now, or after the answer to the one in flight. Abandoning that one could starve renewals.
+    /// Tells the registry of a changed intent or plan: now, or after the answer to the request in
+    /// flight. If each change abandoned that request, a quick series of changes could keep every
+    /// answer from counting, and the lease would expire.
     pub(super) fn announce_change(&mut self, now: Instant) {
         if self.exchange.is_in_flight() {
             self.exchange.mark_outdated();

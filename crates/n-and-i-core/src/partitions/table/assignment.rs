@@ -1,5 +1,13 @@
-//! Assignment. Every partition is in exactly one set: `free`, `unknown`, or one worker's `assigned`. The table never takes
-//! a partition from a live worker. Its reply revokes the surplus, and the worker releases that after draining it.
+//! Assignment: which partitions each worker owns.
+//!
+//! Every partition is in exactly one set: `free`, one worker's `assigned`, or `unknown`, which
+//! means that a lease from before a data loss may still cover it. The table never takes a partition
+//! from a live worker. Its reply revokes the surplus, and the worker releases that after draining
+//! it.
+//!
+//! A member's *target* is how many partitions it should own. A change of the group's size starts a
+//! new *generation*, and each member gets its new target with its next request. So no request has
+//! to update all records.
 
 use super::state::{MemberTarget, Table, WorkerRecord};
 use crate::partitions::messages::{Request, Says};
@@ -8,7 +16,8 @@ use crate::partitions::spread::{self, MAX_SPREAD_PARTITIONS};
 use crate::time::ServerTime;
 
 impl Table {
-    /// After data loss, assigns the caller the partitions that it still leases, unless another worker owns them.
+    /// After data loss, assigns the caller the partitions that it still leases, unless another
+    /// worker owns them.
     pub(super) fn claim(&mut self, caller: &mut WorkerRecord, request: &Request) {
         if request.says == Says::Claims {
             let claimed = request.had.intersection(&self.unknown.union(&self.free));
@@ -28,8 +37,9 @@ impl Table {
         }
     }
 
-    /// Sets how many partitions a member should own in this generation. The targets add up to the partition count. The
-    /// remainder goes to members that already own an extra partition, where possible, so that few partitions move.
+    /// Sets how many partitions a member should own in this generation. The targets add up to the
+    /// partition count. The remainder goes to members that already own an extra partition, where
+    /// possible, so that few partitions move.
     pub(super) fn assign_target(&mut self, member: &mut WorkerRecord) {
         if member.target.generation == self.generation {
             return;
@@ -37,6 +47,8 @@ impl Table {
         let base = self.terms.partitions / self.members;
         let remainder = self.terms.partitions % self.members;
         self.targets_assigned += 1;
+        // Count the members that will still get a target after this one. A vacancy from an earlier
+        // generation sends no request, so it cannot be relied on to take an extra partition.
         let outdated = self
             .vacancies
             .iter()
@@ -45,6 +57,8 @@ impl Table {
         let members_left = (self.members - self.targets_assigned) as usize - outdated;
         let extras_left = remainder - self.extras_assigned;
         let owns_extra = member.assigned.len() > base;
+        // If more extras are left than members to come, skipping this member would leave a
+        // partition in nobody's target.
         let must_take_extra = extras_left as usize > members_left;
         let has_extra = extras_left > 0 && (owns_extra || must_take_extra);
         self.extras_assigned += u32::from(has_extra);
@@ -52,7 +66,8 @@ impl Table {
             MemberTarget { generation: self.generation, count: base + u32::from(has_extra) };
     }
 
-    /// Returns the free partitions of the caller's plan, or else enough for its target, preferring its previous ones.
+    /// Returns the free partitions of the caller's plan, or else enough for its target, preferring
+    /// its previous ones.
     fn pick_free(&self, caller: &WorkerRecord, request: &Request) -> PartitionSet {
         if let Some(planned) = &request.planned {
             return self.free.intersection(planned);
@@ -63,7 +78,8 @@ impl Table {
         preferred.union(&others)
     }
 
-    /// Returns up to `wanted` candidates: evenly spaced ones, or the lowest if the group has very many partitions.
+    /// Returns up to `wanted` candidates: evenly spaced ones, or the lowest if the group has very
+    /// many partitions.
     fn pick(&self, candidates: &PartitionSet, wanted: u32, caller: &WorkerRecord) -> PartitionSet {
         if self.terms.partitions > MAX_SPREAD_PARTITIONS {
             candidates.lowest(wanted)
@@ -80,10 +96,13 @@ impl Table {
             caller.assigned = caller.assigned.union(&granted);
             caller.revision += 1;
         }
-        // A worker that resumes after its lease expired needs a new token too.
+        // Revision 0 means that the caller holds nothing, for example because its lease expired
+        // before it was evicted. It starts its work anew, so it needs a new token even without a
+        // new grant. A claim continues an unbroken lease, and keeps its token.
         let starts_afresh = request.revision == 0 && request.says != Says::Claims;
         if !granted.is_empty() || starts_afresh {
             let millis = i64::try_from(at.as_micros() / 1_000).unwrap_or(i64::MAX);
+            // Follow the clock, so that tokens rise even if the table is lost with all its workers.
             self.token = millis.max(self.token + 1);
             caller.token = self.token;
         }

@@ -1,5 +1,13 @@
-//! Eras and terms. An era is an epoch: one lifetime of the table. A new era starts when the table is missing, has expired,
-//! has lost writes, or changes its terms.
+//! Eras and terms: how the table stays safe when it does not know all leases.
+//!
+//! An *era* is an epoch: one lifetime of the table. A new era starts when the table is missing, has
+//! expired, has lost writes, or changes its terms. Workers may still hold leases that the new table
+//! knows nothing of. So its partitions start as `unknown`: their holders can claim them, but nobody
+//! is granted one until a whole lease has passed (rule 5).
+//!
+//! The *terms* are the group's interval and partition count. A worker with other terms would time
+//! leases wrongly, or map tasks to other partitions. So it is refused until no lease on the old
+//! terms can be live (rule 10).
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -12,10 +20,12 @@ use crate::partitions::terms::Terms;
 use crate::time::ServerTime;
 use crate::worker_id::WorkerId;
 
+/// How many refused workers the table lists, so that they cannot make it grow without bound.
 const MAX_REFUSED: usize = 50;
 
 impl Table {
-    /// Returns an empty table whose partitions are free at once. Use it only if no lease can be live.
+    /// Returns an empty table whose partitions are free at once. Use it only if no lease can be
+    /// live.
     #[doc(alias = "empty")]
     pub fn vacant(terms: Terms, request: &Request, at: ServerTime, server: Option<u128>) -> Self {
         let mut table = Self::start_era(request.terms.unwrap_or(terms), request, at, server, 0);
@@ -23,23 +33,25 @@ impl Table {
         table
     }
 
-    /// Whether the table has been idle for six intervals, or for three if all workers have left. Until then, workers that
-    /// reconnect keep their partitions. A clock step can expire a live table, so delete only [abandoned](Self::is_abandoned) ones.
+    /// Whether the table has been idle for six intervals, or for three if all workers have left.
+    /// Until then, workers that reconnect keep their partitions. A clock step can expire a live
+    /// table, so delete only [abandoned](Self::is_abandoned) ones.
     pub fn has_expired(&self, at: ServerTime) -> bool {
         let intervals = if self.records.is_empty() { 3 } else { 6 };
         at.as_micros().saturating_sub(self.last_request.as_micros())
             > intervals * self.terms.micros()
     }
 
-    /// Whether the table can be deleted. Unless all workers left gracefully, it must have expired at least a day ago. The
-    /// margin keeps a clock step from erasing the terms of live leases.
+    /// Whether the table can be deleted. Unless all workers left gracefully, it must have expired
+    /// at least a day ago. The margin keeps a clock step from erasing the terms of live leases.
     pub fn is_abandoned(&self, at: ServerTime) -> bool {
         const DAY_MICROS: u64 = 86_400_000_000;
         let margin = if self.is_vacant() { 0 } else { DAY_MICROS };
         self.has_expired(ServerTime::from_micros(at.as_micros().saturating_sub(margin)))
     }
 
-    /// Makes this a table on the caller's terms. Returns a refusal if that is impossible.
+    /// Prepares the table for the caller: switches it to the caller's terms, or replaces it if it
+    /// has expired. Returns a refusal if the group still runs on other terms.
     pub(super) fn open_table(
         &mut self,
         terms: Terms,
@@ -53,14 +65,16 @@ impl Table {
         if self.terms != terms {
             return self.change_terms(terms, request, times, server);
         } else if self.has_expired(at) {
-            // The clock may have stepped, so leases may still be live. Only a worker on the same terms waits long
-            // enough for them in a new era.
+            // An expired table frees nothing, because a clock step looks the same and leases may be
+            // live. A new era waits them out. That is enough only on the same terms: a worker with
+            // a shorter interval would not wait for long enough.
             *self = Self::start_era(terms, request, at, server, self.token);
         }
         None
     }
 
-    /// Switches to the caller's terms if no lease on the old terms can be live. Otherwise returns the refusal.
+    /// Switches to the caller's terms if no lease on the old terms can be live. Otherwise returns
+    /// the refusal.
     fn change_terms(
         &mut self,
         terms: Terms,
@@ -69,10 +83,13 @@ impl Table {
         server: Option<u128>,
     ) -> Option<Answer> {
         let at = times.clock;
+        // `silent` is a fingerprint that the caller has seen unchanged for a whole lease. If it
+        // still matches, nobody has renewed since.
         if request.silent != Some(self.fingerprint()) && !self.is_vacant() {
             self.refuse(request.worker, terms, times.table);
         } else if self.may_have_lost_writes(server) {
-            // The lost writes may have granted or renewed leases. Restart the wait in a new era on the old terms.
+            // The lost writes may have granted or renewed leases. Restart the wait in a new era on
+            // the old terms.
             *self = Self::start_era(self.terms, request, at, server, self.token);
             self.number_answer(at);
         } else {
@@ -115,17 +132,20 @@ impl Table {
         }
     }
 
-    /// A registry that cannot detect data loss numbers answers by its clock, so that a rollback never repeats a number.
+    /// Numbers the next answer. A registry that cannot detect data loss uses its clock, so that a
+    /// rollback never repeats a number.
     pub(super) fn number_answer(&mut self, at: ServerTime) {
         let next = self.answers + 1;
         self.answers = if self.server.is_some() { next } else { next.max(at.as_micros()) };
     }
 
+    /// Returns the answer that tells a worker the current era. It renews no lease.
     pub(super) fn announce_era(&self) -> Answer {
         Answer::NewEra { era: self.era, number: self.answers, is_sure: self.server.is_some() }
     }
 
-    /// Whether the caller knows of a write that the table lacks.
+    /// Returns whether the caller knows of a write that the table lacks: an answer that the table
+    /// has not given yet, or a later revision or renewal than the caller's record has.
     pub(super) fn is_rolled_back(&self, caller: Option<&WorkerRecord>, request: &Request) -> bool {
         let confirmed = if self.server.is_some() { 0 } else { request.latest };
         request.over >= self.answers
@@ -134,6 +154,8 @@ impl Table {
             })
     }
 
+    /// Returns whether another server than the era's first now answers, as after a restart or a
+    /// failover.
     pub(super) fn may_have_lost_writes(&self, server: Option<u128>) -> bool {
         self.server.is_some() && server != self.server
     }
@@ -143,7 +165,8 @@ impl Table {
         self.records.is_empty() && self.unknown.is_empty()
     }
 
-    /// Changes with every answer, so a refused worker can tell when the group has gone idle.
+    /// Returns a value that changes with every answer to the group's own workers, so that a refused
+    /// worker can tell when the group has gone idle.
     fn fingerprint(&self) -> Seen {
         Seen((u128::from(self.era.at.as_micros()) << 64) | u128::from(self.answers))
     }
@@ -156,6 +179,8 @@ impl Table {
     fn refuse(&mut self, worker: WorkerId, terms: Terms, at: ServerTime) {
         self.refused.retain(|(other, ..)| *other != worker);
         self.refused.truncate(MAX_REFUSED - 1);
+        // One lease on each side's terms, so that the entry outlasts the refused worker's backoff
+        // and the members see it.
         let ttl = 2 * (self.terms.micros() + terms.micros());
         self.refused.insert(0, (worker, terms, ServerTime::from_micros(at.as_micros() + ttl)));
     }

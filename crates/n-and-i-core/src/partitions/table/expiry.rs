@@ -1,8 +1,8 @@
 //! Expiry: how a crashed worker's partitions are freed.
 //!
-//! The registry's clock can step, so the surviving workers decide when a lease has expired. A worker that receives answer
-//! N waits out a lease on its own clock, and then reports N as the expiry watermark. A sweep evicts every worker whose
-//! latest answer is at or below the watermark.
+//! The registry's clock can step, so the surviving workers decide when a lease has expired. A
+//! worker that receives answer N waits out a lease on its own clock, and then reports N as the
+//! expiry watermark. A sweep evicts every worker whose latest answer is at or below the watermark.
 
 use super::state::Table;
 use crate::partitions::messages::Request;
@@ -11,21 +11,27 @@ use crate::partitions::view::Phase;
 use crate::time::ServerTime;
 use crate::worker_id::WorkerId;
 
-/// How many records one request checks.
+/// How many records one request checks. This bounds the time for which it blocks the store.
 const SWEEP_BATCH: usize = 200;
 
-/// Whether a deadline is ahead. Deadlines are set half an interval ahead, so a more distant one predates a clock step.
+/// Returns whether a deadline is ahead. Deadlines are set half an interval ahead. A more distant
+/// one was set before the clock stepped back, and counts as passed, or it would last as long as the
+/// step.
 pub(super) fn is_pending(deadline: ServerTime, at: ServerTime, terms: Terms) -> bool {
     let remaining = deadline.as_micros().saturating_sub(at.as_micros());
     (1..=terms.micros() / 2).contains(&remaining)
 }
 
 impl Table {
+    /// Adopts the caller's report of which leases have expired, if it goes further than the
+    /// table's.
     pub(super) fn advance_watermark(&mut self, request: &Request) {
         self.watermark = self.watermark.max(request.over);
     }
 
-    /// Half an interval without any request suggests an outage. Suspends evictions for another half, so workers can reconnect.
+    /// Starts a grace period if no request has arrived for half an interval, which suggests an
+    /// outage (rule 7). Otherwise the first worker to reconnect would evict all the others, just
+    /// before they reconnect too. The grace period suspends evictions for another half interval.
     pub(super) fn update_grace_period(&mut self, at: ServerTime) {
         let half = self.terms.micros() / 2;
         if at.as_micros().abs_diff(self.last_request.as_micros()) > half {
@@ -39,8 +45,8 @@ impl Table {
         self.vacancies.len() == self.members as usize
     }
 
-    /// Shrinks the group by the vacancies that no newcomer has filled in time. A group without members keeps them, so that
-    /// the first worker of a cold start takes only one share.
+    /// Shrinks the group by the vacancies that no newcomer has filled in time. A group without
+    /// members keeps them, so that the first worker of a cold start takes only one share.
     pub(super) fn expire_vacancies(&mut self, at: ServerTime) {
         let before = self.vacancies.len();
         if self.is_deserted() {
@@ -54,12 +60,16 @@ impl Table {
         }
     }
 
-    /// Whether a worker was overdue, by the caller's measure, at the latest sweep.
+    /// Returns whether some worker has not renewed since the answer that the caller, a standby, has
+    /// named (rule 13). `oldest_answer` dates from the latest sweep, so that worker may have
+    /// renewed since.
     pub(super) const fn may_be_overdue(&self, request: &Request) -> bool {
         request.overdue > 0 && self.oldest_answer <= request.overdue
     }
 
-    /// Starts a sweep to update `oldest_answer` for a standby. All standbys together start at most eight per interval.
+    /// Starts a sweep to update `oldest_answer`, so that a standby does not wait for a worker that
+    /// has renewed meanwhile. All standbys together start at most eight per interval:
+    /// `grace_until`, which is not pending here, stores when the latest began.
     pub(super) fn check_overdue(&mut self, request: &Request, at: ServerTime) {
         let is_due =
             at.as_micros().abs_diff(self.grace_until.as_micros()) >= self.terms.micros() / 8;
@@ -69,8 +79,11 @@ impl Table {
         }
     }
 
-    /// Starts or continues a sweep. It runs from the last slot down, so `remove_worker` never moves an unchecked worker out
-    /// of its reach.
+    /// Starts or continues a sweep, which evicts the workers whose leases have expired, one batch
+    /// per request.
+    ///
+    /// It runs from the last slot down. `remove_worker` fills a gap with the worker from the last
+    /// slot, so a sweep in the other direction would miss that worker.
     pub(super) fn evict_expired(&mut self, caller: WorkerId, at: ServerTime) {
         if self.sweep.is_none() && self.watermark < self.oldest_answer {
             return;
@@ -108,7 +121,8 @@ impl Table {
         }
     }
 
-    /// Frees unclaimed partitions. Once the watermark covers any answer of this era, all leases of earlier eras have expired.
+    /// Frees unclaimed partitions. Once the watermark covers any answer of this era, all leases of
+    /// earlier eras have expired.
     pub(super) fn finish_recovery(&mut self) {
         if self.watermark > 0 {
             self.free = self.free.union(&core::mem::take(&mut self.unknown));

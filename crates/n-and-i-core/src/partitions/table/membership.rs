@@ -1,5 +1,11 @@
-//! Membership. A worker starts as a standby, becomes a member, and finally leaves. A departing member passes its target to
-//! a standby, or leaves a vacancy for the next newcomer, so that a rolling deploy moves no other member's partitions.
+//! Membership: which workers share the partitions.
+//!
+//! Whenever the number of members changes, every member's *target*, the number of partitions that
+//! it should own, changes too. A rolling deploy would so move partitions twice for each replaced
+//! worker. To avoid that, a new worker starts as a *standby*, and a departing member passes its
+//! target to one. If there is no standby, it leaves a *vacancy*, which keeps the target for the
+//! next newcomer for half an interval (rule 9).
+//!
 //! A drained worker stays in the leaving phase until it joins again.
 
 use super::state::{MemberTarget, Table, WorkerRecord};
@@ -9,9 +15,11 @@ use crate::partitions::view::Phase;
 use crate::time::ServerTime;
 use crate::worker_id::WorkerId;
 
-/// Replaces a standby's `last_request` while it has no entry in the queue. Its next request adds one.
+/// Replaces a standby's `last_request` while it has no entry in the queue. Its next request adds
+/// one.
 pub(super) const NOT_QUEUED: ServerTime = ServerTime::from_micros(0);
-/// Leaves room to grow within the nine digits that Redis stores.
+/// The greatest revision that a new record takes from its request's number. It leaves room to grow
+/// within the nine digits that Redis stores.
 const MAX_INITIAL_REVISION: u64 = 500_000_000;
 
 impl Table {
@@ -23,8 +31,10 @@ impl Table {
             number: 0,
             answer: 0,
             last_request: NOT_QUEUED,
-            // Bump the revision, so that the reply carries the assignment. It must also exceed the worker's earlier
-            // revisions, so that a rollback to an earlier record is detected.
+            // Exceed the caller's revision, so that the reply carries the assignment. An evicted
+            // worker may send 0, so also use its request number, which keeps rising. If a rollback
+            // then restores its earlier record, the worker is ahead of the table, which reveals the
+            // loss.
             revision: (request.revision + 1).max(request.number.min(MAX_INITIAL_REVISION)),
             token: request.token,
             phase: Phase::Standby,
@@ -45,13 +55,16 @@ impl Table {
         caller.last_request = at;
     }
 
-    /// Moves the caller to the phase that it asks for. A standby joins at once if it is needed or cannot be queued.
+    /// Moves the caller to the phase that it asks for. A standby joins at once if it is needed or
+    /// cannot be queued.
     pub(super) fn apply_intent(
         &mut self,
         caller: &mut WorkerRecord,
         request: &Request,
         is_queued: bool,
     ) {
+        // A standby that has timed out asks to join. It keeps waiting while another worker seems to
+        // have crashed, because it may soon inherit that place (rule 13).
         let stands_by = request.says == Says::StandsBy
             || (request.says == Says::Stays && self.may_be_overdue(request));
         match (request.says, caller.phase) {
@@ -70,9 +83,11 @@ impl Table {
         }
     }
 
-    /// Queues the caller. Returns false if the table is recovering, or already has one standby per member.
+    /// Queues the caller. Returns false if the table is recovering, or already has one standby per
+    /// member.
     fn enqueue_standby(&mut self, worker: WorkerId) -> bool {
-        // Workers that have since joined or gone must not fill the queue.
+        // A worker that joins or leaves is not removed from the queue. Drop such entries from the
+        // front now, or they would count against the queue's limit.
         while let Some(first) = self.standbys.front()
             && self.records.get(first).is_none_or(|record| record.phase != Phase::Standby)
         {
@@ -103,6 +118,7 @@ impl Table {
         if self.promote_standby(caller.target, caller.last_request) {
             return;
         }
+        // No successor is expected for a drained worker, so the others take its share at once.
         if request.is_drained {
             self.resize(-1);
         } else {
@@ -111,7 +127,8 @@ impl Table {
         }
     }
 
-    /// Makes the first responsive standby a member with this target. Returns false if there is none.
+    /// Makes the first responsive standby a member with this target. Returns false if there is
+    /// none.
     pub(super) fn promote_standby(&mut self, target: MemberTarget, at: ServerTime) -> bool {
         let quarter = self.terms.micros() / 4;
         while let Some(successor) = self.standbys.pop_front() {
@@ -123,6 +140,8 @@ impl Table {
                     record.target = target;
                     return true;
                 }
+                // The standby has missed its polls and may have crashed. As a member, it would
+                // leave its share unowned until its eviction.
                 record.last_request = NOT_QUEUED;
             }
         }
@@ -147,7 +166,8 @@ impl Table {
         }
     }
 
-    /// Stores the caller's record, or removes a caller that shuts down and has released all of its partitions.
+    /// Stores the caller's record, or removes a caller that shuts down and has released all of its
+    /// partitions.
     pub(super) fn save_caller(&mut self, caller: WorkerRecord, request: &Request) {
         if caller.phase == Phase::Leaving && caller.assigned.is_empty() && !request.is_drained {
             self.remove_worker(caller.slot);

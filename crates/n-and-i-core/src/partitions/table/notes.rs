@@ -1,4 +1,10 @@
-//! The workers' notes, the plan and the commands, and the view that joins them with the lease table.
+//! The workers' notes, the plan and the commands, and the view that joins them with the lease
+//! table.
+//!
+//! A *note* is a line that a worker publishes, such as its address. The *plan* says which worker
+//! should own which partitions, and a *command* drains or resumes a worker. No lease depends on any
+//! of them, and workers of earlier releases update the table without them. So they are stored
+//! apart, and whatever the table has outdated is dropped before each use.
 
 mod text;
 
@@ -15,10 +21,12 @@ use crate::partitions::view::{View, ViewReply, ViewRequest, WorkerView};
 use crate::time::ServerTime;
 use crate::worker_id::WorkerId;
 
-/// The notes, plan and commands of one group. A registry that offers a [`View`] stores them beside the group's [`Table`].
+/// The notes, plan and commands of one group. A registry that offers a [`View`] stores them beside
+/// the group's [`Table`].
 ///
-/// `Display` and `FromStr` convert them to and from text. Replace missing or damaged notes with the default: the workers
-/// then publish theirs again. It is safe for other processes to update the table without the notes.
+/// `Display` and `FromStr` convert them to and from text. Replace missing or damaged notes with the
+/// default: the workers then publish theirs again. It is safe for other processes to update the
+/// table without the notes.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Notes {
     /// The era of the notes, once anything is stored.
@@ -40,8 +48,9 @@ struct WorkerNotes {
 }
 
 impl Notes {
-    /// Adds the view's version, the number of the worker's note and its advice to an answer, and forgets departed
-    /// workers. Call it after [`Table::answer`], in the same transaction. Saving the notes afterwards is optional.
+    /// Adds the view's version, the number of the worker's note and its advice to an answer, and
+    /// forgets departed workers. Call it after [`Table::answer`], in the same transaction. Saving
+    /// the notes afterwards is optional.
     pub fn annotate(&mut self, table: Option<&Table>, worker: WorkerId, answer: &mut Answer) {
         let Some(table) = table else { return };
         self.prune(table);
@@ -57,7 +66,8 @@ impl Notes {
         }
     }
 
-    /// Applies a request, and returns the reply. The notes need saving only after [a write](ViewRequest::is_write).
+    /// Applies a request, and returns the reply. The notes need saving only after [a
+    /// write](ViewRequest::is_write).
     pub fn answer(
         &mut self,
         table: Option<&Table>,
@@ -92,6 +102,8 @@ impl Notes {
         }
     }
 
+    /// Drops the entries of workers that are no longer in the table, or everything after a new era
+    /// has begun.
     fn prune(&mut self, table: &Table) {
         if self.era == Some(table.era) {
             self.by_worker.retain(|worker, _| table.records.contains_key(worker));
@@ -100,15 +112,18 @@ impl Notes {
         }
     }
 
+    /// Returns the number of the worker's stored note; 0 for none.
     fn note_number(&self, worker: WorkerId) -> u64 {
         self.by_worker.get(&worker).and_then(|entry| entry.note.as_ref()).map_or(0, Note::number)
     }
 
+    /// Returns a copy of what is stored for the worker, which is empty for an unknown one.
     fn entry(&self, worker: WorkerId) -> WorkerNotes {
         self.by_worker.get(&worker).cloned().unwrap_or_default()
     }
 
-    /// Returns whether the note was stored.
+    /// Stores a note, unless its worker is not in the table or has a newer one. Returns whether it
+    /// did.
     fn publish(&mut self, table: &Table, worker: WorkerId, note: &Note) -> bool {
         let is_new =
             table.records.contains_key(&worker) && note.number() > self.note_number(worker);
@@ -118,6 +133,7 @@ impl Notes {
         is_new
     }
 
+    /// Stores a plan, unless another has been stored since the proposer read it.
     fn propose(&mut self, table: &Table, proposal: &Proposal, at: ServerTime) -> ViewReply {
         if proposal.expected() != self.plan.stamp {
             return ViewReply::Conflict { stamp: self.plan.stamp };
@@ -143,8 +159,9 @@ impl Notes {
         ViewReply::Accepted { stamp }
     }
 
-    /// Derives the version from the table, because workers of earlier releases would not raise a counter. A grant raises
-    /// the token. A release, an eviction or a claim changes the unowned partitions.
+    /// Returns the view's version. It is a digest of the table, because workers of earlier releases
+    /// would not raise a counter. Every change of owner shows in it: a grant raises the token, and
+    /// a release, an eviction or a claim changes the unowned partitions.
     fn version(&self, table: &Table) -> ViewVersion {
         let Table { era, generation, token, free, unknown, .. } = table;
         ViewVersion::of(format_args!("{era}/{generation}/{token}/{}/{free}/{unknown}", self.stamp))
@@ -184,7 +201,8 @@ impl Notes {
     }
 }
 
-/// A stamp follows the clock, so that a rollback does not repeat a value.
+/// Returns the stamp of the next write. It follows the clock, so that a rollback does not repeat a
+/// value.
 fn next_stamp(previous: u64, at: ServerTime) -> u64 {
     previous.saturating_add(1).max(at.as_micros())
 }

@@ -1,4 +1,4 @@
-//! The data of the lease table.
+//! The data of the lease table, and how a custom store keeps it.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -12,13 +12,15 @@ use crate::worker_id::WorkerId;
 
 /// The lease table of one group. A registry stores it, and applies each request to it atomically.
 ///
-/// Ownership never depends on the registry's clock, which only decides who waits for whom. So the clock may step, or
-/// change in a failover. A store without a clock, such as a compare-and-set store, can use each worker's wall clock.
+/// Ownership never depends on the registry's clock, which only decides who waits for whom. So the
+/// clock may step, or change in a failover. A store without a clock, such as a compare-and-set
+/// store, can use each worker's wall clock.
 ///
 /// # In a database of your own
 ///
-/// Any transactional database can store the table as text, in one row per group. In one transaction, lock the row, read
-/// the clock, call [`answer`](Table::answer), and write the text back. All of the logic runs in the worker:
+/// Any transactional database can store the table as text, in one row per group. In one
+/// transaction, lock the row, read the clock, call [`answer`](Table::answer), and write the text
+/// back. All of the logic runs in the worker:
 ///
 /// ```
 /// use n_and_i_core::ServerTime;
@@ -50,8 +52,8 @@ use crate::worker_id::WorkerId;
 /// # assert!(matches!(lease(&mut row, terms, &request, at), Ok(Answer::NewEra { .. })));
 /// ```
 ///
-/// Return the answer only after the commit. The text has several lines, and about 70 bytes per worker. You can delete it
-/// when the table [is abandoned](Table::is_abandoned).
+/// Return the answer only after the commit. The text has several lines, and about 70 bytes per
+/// worker. You can delete it when the table [is abandoned](Table::is_abandoned).
 #[doc(alias = "LeaseTable")]
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Table {
@@ -66,14 +68,18 @@ pub struct Table {
     /// The greatest fencing token.
     pub(super) token: i64,
     pub(super) last_request: ServerTime,
-    /// The end of the grace period, which suspends evictions after an outage. A past time suspends nothing, so
-    /// `check_overdue` records its latest sweep here, within the format that every release reads.
+    /// The end of the grace period, which suspends evictions after an outage.
+    ///
+    /// `check_overdue` also stores here when it last started a sweep. A past time suspends nothing,
+    /// and a field of its own would have changed the format that every release reads.
     pub(super) grace_until: ServerTime,
 
     pub(super) records: BTreeMap<WorkerId, WorkerRecord>,
-    /// The workers with a record, in the order in which a sweep pages through them.
+    /// The workers with a record. A *sweep*, which looks for expired leases, pages through them in
+    /// this order over several requests.
     pub(super) slots: Vec<WorkerId>,
-    /// No record's latest answer is before this one.
+    /// No record's latest answer is before this one. So no sweep is needed until the watermark
+    /// reaches it.
     pub(super) oldest_answer: u64,
     /// How many slots the current sweep has yet to check, and the oldest answer that it has found.
     pub(super) sweep: Option<(usize, u64)>,
@@ -84,7 +90,8 @@ pub struct Table {
     pub(super) members: u32,
     /// The membership generation. It rises when `members` changes, which invalidates all targets.
     pub(super) generation: u64,
-    /// How many members have a target in this generation, and how many of those targets include an extra partition.
+    /// How many members have a target in this generation, and how many of those targets include an
+    /// extra partition.
     pub(super) targets_assigned: u32,
     pub(super) extras_assigned: u32,
     /// The targets of members that left gracefully, each reserved for a successor until a deadline.
@@ -102,9 +109,12 @@ pub struct Table {
 /// One worker's entry.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct WorkerRecord {
+    /// The worker's index in `Table::slots`.
     pub(super) slot: usize,
-    /// The latest request's sequence number, answer and time.
+    /// The sequence number of the worker's latest request.
     pub(super) number: u64,
+    /// The number of the answer to that request. The lease has expired once the watermark reaches
+    /// it.
     pub(super) answer: u64,
     pub(super) last_request: ServerTime,
     /// The version of `assigned`.

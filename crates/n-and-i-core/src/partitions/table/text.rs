@@ -1,6 +1,7 @@
 //! The table as text: a line for the group, one for each worker, and a checksum.
 //!
-//! To keep the text short, times and counters are delta-encoded against the group's, and derived values are omitted.
+//! To keep the text short, times and counters are delta-encoded against the group's, and derived
+//! values are omitted.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::{String, ToString};
@@ -19,6 +20,7 @@ use crate::worker_id::WorkerId;
 
 const VERSION: u32 = 1;
 
+/// The length of a worker's id as text, which tells it from a slot number in the standby queue.
 const WORKER_ID_DIGITS: usize = 32;
 
 /// The error from parsing a [`Table`].
@@ -30,7 +32,8 @@ pub enum InvalidTable {
         /// The version of the text.
         version: u32,
     },
-    /// The text is corrupt. You can treat that as data loss: the workers then reclaim their partitions.
+    /// The text is corrupt. You can treat that as data loss: the workers then reclaim their
+    /// partitions.
     #[doc(alias = "Corrupt")]
     Damaged {
         /// The invalid field.
@@ -68,16 +71,19 @@ impl Write for ChecksumWriter<'_, '_> {
 /// The placeholder for an empty value.
 const NONE: &str = "-";
 
+/// Joins items with commas. An empty list gets a placeholder, because spaces separate the fields.
 fn list(items: impl Iterator<Item = String>) -> String {
     let items: Vec<_> = items.collect();
     if items.is_empty() { NONE.into() } else { items.join(",") }
 }
 
+/// Formats a set, with a placeholder if it is empty.
 fn set(partitions: &PartitionSet) -> String {
     if partitions.is_empty() { NONE.into() } else { partitions.to_string() }
 }
 
-/// Delta-encodes `number` against `near`.
+/// Returns how far `number` is before `near`, which takes fewer digits than the number itself. It
+/// wraps, so that every value survives the round trip.
 const fn before(near: u64, number: u64) -> i64 {
     near.wrapping_sub(number).cast_signed()
 }
@@ -193,7 +199,8 @@ impl Table {
         Ok(())
     }
 
-    /// Recomputes the member and target counters.
+    /// Recomputes the member and target counters, which the text omits. Fails unless each current
+    /// target is the even share or one more, with no more extras than the division leaves over.
     fn recount_members(&mut self) -> Result<(), InvalidTable> {
         let members = self.records.values().filter(|record| record.phase == Phase::Member);
         let targets = members.map(|record| record.target);
@@ -223,6 +230,7 @@ impl Table {
         for partition in sets.flat_map(PartitionSet::iter) {
             match is_listed.get_mut(usize::from(partition)) {
                 Some(is_listed) if !*is_listed => *is_listed = true,
+                // The partition is out of range, or in two sets.
                 _ => return false,
             }
         }

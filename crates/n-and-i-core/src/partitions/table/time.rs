@@ -1,8 +1,9 @@
 //! The table's own time, which never goes back although each worker may supply another clock.
 //!
-//! The table takes a jump in time for an outage, and suspends evictions. If requests alternate between two clocks, every
-//! request is a jump. So the table follows the clock that is furthest ahead. Standing still until the other clocks catch
-//! up would prolong vacancies and grace periods, so their workers advance the time by what they have measured.
+//! The table takes a jump in time for an outage, and suspends evictions. If requests alternate
+//! between two clocks, every request is a jump. So the table follows the clock that is furthest
+//! ahead. Standing still until the other clocks catch up would prolong vacancies and grace periods,
+//! so their workers advance the time by what they have measured.
 
 use super::state::Table;
 use crate::partitions::messages::Request;
@@ -11,24 +12,29 @@ use crate::time::ServerTime;
 /// When a request is applied.
 #[derive(Clone, Copy)]
 pub(super) struct RequestTimes {
-    /// The caller's reading. Eras, answer numbers and fencing tokens use it, because they must outlast data loss.
+    /// The caller's reading. Eras, answer numbers and fencing tokens use it, because they must
+    /// outlast data loss.
     pub(super) clock: ServerTime,
     /// The table's time, for all deadlines.
     pub(super) table: ServerTime,
 }
 
 impl Table {
-    /// Returns the table's time for a request. A hand-made request measures nothing, so its clock is trusted.
+    /// Returns the table's time for a request. A hand-made request measures nothing, so its clock
+    /// is trusted.
     pub(super) fn time_of(&self, request: &Request, clock: ServerTime) -> ServerTime {
         if clock >= self.last_request {
             return clock;
         }
         let Some((number, elapsed)) = request.elapsed else { return clock };
+        // The clock is behind the table. The caller has measured `elapsed` since the answer to its
+        // request `number`, which helps only if the record still has that request's time.
         let caller = match self.records.get(&request.worker) {
             Some(caller) if caller.number == number => caller,
             _ => return self.last_request,
         };
-        // Run slightly slow, so that the clocks catch up after a step back.
+        // Count only 15/16 of the time. After the clocks have stepped back, the table's time would
+        // otherwise stay ahead of them forever.
         let micros = u64::try_from(elapsed.as_micros() * 15 / 16).unwrap_or(u64::MAX);
         let measured = caller.last_request.as_micros().saturating_add(micros);
         self.last_request.max(ServerTime::from_micros(measured).min(ServerTime::MAX))

@@ -47,6 +47,7 @@ fn parse(lines: &mut Lines<'_>) -> Option<Notes> {
         let (id, command) = line.split_once(' ')?;
         let note = parse_stamped(lines)?;
         let part = parse_stamped(lines)?;
+        // A worker without a note is stored with number 0, which `Note::new` rejects.
         let note = Note::new(note.stamp, note.text).ok();
         let entry =
             WorkerNotes { note, part, command: Command::from_signed(command.parse().ok()?) };
