@@ -289,7 +289,7 @@ impl Guard {
             // Renew the guard before the worker's request goes out. The worker's lease is timed
             // from before both requests, so it ends before the guard's does.
             MoveStage::Started | MoveStage::Waiting | MoveStage::TakenOver => {
-                self.start_renewal(now, check, true)
+                self.start_renewal(now, check, true);
             }
         }
         None
