@@ -65,20 +65,21 @@ impl<S> Shard<S> {
         key.partition_among(partition.count()) == partition.number()
     }
 
-    /// Returns the fencing token. It is [that of the partition's task](Partition::token), and never
-    /// changes.
+    /// Returns the fencing token. It is [that of the partition's task](crate::Partition::token),
+    /// and never changes.
     #[doc(alias = "fencing_token")]
     pub fn token(&self) -> i64 {
         self.tenure.token
     }
 
-    /// Returns the [generation of the partition's task](Partition::generation), which never
+    /// Returns the [generation of the partition's task](crate::Partition::generation), which never
     /// changes.
     pub fn generation(&self) -> i64 {
         self.tenure.partition.generation()
     }
 
-    /// Adds to the partition's load, like [`Partition::record_load`].
+    /// Adds to the partition's load, like
+    /// [`Partition::record_load`](crate::Partition::record_load).
     pub fn record_load(&self, load: impl Load) {
         self.tenure.partition.record_load(load);
     }

@@ -6,7 +6,7 @@
 //! pending `live()` calls.
 //!
 //! A combinator such as `FuturesUnordered` keeps one clone for all its futures, which hides them
-//! from that count. [`Loops`] then counts a shared handle as busy.
+//! from that count. [`Loops`](loops::Loops) then counts a shared handle as busy.
 //!
 //! No other module inspects wakers or addresses, and work that never calls `live()` does not depend
 //! on this one.
