@@ -2,6 +2,7 @@
 //!
 //! This is a single test, because the workaround is an irreversible process-wide setting.
 
+#[path = "adapter/support.rs"]
 mod support;
 
 use std::thread;

@@ -1,7 +1,7 @@
 //! Every decision of the example, without its threads, sockets and clock.
 //!
-//! `main.rs` runs this code on real threads. `tests/embedding/blocking_thread.rs` runs the same
-//! code in the simulator's test kit. Each implements [`Process`] in its own way.
+//! `main.rs` runs this code on real threads. The test module `embedding` runs the same code in the
+//! simulator's test kit. Each implements [`Process`] in its own way.
 
 use std::fmt::Arguments;
 use std::sync::MutexGuard;

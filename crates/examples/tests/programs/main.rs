@@ -3,6 +3,7 @@
 
 mod blocking_thread;
 mod connections;
+mod embedding;
 mod http;
 mod pairs;
 mod postgres;

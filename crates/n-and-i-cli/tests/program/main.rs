@@ -19,6 +19,8 @@ mod exec;
 mod inspect;
 #[cfg(unix)]
 mod log;
+#[cfg(unix)]
+mod released;
 mod replay;
 mod simulate;
 #[cfg(unix)]

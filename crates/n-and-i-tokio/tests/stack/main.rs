@@ -1,8 +1,10 @@
-//! Ownership as the user's code sees it, through the driver and the consumer loops, on Tokio's paused clock.
+//! Ownership as the user's code sees it, through the driver and the consumer loops. All modules
+//! but `real_time` run on Tokio's paused clock.
 
 mod cancellation;
 mod departures;
 mod draining;
+mod driver;
 mod failed_loads;
 mod failures;
 mod fleet;
@@ -14,6 +16,7 @@ mod moved;
 mod outages;
 mod pausing;
 mod placement;
+mod real_time;
 mod rollback;
 mod routing;
 mod service;

@@ -70,7 +70,7 @@ fn write(page: &mut String) -> fmt::Result {
     writeln!(
         page,
         "Every test asserts that the group owns everything again within {RECOVERY_LIMIT} intervals of the repair. The strict limits,\n\
-         5 intervals with pairs and 4 with partitions, are [asserted in virtual time](../../crates/n-and-i/tests/leases/timing.rs),\n\
+         5 intervals with pairs and 4 with partitions, are [asserted in virtual time](../../crates/n-and-i/tests/api/leases/timing.rs),\n\
          without a client's reconnect delay. Cells that say *kept* use an interval of at least {KEPT_INTERVAL:?}.\n"
     )?;
     let mut deviations = Vec::new();

@@ -3,6 +3,7 @@
 mod cluster;
 mod commands;
 mod connections;
+mod deployments;
 #[cfg(unix)]
 mod devices;
 mod factories;

@@ -1,0 +1,4 @@
+//! Workers on async-std.
+
+mod redis;
+mod workers;

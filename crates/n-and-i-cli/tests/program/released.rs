@@ -1,0 +1,135 @@
+//! Programs that were written for `exec` of `869f397` and `e2be5b0` work under the current one, with
+//! the command lines of those releases.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+use n_and_i_test_support::{Process, RedisServer, eventually};
+use rustix::process::Signal;
+use serde_json::Value;
+
+const PROGRAMS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/released/exec");
+
+fn command(server: &RedisServer, line: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_n-and-i"));
+    command.args(line.split(' ')).current_dir(PROGRAMS);
+    command.env("REDIS_URL", server.url()).env_remove("N_AND_I_POSTGRES_URL");
+    command
+}
+
+fn exec(server: &RedisServer, rest: &str) -> Process {
+    let line = format!("exec --name frozen --interval 1s --partitions 6 {rest}");
+    Process::start(&mut command(server, &line))
+}
+
+/// Returns the partitions that a program has started and not stopped.
+fn owned(process: &Process) -> BTreeSet<u32> {
+    let mut owned = BTreeSet::new();
+    for line in process.lines() {
+        match line.split(' ').collect::<Vec<_>>()[..] {
+            ["start", "partition", number, "token", _] => owned.insert(number.parse().unwrap()),
+            ["stop", "partition", number, "token", _] => owned.remove(&number.parse().unwrap()),
+            _ => continue,
+        };
+    }
+    owned
+}
+
+/// Waits until the programs own these numbers of partitions, and all six between them.
+fn wait_for_counts(processes: [&Process; 2], counts: [usize; 2]) {
+    eventually(&format!("the programs own {counts:?} partitions"), || {
+        let [one, other] = processes.map(owned);
+        ([one.len(), other.len()] == counts && one.union(&other).count() == 6).then_some(())
+    });
+}
+
+/// Checks that the program exits by itself, and that `exec` has accepted all of its messages.
+fn shut_down(process: &mut Process) {
+    process.signal(Signal::TERM);
+    assert!(process.end().success());
+    assert!(owned(process).is_empty());
+    assert!(!process.says("ignored"));
+}
+
+/// Waits until `inspect` shows a plan, and the load of a worker with this address and weight.
+fn wait_for_load(server: &RedisServer, address: &str, weight: u32) {
+    eventually("inspect shows the load", || {
+        let output = command(server, "inspect --name frozen --json").output().unwrap();
+        let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+        let worker = report["workers"].as_array()?.iter().find(|it| it["address"] == address)?;
+        let is_planned = report["placement"].get("by_count")?.is_null();
+        (is_planned && worker["weight"] == weight && worker["load"].as_f64()? > 0.0).then_some(())
+    });
+}
+
+#[test]
+fn the_python_example_is_drained_and_resumed() {
+    let server = RedisServer::start();
+    let start = |address| {
+        exec(&server, &format!("--address {address} --json-lines -- python3 device_poller.py"))
+    };
+    let (mut one, mut other) = (start("one:80"), start("other:80"));
+    wait_for_counts([&one, &other], [3, 3]);
+    for (line, counts) in [
+        ("drain one:80 --name frozen --timeout 3m", [0, 6]),
+        ("drain other:80 --name frozen --force", [0, 0]),
+        ("resume one:80 --name frozen", [6, 0]),
+        ("resume other:80 --name frozen", [3, 3]),
+    ] {
+        assert!(Process::start(&mut command(&server, line)).end().success(), "{line}");
+        if counts == [0, 0] {
+            eventually("all work stops", || owned(&other).is_empty().then_some(()));
+        } else {
+            wait_for_counts([&one, &other], counts);
+        }
+    }
+    shut_down(&mut one);
+    shut_down(&mut other);
+}
+
+#[test]
+fn a_program_reports_load_in_json_lines() {
+    let server = RedisServer::start();
+    let mut worker =
+        exec(&server, "--address one:80 --weight 2 --json-lines -- python3 load_reporter.py");
+    wait_for_load(&server, "one:80", 2);
+    shut_down(&mut worker);
+    assert!(worker.says("input closed"));
+}
+
+#[test]
+fn a_script_reports_load_to_the_load_file() {
+    let server = RedisServer::start();
+    let mut worker = exec(&server, "--address one:80 --load-balancing -- sh load-file.sh");
+    wait_for_load(&server, "one:80", 1);
+    assert!(worker.says("owns 0,1,2,3,4,5 of 6 with token"));
+    worker.signal(Signal::TERM);
+    assert_eq!(worker.end().code(), Some(143));
+    assert!(!worker.says("ignored"));
+}
+
+/// The examples of `e2be5b0`, in Python and in Node.
+#[test]
+fn programs_on_a_socket_are_ready_and_keep_their_limits() {
+    let server = RedisServer::start();
+    let directory = tempfile::tempdir().unwrap();
+    let ready_file = directory.path().join("ready");
+    let mut python = exec(
+        &server,
+        &format!(
+            "--address one:80 --load-balancing --max-partitions 2 --announced-stop=false \
+             --time-to-finish 10s --ready-file {} --socket -- python3 socket_poller.py",
+            ready_file.display()
+        ),
+    );
+    eventually("the worker is ready", || ready_file.exists().then_some(()));
+    let mut node = exec(
+        &server,
+        "--address other:80 --load-balancing --max-partitions 4 --time-to-finish 10s \
+         --socket -- node socket-poller.mjs",
+    );
+    wait_for_counts([&python, &node], [2, 4]);
+    shut_down(&mut python);
+    assert!(!ready_file.exists());
+    shut_down(&mut node);
+}

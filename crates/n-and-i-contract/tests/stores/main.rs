@@ -1,0 +1,4 @@
+//! The contract passes stores that keep it, and names the fault of those that break it.
+
+mod broken;
+mod kept;

@@ -1,0 +1,8 @@
+//! The state machines of pairs and of partitions, through their public interfaces.
+
+mod budget;
+mod contract;
+mod no_std;
+mod partitions;
+mod rules;
+mod values;

@@ -1,0 +1,257 @@
+use std::time::Duration;
+
+use n_and_i_core::{
+    AttemptId, Failure, HandOffReply, Instant, Left, Machine, News, Output, Place, ServerTime,
+    Share, WorkerId,
+};
+
+use super::support::{Worker, at, counted, millis, pair, server, timing};
+
+/// Returns the hand-off requests since the last call.
+fn question(worker: &mut Worker) -> Option<AttemptId> {
+    worker.take().iter().rev().find_map(|output| match output {
+        Output::HandOff { attempt, .. } => Some(*attempt),
+        _ => None,
+    })
+}
+
+/// Whether a standby waits when the worker announces its departure.
+const AWAITED: bool = true;
+const NOT_AWAITED: bool = false;
+
+/// Starts the shutdown of a worker that has owned 1 of 3 since stage 102 and last registered at 2,500. The registry
+/// replies whether a standby is waiting.
+fn leaving_at(now: u64, is_awaited: bool) -> Worker {
+    let mut worker = Worker::settled();
+    worker.input_at(now, Machine::handle_leave);
+    let attempt = question(&mut worker).expect("it announces that");
+    worker.answer_at(now, attempt, News::Announced { is_awaited });
+    worker
+}
+
+impl Worker {
+    fn answer_at(&mut self, now: u64, attempt: AttemptId, news: News) {
+        let reply = HandOffReply { at: self.server_time_at(at(now)), news };
+        self.input_at(now, |machine, now| {
+            machine.handle_hand_off(now, attempt, reply).expect("in flight");
+        });
+    }
+
+    fn drained_at(&mut self, now: u64) -> Option<Left> {
+        self.input_at(now, Machine::handle_drained);
+        self.machine.left()
+    }
+}
+
+#[test]
+fn a_worker_leaves_its_place_once_its_consumer_has_drained() {
+    let mut worker = leaving_at(2_600, AWAITED);
+    assert_eq!(worker.take_changes_in_words(), ["Stopped"]);
+    assert_eq!((worker.machine.lease(), worker.machine.is_stopped()), (None, false));
+    // It keeps its place meanwhile.
+    worker.register(counted(1, 3));
+    assert_eq!(worker.take_changes_in_words(), Vec::<String>::new());
+    let left = worker.drained_at(3_600).expect("it was settled");
+    assert!(worker.machine.is_stopped());
+    assert_eq!((left.place.interval, left.place.index, left.place.stage), (103, 1, 102));
+    assert_eq!(left.place.share, Share::new(pair(1, 3), pair(1, 3)));
+    // A quarter of the gap early, half of it late.
+    assert_eq!((left.announced, left.between), (server(2_600), [server(3_550), server(3_700)]));
+}
+
+#[test]
+fn a_worker_that_nobody_awaits_goes_on_to_its_next_registration_if_that_is_near() {
+    assert_eq!(leaving_at(2_900, NOT_AWAITED).take_changes_in_words(), ["Stopped"], "it is far");
+    assert_eq!(leaving_at(3_100, AWAITED).take_changes_in_words(), ["Stopped"], "it is awaited");
+    let mut worker = leaving_at(3_100, NOT_AWAITED);
+    assert_eq!(worker.lease_in_words(), "1 of 3 since 102 until 3700");
+    let mut fails = worker.clone();
+    worker.register(counted(1, 3));
+    assert_eq!(worker.take_changes_in_words(), ["Stopped"]);
+    assert_eq!(worker.drained_at(3_510).expect("a place").place.interval, 103);
+    // Or until that fails, and its immediate retry too.
+    fails.fail_after(10, Failure::NotExecuted);
+    fails.fail_after(10, Failure::NotExecuted);
+    assert!(fails.machine.is_stopped());
+    assert_eq!(
+        (fails.take_changes_in_words(), fails.machine.left()),
+        (vec!["Stopped".into()], None)
+    );
+}
+
+#[test]
+fn a_worker_leaves_no_place_that_it_is_not_sure_of() {
+    let mut starting = Worker::start_at(400);
+    starting.input_at(500, Machine::handle_leave);
+    assert!(starting.machine.is_stopped(), "it owns nothing");
+
+    let mut unsure = leaving_at(2_600, AWAITED);
+    unsure.fail_after(10, Failure::Unknown);
+    assert_eq!(unsure.drained_at(3_600), None);
+    assert!(unsure.machine.is_stopped());
+
+    // The registration in flight may still be counted.
+    let mut in_flight = leaving_at(2_600, AWAITED);
+    in_flight.await_request();
+    assert_eq!(in_flight.drained_at(3_510), None);
+    assert!(!in_flight.machine.is_stopped());
+    in_flight.register(counted(1, 3).inward(20));
+    assert_eq!(in_flight.machine.left().expect("a place").place.interval, 103);
+
+    let mut stepped = Worker::settled();
+    stepped.input_at(2_600, Machine::handle_leave);
+    let attempt = question(&mut stepped).unwrap();
+    stepped.step_server(300);
+    stepped.answer_at(2_600, attempt, News::Announced { is_awaited: true });
+    assert_eq!(stepped.drained_at(2_700), None);
+}
+
+/// Returns a new standby and its first request.
+fn standby_from(now: u64) -> (Worker, AttemptId) {
+    let mut worker = Worker::of(Machine::standing_by(timing(), at(now), millis(1_500)), now);
+    let attempt = question(&mut worker).expect("it asks before it registers");
+    (worker, attempt)
+}
+
+/// Returns the leaving worker's place as of 2,510.
+fn place() -> News {
+    let share = Share::new(pair(1, 3), pair(1, 3));
+    let stamp = n_and_i_core::Stamp::from_u128(102);
+    let place = Place { interval: 102, stamp, index: 1, replicas: 3, share, stage: 101 };
+    News::Place { worker: WorkerId::from_u128(7), place }
+}
+
+const NO_PLACE: News = News::NoPlace { counts: Some([3, 3]), is_for_others: false };
+
+/// The standby finds no vacancy, and polls again a sixteenth of an interval later.
+fn ask_in_vain(worker: &mut Worker, attempt: AttemptId, now: u64) -> (Instant, AttemptId) {
+    worker.answer_at(now, attempt, NO_PLACE);
+    let next = worker.machine.poll_timeout().expect("it asks again");
+    assert_eq!(next, at(now).saturating_add(Duration::from_micros(62_500)));
+    worker.wake(next);
+    (next, question(worker).expect("another question"))
+}
+
+#[test]
+fn a_successor_that_knows_the_clock_goes_on_at_once() {
+    let (mut worker, attempt) = standby_from(2_500);
+    let (_, attempt) = ask_in_vain(&mut worker, attempt, 2_510);
+    worker.answer_at(2_580, attempt, place());
+    // The successor inherits the predecessor's deadlines.
+    let ends = worker.machine.lease().expect("it owns").ends;
+    assert!((at(3_690)..=at(3_700)).contains(&ends), "{ends:?}");
+    worker.register_all([counted(1, 3), counted(1, 3)]);
+    assert_eq!(worker.take_changes_in_words(), ["1 of 3 since 102"]);
+    assert_eq!(worker.request.sent, at(4_500));
+}
+
+#[test]
+fn a_successor_that_does_not_know_the_clock_waits_like_a_newcomer() {
+    let (mut newly, attempt) = standby_from(2_500);
+    newly.answer_at(2_520, attempt, place());
+    let (mut stepped, attempt) = standby_from(2_500);
+    let (_, attempt) = ask_in_vain(&mut stepped, attempt, 2_510);
+    stepped.step_server(-60);
+    stepped.answer_at(2_580, attempt, place());
+    // At the last poll the place was already vacant, reserved for a standby that never took it.
+    let (mut second, attempt) = standby_from(2_500);
+    let (_, attempt) = ask_in_vain(&mut second, attempt, 2_510);
+    second.answer_at(2_580, attempt, News::NoPlace { counts: Some([3, 3]), is_for_others: true });
+    second.wake(second.machine.poll_timeout().expect("it asks again"));
+    let attempt = question(&mut second).expect("another question");
+    second.answer_at(2_650, attempt, place());
+    // After one and a half intervals, and after two.
+    let owned = ["1 of 3 since 104", "1 of 3 since 105", "1 of 3 since 104"];
+    for (mut worker, owned) in [newly, stepped, second].into_iter().zip(owned) {
+        assert_eq!(worker.machine.lease(), None);
+        worker.register_all([counted(1, 3), counted(1, 3), counted(1, 3)]);
+        assert_eq!(worker.take_changes_in_words(), [owned]);
+    }
+}
+
+#[test]
+fn the_token_of_a_successor_is_greater() {
+    let (mut worker, attempt) = standby_from(2_500);
+    let (_, attempt) = ask_in_vain(&mut worker, attempt, 2_510);
+    let News::Place { worker: id, place } = place() else { unreachable!() };
+    // The lease before it was granted at this very stage.
+    worker.answer_at(
+        2_580,
+        attempt,
+        News::Place { worker: id, place: Place { stage: 102, ..place } },
+    );
+    assert_eq!(worker.machine.lease(), None);
+    worker.register(counted(1, 3));
+    assert_eq!(worker.take_changes_in_words(), ["1 of 3 since 103"]);
+}
+
+#[test]
+fn a_worker_that_need_not_stand_by_registers() {
+    let registers = |worker: &mut Worker| {
+        worker.take().iter().any(|output| matches!(output, Output::Register { .. }))
+    };
+    for (now, news, registered) in [
+        (2_010, News::NoPlace { counts: None, is_for_others: false }, true),
+        (2_900, News::NoPlace { counts: Some([2, 3]), is_for_others: false }, true),
+        (2_900, NO_PLACE, false),
+        // The others may be about to come.
+        (2_800, News::NoPlace { counts: Some([2, 3]), is_for_others: false }, false),
+    ] {
+        let (mut worker, attempt) = standby_from(now - 5);
+        worker.answer_at(now, attempt, news);
+        assert_eq!(registers(&mut worker), registered, "{news:?} at {now}");
+    }
+    let (mut refused, attempt) = standby_from(2_500);
+    refused.input_at(2_510, |machine, now| {
+        machine.handle_failure(now, attempt, Failure::NotExecuted).expect("in flight");
+    });
+    assert!(registers(&mut refused));
+}
+
+#[test]
+fn a_question_that_is_not_answered_is_asked_again_until_patience_ends() {
+    let (mut worker, _) = standby_from(2_500);
+    let mut questions = 1;
+    while !worker.take().iter().any(|output| {
+        questions += usize::from(matches!(output, Output::HandOff { .. }));
+        matches!(output, Output::Register { .. })
+    }) {
+        worker.wake(worker.machine.poll_timeout().expect("it goes on"));
+    }
+    // After a quarter of an interval each, and a sixteenth.
+    assert_eq!(questions, 5);
+    assert!((at(4_000)..at(4_400)).contains(&worker.now), "{:?}", worker.now);
+    let late = ServerTime::from_micros(0);
+    let reply = HandOffReply { at: late, news: place() };
+    let attempt = worker.machine.in_flight().unwrap();
+    worker.reject(|machine| machine.handle_hand_off(at(4_400), attempt, reply).map(drop));
+}
+
+#[test]
+fn a_hung_registration_does_not_delay_the_end() {
+    let mut worker = leaving_at(3_000, NOT_AWAITED);
+    worker.register(counted(1, 3));
+    assert_eq!(worker.take_changes_in_words(), ["Stopped"]);
+    // The registration of 4,500 is never answered, and the lease ends at 4,700.
+    worker.sleep_until(4_950);
+    worker.input_at(4_950, Machine::handle_drained);
+    assert!(worker.machine.is_stopped() && worker.machine.left().is_none());
+}
+
+#[test]
+fn a_registration_that_is_due_goes_before_the_announcement() {
+    let mut worker = Worker::settled();
+    worker.input_at(3_500, Machine::handle_leave);
+    worker.register(counted(1, 3).inward(5));
+    assert!(question(&mut worker).is_some());
+}
+
+#[test]
+fn a_draining_worker_that_is_refused_still_stops() {
+    let mut worker = leaving_at(2_600, AWAITED);
+    for _ in 0..10 {
+        worker.fail_after(10, Failure::Mismatch { interval: millis(2_000) });
+    }
+    assert_eq!(worker.drained_at(60_000), None);
+    assert!(worker.machine.is_stopped());
+}

@@ -1,0 +1,75 @@
+use super::support::{Counted, Worker, counted};
+
+#[test]
+fn what_two_intervals_in_a_row_give_is_owned() {
+    let (one, three, four) = (counted(1, None), counted(1, 3), counted(1, 4));
+    let (five, other) = (counted(1, 5), counted(0, 3));
+    let cases: [(&str, &[Counted], &[&str]); 9] = [
+        ("two replies are too few", &[one, three], &[]),
+        (
+            "a renewal is no change and keeps the stage",
+            &[one, three, three, three, three],
+            &["1 of 3 since 102"],
+        ),
+        (
+            "another count",
+            &[one, three, three, four, four],
+            &["1 of 3 since 102", "Rebalancing", "1 of 4 and 1 of 3 since 103", "1 of 4 since 104"],
+        ),
+        (
+            "another index",
+            &[one, three, three, other, other, other],
+            &["1 of 3 since 102", "Rebalancing", "0 of 3 and 1 of 3 since 104", "0 of 3 since 105"],
+        ),
+        (
+            "from the first pairs on",
+            &[one, three, four, four],
+            &["1 of 4 and 1 of 3 since 102", "1 of 4 since 103"],
+        ),
+        (
+            "renewed while two counts alternate: the same two pairs are the same share",
+            &[one, three, three, four, three, four, four],
+            &["1 of 3 since 102", "Rebalancing", "1 of 4 and 1 of 3 since 103", "1 of 4 since 106"],
+        ),
+        (
+            "there and back",
+            &[one, three, three, four, three, three],
+            &["1 of 3 since 102", "Rebalancing", "1 of 4 and 1 of 3 since 103", "1 of 3 since 105"],
+        ),
+        (
+            "two changes in a row",
+            &[one, three, three, four, five, five],
+            &[
+                "1 of 3 since 102",
+                "Rebalancing",
+                "1 of 4 and 1 of 3 since 103",
+                "1 of 5 and 1 of 4 since 104",
+                "1 of 5 since 105",
+            ],
+        ),
+        (
+            "no pair in between",
+            &[one, three, three, one, three, three],
+            &["1 of 3 since 102", "Rebalancing", "1 of 3 since 105"],
+        ),
+    ];
+    for (name, replies, changes) in cases {
+        let mut worker = Worker::start_at(400);
+        assert_eq!(worker.take_changes_in_words(), [""; 0], "a worker owns nothing at first");
+        worker.register_all(replies.iter().copied());
+        assert_eq!(worker.take_changes_in_words(), changes, "{name}");
+    }
+}
+
+#[test]
+fn a_lease_on_two_pairs_ends_like_any_other() {
+    let mut worker = Worker::settled();
+    worker.register(counted(1, 4));
+    assert_eq!(worker.lease_in_words(), "1 of 4 and 1 of 3 since 103 until 4625");
+    worker.take();
+    // Nobody answers.
+    worker.sleep_until(4_624);
+    assert_eq!(worker.take_changes_in_words(), [""; 0]);
+    worker.sleep_until(4_625);
+    assert_eq!(worker.take_changes_in_words(), ["Expired"]);
+}

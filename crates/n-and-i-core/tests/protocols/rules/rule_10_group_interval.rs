@@ -1,0 +1,57 @@
+use n_and_i_core::Failure;
+
+use super::support::{Worker, at, counted, in_millis, millis};
+
+/// The group runs at this interval length, in milliseconds.
+fn mismatch(group: u64) -> Failure {
+    Failure::Mismatch { interval: millis(group) }
+}
+
+#[test]
+fn who_was_refused_owns_nothing_for_two_of_the_other_intervals() {
+    // Refused at 401, retried and counted at 526; without the wait, the reply at 2,500 grants.
+    let cases: [(&str, &[u64], u64); 7] = [
+        ("shorter than ours", &[500], 2_500),
+        ("over exactly when two agree", &[940], 2_500),
+        ("over just after that", &[941], 3_500),
+        ("longer than ours", &[4_000], 9_500),
+        // Refused again at 527 and 778, counted at 1,278.
+        ("the longest counts, first", &[4_000, 2_000, 500], 10_500),
+        ("the longest counts, last", &[500, 2_000, 4_000], 10_500),
+        ("no interval at all", &[0], 2_500),
+    ];
+    for (name, groups, owned_from) in cases {
+        let mut worker = Worker::start_at(400);
+        for &group in groups {
+            worker.fail_after(1, mismatch(group));
+        }
+        worker.register(counted(1, None));
+        for _ in 0..10 {
+            if worker.machine.lease().is_none() {
+                worker.register(counted(1, 3));
+            }
+        }
+        assert_eq!(in_millis(worker.now), owned_from, "{name}");
+    }
+}
+
+#[test]
+fn a_refusal_is_waited_out_once() {
+    let mut worker = Worker::start_at(400);
+    worker.fail_after(1, mismatch(941));
+    worker.register_all([counted(1, None), counted(1, 3), counted(1, 3), counted(1, 3)]);
+    assert_eq!(worker.lease_in_words(), "1 of 3 since 103 until 4700");
+    worker.register(counted(1, 3));
+    assert_eq!(worker.lease_in_words(), "1 of 3 since 103 until 5700");
+}
+
+#[test]
+fn an_owner_that_is_refused_gives_its_pair_up_once_it_is_counted_again() {
+    let mut worker = Worker::settled();
+    worker.fail_after(1, mismatch(2_000));
+    assert_eq!(worker.take_changes_in_words(), [""; 0]);
+
+    worker.register(counted(1, 3));
+    assert!(worker.now < at(3_700), "before the lease is over");
+    assert_eq!(worker.take_changes_in_words(), ["Rebalancing"]);
+}

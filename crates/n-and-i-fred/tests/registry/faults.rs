@@ -1,0 +1,308 @@
+//! Server and connection failures.
+
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use fred::error::Error;
+use fred::prelude::{ClientLike, ReconnectPolicy};
+use fred::types::config::{CredentialProvider, Server};
+use n_and_i::{IdempotencyKey, RegistrationError, Registry, Request, ServerTime, Stamp};
+use n_and_i_fred::FredRegistry;
+use n_and_i_test_support::{FaultProxy, RedisServer, check_blips_cost_nothing, eventually_async};
+
+use crate::support::{builder, connected, counted, group, ran, recovers, register, register_until};
+
+const MINUTE: Duration = Duration::from_secs(60);
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Prints the recovery times that the documentation quotes. Run with `--nocapture`.
+fn report(what: &str, start: Instant, errors: &[RegistrationError]) {
+    println!("{what}: {:?}, {} failures: {errors:?}", start.elapsed(), errors.len());
+}
+
+/// Returns the client ID of the registry's connection.
+fn connection(server: &RedisServer) -> Option<String> {
+    let list: String = server.command(&["CLIENT", "LIST", "TYPE", "normal"]);
+    let mut others = list.lines().filter(|line| !line.contains("cmd=client"));
+    others.next().map(|line| line.split(' ').next().unwrap_or_default().to_owned())
+}
+
+/// fred's default policy waits for longer than the gap before it reconnects.
+#[test]
+fn a_blip_costs_nothing() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    check_blips_cost_nothing(|port, config| {
+        runtime.block_on(async {
+            let (_, registry) =
+                connected(builder(port).set_policy(ReconnectPolicy::default())).await;
+            n_and_i_tokio::discover(registry, config).unwrap()
+        })
+    });
+}
+
+#[tokio::test]
+async fn registrations_share_one_stand_in_while_the_client_waits_to_reconnect() {
+    let server = RedisServer::start();
+    let proxy = FaultProxy::start(server.port());
+    let an_hour = ReconnectPolicy::new_constant(0, 3_600_000);
+    let (_client, registry) = connected(builder(proxy.port()).set_policy(an_hour)).await;
+    proxy.lose_replies(1);
+    register(&registry, &group(MINUTE)).await.unwrap_err();
+
+    let before = proxy.connections();
+    let mut registrations = tokio::task::JoinSet::new();
+    for number in 1..=50 {
+        let (registry, config) = (registry.clone(), group(MINUTE));
+        registrations.spawn(async move {
+            let request = Request::new(config.group(), Stamp::from_u128(number), None);
+            let key = IdempotencyKey::from_u128(number);
+            registry.register(request.with_idempotency_key(key)).await.unwrap();
+        });
+    }
+    registrations.join_all().await;
+    assert_eq!(proxy.connections() - before, 1);
+    let is_closed = || connection(&server).is_none().then_some(());
+    eventually_async("the stand-in is closed", is_closed).await;
+}
+
+#[tokio::test]
+async fn a_lost_reply_is_not_asked_for_again() {
+    let server = RedisServer::start();
+    let proxy = FaultProxy::start(server.port());
+    let pool = builder(proxy.port()).build_pool(2).unwrap();
+    pool.init().await.unwrap();
+    let (client, through_client) = connected(&builder(proxy.port())).await;
+    // Clients retry commands by default.
+    assert_eq!(client.connection_config().max_command_attempts, 3);
+    let through_pool = FredRegistry::new(pool).unwrap();
+
+    let mut expected = 0;
+    for registry in [&through_client, &through_pool].into_iter().cycle().take(10) {
+        proxy.lose_replies(1);
+        let error = register(registry, &group(MINUTE)).await.unwrap_err();
+        assert!(matches!(error, RegistrationError::Unknown(_)), "{error:?}");
+        expected += 1;
+        assert_eq!(counted(&server), expected);
+        let start = Instant::now();
+        let errors = recovers(registry, &group(MINUTE)).await;
+        report("reply lost", start, &errors);
+        let executed =
+            |error: &RegistrationError| !matches!(error, RegistrationError::NotExecuted(_));
+        assert!(!errors.iter().any(executed), "{errors:?}");
+        expected += 1;
+        assert_eq!(counted(&server), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_server_that_comes_back_empty_is_used_again() {
+    let mut server = RedisServer::start();
+    let (_client, registry) = connected(&builder(server.port())).await;
+    register(&registry, &group(MINUTE)).await.unwrap();
+
+    server.kill();
+    // The first ones fail with the connection or wait in the client's queue for their time limit.
+    let refused = async {
+        loop {
+            let error = register(&registry, &group(SECOND / 10)).await.unwrap_err();
+            if error.to_string().contains("Connection refused") {
+                break error;
+            }
+        }
+    };
+    let error = tokio::time::timeout(MINUTE, refused).await.unwrap();
+    assert!(matches!(error, RegistrationError::NotExecuted(_)), "{error:?}");
+    assert!(!error.to_string().contains('{'), "events would print a debug form: {error}");
+
+    server.restart();
+    let start = Instant::now();
+    let errors = recovers(&registry, &group(MINUTE)).await;
+    report("server restarted", start, &errors);
+    assert_eq!(counted(&server), 1, "what failed while it was down did not run afterwards");
+    let one = connection(&server).expect("connected");
+    for _ in 0..20 {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        register(&registry, &group(MINUTE)).await.unwrap();
+    }
+    assert_eq!(connection(&server), Some(one), "it connected once");
+    let executed = |error: &RegistrationError| !matches!(error, RegistrationError::NotExecuted(_));
+    assert!(!errors.iter().any(executed), "{errors:?}");
+}
+
+#[tokio::test]
+async fn what_was_given_up_does_not_run_late() {
+    let server = Arc::new(RedisServer::start());
+    let (_client, registry) = connected(&builder(server.port())).await;
+    let config = group(4 * SECOND);
+    let at = register(&registry, &config).await.unwrap().reply.at;
+    let (counted_before, ran_before) = (counted(&server), server.calls("evalsha"));
+
+    server.suspend();
+    let limit = ServerTime::from_micros(at.as_micros() + 500_000);
+    let began = Instant::now();
+    for _ in 0..6 {
+        let call = register_until(&registry, &config, Some(limit));
+        tokio::time::timeout(Duration::from_millis(20), call).await.unwrap_err();
+    }
+    // Past the limit on the server's clock.
+    tokio::time::sleep(SECOND.saturating_sub(began.elapsed())).await;
+    server.resume();
+    ran(&server, ran_before + 6).await;
+    assert_eq!(counted(&server), counted_before);
+
+    let start = Instant::now();
+    report("server resumed", start, &recovers(&registry, &config).await);
+    assert_eq!(counted(&server), counted_before + 1);
+}
+
+#[tokio::test]
+async fn a_server_suspended_for_long_is_used_again() {
+    let server = RedisServer::start();
+    let (_client, registry) = connected(&builder(server.port())).await;
+    let config = group(Duration::from_millis(400));
+    recovers(&registry, &config).await;
+    server.suspend();
+    let began = Instant::now();
+    while began.elapsed() < 3 * SECOND {
+        register(&registry, &config).await.unwrap_err();
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    server.resume();
+    let start = Instant::now();
+    report("server resumed after 3 s", start, &recovers(&registry, &config).await);
+}
+
+#[tokio::test]
+async fn what_is_in_flight_when_the_client_connects_again_is_not_repeated() {
+    let server = RedisServer::start();
+    let (client, registry) = connected(&builder(server.port())).await;
+    let config = group(MINUTE);
+    register(&registry, &config).await.unwrap();
+    server.suspend();
+    // The client takes them in this order.
+    let registering = register(&registry, &config);
+    let connecting = client.force_reconnection();
+    let resuming = async {
+        let given_up = || (!client.is_connected()).then_some(());
+        eventually_async("the client gives the connection up", given_up).await;
+        server.resume();
+    };
+    let (registered, reconnected, ()) = tokio::join!(registering, connecting, resuming);
+    reconnected.unwrap();
+    let error = registered.unwrap_err();
+    assert!(matches!(error, RegistrationError::Unknown(_)), "{error:?}");
+    let executed = || (counted(&server) >= 2).then_some(());
+    eventually_async("the server executes what it was sent", executed).await;
+    register(&registry, &config).await.unwrap();
+    assert_eq!(counted(&server), 3);
+}
+
+#[tokio::test]
+async fn a_peer_that_went_silent_is_given_up() {
+    let server = RedisServer::start();
+    let proxy = FaultProxy::start(server.port());
+    let (_client, registry) = connected(&builder(proxy.port())).await;
+    let config = group(SECOND);
+    recovers(&registry, &config).await;
+    let before = counted(&server);
+    proxy.silence();
+    let start = Instant::now();
+    let errors = recovers(&registry, &config).await;
+    report("peer went silent, interval 1 s", start, &errors);
+    assert!(matches!(errors[0], RegistrationError::Unknown(_)), "{errors:?}");
+    assert_eq!(counted(&server), before + 1);
+}
+
+#[tokio::test]
+async fn many_who_time_out_together_renew_the_connection_once() {
+    let server = RedisServer::start();
+    let proxy = FaultProxy::start(server.port());
+    let (client, registry) = connected(&builder(proxy.port())).await;
+    let config = group(SECOND);
+    recovers(&registry, &config).await;
+    let opened = || {
+        let stats: String = server.command(&["INFO", "stats"]);
+        let line = stats.lines().find_map(|line| line.strip_prefix("total_connections_received:"));
+        line.unwrap().parse::<u64>().unwrap()
+    };
+    let before = opened();
+    proxy.silence();
+    let calls = (0..50).map(|_| {
+        let (registry, config) = (registry.clone(), config.clone());
+        tokio::spawn(async move { register(&registry, &config).await.is_err() })
+    });
+    for call in calls.collect::<Vec<_>>() {
+        assert!(call.await.unwrap());
+    }
+    recovers(&registry, &config).await;
+    // One for each look at the statistics, one for the client.
+    let after = opened();
+    assert_eq!(after - before, 2);
+    assert!(client.is_connected());
+}
+
+#[tokio::test]
+async fn a_server_that_is_the_wrong_one_is_not_asked_again() {
+    let server = RedisServer::start();
+    let (_client, registry) = connected(&builder(server.port())).await;
+    register(&registry, &group(MINUTE)).await.unwrap();
+    let first = connection(&server).unwrap();
+    register(&registry, &group(MINUTE)).await.unwrap();
+    assert_eq!(connection(&server).as_ref(), Some(&first), "the connection is kept");
+
+    server.command::<String>(&["REPLICAOF", "127.0.0.1", "1"]);
+    let error = register(&registry, &group(MINUTE)).await.unwrap_err();
+    assert!(matches!(error, RegistrationError::NotExecuted(_)), "{error:?}");
+    let replaced = || connection(&server).filter(|now| *now != first);
+    eventually_async("the client connects again", replaced).await;
+    server.command::<String>(&["REPLICAOF", "NO", "ONE"]);
+    recovers(&registry, &group(MINUTE)).await;
+}
+
+#[tokio::test]
+async fn a_client_without_a_policy_is_refused() {
+    let client = fred::clients::Client::default();
+    let error = FredRegistry::new(client).unwrap_err();
+    assert_eq!(error, n_and_i_fred::ClientError::NoReconnectPolicy);
+}
+
+#[derive(Debug)]
+struct Password(Mutex<&'static str>);
+
+#[async_trait::async_trait]
+impl CredentialProvider for Password {
+    async fn fetch(&self, _: Option<&Server>) -> Result<(Option<String>, Option<String>), Error> {
+        Ok((Some("worker".to_owned()), Some((*self.0.lock().unwrap()).to_owned())))
+    }
+}
+
+#[tokio::test]
+async fn a_credential_provider_supplies_a_rotated_password() {
+    let server = RedisServer::start();
+    let set = |password| {
+        server.command::<()>(&[
+            "ACL",
+            "SETUSER",
+            "worker",
+            "on",
+            "resetpass",
+            password,
+            "~*",
+            "+@all",
+        ]);
+    };
+    set(">first");
+    let password = Arc::new(Password(Mutex::new("first")));
+    let mut builder = builder(server.port());
+    builder.with_config(|config| config.credential_provider = Some(password.clone()));
+    let (_client, registry) = connected(&builder).await;
+
+    set(">second");
+    server.command::<u64>(&["CLIENT", "KILL", "USER", "worker"]);
+    eventually_async("Redis has refused the old password", || {
+        server.command::<String>(&["INFO", "errorstats"]).contains("WRONGPASS").then_some(())
+    })
+    .await;
+    *password.0.lock().unwrap() = "second";
+    recovers(&registry, &group(MINUTE)).await;
+}

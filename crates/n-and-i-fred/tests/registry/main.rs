@@ -1,0 +1,9 @@
+//! The registry for fred, on real Redis servers.
+
+mod cluster;
+mod faults;
+mod registrations;
+mod sentinel;
+mod size;
+mod support;
+mod switchover;

@@ -1,0 +1,16 @@
+//! The memory footprint of an idle worker.
+
+use n_and_i_fred::FredRegistry;
+use n_and_i_tokio::Tokio;
+
+use crate::support::{builder, group};
+
+/// fred's 5 KiB futures must not be stored inline in the worker.
+#[tokio::test]
+async fn a_worker_has_no_room_of_its_own_for_a_call() {
+    let registry = FredRegistry::new(builder(1).build().unwrap()).unwrap();
+    let config = group(std::time::Duration::from_secs(60));
+    let (_peers, driver) = n_and_i::discover(registry, Tokio::new(), config);
+    let size = size_of_val(&driver);
+    assert!(size <= 2048, "{size} bytes");
+}

@@ -1,0 +1,45 @@
+//! A reader whose server keeps answering after the workers have left it.
+
+use std::time::Duration;
+
+use n_and_i::Registry;
+use n_and_i::partitions::{ViewReply, ViewRequest};
+use n_and_i_test_support::{RedisServer, check_redis_switchovers, eventually_async};
+use n_and_i_tokio::{discover, gateway};
+use tokio::runtime::Handle;
+use tokio::task::block_in_place;
+
+use crate::support::{builder, connected, group};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gateway_follows_a_switchover() {
+    let registry =
+        |port| block_in_place(|| Handle::current().block_on(connected(&builder(port))).1);
+    check_redis_switchovers(
+        |port, config| discover(registry(port), config).unwrap(),
+        |port, config| gateway(registry(port), config).unwrap(),
+    );
+}
+
+#[tokio::test]
+async fn a_missing_group_neither_interrupts_the_client_nor_leaks_a_connection() {
+    let server = RedisServer::start();
+    let (_client, registry) = connected(&builder(server.port())).await;
+    let others = || {
+        let list = server.command::<String>(&["CLIENT", "LIST"]);
+        let others = list
+            .lines()
+            .filter(|line| !line.contains("cmd=client|list") && !line.contains("cmd=client "));
+        others.map(|line| line.split(' ').next().unwrap().to_owned()).collect::<Vec<_>>()
+    };
+    let before = others();
+    assert_eq!(before.len(), 1);
+    let config = group(Duration::from_secs(60));
+    for _ in 0..3 {
+        let reply = registry.view(config.group(), ViewRequest::Read).await.unwrap();
+        assert_eq!(reply, ViewReply::NoGroup);
+    }
+    assert_eq!(server.calls("hmget"), 4, "one of the reads is repeated");
+    eventually_async("only the first connection is left", || (others() == before).then_some(()))
+        .await;
+}

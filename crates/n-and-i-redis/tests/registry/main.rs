@@ -1,0 +1,4 @@
+//! The registry for redis-rs. Most of its tests on real servers are in the package `tests/redis`.
+
+mod size;
+mod smol;

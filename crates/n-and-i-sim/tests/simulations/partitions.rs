@@ -1,0 +1,104 @@
+//! With partitions, a membership change affects only the workers whose partitions move.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use n_and_i::Config;
+use n_and_i_sim::{Fault, Faults, Outcome, Plan, Scenario};
+
+use crate::support;
+
+/// By pairs and by partitions, the mean over some runs.
+fn both(scenario: &Scenario, figure: fn(&Outcome) -> Option<f64>) -> [f64; 2] {
+    [None, Some(256)].map(|partitions| {
+        let scenario = scenario.clone().with_partitions(partitions);
+        let figures = support::seeds(5).map(|seed| {
+            let outcome = scenario.run(seed);
+            assert_eq!(outcome.violation, None, "{partitions:?}, SEED={seed}");
+            figure(&outcome).expect("there was such a thing")
+        });
+        let figures: Vec<_> = figures.collect();
+        figures.iter().sum::<f64>() / f64::from(u32::try_from(figures.len()).unwrap())
+    })
+}
+
+fn planned(workers: usize, plan: Plan, every: f64) -> Scenario {
+    let scenario = Scenario::new(workers, Faults::none()).with_plan(plan, every);
+    scenario.expect("a good distance").with_intervals(2_000)
+}
+
+#[test]
+fn without_hand_offs_a_rolling_restart_is_served_through() {
+    for (workers, mean, least) in [(10, 0.85, 0.7), (30, 0.95, 0.85)] {
+        let scenario = planned(workers, Plan::RollingRestart, 4.0).with_standby(0.0);
+        let [pairs, partitions] = both(&scenario, |outcome| Some(outcome.served_mean));
+        assert!((0.45..0.75).contains(&pairs) && partitions >= mean, "{pairs}, {partitions}");
+        let [pairs, partitions] = both(&scenario, |outcome| Some(outcome.served_min));
+        assert!(pairs < 0.1 && partitions > least, "{pairs}, {partitions}");
+    }
+}
+
+#[test]
+fn a_join_and_a_leave_move_only_what_they_must() {
+    for (workers, join, leave) in [(10, 0.13, 0.45), (30, 0.06, 0.2)] {
+        let scenario = planned(workers, Plan::JoinAndLeave, 10.0);
+        let [pairs, partitions] = both(&scenario, |outcome| outcome.lost_per_join);
+        assert!((0.85..1.1).contains(&pairs) && partitions <= join, "{pairs}, {partitions}");
+        let [pairs, partitions] = both(&scenario, |outcome| outcome.lost_per_leave);
+        assert!((1.0..1.6).contains(&pairs) && partitions < leave, "{pairs}, {partitions}");
+    }
+}
+
+#[test]
+fn a_lost_answer_costs_nothing() {
+    let faults = Faults::none().with(Fault::LostReply, 0.01);
+    // One storm from the first settling to the end.
+    let scenario = Scenario::new(10, faults).with_weather(1_000, 14).with_intervals(1_000);
+    let [pairs, partitions] = both(&scenario, |outcome| Some(outcome.served_mean));
+    assert!(pairs > 0.999 && partitions > 0.999, "{pairs}, {partitions}");
+}
+
+#[test]
+fn neighbours_may_register_in_any_order() {
+    let scenario = Scenario::new(3_000, Faults::none()).with_delay(Duration::from_millis(2));
+    let scenario = scenario.with_intervals(30);
+    let outcome = scenario.clone().with_partitions(256).run(1);
+    assert_eq!((outcome.violation, outcome.peaces), (None, 1));
+    assert!(outcome.served_min > 0.999_9);
+    let outcome = scenario.allow_unsettled().run(1);
+    assert!(outcome.unsettled > 0 && outcome.served_mean < 0.9, "{}", outcome.served_mean);
+}
+
+/// With real drivers, and with more partitions than workers and fewer.
+#[test]
+fn a_worker_is_told_nothing_unless_its_partitions_change() {
+    let config = Config::new("feed-reader", Duration::from_secs(5)).unwrap();
+    let config = config.with_partitions(12).unwrap();
+    for plan in [Plan::RollingRestart, Plan::JoinAndLeave] {
+        for workers in [5, 11, 15] {
+            let (told, started) = (Rc::new(Cell::new(0)), Cell::new(0));
+            let scenario = planned(workers, plan, 6.0).with_intervals(600);
+            let rehearsal = scenario.rehearse(&config, 1, |mut member| {
+                started.set(started.get() + 1);
+                let told = Rc::clone(&told);
+                async move {
+                    let (mut latest, mut latest_lease) = (String::new(), String::new());
+                    while let Some(change) = member.peers.next().await {
+                        told.set(told.get() + 1);
+                        let now = change.to_string();
+                        assert_ne!(now, latest);
+                        if change.lease().is_some() {
+                            assert_ne!(now, latest_lease, "after {latest}");
+                            latest_lease.clone_from(&now);
+                        }
+                        latest = now;
+                    }
+                }
+            });
+            assert_eq!(rehearsal.violation, None, "{plan}, {workers}\n{}", rehearsal.trace);
+            // That it starts, and mostly once that it owns something.
+            assert!(told.get() > 2 * started.get() + 50, "{plan}, {workers}: {told:?}");
+        }
+    }
+}

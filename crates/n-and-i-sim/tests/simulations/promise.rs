@@ -1,0 +1,215 @@
+//! The invariants hold under every fault, with pairs and with partitions. A failure prints its seed. `SEED=n`
+//! repeats it, and `SCALE=n` runs n times as many seeds (with `--release`).
+
+use std::time::Duration;
+
+use n_and_i_sim::{Fault, Faults, Scenario};
+
+use crate::support;
+
+/// By pairs; with more partitions than workers, and with fewer.
+const WAYS: [Option<i32>; 3] = [None, Some(256), Some(4)];
+
+/// Runs some seeds in each way, or the seed in the environment. Returns the worker-intervals simulated. Workers that lease
+/// partitions make four requests per interval, and get fewer seeds.
+fn holds(scenario: &Scenario, seeds: u64, what: &str) -> u64 {
+    let seeds_of = |way: Option<i32>| if way.is_some() { seeds.div_ceil(4) } else { seeds };
+    WAYS.map(|way| holds_in(way, scenario, seeds_of(way), what)).into_iter().sum()
+}
+
+fn holds_in(partitions: Option<i32>, scenario: &Scenario, seeds: u64, what: &str) -> u64 {
+    let scenario = scenario.clone().with_partitions(partitions);
+    let run = |seed| {
+        let outcome = scenario.run(seed);
+        if let Some(violation) = outcome.violation {
+            let trace = scenario.trace(seed).trace;
+            let lines: Vec<_> = trace.lines().collect();
+            let end = lines[lines.len().saturating_sub(60)..].join("\n");
+            panic!("{what}, partitions: {partitions:?}, SEED={seed}: {violation}\n{end}");
+        }
+        outcome.worker_intervals
+    };
+    support::seeds(seeds).map(run).sum()
+}
+
+#[test]
+fn one_seed_is_one_run() {
+    for partitions in WAYS {
+        let scenario = Scenario::new(7, Faults::all()).with_intervals(400);
+        let scenario = scenario.with_partitions(partitions);
+        let (first, second) = (scenario.trace(5), scenario.trace(5));
+        assert!(first.trace.len() > 100_000);
+        assert!(first == second);
+        assert_ne!(first.trace, scenario.trace(6).trace);
+        // Tracing changes nothing but the trace.
+        let silent = scenario.run(5);
+        assert_eq!((silent.registrations, silent.faults), (first.registrations, first.faults));
+    }
+}
+
+#[test]
+fn a_calm_group_owns_everything_nearly_all_the_time() {
+    for partitions in WAYS {
+        let scenario = Scenario::new(10, Faults::none()).with_intervals(2000);
+        let outcome = scenario.with_partitions(partitions).run(1);
+        assert_eq!(outcome.violation, None);
+        assert!(outcome.served_mean > 0.999_9 && outcome.served_min > 0.999, "{outcome:?}");
+        assert!(outcome.faults.is_empty());
+        // One registration per worker and interval, or a little more than four requests.
+        let expected = outcome.worker_intervals * if partitions.is_some() { 17 } else { 4 } / 4;
+        let most = if partitions.is_some() { expected / 20 } else { 20 };
+        assert!(outcome.registrations.abs_diff(expected) <= most, "{outcome:?}");
+    }
+}
+
+#[test]
+fn a_lost_reply_costs_a_group_with_pairs_nothing() {
+    let scenario = Scenario::new(3, Faults::only(Fault::LostReply)).with_intervals(2000);
+    for seed in support::seeds(4) {
+        let outcome = scenario.clone().with_partitions(None).run(seed);
+        assert_eq!(outcome.violation, None, "SEED={seed}");
+        assert!(!outcome.faults.is_empty(), "SEED={seed}");
+        assert!(outcome.served_mean > 0.999_9, "SEED={seed}: {outcome:?}");
+    }
+}
+
+#[test]
+fn each_fault_alone() {
+    for &fault in Fault::ALL {
+        for workers in [1, 2, 5] {
+            // Often enough that a storm meets several.
+            let faults = Faults::none().with(fault, fault.usual_rate() * 4.0);
+            // Groups recover within five intervals, except after a backward clock step or while another interval's
+            // guard has yet to expire.
+            let slow =
+                matches!(fault, Fault::ClockStep | Fault::OtherInterval | Fault::LostAfterRefusal);
+            let peace = if slow { 20 } else { 9 };
+            let scenario =
+                Scenario::new(workers, faults).with_intervals(600).with_weather(24, peace);
+            holds(&scenario, 4, fault.as_str());
+            let happened = scenario.run(1).faults;
+            assert!(happened.iter().any(|&(kind, count)| kind == fault && count > 3), "{fault}");
+        }
+    }
+}
+
+#[test]
+fn everything_together() {
+    let mut total = 0;
+    for workers in [2, 3, 5, 10] {
+        let scenario = Scenario::new(workers, Faults::all()).with_intervals(1000);
+        total += holds(&scenario, 24, "everything");
+        // The legacy protocol.
+        total += holds_in(Some(256), &scenario.without_leases(), 24, "everything, counted");
+    }
+    if support::seeds(24).count() >= 24 {
+        assert!(total > 1_150_000, "{total}");
+    }
+}
+
+#[test]
+fn partitions_are_served_more_whatever_happens() {
+    let scenario = Scenario::new(5, Faults::all()).with_intervals(5000);
+    let [pairs, many, few] =
+        WAYS.map(|way| scenario.clone().with_partitions(way).run(1).served_mean);
+    assert!(pairs + 0.05 < many && pairs + 0.05 < few, "{pairs}, {many}, {few}");
+}
+
+#[test]
+fn lost_data_in_every_interval() {
+    for fault in [Fault::LoseOpen, Fault::LoseClosed, Fault::LoseGuard, Fault::Flush] {
+        let faults = Faults::none().with(fault, 1.5).with(Fault::Crash, 0.1);
+        holds(&Scenario::new(4, faults).with_intervals(1000), 20, fault.as_str());
+    }
+}
+
+#[test]
+fn clocks_that_step_while_gaps_differ_and_messages_are_slow() {
+    let faults = Faults::none()
+        .with(Fault::ClockStep, 0.2)
+        .with(Fault::SmallStep, 1.0)
+        .with(Fault::SlowMessage, 0.3)
+        .with(Fault::Crash, 0.3)
+        .with(Fault::Join, 0.2);
+    // The smallest gap of the mix, 0.03, takes clocks that differ by less than a quarter of it:
+    // more looks like a step in every interval.
+    for (mixed_gaps, clock_rate) in [(true, 0.001), (false, 0.01), (true, 0.0)] {
+        let mut faults = faults.clone();
+        (faults.mixed_gaps, faults.clock_rate) = (mixed_gaps, clock_rate);
+        // After a clock that went back, indices start high for as many intervals.
+        let scenario = Scenario::new(3, faults).with_intervals(1000).with_weather(24, 40);
+        holds(&scenario, 120, "clock steps");
+    }
+}
+
+#[test]
+fn workers_that_know_only_the_counters() {
+    let mut faults = Faults::none().with(Fault::Crash, 0.05).with(Fault::LostReply, 0.02);
+    faults.foreign = 2;
+    holds_in(None, &Scenario::new(4, faults).with_intervals(1000), 60, "foreign workers");
+}
+
+#[test]
+fn another_interval_while_nothing_is_lost() {
+    let mut faults = Faults::all().with(Fault::OtherInterval, 0.1);
+    for loses in [Fault::Flush, Fault::LoseGuard, Fault::RestartEmpty, Fault::Rollback] {
+        faults = faults.with(loses, 0.0);
+    }
+    // A clock that jumps ahead makes the guard expire, which loses it too.
+    faults = faults.with(Fault::ClockStep, 0.0);
+    let scenario = |faults| Scenario::new(4, faults).with_intervals(1000);
+    holds_in(None, &scenario(faults.clone()), 60, "another interval");
+    // The data of a partitioned group can be lost only as a whole.
+    faults = faults.with(Fault::LoseOpen, 0.0).with(Fault::LoseClosed, 0.0);
+    holds_in(Some(256), &scenario(faults), 60, "another interval");
+}
+
+#[test]
+fn a_clock_that_leaps_just_after_a_registration_while_somebody_joins() {
+    for mixed_gaps in [false, true] {
+        let mut faults = Faults::none().with(Fault::LeapAndJoin, 0.3).with(Fault::Crash, 0.1);
+        faults.mixed_gaps = mixed_gaps;
+        for workers in [1, 2, 4] {
+            let scenario = Scenario::new(workers, faults.clone()).with_intervals(1000);
+            holds(&scenario.with_weather(24, 20), 40, "leaps");
+        }
+    }
+}
+
+#[test]
+fn everything_lost_just_after_another_interval_was_refused() {
+    for workers in [1, 2, 4] {
+        let faults = Faults::none().with(Fault::LostAfterRefusal, 0.3);
+        let scenario = Scenario::new(workers, faults).with_intervals(1000).with_weather(24, 20);
+        holds(&scenario, 40, "losses after refusals");
+    }
+}
+
+#[test]
+fn a_round_trip_longer_than_the_gap() {
+    // Two round trips must fit into the gap, here 3 ms. If they do not, less and less is owned, but
+    // never twice.
+    let mut served = Vec::new();
+    for micros in [100, 500, 800, 1_000, 3_000, 10_000] {
+        let scenario = Scenario::new(3, Faults::all())
+            .with_timing(Duration::from_millis(20), 0.15)
+            .expect("a good interval and gap")
+            .with_delay(Duration::from_micros(micros))
+            .with_intervals(1000)
+            .allow_unsettled();
+        holds(&scenario, 20, "slow messages");
+        served.push(scenario.run(1).served_mean);
+    }
+    assert!(served[0] > 0.4 && served[5] < 0.01, "{served:?}");
+}
+
+#[test]
+fn a_broken_promise_is_found() {
+    // Two lengths of interval in one group while the guard is lost: known not to be covered.
+    let faults = Faults::none().with(Fault::OtherInterval, 0.3).with(Fault::Flush, 0.5);
+    let scenario = Scenario::new(4, faults).with_intervals(2000);
+    for partitions in WAYS {
+        let scenario = scenario.clone().with_partitions(partitions);
+        assert!((1..=20).any(|seed| scenario.run(seed).violation.is_some()), "{partitions:?}");
+    }
+}

@@ -1,0 +1,291 @@
+//! Consumers in simulated groups: real drivers, the code of a user, virtual time.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use n_and_i::{Config, Lease, Partition, Reason};
+use n_and_i_sim::{Fault, Faults, Member, Scenario, Time, Violation};
+
+use crate::support::seeds;
+
+const TASKS: u64 = 12;
+const INTERVAL: Duration = Duration::from_secs(5);
+
+fn config() -> Config {
+    Config::new("feed-reader", INTERVAL).unwrap()
+}
+
+/// Who wrote for each task: the present lease and those before it.
+#[derive(Default)]
+struct Writers {
+    leases: u64,
+    present: BTreeMap<u64, u64>,
+    past: BTreeSet<(u64, u64)>,
+    writes: u64,
+    /// Writes that came after the next owner's first write.
+    late: u64,
+}
+
+impl Writers {
+    fn new_lease(&mut self) -> u64 {
+        self.leases += 1;
+        self.leases
+    }
+
+    fn write(&mut self, task: u64, lease: u64) {
+        self.writes += 1;
+        let before = self.present.insert(task, lease);
+        if let Some(before) = before.filter(|before| *before != lease) {
+            self.past.insert((task, before));
+        }
+        self.late += u64::from(self.past.contains(&(task, lease)));
+    }
+}
+
+/// Works on its tasks one after another; each takes a while before its result is written.
+async fn work<S>(
+    mut member: Member<S>,
+    owns: fn(&Lease<S>, u64) -> bool,
+    writers: Rc<RefCell<Writers>>,
+    careful: bool,
+) {
+    while let Some(change) = member.peers.next().await {
+        let Some(lease) = change.lease() else { continue };
+        let number = writers.borrow_mut().new_lease();
+        for task in (0..TASKS).filter(|task| owns(&lease, *task)).cycle() {
+            member.time.sleep(INTERVAL / 20).await;
+            if careful && !lease.is_live() {
+                break;
+            }
+            writers.borrow_mut().write(task, number);
+            if !careful && lease.remaining().is_zero() {
+                break;
+            }
+        }
+    }
+}
+
+/// By pairs, or with a partition for each task.
+fn rehearse(faults: &Faults, partitioned: bool, seed: u64, careful: bool) -> (Writers, String) {
+    let writers = Rc::new(RefCell::new(Writers::default()));
+    let writers_of = || Rc::clone(&writers);
+    let scenario = Scenario::new(4, faults.clone()).with_intervals(300);
+    let rehearsal = if partitioned {
+        let config = config().with_partitions(i32::try_from(TASKS).unwrap()).unwrap();
+        scenario.rehearse(&config, seed, |member| {
+            let owns = |lease: &Lease<_>, task| lease.owns_partition(i32::try_from(task).unwrap());
+            work(member, owns, writers_of(), careful)
+        })
+    } else {
+        scenario
+            .rehearse(&config(), seed, |member| work(member, Lease::owns, writers_of(), careful))
+    };
+    assert_eq!(rehearsal.violation, None, "SEED={seed}\n{}", rehearsal.trace);
+    (writers.take(), rehearsal.trace)
+}
+
+/// No faults, all faults, and all faults with mixed gaps.
+fn all_weathers() -> [Faults; 3] {
+    let mut mixed = Faults::all();
+    mixed.mixed_gaps = true;
+    [Faults::none(), Faults::all(), mixed]
+}
+
+#[test]
+fn who_asks_the_lease_never_writes_late_whatever_happens() {
+    for faults in all_weathers() {
+        for partitioned in [false, true] {
+            for seed in seeds(15) {
+                let (writers, trace) = rehearse(&faults, partitioned, seed, true);
+                assert!(writers.writes > 2_000, "SEED={seed}: {} writes", writers.writes);
+                assert_eq!(writers.late, 0, "{partitioned}, SEED={seed}\n{trace}");
+            }
+        }
+    }
+}
+
+#[test]
+fn who_does_not_ask_is_found_out() {
+    let faults = Faults::none().with(Fault::LongStall, 0.2).with(Fault::ShortStall, 0.2);
+    for partitioned in [false, true] {
+        let late = seeds(20).map(|seed| rehearse(&faults, partitioned, seed, false).0.late);
+        assert!(late.sum::<u64>() > 0, "{partitioned}");
+    }
+}
+
+/// Work on one partition that takes up to an interval for each write, and writes while it may finish.
+async fn watch(partition: Partition, time: Time, writers: Rc<RefCell<Writers>>) {
+    let task = u64::try_from(partition.number()).unwrap();
+    let waits = task.is_multiple_of(2);
+    let (mut token, mut number) = (0, 0);
+    while if waits { partition.live().await } else { partition.is_live() } {
+        if partition.token() != token {
+            assert!(partition.token() > token, "{partition}");
+            (token, number) = (partition.token(), writers.borrow_mut().new_lease());
+        }
+        let steps = 1 + u32::try_from(writers.borrow().writes % 20).unwrap();
+        time.sleep(INTERVAL / 20 * steps).await;
+        if partition.may_finish() {
+            writers.borrow_mut().write(task, number);
+        }
+    }
+}
+
+#[test]
+fn work_on_partitions_never_writes_late_whatever_happens() {
+    let config = config().with_partitions(i32::try_from(TASKS).unwrap()).unwrap();
+    for faults in all_weathers() {
+        for (seed, keeps_leases) in seeds(30).zip([true, true, false].into_iter().cycle()) {
+            let writers = Rc::new(RefCell::new(Writers::default()));
+            let scenario = Scenario::new(4, faults.clone()).with_intervals(300);
+            let scenario = if keeps_leases { scenario } else { scenario.without_leases() };
+            let rehearsal = scenario.rehearse(&config, seed, |member| {
+                let (time, writers) = (member.time.clone(), Rc::clone(&writers));
+                async move {
+                    let work = async move |partition| {
+                        watch(partition, time.clone(), Rc::clone(&writers)).await;
+                        Ok::<_, &str>(())
+                    };
+                    assert_eq!(member.peers.run_each(work).await, Ok(()));
+                }
+            });
+            assert_eq!(rehearsal.violation, None, "SEED={seed}\n{}", rehearsal.trace);
+            let writers = writers.take();
+            assert!(writers.writes > 1_000, "SEED={seed}: {} writes", writers.writes);
+            assert_eq!(writers.late, 0, "{keeps_leases}, SEED={seed}\n{}", rehearsal.trace);
+        }
+    }
+}
+
+#[test]
+fn one_seed_is_one_run() {
+    let rehearse = |seed| rehearse(&Faults::all(), true, seed, true);
+    let (first, again) = (rehearse(3), rehearse(3));
+    assert!(first.1.len() > 50_000 && first.1.contains("waits: true"));
+    assert!(first.1 == again.1);
+    assert_eq!(first.0.writes, again.0.writes);
+    assert_ne!(first.1, rehearse(4).1);
+}
+
+#[test]
+fn a_calm_group_works_all_the_time() {
+    for partitioned in [false, true] {
+        let (writers, _) = rehearse(&Faults::none(), partitioned, 1, true);
+        // Four workers, twenty tasks each per interval; nothing in the first few.
+        let count = writers.writes;
+        assert!((290 * 80..=300 * 80).contains(&count), "{partitioned}: {count}");
+    }
+}
+
+#[test]
+fn who_leaves_gets_a_last_change_and_time_to_use_it() {
+    let drained = Rc::new(RefCell::new(Vec::new()));
+    let faults = Faults::none().with(Fault::Leave, 0.2);
+    let rehearsal =
+        Scenario::new(3, faults).with_intervals(300).rehearse(&config(), 7, |mut member| {
+            let drained = Rc::clone(&drained);
+            async move {
+                while let Some(change) = member.peers.next().await {
+                    if change.reason() == Some(Reason::Stopped) {
+                        let window = change.drain_window().expect("something was lost");
+                        window.closed().await;
+                        drained.borrow_mut().push(window.deadline() == member.time.now());
+                    }
+                }
+            }
+        });
+    assert_eq!(rehearsal.violation, None);
+    let left = rehearsal.faults.iter().find(|(fault, _)| *fault == Fault::Leave).unwrap().1;
+    let drained = drained.borrow();
+    assert!(left > 10 && drained.len() > 5, "{left} left, {} drained", drained.len());
+    assert!(drained.iter().all(|in_time| *in_time));
+}
+
+#[test]
+fn a_clock_that_leaps_is_rehearsed_too() {
+    let faults = Faults::only(Fault::LeapAndJoin);
+    let scenario = Scenario::new(2, faults).with_intervals(400);
+    let rehearsal = scenario.rehearse(&config(), 1, |mut member| async move {
+        while member.peers.next().await.is_some() {}
+    });
+    assert_eq!(rehearsal.violation, None);
+    let leaps = rehearsal.trace.matches("the server's clock leaps ahead").count();
+    assert!(leaps > 2, "{leaps}");
+}
+
+#[test]
+fn a_consumer_that_returns_is_gone_and_one_that_spins_is_found() {
+    let started = RefCell::new(0);
+    let faults = Faults::none();
+    // Whoever is missing when a storm ends is started again.
+    let scenario = Scenario::new(2, faults.clone()).with_intervals(18).with_weather(4, 4);
+    let quitter = scenario.rehearse(&config(), 1, |mut member| {
+        *started.borrow_mut() += 1;
+        async move { drop(member.peers.next().await) }
+    });
+    // Each was gone before it knew whether there is a group.
+    assert_eq!((quitter.violation, *started.borrow()), (None, 6));
+    assert_eq!(quitter.registrations, 0);
+    let spinner =
+        Scenario::new(1, faults.clone()).with_intervals(20).rehearse(&config(), 1, |_| {
+            std::future::poll_fn(|cx| {
+                cx.waker().wake_by_ref();
+                std::task::Poll::Pending
+            })
+        });
+    assert_eq!(spinner.violation, Some(Violation::Deadline { worker: 0 }));
+    let sleeper =
+        Scenario::new(1, faults).with_intervals(20).rehearse(&config(), 1, |member| async move {
+            loop {
+                member.time.sleep(Duration::ZERO).await;
+            }
+        });
+    assert_eq!(sleeper.violation, Some(Violation::Deadline { worker: 0 }));
+}
+
+#[test]
+fn a_consumer_that_panics_ends_the_run_and_the_trace_says_why() {
+    let scenario = Scenario::new(3, Faults::none()).with_intervals(50);
+    let rehearsal = scenario.rehearse(&config(), 1, |mut member| async move {
+        while let Some(change) = member.peers.next().await {
+            member.time.note(format!("took {change}"));
+            assert!(member.place != 1 || change.lease().is_none(), "not for {}", member.place);
+        }
+    });
+    assert_eq!(rehearsal.violation, Some(Violation::Panicked { worker: 1 }));
+    assert!(rehearsal.intervals < 10.0);
+    assert!(rehearsal.trace.contains("worker 0: took idle (starting)\n"), "{}", rehearsal.trace);
+    let end = "worker 1: panicked: not for 1\n";
+    assert!(rehearsal.trace.contains(end), "{}", rehearsal.trace);
+}
+
+/// Looks at the changes first, as most loops do.
+#[test]
+fn who_waits_for_changes_first_may_still_act_before_they_come() {
+    let dead = Rc::new(RefCell::new(0));
+    let faults = Faults::none().with(Fault::LongStall, 0.3);
+    Scenario::new(3, faults).with_intervals(500).rehearse(&config(), 1, |mut member| {
+        let dead = Rc::clone(&dead);
+        async move {
+            let mut lease = None;
+            loop {
+                let tick = async {
+                    member.time.sleep(INTERVAL / 20).await;
+                    None
+                };
+                let next = async { Some(member.peers.next().await) };
+                match futures_lite::future::or(next, tick).await {
+                    Some(Some(change)) => lease = change.lease(),
+                    Some(None) => break,
+                    None => {
+                        let gone = lease.as_ref().is_some_and(|lease: &Lease| !lease.is_live());
+                        *dead.borrow_mut() += u32::from(gone);
+                    }
+                }
+            }
+        }
+    });
+    assert!(*dead.borrow() > 0);
+}

@@ -1,0 +1,80 @@
+//! A `LeaseStore` works wherever a `Registry` does.
+
+use std::sync::{Arc, Mutex};
+
+use n_and_i::partitions::{Answer, Request, Table};
+use n_and_i::{Group, LeaseStore, RegistrationError, Registry, discover};
+use n_and_i_test_support::Server;
+use n_and_i_test_support::manual::{Driver, INTERVAL, Time, change, config};
+
+use super::partitioned;
+
+struct OneTable {
+    table: Mutex<Option<Table>>,
+    /// For its clock only.
+    server: Server,
+}
+
+impl OneTable {
+    fn on(time: &Time) -> Self {
+        Self { table: Mutex::default(), server: Server::on(time.clone()) }
+    }
+}
+
+impl LeaseStore for OneTable {
+    const KIND: &'static str = "one-table";
+
+    fn execute(
+        &self,
+        group: &Group,
+        request: Request,
+    ) -> impl Future<Output = Result<Answer, RegistrationError>> + Send {
+        let (mut table, terms) = (self.table.lock().unwrap(), group.terms().into());
+        std::future::ready(Ok(Table::answer(
+            &mut table,
+            terms,
+            &request,
+            self.server.time(),
+            Some(0),
+        )))
+    }
+}
+
+#[test]
+fn a_shared_store_passes_the_partitions_of_a_crashed_worker_to_its_successor() {
+    let time = Time::default();
+    let store = Arc::new(OneTable::on(&time));
+    let [first, second] = [(); 2].map(|()| {
+        let (mut peers, driver) = discover(Arc::clone(&store), time.clone(), partitioned(4));
+        let mut driver = Driver::of(&time, driver);
+        driver.run(5 * INTERVAL);
+        let lease = change(&mut peers).lease().unwrap();
+        assert_eq!(lease.partitions(), [0, 1, 2, 3]);
+        lease
+    });
+    assert!(!first.may_finish() && first.token() < second.token());
+}
+
+#[test]
+fn a_worker_with_pairs_ends_with_a_configuration_error() {
+    let time = Time::default();
+    let (peers, driver) = discover(OneTable::on(&time), time.clone(), config());
+    assert!(Driver::of(&time, driver).poll());
+    let error = peers.handle().last_error().unwrap().to_string();
+    assert!(error.contains(r#""one-table" does not serve pairs"#), "{error}");
+}
+
+#[test]
+fn the_blanket_implementation_leaves_room_for_wrappers() {
+    struct Wrapper<R>(R);
+
+    impl<R: Registry> Registry for Box<Wrapper<R>> {
+        fn kind(&self) -> &'static str {
+            self.0.kind()
+        }
+    }
+
+    let time = Time::default();
+    let moved = OneTable::on(&time).moved_from(OneTable::on(&time));
+    assert_eq!(Arc::new(Box::new(Wrapper(moved))).kind(), "one-table");
+}

@@ -1,0 +1,17 @@
+//! The public interface, without a runtime or a server.
+//!
+//! `allocations` is a program of its own because it replaces the global allocator, and `metrics`
+//! because it needs that feature.
+
+mod consumer;
+mod counters;
+mod deadlines;
+mod events;
+mod groups;
+mod hand_off;
+mod leases;
+mod memory_registry;
+mod partitions;
+mod places;
+mod run_each;
+mod run_loop;

@@ -1,0 +1,137 @@
+//! Every link within the repository's pages leads to a file that is there, and to a heading that is in it.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
+
+fn root() -> PathBuf {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    root.canonicalize().expect("the repository is there")
+}
+
+/// The Markdown files of the repository, those of builds and of hidden directories aside.
+fn pages(directory: &Path, found: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(directory).expect("it can be read") {
+        let path = entry.expect("it can be read").path();
+        let name = path.file_name().expect("it has a name").to_string_lossy().into_owned();
+        let skipped = name == "target" || (name.starts_with('.') && name != ".github");
+        if path.is_dir() && !skipped {
+            pages(&path, found);
+        } else if path.extension().is_some_and(|extension| extension == "md") && !path.is_symlink()
+        {
+            // What a package has of a page is read where the page is.
+            found.push(path);
+        }
+    }
+}
+
+/// Where a page's links and pictures lead, and the anchors of its headings.
+struct Page {
+    targets: Vec<String>,
+    anchors: BTreeSet<String>,
+}
+
+fn read(path: &Path) -> Page {
+    let text = fs::read_to_string(path).expect("it can be read");
+    let mut page = Page { targets: Vec::new(), anchors: BTreeSet::new() };
+    let mut heading: Option<String> = None;
+    for event in Parser::new_ext(&text, Options::ENABLE_TABLES) {
+        match event {
+            Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) => {
+                page.targets.push(dest_url.into_string());
+            }
+            Event::Start(Tag::Heading { .. }) => heading = Some(String::new()),
+            Event::Text(text) | Event::Code(text) => {
+                if let Some(heading) = &mut heading {
+                    heading.push_str(&text);
+                }
+            }
+            Event::End(TagEnd::Heading(_)) => {
+                page.anchors.extend(heading.take().map(|heading| anchor(&heading)));
+            }
+            _ => {}
+        }
+    }
+    page
+}
+
+/// As GitHub makes them: small letters, digits, `-` and `_`, and a dash for each space.
+fn anchor(heading: &str) -> String {
+    let kept = |c: &char| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_');
+    heading.to_lowercase().chars().filter(kept).map(|c| if c == ' ' { '-' } else { c }).collect()
+}
+
+/// What is wrong with a link of a page, if anything is.
+fn broken(page: &Path, link: &str) -> Option<String> {
+    if link.contains("://") || link.starts_with("mailto:") {
+        return None;
+    }
+    let (file, heading) = link.split_once('#').unwrap_or((link, ""));
+    let target = if file.is_empty() { page.to_owned() } else { page.parent()?.join(file) };
+    if !target.exists() {
+        return Some("there is no such file".to_owned());
+    }
+    if !heading.is_empty() && !read(&target).anchors.contains(heading) {
+        return Some("there is no such heading".to_owned());
+    }
+    None
+}
+
+#[test]
+fn links_within_the_repository_lead_somewhere() {
+    let mut found = Vec::new();
+    pages(&root(), &mut found);
+    assert!(found.iter().any(|page| page.ends_with("docs/guides/getting-started.md")), "{found:?}");
+    let mut wrong = Vec::new();
+    for page in &found {
+        for link in read(page).targets {
+            if let Some(why) = broken(page, &link) {
+                wrong.push(format!("{}: {link}: {why}", page.display()));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn a_link_that_leads_nowhere_is_found() {
+    let page = root().join("README.md");
+    assert_eq!(broken(&page, "docs/reference/guarantees.md"), None);
+    assert!(broken(&page, "docs/no-such-page.md").is_some());
+    assert!(broken(&page, "docs/internals/pairs-protocol.md#no-such-heading").is_some());
+    assert_eq!(broken(&page, "docs/internals/pairs-protocol.md#the-rules"), None);
+    assert_eq!(
+        anchor("Credentials that change, and other factories"),
+        "credentials-that-change-and-other-factories"
+    );
+}
+
+/// Returns the pages of the manual, other than its index.
+fn manual() -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    pages(&root().join("docs"), &mut found);
+    found.retain(|page| !page.ends_with("docs/README.md"));
+    found
+}
+
+#[test]
+fn the_index_lists_every_page() {
+    assert!(read(&root().join("README.md")).targets.contains(&"docs/README.md".to_owned()));
+    let docs = root().join("docs");
+    let listed: Vec<_> =
+        read(&docs.join("README.md")).targets.iter().map(|it| docs.join(it)).collect();
+    let missing: Vec<_> = manual().into_iter().filter(|page| !listed.contains(page)).collect();
+    assert!(missing.is_empty(), "docs/README.md lacks {missing:?}");
+}
+
+#[test]
+fn every_page_with_rust_is_a_doctest() {
+    let doctests = include_str!("../../src/lib.rs");
+    for page in manual() {
+        let name = page.strip_prefix(root()).unwrap().to_str().unwrap();
+        let has_rust = fs::read_to_string(&page).unwrap().contains("```rust");
+        assert!(!has_rust || doctests.contains(name), "tests/docs/src/lib.rs lacks {name}");
+    }
+}

@@ -1,0 +1,12 @@
+//! The pages of the manual agree with the code and with each other.
+
+mod address;
+#[cfg(feature = "alerts")]
+mod alerts;
+mod layouts;
+mod links;
+mod manifests;
+mod monitoring;
+mod programs;
+mod sql;
+mod support;

@@ -1,0 +1,123 @@
+//! The SQL of the guides to sharing and to tasks does what they say.
+
+use std::time::Duration;
+
+use n_and_i::Config;
+use n_and_i_test_support::PostgresServer;
+use rusqlite::Connection;
+use sqlx::{AssertSqlSafe, Connection as _, PgConnection, Row};
+use uuid::Uuid;
+
+const PAGE: &str = include_str!("../../../../docs/guides/partitions.md");
+
+/// What stands between two texts on the page.
+fn quoted(start: &str, end: &str) -> &'static str {
+    between(PAGE, start, end)
+}
+
+fn between(page: &'static str, start: &str, end: &str) -> &'static str {
+    let (_, rest) = page.split_once(start).unwrap_or_else(|| panic!("no {start:?}"));
+    rest.split_once(end).unwrap_or_else(|| panic!("no {end:?} after {start:?}")).0
+}
+
+async fn run(database: &mut PgConnection, sql: &str) -> u64 {
+    let sql = AssertSqlSafe(sql.to_owned());
+    sqlx::raw_sql(sql).execute(database).await.unwrap().rows_affected()
+}
+
+#[tokio::test]
+async fn postgres_finds_the_partitions_of_names_numbers_and_uuids() {
+    let server = PostgresServer::start();
+    let mut database = PgConnection::connect(&server.url("postgres")).await.unwrap();
+    let add_column = quoted("-- PostgreSQL\n", ";");
+    run(&mut database, "CREATE TABLE feeds (id int, url text)").await;
+    run(&mut database, add_column).await;
+    let config =
+        Config::new("feeds", Duration::from_secs(5)).unwrap().with_partitions(251).unwrap();
+    for (id, url) in [(7, "customer-17"), (258, "grüße"), (8, "")] {
+        let insert = sqlx::query("INSERT INTO feeds VALUES ($1, $2) RETURNING partition");
+        let row = insert.bind(id).bind(url).fetch_one(&mut database).await.unwrap();
+        assert_eq!(row.get::<i32, _>(0), config.partition_of(url), "{url}");
+    }
+
+    let condition = quoted("| in PostgreSQL | `", "`");
+    let select = AssertSqlSafe(format!("SELECT id FROM feeds WHERE {condition} ORDER BY id"));
+    let rows = sqlx::query(select).bind([3, 7, 12]).fetch_all(&mut database).await.unwrap();
+    let ids: Vec<i32> = rows.iter().map(|row| row.get(0)).collect();
+    assert_eq!(ids, [7, 258]);
+
+    check_uuids(&mut database, "id", |id| config.partition_of(id)).await;
+    check_uuids(&mut database, "id.to_string()", |id| config.partition_of(id.to_string())).await;
+}
+
+/// Compares the generated column that the page gives for this `argument` with the library.
+async fn check_uuids(
+    database: &mut PgConnection,
+    argument: &str,
+    partition_of: impl Fn(Uuid) -> i32,
+) {
+    let hash = quoted(&format!("| `partition_of({argument})` | `"), "`");
+    run(database, "DROP TABLE feeds; CREATE TABLE feeds (id uuid)").await;
+    run(database, &quoted("-- PostgreSQL\n", ";").replace("md5(url)", hash)).await;
+    let insert = "INSERT INTO feeds SELECT md5(n::text)::uuid FROM generate_series(1, 30) AS n
+        RETURNING id::text, partition";
+    let rows: Vec<(String, i32)> = sqlx::query_as(insert).fetch_all(database).await.unwrap();
+    assert_eq!(rows.len(), 30);
+    for (id, partition) in rows {
+        assert_eq!(partition, partition_of(id.parse().unwrap()), "{hash} of {id}");
+    }
+}
+
+#[tokio::test]
+async fn postgres_refuses_late_writes() {
+    let server = PostgresServer::start();
+    let mut database = PgConnection::connect(&server.url("postgres")).await.unwrap();
+    run(&mut database, "CREATE TABLE feeds (id int, due bigint)").await;
+    run(&mut database, "INSERT INTO feeds VALUES (7, 1)").await;
+    run(&mut database, quoted("Keep the token with the task:\n\n```sql\n", "```")).await;
+    let claim_and_write = quoted("mark it as done:\n\n```sql\n", "```");
+    let (claim, write) = claim_and_write.split_once("\n-- Here").unwrap();
+    let (_, write) = write.split_once('\n').unwrap();
+    let with = |sql: &str, token: &str| {
+        sql.replace(":token", token).replace(":id", "7").replace(":next", "2")
+    };
+
+    assert_eq!(run(&mut database, &with(claim, "5")).await, 1);
+    assert_eq!(run(&mut database, &with(write, "5")).await, 1);
+    assert_eq!(run(&mut database, &with(claim, "6")).await, 1, "the next owner");
+    assert_eq!(run(&mut database, &with(write, "5")).await, 0, "the old owner is late");
+    assert_eq!(run(&mut database, &with(claim, "5")).await, 0);
+}
+
+#[test]
+fn sqlite_finds_the_partitions_of_numbers() {
+    let database = Connection::open_in_memory().unwrap();
+    database
+        .execute_batch("CREATE TABLE feeds (id); INSERT INTO feeds VALUES (3), (4), (263)")
+        .unwrap();
+    let select = format!("SELECT id FROM feeds WHERE {}", quoted("| in SQLite | `", "`"));
+    let mut statement = database.prepare(&select).unwrap();
+    let rows = statement.query_map([format!("{:?}", [3, 7, 12])], |row| row.get(0)).unwrap();
+    assert_eq!(rows.collect::<Result<Vec<i32>, _>>().unwrap(), [3, 263]);
+}
+
+#[tokio::test]
+async fn postgres_catches_up_each_missed_run_once() {
+    let guide = include_str!("../../../../docs/guides/tasks.md");
+    let [select, update] =
+        ["DUE", "DONE"].map(|name| between(guide, &format!("{name}: &str = \""), "\""));
+    let server = PostgresServer::start();
+    let mut database = PgConnection::connect(&server.url("postgres")).await.unwrap();
+    run(&mut database, between(guide, "```sql\n", ";")).await;
+    assert_eq!(run(&mut database, select).await, 0, "the first run is due tomorrow");
+    run(&mut database, "UPDATE nightly SET due = now() - interval '60 hours'").await;
+    for _ in 0..3 {
+        let due: String = sqlx::query_scalar(select).fetch_one(&mut database).await.unwrap();
+        // The second write is that of a late owner.
+        for rows in [1, 0] {
+            let result = sqlx::query(update).bind(&due).execute(&mut database).await.unwrap();
+            assert_eq!(result.rows_affected(), rows);
+        }
+    }
+    assert_eq!(run(&mut database, select).await, 0);
+}
