@@ -46,7 +46,7 @@ fn leave((process, keyboard): &mut (Process, PipeWriter)) {
 
 fn jobs(process: &Process) -> Vec<Job> {
     let lines = said(process, "worked on").into_iter();
-    let words = |line: String| line.split(' ').filter_map(|it| it.parse().ok()).collect();
+    let words = |line: String| line.split(' ').filter_map(|word| word.parse().ok()).collect();
     lines.map(|line| Vec::try_into(words(line)).expect("three numbers")).collect()
 }
 
@@ -110,7 +110,9 @@ fn jobs_of_three_intervals_complete_while_workers_join_and_leave() {
         let all: Vec<_> = workers.iter().flat_map(|(process, _)| jobs(process)).collect();
         assert_exclusive(all.clone());
         let mut lines = workers.iter().flat_map(|(process, _)| process.lines());
-        if let Some(line) = lines.find(|it| it.contains("abandoned") || it.contains("Expired")) {
+        if let Some(line) =
+            lines.find(|line| line.contains("abandoned") || line.contains("Expired"))
+        {
             return Err(line);
         }
         assert!(all.iter().all(|[_, begin, end]| end - begin >= 3_000_000));
@@ -156,14 +158,15 @@ fn balance_route_and_drain(
         let view = group.view()?;
         let summary = Summary::of(&view);
         let follows = |worker: &WorkerView| {
-            let planned = summary.workers.iter().find(|it| it.id == worker.id);
+            let planned = summary.workers.iter().find(|listed| listed.id == worker.id);
             !worker.partitions.is_empty()
-                && planned.is_some_and(|it| it.planned.as_ref() == Some(&worker.partitions))
+                && planned.is_some_and(|listed| listed.planned.as_ref() == Some(&worker.partitions))
         };
         let is_settled =
-            summary.is_planned && view.workers.iter().filter(|it| follows(it)).count() == 3;
+            summary.is_planned && view.workers.iter().filter(|worker| follows(worker)).count() == 3;
         let has_address = |note: &Note| note.text().contains(ADDRESS);
-        let worker = view.workers.iter().find(|it| it.note.as_ref().is_some_and(has_address))?;
+        let worker =
+            view.workers.iter().find(|worker| worker.note.as_ref().is_some_and(has_address))?;
         is_settled.then_some(worker.id)
     });
     eventually("all three have reported their loads", || {
@@ -171,25 +174,26 @@ fn balance_route_and_drain(
         if !summary.is_planned {
             return Some(Err(format!("the group shares by count: {:?}", summary.by_count)));
         }
-        (summary.workers.iter().filter(|it| it.load > 0.0).count() == 3).then_some(Ok(()))
+        (summary.workers.iter().filter(|worker| worker.load > 0.0).count() == 3).then_some(Ok(()))
     })?;
 
     eventually("a Tokio worker finds its address", || {
         let view = group.view()?;
-        let partition = i32::from(view.workers.iter().find(|it| it.id == id)?.partitions.last()?);
+        let partition =
+            i32::from(view.workers.iter().find(|worker| worker.id == id)?.partitions.last()?);
         let owner = group.runtime.block_on(tokio_worker.owner_of(&partition));
         matches!(owner, Ok(Owner::Remote(peer)) if peer.address() == Some(ADDRESS)).then_some(())
     });
 
     group.command(id, true);
     eventually("the Tokio workers own everything", || {
-        let others = group.view()?.workers.into_iter().filter(|it| it.id != id);
-        let owned: u32 = others.map(|it| it.partitions.len()).sum();
+        let others = group.view()?.workers.into_iter().filter(|worker| worker.id != id);
+        let owned: u32 = others.map(|worker| worker.partitions.len()).sum();
         (owned == 251 && blocking.says("drain: Completed")).then_some(())
     });
     group.command(id, false);
     eventually("it has resumed", || {
-        let worker = group.view()?.workers.into_iter().find(|it| it.id == id)?;
+        let worker = group.view()?.workers.into_iter().find(|worker| worker.id == id)?;
         (worker.phase == Phase::Member && !worker.partitions.is_empty()).then_some(())
     });
     Ok(())

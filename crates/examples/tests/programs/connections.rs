@@ -88,7 +88,7 @@ fn restart_scale_and_update(
     for _ in 0..6 {
         let newcomer = start();
         let is_ready =
-            || ["standing-by", "took-over", "granted"].iter().any(|it| newcomer.says(it));
+            || ["standing-by", "took-over", "granted"].iter().any(|word| newcomer.says(word));
         eventually("it stands by or works", || is_ready().then_some(()));
         group.stop(1);
         group.present.push(newcomer);

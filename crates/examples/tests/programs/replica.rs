@@ -31,7 +31,8 @@ impl Replica {
 pub(super) fn await_equal_shares(replicas: &[Replica], partitions: usize) {
     eventually("the partitions are shared", || {
         let is_fair = |owned: &usize| owned.abs_diff(partitions / replicas.len()) <= 1;
-        let shares = replicas.iter().map(|it| http::partitions(&it.address).filter(is_fair));
+        let shares =
+            replicas.iter().map(|replica| http::partitions(&replica.address).filter(is_fair));
         (shares.sum::<Option<usize>>()? == partitions).then_some(())
     });
 }

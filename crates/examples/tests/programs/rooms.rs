@@ -181,7 +181,10 @@ fn a_room_streams_until_its_owner_stops() {
         });
         let mut all_get = |expected: Option<&str>| {
             let got = streams.each_mut().map(Iterator::next);
-            got.iter().all(|it| it.as_deref() == expected).then_some(()).ok_or(format!("{got:?}"))
+            got.iter()
+                .all(|answer| answer.as_deref() == expected)
+                .then_some(())
+                .ok_or(format!("{got:?}"))
         };
         all_get(Some("one"))?;
         call(b, "POST", "two");

@@ -106,11 +106,17 @@ fn a_crash_fails_only_its_own_keys_for_at_most_13_seconds() {
         service.settle();
 
         let mut outcomes = traffic.stop(&service.site);
-        let last_failure = outcomes.iter().filter(|it| !it.is_ok()).map(|it| it.answered).max();
+        let last_failure = outcomes
+            .iter()
+            .filter(|outcome| !outcome.is_ok())
+            .map(|outcome| outcome.answered)
+            .max();
         let last_failure = last_failure.ok_or("no request noticed the crash")?;
         println!("the last request failed {:.1?} after the crash", last_failure - killed);
         let outage = killed..killed + CRASH_RECOVERY;
-        outcomes.retain(|it| owners[&it.id] != victim.address || !outage.contains(&it.answered));
+        outcomes.retain(|outcome| {
+            owners[&outcome.id] != victim.address || !outage.contains(&outcome.answered)
+        });
         all_succeeded(&outcomes)
     });
 }

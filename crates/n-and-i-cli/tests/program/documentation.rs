@@ -16,7 +16,7 @@ fn blocks() -> Vec<String> {
     let folders = ["guides", "operations", "reference"].map(|name| format!("{PAGES}/{name}"));
     let entries = folders.into_iter().flat_map(|folder| fs::read_dir(folder).unwrap());
     let pages = entries.map(|entry| entry.unwrap().path());
-    let pages = pages.filter(|path| path.extension().is_some_and(|it| it == "md"));
+    let pages = pages.filter(|path| path.extension().is_some_and(|extension| extension == "md"));
     let texts = pages.map(|path| fs::read_to_string(path).unwrap());
     let blocks = texts.flat_map(|text| {
         let blocks = text.split("\n```sh\n").skip(1);
@@ -34,7 +34,7 @@ fn commands(server: &RedisServer) -> Vec<Vec<String>> {
         Some(_) => server.url(),
         None => word.to_owned(),
     };
-    lines.map(|words| words.filter(|it| !it.is_empty()).map(redis).collect()).collect()
+    lines.map(|words| words.filter(|word| !word.is_empty()).map(redis).collect()).collect()
 }
 
 #[test]

@@ -56,7 +56,8 @@ fn wait_for_load(server: &RedisServer, address: &str, weight: u32) {
     eventually("inspect shows the load", || {
         let output = command(server, "inspect --name frozen --json").output().unwrap();
         let report: Value = serde_json::from_slice(&output.stdout).unwrap();
-        let worker = report["workers"].as_array()?.iter().find(|it| it["address"] == address)?;
+        let worker =
+            report["workers"].as_array()?.iter().find(|worker| worker["address"] == address)?;
         let is_planned = report["placement"].get("by_count")?.is_null();
         (is_planned && worker["weight"] == weight && worker["load"].as_f64()? > 0.0).then_some(())
     });

@@ -64,7 +64,7 @@ fn who_crashes_while_it_stops_is_replaced_once() {
             match words[1..] {
                 ["worker", place, "is", "gone"] => drop(gone.insert(place, now)),
                 ["worker", place, "starts", ..] => {
-                    waits.extend(gone.remove(place).map(|it| now - it));
+                    waits.extend(gone.remove(place).map(|since| now - since));
                 }
                 _ => {}
             }

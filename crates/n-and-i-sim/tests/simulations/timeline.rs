@@ -170,13 +170,14 @@ fn a_window_is_cut_out_of_the_whole() {
     let cut: Vec<_> = cut
         .map(|span| (span.worker, span.from.max(from), span.until.min(until), span.state))
         .collect();
-    let spans = part.spans.iter().map(|it| (it.worker, it.from, it.until, it.state));
+    let spans = part.spans.iter().map(|span| (span.worker, span.from, span.until, span.state));
     let spans: Vec<_> = spans.collect();
     assert_eq!(spans, cut);
     let within = |at: u64| (from..until).contains(&at);
     let registrations: Vec<_> =
-        all.registrations.iter().copied().filter(|it| within(it.at)).collect();
-    let incidents: Vec<_> = all.incidents.iter().copied().filter(|it| within(it.at)).collect();
+        all.registrations.iter().copied().filter(|registration| within(registration.at)).collect();
+    let incidents: Vec<_> =
+        all.incidents.iter().copied().filter(|incident| within(incident.at)).collect();
     assert!(registrations.len() > 20 && incidents.len() > 3, "{registrations:?} {incidents:?}");
     assert_eq!((part.registrations, part.incidents), (registrations, incidents));
     assert_eq!(part.served[0].0, from);
@@ -195,11 +196,11 @@ fn registrations_and_faults_are_those_that_were_counted() {
         let timeline = outcome.timeline.expect("it was asked for");
         assert_eq!(u64::try_from(timeline.registrations.len()).unwrap(), outcome.registrations);
         for (fault, count) in outcome.faults {
-            let incidents = timeline.incidents.iter().filter(|it| it.fault == fault);
+            let incidents = timeline.incidents.iter().filter(|incident| incident.fault == fault);
             assert_eq!(u64::try_from(incidents.count()).unwrap(), count, "{fault}");
         }
         // A crash strikes one that is there, and ends it.
-        for crash in timeline.incidents.iter().filter(|it| it.fault == Fault::Crash) {
+        for crash in timeline.incidents.iter().filter(|incident| incident.fault == Fault::Crash) {
             let ends = |span: &Span| Some(span.worker) == crash.worker && span.until == crash.at;
             assert!(timeline.spans.iter().any(ends), "{crash:?}");
         }
@@ -214,7 +215,8 @@ fn boundaries_are_an_interval_apart_unless_the_clock_steps() {
     // Every worker registers once between two of them.
     let registrations = timeline(&Scenario::new(3, Faults::none()), 1).registrations;
     for two in calm[1..].windows(2) {
-        let within = registrations.iter().filter(|it| (two[0]..two[1]).contains(&it.at));
+        let within =
+            registrations.iter().filter(|registration| (two[0]..two[1]).contains(&registration.at));
         assert_eq!(within.count(), 3, "{two:?}");
     }
     let faults = Faults::only(Fault::ClockStep).with(Fault::ClockStep, 0.2);
@@ -247,6 +249,6 @@ fn one_joins_and_one_is_replaced_and_one_in_the_middle_crashes() {
         let State::Owns { share, .. } = last(crashed).state else { panic!("it owned nothing") };
         assert_eq!(share.pairs()[0].i() as usize, workers.div_ceil(2));
         let gone = [crashed, restart.worker.expect("somebody was there")];
-        assert!((0..workers + 2).all(|it| gone.contains(&it) || last(it).until == END));
+        assert!((0..workers + 2).all(|worker| gone.contains(&worker) || last(worker).until == END));
     }
 }

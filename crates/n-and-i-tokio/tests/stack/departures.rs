@@ -62,7 +62,7 @@ impl Group {
     /// Lets the change end, and returns the pause of each partition that it has moved.
     async fn finish(self) -> Vec<Duration> {
         pass(20.0).await;
-        let owned: usize = self.workers.iter().map(|it| it.status().partitions.len()).sum();
+        let owned: usize = self.workers.iter().map(|worker| worker.status().partitions.len()).sum();
         let pauses = std::mem::take(&mut self.pauses.lock().unwrap().ended);
         self.workers.iter().for_each(Handle::stop);
         assert!(owned == PARTITIONS && pauses.len() >= PARTITIONS / 6, "{owned}, {pauses:?}");

@@ -106,7 +106,11 @@ async fn a_command_from_outside_is_obeyed_once_and_survives_data_loss() {
     server.restart();
     assert_eq!(fleet.counts_after(60.0).await, [0, 6, 6]);
     let view = read_view(&registry).await;
-    let note = view.workers.iter().find(|it| it.id == worker).and_then(|it| it.note.as_ref());
+    let note = view
+        .workers
+        .iter()
+        .find(|listed| listed.id == worker)
+        .and_then(|listed| listed.note.as_ref());
     assert!(note.is_some_and(|note| note.text().contains("first")), "`resume` needs the address");
     command(&registry, worker, false).await;
     assert_eq!(fleet.counts_after(10.0).await, [4, 4, 4]);

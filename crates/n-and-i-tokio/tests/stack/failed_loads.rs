@@ -184,7 +184,8 @@ async fn each_bad_partition_is_listed_with_its_own_error() {
     pass(400.0).await;
     assert_eq!(service.live().len(), 60);
     let status = worker.handle.status();
-    let errors: Vec<_> = status.failing.iter().map(|it| (it.partition(), it.error())).collect();
+    let errors: Vec<_> =
+        status.failing.iter().map(|failing| (failing.partition(), failing.error())).collect();
     let expected = [
         (3, "loading tasks failed: cannot be decoded"),
         (30, "loading tasks failed: timed out after 30s"),

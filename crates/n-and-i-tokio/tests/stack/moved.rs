@@ -163,7 +163,8 @@ async fn a_waiting_group_settles_and_still_takes_over_at_once() {
         let version = read_view(&new).await.version;
         new.take_views();
         assert_eq!(fleet.counts_after(60.0).await, [0; 3]);
-        let plans = new.take_views().iter().filter(|it| **it == ViewRequest::Read).count();
+        let plans =
+            new.take_views().iter().filter(|request| **request == ViewRequest::Read).count();
         assert!(plans <= 2, "{plans} plans in a minute");
         assert_eq!(read_view(&new).await.version, version);
         before.stop();

@@ -61,11 +61,11 @@ impl Storage {
     }
 
     async fn save(&self, shard: Shard<u64>) -> io::Result<()> {
-        self.set(|it| it.saves.push(Instant::now()));
-        self.set(|it| it.saves_running += 1);
-        let _running = scopeguard::guard((), |()| self.set(|it| it.saves_running -= 1));
+        self.set(|stored| stored.saves.push(Instant::now()));
+        self.set(|stored| stored.saves_running += 1);
+        let _running = scopeguard::guard((), |()| self.set(|stored| stored.saves_running -= 1));
         let count = shard.with(|count| *count)?;
-        if self.set(|it| it.panics) {
+        if self.set(|stored| stored.panics) {
             resume_unwind(Box::new(()));
         }
         self.call(shard.partition(), shard.token(), |stored| *stored = count).await
@@ -76,13 +76,13 @@ impl Storage {
     }
 
     fn total(&self) -> u64 {
-        self.set(|it| it.rows.values().map(|(_, count)| count).sum())
+        self.set(|stored| stored.rows.values().map(|(_, count)| count).sum())
     }
 
     async fn go_away_for(&self, seconds: f64) {
-        self.set(|it| it.is_away = true);
+        self.set(|stored| stored.is_away = true);
         pass(seconds).await;
-        self.set(|it| it.is_away = false);
+        self.set(|stored| stored.is_away = false);
     }
 }
 
@@ -163,10 +163,12 @@ async fn write_until_stopped(replicas: Arc<Mutex<Vec<Shards<u64>>>>, partition: 
 async fn a_rolling_update_loses_no_write_although_the_storage_is_away() {
     let (registry, storage) = (Server::new().link().with_views(), Storage::default());
     let mut replicas: Vec<_> = (0..3).map(|_| Replica::start(&registry, &storage, 7)).collect();
-    let reachable =
-        Arc::new(Mutex::new(replicas.iter().map(|it| it.shards.clone()).collect::<Vec<_>>()));
-    let writers: Vec<_> =
-        (0..7).map(|it| tokio::spawn(write_until_stopped(Arc::clone(&reachable), it))).collect();
+    let reachable = Arc::new(Mutex::new(
+        replicas.iter().map(|replica| replica.shards.clone()).collect::<Vec<_>>(),
+    ));
+    let writers: Vec<_> = (0..7)
+        .map(|partition| tokio::spawn(write_until_stopped(Arc::clone(&reachable), partition)))
+        .collect();
     pass(20.0).await;
     for old in 0..3 {
         replicas.push(Replica::start(&registry, &storage, 7));
@@ -192,14 +194,14 @@ async fn a_rolling_update_loses_no_write_although_the_storage_is_away() {
 #[tokio::test(start_paused = true)]
 async fn a_request_waits_for_the_load_but_not_for_ever() {
     let (registry, storage) = (Server::new().link().with_views(), Storage::default());
-    storage.set(|it| (it.latency, it.rows) = (8.0, [(0, (0, 41))].into()));
+    storage.set(|stored| (stored.latency, stored.rows) = (8.0, [(0, (0, 41))].into()));
     let replica = Replica::start(&registry, &storage, 1);
     assert_eq!(replica.shards.local(&0).await.unwrap_err(), ShardError::NotOwner { partition: 0 });
     pass(12.0).await;
     assert_eq!(increment(&replica.shard().await), Ok(42));
 
     let (registry, storage) = (Server::new().link().with_views(), Storage::default());
-    storage.set(|it| it.is_away = true);
+    storage.set(|stored| stored.is_away = true);
     let (replica, began) = (Replica::alone(&registry, &storage).await, Instant::now());
     assert_eq!(replica.shards.local(&0).await.unwrap_err(), ShardError::NotLoaded { partition: 0 });
     assert_eq!(began.elapsed().as_secs(), 30);
@@ -224,7 +226,7 @@ async fn the_final_save_follows_the_last_guard() {
     assert_eq!(replica.shards.local(&0).await.unwrap_err(), ShardError::NotOwner { partition: 0 });
     pass(5.0).await;
     assert_eq!((increment(&clone), clone.token()), (Ok(1), token));
-    assert!(storage.set(|it| it.saves.is_empty()));
+    assert!(storage.set(|stored| stored.saves.is_empty()));
     drop(clone);
     pass(0.1).await;
     assert!(replica.result.is_finished() && storage.total() == 1);
@@ -235,7 +237,7 @@ async fn a_hung_handler_leaves_time_for_the_save_and_cannot_write_behind_it() {
     let (registry, storage) = (Server::new().link().with_views(), Storage::default());
     let replica = Replica::alone(&registry, &storage).await;
     let hung = replica.shard().await;
-    storage.set(|it| it.latency = 9.0);
+    storage.set(|stored| stored.latency = 9.0);
     replica.handle.stop();
     let mut acknowledged = 0;
     while let Ok(count) = increment(&hung) {
@@ -249,9 +251,9 @@ async fn a_hung_handler_leaves_time_for_the_save_and_cannot_write_behind_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_save_that_never_succeeds_fails_the_shutdown() {
-    let fails: fn(&mut Stored) = |it| it.is_away = true;
-    let hangs: fn(&mut Stored) = |it| it.latency = 100.0;
-    let panics: fn(&mut Stored) = |it| it.panics = true;
+    let fails: fn(&mut Stored) = |stored| stored.is_away = true;
+    let hangs: fn(&mut Stored) = |stored| stored.latency = 100.0;
+    let panics: fn(&mut Stored) = |stored| stored.panics = true;
     for (fault, message) in [
         (fails, "the storage is away"),
         (hangs, "saving partition 0 timed out"),
@@ -280,13 +282,13 @@ async fn periodic_saves_never_overlap_and_a_hung_one_is_cancelled() {
     pass(1.1).await;
     assert_eq!((storage.total(), replica.handle.status().failing), (1, vec![]));
 
-    storage.set(|it| it.latency = 100.0);
+    storage.set(|stored| stored.latency = 100.0);
     pass(2.0).await;
-    storage.set(|it| it.latency = 0.0);
+    storage.set(|stored| stored.latency = 0.0);
     increment(&replica.shard().await).unwrap();
     replica.handle.stop();
     while !replica.result.is_finished() {
-        assert!(storage.set(|it| it.saves_running) <= 1);
+        assert!(storage.set(|stored| stored.saves_running) <= 1);
         pass(0.01).await;
     }
     replica.result.await.unwrap().unwrap();
@@ -295,8 +297,8 @@ async fn periodic_saves_never_overlap_and_a_hung_one_is_cancelled() {
 
 #[tokio::test(start_paused = true)]
 async fn a_save_that_hangs_or_panics_for_a_while_is_retried() {
-    let hangs: fn(&mut Stored) = |it| it.latency = 1e6;
-    let panics: fn(&mut Stored) = |it| it.panics = true;
+    let hangs: fn(&mut Stored) = |stored| stored.latency = 1e6;
+    let panics: fn(&mut Stored) = |stored| stored.panics = true;
     for fault in [hangs, panics] {
         let (registry, storage) = (Server::new().link().with_views(), Storage::default());
         let configure = |shards: Shards<u64>| shards.with_save_interval(Duration::from_secs(1));
@@ -309,7 +311,7 @@ async fn a_save_that_hangs_or_panics_for_a_while_is_retried() {
                 replica.handle.stop();
             }
             pass(2.0).await;
-            storage.set(|it| (it.latency, it.panics) = (0.0, false));
+            storage.set(|stored| (stored.latency, stored.panics) = (0.0, false));
             pass(11.0).await;
             assert_eq!(storage.total(), total);
         }
@@ -352,9 +354,11 @@ async fn load_balancing_does_not_move_state_that_cannot_be_saved() {
     pass(60.0).await;
     let hot = replicas[0].status().partitions;
     for is_away in [true, false] {
-        storage.set(|it| it.is_away = is_away);
+        storage.set(|stored| stored.is_away = is_away);
         for _ in 0..900 {
-            for (handle, partition) in replicas.iter().flat_map(|it| (0..8).map(move |p| (it, p))) {
+            for (handle, partition) in
+                replicas.iter().flat_map(|replica| (0..8).map(move |p| (replica, p)))
+            {
                 handle.record_load(partition, if hot.contains(&partition) { 10 } else { 1 });
             }
             pass(1.0).await;
@@ -421,7 +425,7 @@ async fn state_that_was_loaded_before_a_wait_in_live_is_loaded_again() {
         own.serve(&partition, count, async |shard| stored.save(shard).await).await
     }));
     pass(15.0).await;
-    storage.set(|it| it.rows.insert(0, (0, 949)));
+    storage.set(|stored| stored.rows.insert(0, (0, 949)));
     link.cut_for(20.0).await;
     pass(5.0).await;
     assert_eq!(increment(&shards.local(&0).await.unwrap()), Ok(950));

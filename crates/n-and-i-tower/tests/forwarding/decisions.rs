@@ -28,7 +28,10 @@ pub(crate) fn post(path: &str) -> Request<Body> {
 pub(crate) async fn handler(request: Request<Body>) -> Result<Response<String>, Infallible> {
     let (head, body) = request.into_parts();
     assert!(head.headers.is_empty(), "{:?}", head.headers);
-    let state = head.extensions.get::<Shard<String>>().map(|it| it.with(|it| it.clone()).unwrap());
+    let state = head
+        .extensions
+        .get::<Shard<String>>()
+        .map(|shard| shard.with(|text| text.clone()).unwrap());
     Ok(Response::new(format!("{state:?} {:?}", body.collect().await.unwrap().to_bytes())))
 }
 

@@ -30,7 +30,7 @@ use crate::servers::{client, front, in_front_of, listen, serve_connection};
 async fn describe(_: Extension<Shard<String>>, request: Request) -> Response<String> {
     let (head, body) = request.into_parts();
     let mut headers: Vec<_> =
-        head.headers.iter().map(|it| format!("{}={:?}", it.0, it.1)).collect();
+        head.headers.iter().map(|header| format!("{}={:?}", header.0, header.1)).collect();
     headers.sort();
     let body = body.collect().await.unwrap();
     let trailers = body.trailers().cloned();

@@ -65,8 +65,8 @@ async fn a_refusal_arrives_although_the_upload_is_unfinished() {
     let group = Group::new();
     let owner = group.owner(&address).await;
     // The first requests reach a layer that is not the owner's.
-    let routers =
-        [&group.bystander(), &owner].map(|it| Router::new().fallback(length).layer(layer(it)));
+    let routers = [&group.bystander(), &owner]
+        .map(|replica| Router::new().fallback(length).layer(layer(replica)));
     let seen = Arc::new(AtomicUsize::new(0));
     let switch = Router::new().fallback(async move |request: Request| {
         let is_right = seen.fetch_add(1, Ordering::SeqCst) >= 10;

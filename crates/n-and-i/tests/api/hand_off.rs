@@ -194,7 +194,8 @@ fn steps(stop_at: f64, [a, b, c]: [i64; 3]) {
         let request = Request::new(config.group(), Stamp::from_u128(id), None);
         block_on(group.registry.register(request.with_worker(WorkerId::from_u128(id)))).unwrap();
     };
-    let leases: Vec<_> = group.peers.iter_mut().map(|it| change(it).lease().unwrap()).collect();
+    let leases: Vec<_> =
+        group.peers.iter_mut().map(|peers| change(peers).lease().unwrap()).collect();
     let first = leases.iter().position(|lease| lease.i() == 0).unwrap();
     let last = leases.iter().find(|lease| lease.i() == 19).unwrap();
     while !(0.50..0.52).contains(&phase(&group)) {

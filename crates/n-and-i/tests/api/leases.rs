@@ -145,7 +145,9 @@ fn others_do_not_wait_for_long_for_a_loop_that_never_says_that_it_has_finished()
             Poll::Ready(change) => change,
             Poll::Pending => None,
         });
-        assert!(changes.any(|change| change.lease().is_some_and(|it| it.partitions().len() == 2)));
+        assert!(
+            changes.any(|change| change.lease().is_some_and(|lease| lease.partitions().len() == 2))
+        );
     }
 }
 

@@ -121,7 +121,7 @@ fn the_index_lists_every_page() {
     assert!(read(&root().join("README.md")).targets.contains(&"docs/README.md".to_owned()));
     let docs = root().join("docs");
     let listed: Vec<_> =
-        read(&docs.join("README.md")).targets.iter().map(|it| docs.join(it)).collect();
+        read(&docs.join("README.md")).targets.iter().map(|target| docs.join(target)).collect();
     let missing: Vec<_> = manual().into_iter().filter(|page| !listed.contains(page)).collect();
     assert!(missing.is_empty(), "docs/README.md lacks {missing:?}");
 }

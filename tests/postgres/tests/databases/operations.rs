@@ -33,7 +33,8 @@ pub(crate) async fn work(registries: &[PostgresRegistry], interval: Duration) ->
 async fn keeps_leases(group: &Group<Partitions>, interval: Duration) -> Result<(), String> {
     sleep(3 * interval).await;
     group.check();
-    let changes = |worker| group.seen(worker).into_iter().skip_while(|it| it.lease().is_none());
+    let changes =
+        |worker| group.seen(worker).into_iter().skip_while(|change| change.lease().is_none());
     let loss = group.workers().into_iter().flat_map(changes).find_map(|change| change.reason());
     loss.map_or(Ok(()), |reason| Err(format!("a lease was lost: {reason:?}")))
 }

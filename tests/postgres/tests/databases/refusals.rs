@@ -133,7 +133,7 @@ async fn defaults_for_transactions_do_not_matter() {
         // On a busy machine, a request may take too long.
         let error = group.handle(worker).last_error().map(|error| error.to_string());
         let is_refused =
-            |error: &String| ["serialize", "read-only"].iter().any(|it| error.contains(it));
+            |error: &String| ["serialize", "read-only"].iter().any(|word| error.contains(word));
         assert!(!error.as_ref().is_some_and(is_refused), "{error:?}");
     }
 }

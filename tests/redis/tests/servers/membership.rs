@@ -48,7 +48,8 @@ async fn follows_every_change<S: Sharing>(config: Config<S>) {
         let seen = group.seen(worker);
         assert_eq!(seen[0].reason(), Some(Reason::Starting), "{seen:?}");
         // A slow consumer misses the idle change between two leases on the same tasks, but their tokens differ.
-        let owned = |change: &Change<S>| change.lease().map(|it| (it.to_string(), it.token()));
+        let owned =
+            |change: &Change<S>| change.lease().map(|lease| (lease.to_string(), lease.token()));
         assert!(seen.windows(2).all(|two| owned(&two[0]) != owned(&two[1])), "{seen:?}");
     }
     group.check();

@@ -25,7 +25,9 @@ pub(super) fn reports_a_missed_deadline(line: &str) -> bool {
 pub(super) fn assert_exclusive(outputs: &[Vec<String>]) {
     let mut jobs = Vec::new();
     for (device, connections) in parse(outputs) {
-        jobs.extend(connections.iter().flat_map(Connection::tenures).map(|it| (device, it)));
+        jobs.extend(
+            connections.iter().flat_map(Connection::tenures).map(|tenure| (device, tenure)),
+        );
     }
     Ledger::of_concurrent_jobs(jobs).check();
 }
@@ -52,8 +54,9 @@ fn parse(outputs: &[Vec<String>]) -> BTreeMap<u64, Vec<Connection>> {
             };
             let numbers: Vec<u64> = rest.split(' ').filter_map(|word| word.parse().ok()).collect();
             let connections = devices.entry(numbers[0]).or_default();
-            let mut open =
-                connections.iter_mut().filter(|it| it.process == process && it.closed.is_none());
+            let mut open = connections
+                .iter_mut()
+                .filter(|connection| connection.process == process && connection.closed.is_none());
             match verb {
                 "polls" => open
                     .next_back()

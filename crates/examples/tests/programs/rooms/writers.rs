@@ -56,7 +56,9 @@ impl Writers {
 
     /// Sends further requests to these replicas only.
     pub(super) fn send_to(&self, replicas: &[Replica]) {
-        self.backends.send(replicas.iter().map(|it| it.address.clone()).collect()).unwrap();
+        self.backends
+            .send(replicas.iter().map(|replica| replica.address.clone()).collect())
+            .unwrap();
     }
 
     /// Waits for the outstanding answers.

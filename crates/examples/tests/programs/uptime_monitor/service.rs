@@ -29,7 +29,7 @@ impl Service {
     pub(super) fn start() -> Self {
         // A prime, so that round robin sends each monitor's requests to every replica.
         let count =
-            env::var("MONITORS").map_or(101, |it| it.parse().expect("MONITORS is a number"));
+            env::var("MONITORS").map_or(101, |text| text.parse().expect("MONITORS is a number"));
         let postgres = PostgresServer::shared();
         let mut service = Self {
             replicas: Vec::new(),

@@ -65,9 +65,12 @@ impl Traffic {
             outcome.is_moving =
                 site.changed_hands_around(outcome.id, outcome.sent..outcome.answered);
         }
-        let failed = outcomes.iter().filter(|it| !it.is_ok()).count();
-        let slowest =
-            outcomes.iter().map(|it| it.answered - it.sent).max().expect("requests were sent");
+        let failed = outcomes.iter().filter(|outcome| !outcome.is_ok()).count();
+        let slowest = outcomes
+            .iter()
+            .map(|outcome| outcome.answered - outcome.sent)
+            .max()
+            .expect("requests were sent");
         println!("{failed} of {} requests failed; the slowest took {slowest:.1?}", outcomes.len());
         outcomes
     }
@@ -91,7 +94,7 @@ impl Outcome {
 }
 
 pub(super) fn all_succeeded(outcomes: &[Outcome]) -> Result<(), String> {
-    let failed: Vec<_> = outcomes.iter().filter(|it| !it.is_ok()).collect();
+    let failed: Vec<_> = outcomes.iter().filter(|outcome| !outcome.is_ok()).collect();
     failed.first().map_or(Ok(()), |first| Err(format!("{} failed, first {first:?}", failed.len())))
 }
 

@@ -86,7 +86,8 @@ fn one_that_is_late_is_killed_with_all_that_it_started_and_the_others_go_on() {
     let options = [&FOUR[..], &["--time-to-finish=300ms"]].concat();
     let mut first = start_shell(&server, "2s", &options, STUBBORN);
     wait_for_starts(&first, "pids", 4);
-    let [stay, move_on] = [[1, 3], [0, 2]].map(|two| two.map(|it| processes(&first, it)).concat());
+    let [stay, move_on] =
+        [[1, 3], [0, 2]].map(|two| two.map(|partition| processes(&first, partition)).concat());
     let second = start_shell(&server, "2s", &options, STUBBORN);
     wait_for_starts(&second, "pids", 2);
     wait_until_gone(&move_on);

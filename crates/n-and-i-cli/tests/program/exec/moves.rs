@@ -20,7 +20,7 @@ fn settle(log: &TaskLog) {
         let mut partitions: Vec<u32> = shares
             .iter()
             .flat_map(|share| share.split(','))
-            .map(|it| it.parse().unwrap())
+            .map(|number| number.parse().unwrap())
             .collect();
         partitions.sort_unstable();
         (shares.len() == 2 && partitions.iter().copied().eq(0..12)).then_some(())

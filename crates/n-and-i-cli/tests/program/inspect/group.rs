@@ -115,7 +115,10 @@ fn a_question_for_an_owner_that_has_no_answer_says_why() {
             let answers =
                 program.stdout().iter().map(|line| crate::child::json(line)).collect::<Vec<_>>();
             assert_eq!(answers.len(), json.len());
-            assert!(answers.iter().all(|it| it["owner_of"]["answers"] == json!([])), "{answers:?}");
+            assert!(
+                answers.iter().all(|answer| answer["owner_of"]["answers"] == json!([])),
+                "{answers:?}"
+            );
         }
     };
     refuses(&[], 3, "there is no group \"x\"");

@@ -16,7 +16,8 @@ const RELEASED: &str = include_str!("../../../../../tests/released/scripts/hand-
 fn seen(store: &Store) -> Value {
     let report = report(&store.url(), &[]);
     let workers = report["workers"].as_array().unwrap().iter();
-    let workers: Vec<_> = workers.map(|it| json!([it["name"], it["partitions"]])).collect();
+    let workers: Vec<_> =
+        workers.map(|worker| json!([worker["name"], worker["partitions"]])).collect();
     json!([report["state"], workers, report["standing_by"], report["ownerless"]])
 }
 
@@ -114,7 +115,12 @@ fn owners(store: &Store, task: &str) -> (Option<i32>, Value) {
     let owner_of = &crate::child::json(&line)["owner_of"];
     assert_eq!(owner_of["task"], task);
     let answers = owner_of["answers"].as_array().unwrap().iter();
-    (code, answers.map(|it| json!([it["by"], it["partition"], it["worker"]])).collect())
+    (
+        code,
+        answers
+            .map(|answer| json!([answer["by"], answer["partition"], answer["worker"]]))
+            .collect(),
+    )
 }
 
 #[test]

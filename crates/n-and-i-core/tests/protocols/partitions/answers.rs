@@ -73,7 +73,7 @@ fn partitions_that_the_group_does_not_have_are_not_owned() {
         Table::answer(&mut table, terms(61), &request, at, Some(1))
     };
     let (_, outputs) = answered(too_many, INTERVAL * 10, &mut worker());
-    assert!(!outputs.iter().any(|it| matches!(it, Output::Own(_))), "{outputs:?}");
+    assert!(!outputs.iter().any(|output| matches!(output, Output::Own(_))), "{outputs:?}");
     let answer =
         too_many(&Request::new(WorkerId::from_u128(7), Says::Stays), ServerTime::from_micros(1));
     let error = answer.check(terms(60)).unwrap_err();

@@ -57,7 +57,10 @@ impl Scene {
         let mut scene = Self::default();
         (0..workers).for_each(|_| scene.start(settings()));
         scene.run(INTERVAL * 4);
-        assert_eq!((0..workers).map(|it| scene.owned(it).len()).sum::<usize>(), PARTITIONS.into());
+        assert_eq!(
+            (0..workers).map(|worker| scene.owned(worker).len()).sum::<usize>(),
+            PARTITIONS.into()
+        );
         scene
     }
 
@@ -120,7 +123,9 @@ impl Scene {
                 let reply = self.store.view(&request, self.at()).unwrap();
                 worker.handle_view_reply(now, number, reply);
             }
-            Output::Revoke(holds) => holds.into_iter().for_each(|it| _ = worker.end_hold(now, it)),
+            Output::Revoke(holds) => {
+                holds.into_iter().for_each(|hold| _ = worker.end_hold(now, hold))
+            }
             Output::Report(diagnostic) => self.reports.push((now, diagnostic)),
             Output::OwnersRefreshed => self.refreshes += 1,
             _ => {}
@@ -138,7 +143,9 @@ impl Scene {
     }
 
     fn hold_all(&mut self, worker: usize) -> Vec<Hold> {
-        (0..PARTITIONS).filter_map(|it| self.workers[worker].begin_hold(self.now, it)).collect()
+        (0..PARTITIONS)
+            .filter_map(|partition| self.workers[worker].begin_hold(self.now, partition))
+            .collect()
     }
 
     fn hold(&mut self, worker: usize, partition: u16) -> Hold {
@@ -171,8 +178,8 @@ impl Scene {
     fn assigned(&mut self) -> Vec<u16> {
         let reply = self.store.view(&ViewRequest::Read, self.at());
         let Some(ViewReply::View(view)) = reply else { panic!("{reply:?}") };
-        let first = view.workers.iter().find(|it| it.id == WorkerId::from_u128(1 << 64));
-        first.map(|it| it.partitions.iter().collect()).unwrap_or_default()
+        let first = view.workers.iter().find(|worker| worker.id == WorkerId::from_u128(1 << 64));
+        first.map(|worker| worker.partitions.iter().collect()).unwrap_or_default()
     }
 
     fn drain_steps(&self) -> Vec<DrainStep> {

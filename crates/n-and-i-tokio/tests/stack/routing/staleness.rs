@@ -80,7 +80,7 @@ async fn an_expired_group_is_not_read_over_and_over() {
     registry.take_views();
     keep_busy(&gateway, 20).await;
     let sent = registry.take_views();
-    assert_eq!(sent.iter().filter(|it| **it == ViewRequest::Read).count(), 1);
+    assert_eq!(sent.iter().filter(|request| **request == ViewRequest::Read).count(), 1);
     assert!((64..=130).contains(&sent.len()), "{} requests in four intervals", sent.len());
 }
 
@@ -100,5 +100,8 @@ async fn misses_read_an_unchanged_group_once_per_interval() {
         pass(1.0).await;
         gateway.refresh_owners().await.unwrap();
     }
-    assert_eq!(registry.take_views().iter().filter(|it| **it == ViewRequest::Read).count(), 4);
+    assert_eq!(
+        registry.take_views().iter().filter(|request| **request == ViewRequest::Read).count(),
+        4
+    );
 }

@@ -101,7 +101,10 @@ fn a_worker_that_reads_its_damaged_address_publishes_it_again() {
         let find = |what| {
             let gateway = gateway(registry.clone(), config.clone()).unwrap();
             eventually(what, || {
-                runtime.block_on(gateway.owner_of(&0)).ok()?.filter(|it| it.address() == Some("a"))
+                runtime
+                    .block_on(gateway.owner_of(&0))
+                    .ok()?
+                    .filter(|owner| owner.address() == Some("a"))
             })
         };
         let field = format!("n{}", find("the address is published").id());
