@@ -71,10 +71,17 @@ impl Failover<'_> {
                 moves.truncate(1);
             }
             moves.truncate(room);
-            if moves.is_empty() {
-                self.end_probation(member);
-            } else {
+            if !moves.is_empty() {
                 self.start_trial(member, &moves, true);
+                continue;
+            }
+            // The bound can leave a broken member with too much of its work to be probed. Ending
+            // its probation would give it back all that was rescued, so its own work must recover
+            // first. After a miss, though, that work has failed elsewhere too, and shows nothing.
+            let is_still_broken =
+                self.is_failing_below_share(member) && self.suspect(member).misses == 0;
+            if !is_still_broken {
+                self.end_probation(member);
             }
         }
     }

@@ -201,3 +201,18 @@ fn a_shared_outage_moves_nothing_if_more_partitions_fail_than_a_note_lists() {
     group.run(900.0);
     assert_eq!(group.tally.moves, 0);
 }
+
+#[test]
+fn work_does_not_return_to_a_broken_worker_that_is_too_big_to_be_probed() {
+    let mut group = Group::new(vec![1.0; 24]).settle(&[3, 1], 100.0);
+    group.workers[0].broken = PartitionSet::all(24);
+    group.run(60.0);
+    // The small worker is at its bound. A probe would leave it with less than the broken worker.
+    for second in 0..1_200 {
+        group.run(1.0);
+        assert_eq!(group.counts(), [12, 12], "after {second} s");
+    }
+    group.workers[0].broken = PartitionSet::new();
+    group.run(300.0);
+    assert!(group.counts()[0] >= 17, "{:?}", group.counts());
+}
