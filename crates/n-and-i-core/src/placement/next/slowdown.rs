@@ -72,14 +72,21 @@ fn slowdowns(
     trends: &Trends,
 ) -> BTreeMap<WorkerId, Slowdown> {
     let now = census.view.at.as_micros();
+    // A baseline outlasts its load by hours, so it does not show that there is work to do now. The
+    // previous plan has the partition's latest load.
+    let was_busy = |partition: u16| {
+        let baseline = baselines.rates.get(usize::from(partition)).copied().unwrap_or(0.0);
+        let latest = census.plan.loads.get(&partition).map_or(0.0, |load| load.rate());
+        baseline > 0.0 && latest > IS_HUNG * f64::from(baseline)
+    };
     let all = census.members.iter().zip(&trends.members).enumerate();
     let slow = all.filter_map(|(index, (member, trend))| {
         let known = baselines.slowdowns.get(&member.view.id).copied();
         let new = Slowdown { since: now, seen_at: now, is_reported: false };
-        // A member that has never recorded a load may be idle, or hung from its start. It has a
-        // trend as soon as it owns a partition that has had load elsewhere, and then one partition
-        // is evidence enough. Shedding may take that partition away again, so only the member's
-        // first load ends the slowdown.
+        // A member that has never recorded a load may be idle, or hung from its start. One
+        // partition that was busy until it came to this member is evidence enough of a hang.
+        // Shedding may take that partition away again, so only the member's first load ends the
+        // slowdown.
         let has_never_recorded =
             member.report.unit != Unit::Recorded && !member.report.loads.is_empty();
         let ongoing = Slowdown { seen_at: now, ..known.unwrap_or(new) };
@@ -87,7 +94,8 @@ fn slowdowns(
             return (has_never_recorded && known.is_some()).then_some((member.view.id, ongoing));
         };
         let mut slowdown = match known {
-            _ if has_never_recorded => ongoing,
+            Some(_) if has_never_recorded => ongoing,
+            None if has_never_recorded && member.view.partitions.iter().any(was_busy) => new,
             Some(_) if high < ENDS * trends.floor => ongoing,
             // The smoothed loads of a worker that has recovered are still rising.
             Some(known)

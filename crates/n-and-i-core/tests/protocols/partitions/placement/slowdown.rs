@@ -152,3 +152,28 @@ fn less_time_spent_shows_a_faster_worker_unless_it_ends_altogether() {
         assert_eq!(group.counts()[0] > 15, !is_slow, "{:?}", group.counts());
     }
 }
+
+#[test]
+fn a_load_that_ended_long_ago_does_not_make_an_idle_successor_look_hung() {
+    let mut group = Group::new(vec![0.0; 48]).settle(&[1; 2], 100.0);
+    let once_busy = usize::from(group.workers[1].owned.last().unwrap());
+    group.loads[once_busy] = 1.0;
+    group.run(600.0);
+    group.loads[once_busy] = 0.0;
+    group.run(1_800.0);
+    group.workers.pop();
+    group.start(1);
+    group.workers[1].unit = Unit::Tasks;
+    group.run(300.0);
+    for partition in group.workers[0].owned.lowest(2).iter() {
+        group.loads[usize::from(partition)] = 1.0;
+    }
+    for _ in 0..600 {
+        group.run(1.0);
+        let successor = &mut group.workers[1];
+        if successor.owned.iter().any(|partition| group.loads[usize::from(partition)] > 0.0) {
+            successor.unit = Unit::Recorded;
+        }
+    }
+    assert!(group.busiest() <= 1.0, "{:?}", group.counts());
+}
