@@ -45,16 +45,16 @@ impl<'a> SharedAddress<'a> {
     pub fn all_in(view: &'a View) -> Vec<Self> {
         let mut by_address = BTreeMap::<_, Vec<_>>::new();
         for worker in view.workers.iter().filter(|worker| is_active_member(worker)) {
-            if let Some(address) =
-                worker.note.as_ref().and_then(|it| Note::decode(it.text()).address)
-            {
+            let Some(note) = &worker.note else { continue };
+            if let Some(address) = Note::decode(note.text()).address {
                 by_address.entry(address).or_default().push(worker);
             }
         }
         let shared = by_address.into_iter().filter(|(_, workers)| workers.len() > 1);
         shared
             .map(|(address, workers)| {
-                let is_confirmed = workers.iter().filter(|it| is_established(view, it)).count() > 1;
+                let established = workers.iter().filter(|worker| is_established(view, worker));
+                let is_confirmed = established.count() > 1;
                 Self { address, workers, is_confirmed }
             })
             .collect()

@@ -29,7 +29,7 @@ pub(super) struct Slowdown {
 
 impl Baselines {
     pub(super) fn is_slow(&self, worker: WorkerId) -> bool {
-        self.slowdowns.get(&worker).is_some_and(|it| it.is_reported)
+        self.slowdowns.get(&worker).is_some_and(|slowdown| slowdown.is_reported)
     }
 
     pub(super) fn decode(text: &str) -> Self {
@@ -37,12 +37,13 @@ impl Baselines {
         Self {
             rates: list(text, "baselines", |[bits]| {
                 let rate = u32::from_str_radix(bits, 16).map(f32::from_bits).ok();
-                Some(rate.filter(|it| it.is_normal() && *it > 0.0).unwrap_or(0.0))
+                Some(rate.filter(|rate| rate.is_normal() && *rate > 0.0).unwrap_or(0.0))
             }),
             started_at: time("baselines_since"),
             updated_at: time("baselines_at"),
             slowdowns: list(text, "slow", |[id, since, seen_at, reported]| {
-                let (since, seen_at) = (since.parse().ok()?, seen_at.parse().ok()?);
+                let since = since.parse().ok()?;
+                let seen_at = seen_at.parse().ok()?;
                 Some((worker(id)?, Slowdown { since, seen_at, is_reported: reported == "1" }))
             }),
         }
@@ -56,8 +57,13 @@ impl Baselines {
         put(text, "baselines_since", [self.started_at]);
         put(text, "baselines_at", [self.updated_at]);
         let slowdowns = self.slowdowns.iter();
-        let items = slowdowns.map(|(id, it)| {
-            format!("{id}:{}:{}:{}", it.since, it.seen_at, u8::from(it.is_reported))
+        let items = slowdowns.map(|(id, slowdown)| {
+            format!(
+                "{id}:{}:{}:{}",
+                slowdown.since,
+                slowdown.seen_at,
+                u8::from(slowdown.is_reported)
+            )
         });
         put(text, "slow", items);
     }

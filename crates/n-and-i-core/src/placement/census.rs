@@ -17,27 +17,30 @@ pub(super) struct Census<'a> {
     /// The stored plan, or an empty one if that is missing or damaged.
     pub(super) plan: Plan,
     pub(super) is_damaged: bool,
-    pub(super) members: Vec<Worker<'a>>,
+    pub(super) members: Vec<DecodedWorker<'a>>,
     /// Standbys, and workers that leave or are drained.
-    pub(super) others: Vec<Worker<'a>>,
+    pub(super) others: Vec<DecodedWorker<'a>>,
     pub(super) unit: Unit,
 }
 
-pub(super) struct Worker<'a> {
+pub(super) struct DecodedWorker<'a> {
     pub(super) view: &'a WorkerView,
     pub(super) report: Report,
     /// `None` if the plan has no share for the worker, because the stored part is then left over, as from before a drain.
     pub(super) part: Option<Part>,
 }
 
-impl Worker<'_> {
+impl DecodedWorker<'_> {
     pub(super) fn weight(&self) -> u32 {
         self.report.weight.map_or(1, u32::from)
     }
 
     /// Returns the reported failures of partitions that the worker still owns.
     pub(super) fn failing(&self) -> impl Iterator<Item = &Failing> {
-        self.report.failing.iter().filter(|it| self.view.partitions.contains(it.partition))
+        self.report
+            .failing
+            .iter()
+            .filter(|failure| self.view.partitions.contains(failure.partition))
     }
 }
 
@@ -46,21 +49,27 @@ impl<'a> Census<'a> {
         let plan = Plan::decode(&view.plan_body);
         let is_damaged = plan.is_none() && !view.plan_body.is_empty();
         let plan = plan.unwrap_or_default();
-        let planned: BTreeSet<_> = plan.shares.iter().map(|it| it.worker).collect();
-        let workers = view.workers.iter().map(|worker| Worker {
-            view: worker,
-            report: worker.note.as_ref().map(|it| Report::decode(it.text())).unwrap_or_default(),
-            part: Part::decode(&worker.part.text, view.terms.partitions)
-                .filter(|_| planned.contains(&worker.id)),
-        });
-        let (members, others): (Vec<_>, _) = workers.partition(|it| it.view.phase == Phase::Member);
-        let reports = members.iter().map(|it| &it.report).filter(|it| !it.loads.is_empty());
-        let unit = reports.map(|it| it.unit).max_by_key(|unit| *unit == Unit::Recorded);
-        let (unit, mode) = (unit.unwrap_or(plan.unit), Header::decode(&view.plan.text).mode);
+        let planned: BTreeSet<_> = plan.shares.iter().map(|share| share.worker).collect();
+        let decode = |worker: &'a WorkerView| {
+            let report = worker.note.as_ref().map(|note| Report::decode(note.text()));
+            let part = if planned.contains(&worker.id) {
+                Part::decode(&worker.part.text, view.terms.partitions)
+            } else {
+                None
+            };
+            DecodedWorker { view: worker, report: report.unwrap_or_default(), part }
+        };
+        let workers = view.workers.iter().map(decode);
+        let (members, others): (Vec<_>, _) =
+            workers.partition(|worker| worker.view.phase == Phase::Member);
+        let reports = members.iter().map(|member| &member.report);
+        let units = reports.filter(|report| !report.loads.is_empty()).map(|report| report.unit);
+        let unit = units.max_by_key(|unit| *unit == Unit::Recorded).unwrap_or(plan.unit);
+        let mode = Header::decode(&view.plan.text).mode;
         Self { view, mode, plan, is_damaged, members, others, unit }
     }
 
-    pub(super) fn workers(&self) -> impl Iterator<Item = &Worker<'a>> {
+    pub(super) fn workers(&self) -> impl Iterator<Item = &DecodedWorker<'a>> {
         self.members.iter().chain(&self.others)
     }
 
@@ -80,7 +89,7 @@ impl<'a> Census<'a> {
         if self.plan.unit == self.unit {
             self.plan.loads.iter().for_each(|(partition, load)| set(*partition, *load));
         }
-        for Worker { view, report, .. } in self.workers() {
+        for DecodedWorker { view, report, .. } in self.workers() {
             // After data loss, a note may be the only record of an unowned partition's load.
             let awaited = report.planned.as_ref().map(|set| set.intersection(&self.view.free));
             for partition in view.partitions.union(&awaited.unwrap_or_default()).iter() {

@@ -61,7 +61,9 @@ impl Cause {
     }
 
     pub(super) fn parse(label: &str) -> Option<Self> {
-        [Self::Membership, Self::Load, Self::Failure].into_iter().find(|it| it.as_str() == label)
+        [Self::Membership, Self::Load, Self::Failure]
+            .into_iter()
+            .find(|cause| cause.as_str() == label)
     }
 }
 

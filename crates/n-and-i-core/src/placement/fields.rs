@@ -32,8 +32,11 @@ pub(super) fn list<'a, const N: usize, T, C: FromIterator<T>>(
     parse: impl Fn([&'a str; N]) -> Option<T>,
 ) -> C {
     let items = get(text, name).into_iter().flat_map(|value| value.split(';'));
-    let words = items.map(|item| item.splitn(N, ':'));
-    words.filter_map(|mut words| parse([(); N].map(|()| words.next().unwrap_or("")))).collect()
+    let parse_item = |item: &'a str| {
+        let mut words = item.splitn(N, ':');
+        parse(core::array::from_fn(|_| words.next().unwrap_or("")))
+    };
+    items.filter_map(parse_item).collect()
 }
 
 pub(super) fn worker(word: &str) -> Option<WorkerId> {
@@ -67,7 +70,8 @@ pub(super) fn escape(value: &str, text: &mut String) {
 }
 
 pub(super) fn unescape(value: &[u8]) -> Option<String> {
-    let (mut input, mut bytes) = (value.iter().copied(), Vec::new());
+    let mut input = value.iter().copied();
+    let mut bytes = Vec::new();
     while let Some(byte) = input.next() {
         let mut digit = || u8::try_from(char::from(input.next()?).to_digit(16)?).ok();
         bytes.push(if byte == b'%' { digit()? * 16 + digit()? } else { byte });

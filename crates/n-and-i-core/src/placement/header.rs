@@ -44,7 +44,7 @@ impl Header {
             version: get(text, "view").map(String::from),
             is_taken: get(text, "taken").is_some(),
             is_provisional: get(text, "provisional").is_some(),
-            without_room: get(text, "unplaced").and_then(|it| it.parse().ok()).unwrap_or(0),
+            without_room: get(text, "unplaced").and_then(|count| count.parse().ok()).unwrap_or(0),
         }
     }
 

@@ -4,6 +4,8 @@
 const DECAY: f64 = core::f64::consts::LN_2 / 2.0;
 /// Greater rates are clamped, so that rates and their errors fit an `f32`.
 const MAX_RATE: f64 = 1e36;
+const MIN_RATE: f64 = 1e-36;
+const MATURE_HISTORY: f64 = 0.75;
 
 /// An exponentially weighted moving average of a partition's load, in any unit.
 ///
@@ -75,7 +77,8 @@ impl Load {
     /// Decodes [`Self::to_bits`]. Invalid bits give [`Self::UNKNOWN`].
     #[expect(clippy::cast_possible_truncation, reason = "selects the fields")]
     pub fn from_bits(bits: u64) -> Self {
-        let [rate, error] = [(bits >> 32) as u32, bits as u32 & !0xff].map(f32::from_bits);
+        let rate = f32::from_bits((bits >> 32) as u32);
+        let error = f32::from_bits(bits as u32 & !0xff);
         Self::new(rate.into(), error.into(), bits as u8)
     }
 
@@ -85,7 +88,7 @@ impl Load {
 
     /// Returns the variance of the rate. The first samples may agree by chance, so they are doubted like a burst.
     pub(super) fn variance(self) -> f64 {
-        let doubt = self.rate() * (0.75 - f64::from(self.history) / 255.0).max(0.0);
+        let doubt = self.rate() * (MATURE_HISTORY - f64::from(self.history) / 255.0).max(0.0);
         self.measured_variance() + 3.0 * doubt * doubt
     }
 
@@ -99,8 +102,9 @@ impl Load {
         }
         // A subnormal number would stop decaying, and then look like a steady load.
         #[expect(clippy::cast_possible_truncation, reason = "seven digits are enough")]
-        let [rate, error] =
-            [rate, error].map(|value| if value < 1e-36 { 0.0 } else { value.min(MAX_RATE) as f32 });
+        let narrow = |value: f64| if value < MIN_RATE { 0.0 } else { value.min(MAX_RATE) as f32 };
+        let rate = narrow(rate);
+        let error = narrow(error);
         Self { rate, error: f32::from_bits(error.to_bits() & !0xff), history }
     }
 }

@@ -21,7 +21,7 @@ use draft::Draft;
 const HISTORY: usize = 32;
 
 /// What a planner proposes.
-pub(super) struct Next {
+pub(super) struct NextPlan {
     pub(super) header: Header,
     /// The body, if it has changed.
     pub(super) body: Option<String>,
@@ -32,7 +32,7 @@ pub(super) struct Next {
 }
 
 /// Returns `None` while the table recovers from data loss, because not all workers have said what they own.
-pub(super) fn next_plan(view: &View) -> Option<Next> {
+pub(super) fn next_plan(view: &View) -> Option<NextPlan> {
     if !view.unknown.is_empty() {
         return None;
     }
@@ -41,7 +41,7 @@ pub(super) fn next_plan(view: &View) -> Option<Next> {
     let mode = mode::decide(&census, &mut plan);
     let version = Some(view.version.to_string());
     let is_provisional = !plan.unannounced.is_empty();
-    let mut next = Next {
+    let mut next = NextPlan {
         header: Header { mode, version, is_provisional, ..Header::default() },
         body: None,
         parts: Vec::new(),
@@ -59,17 +59,18 @@ pub(super) fn next_plan(view: &View) -> Option<Next> {
     Some(next)
 }
 
-fn assign(census: &Census<'_>, plan: &mut Plan, next: &mut Next) {
+fn assign(census: &Census<'_>, plan: &mut Plan, next: &mut NextPlan) {
     let mut draft = Draft::new(census);
     slowdown::detect(census, &mut plan.baselines, &mut draft);
     next.header.is_provisional |= failover::apply(census, &mut plan.incidents, &mut draft);
     slowdown::shed(census, &plan.baselines, &mut draft);
     let outcome = draft.solve();
     let moves = draft.moves(census, &outcome);
-    let loads = (0..=u16::MAX).zip(draft.partitions.iter().map(|it| it.load));
-    (plan.unit, plan.loads) = (census.unit, loads.filter(|(_, load)| load.is_known()).collect());
+    let loads = (0..=u16::MAX).zip(draft.partitions.iter().map(|partition| partition.load));
+    plan.unit = census.unit;
+    plan.loads = loads.filter(|(_, load)| load.is_known()).collect();
     plan.shares = draft.into_shares(census.members.len(), &outcome);
-    let placed: u32 = plan.shares.iter().map(|it| it.partitions.len()).sum();
+    let placed: u32 = plan.shares.iter().map(|share| share.partitions.len()).sum();
     next.header.without_room = census.view.terms.partitions - placed;
     next.parts = parts::changed(census, plan, &moves, &outcome.too_hot);
     next.moves = moves.len();

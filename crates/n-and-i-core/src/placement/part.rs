@@ -45,7 +45,10 @@ impl Part {
     /// Returns `None` unless the text names a set within the group's `count` partitions.
     pub(super) fn decode(text: &str, count: u32) -> Option<Self> {
         let partitions: PartitionSet = get(text, "set")?.parse().ok()?;
-        partitions.last().is_none_or(|last| u32::from(last) < count).then(|| Self {
+        if partitions.last().is_some_and(|last| u32::from(last) >= count) {
+            return None;
+        }
+        Some(Self {
             partitions,
             too_hot: get(text, "hot").and_then(|set| set.parse().ok()).unwrap_or_default(),
             is_slow: get(text, "slow").is_some(),

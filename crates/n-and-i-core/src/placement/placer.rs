@@ -20,9 +20,11 @@ use crate::time::Instant;
 use crate::worker_id::WorkerId;
 use author::{Author, Urgency};
 use follower::Follower;
-use meter::Meter;
+use meter::LoadMeter;
 use planning::Outline;
 pub use planning::{Planned, Planning};
+
+const SAMPLES_PER_PERIOD: u32 = 16;
 
 /// Publishes a worker's note, follows the group's plan, and computes the next plan when it wins the turn.
 ///
@@ -34,14 +36,14 @@ pub struct Placer {
     periods: Periods,
     follows_plans: bool,
     author: Author,
-    meter: Meter,
+    meter: LoadMeter,
     follower: Follower,
     sampled_at: Option<Instant>,
     /// How much of the current report period has been sampled.
     sampled: Duration,
     /// The next request of an attempt to plan.
-    queued: Option<(Step, ViewRequest)>,
-    in_flight: Option<Step>,
+    queued: Option<(RequestKind, ViewRequest)>,
+    in_flight: Option<RequestKind>,
     failures: u32,
     /// Whether requests may be sent. After a failure, only a later renewal allows that again.
     is_ready: bool,
@@ -51,7 +53,7 @@ pub struct Placer {
 }
 
 #[derive(Clone, Debug)]
-enum Step {
+enum RequestKind {
     Publish,
     ReadPart,
     TakeTurn,
@@ -73,7 +75,7 @@ impl Placer {
             follows_plans: weight.is_some(),
             must_probe: address.is_some(),
             author: Author::new(address, weight),
-            meter: Meter::default(),
+            meter: LoadMeter::default(),
             follower: Follower::new(terms, weight.is_some()),
             sampled_at: None,
             sampled: Duration::ZERO,
@@ -125,17 +127,19 @@ impl Placer {
 
     /// Returns whether [`handle_sample`](Self::handle_sample) is due. Check this after each renewal.
     pub fn wants_sample(&self, now: Instant) -> bool {
-        self.sampled_at
-            .is_none_or(|at| now.saturating_duration_since(at) >= self.periods.report / 16)
+        self.sampled_at.is_none_or(|at| {
+            now.saturating_duration_since(at) >= self.periods.report / SAMPLES_PER_PERIOD
+        })
     }
 
     /// Handles a renewal. `is_leaving` says whether the worker is leaving or drained.
     pub fn handle_renewal(&mut self, now: Instant, renewed: &Renewed, is_leaving: bool) {
         // Without a view, one attempt to publish an address gets the cause into the log.
         self.is_ready = now >= self.retry_at && (renewed.version.is_some() || self.must_probe);
-        self.queued.take_if(|(step, _)| matches!(step, Step::TakeTurn));
+        self.queued.take_if(|(kind, _)| matches!(kind, RequestKind::TakeTurn));
         // A drained worker needs its note too, because operators resume it by its address.
-        self.author.handle_renewal(renewed.note, matches!(self.in_flight, Some(Step::Publish)));
+        self.author
+            .handle_renewal(renewed.note, matches!(self.in_flight, Some(RequestKind::Publish)));
         self.author.list_unreachable(now, self.periods.interval);
         if is_leaving {
             return self.follower.handle_leaving();
@@ -151,12 +155,12 @@ impl Placer {
             self.author.schedule(Urgency::Loud);
         }
         if self.queued.is_none()
-            && matches!(self.in_flight, None | Some(Step::Publish | Step::ReadPart))
+            && matches!(self.in_flight, None | Some(RequestKind::Publish | RequestKind::ReadPart))
         {
             self.queued = if self.follower.may_skip_turn(renewed) {
-                Some((Step::ReadView, ViewRequest::Read))
+                Some((RequestKind::ReadView, ViewRequest::Read))
             } else {
-                turn.map(|turn| (Step::TakeTurn, ViewRequest::Propose(turn)))
+                turn.map(|turn| (RequestKind::TakeTurn, ViewRequest::Propose(turn)))
             };
         }
     }
@@ -185,11 +189,13 @@ impl Placer {
         loads: impl IntoIterator<Item = (u16, f64)>,
         failures: impl IntoIterator<Item = Failing>,
     ) {
-        let time = now.saturating_duration_since(self.sampled_at.replace(now).unwrap_or(now));
+        let time = now.saturating_duration_since(self.sampled_at.unwrap_or(now));
+        self.sampled_at = Some(now);
         let failures: Vec<_> = failures.into_iter().collect();
         if self.follows_plans {
-            let failing = failures.iter().filter(|it| !it.is_partial && it.count > 0);
-            self.meter.add(unit, time, loads, &failing.map(|it| it.partition).collect());
+            let failing =
+                failures.iter().filter(|failure| !failure.is_partial && failure.count > 0);
+            self.meter.add(unit, time, loads, &failing.map(|failure| failure.partition).collect());
         }
         self.author.set_failures(failures);
         self.sampled += time;
@@ -204,25 +210,27 @@ impl Placer {
 
     /// Handles the reply to the request in flight. A view makes it plan, which takes milliseconds in a large group.
     pub fn handle_reply(&mut self, now: Instant, reply: ViewReply) {
-        let Some(step) = self.in_flight.take() else { return };
-        match (step, reply) {
-            (Step::Publish, ViewReply::Published { note }) => self.author.handle_published(note),
-            (Step::ReadPart, ViewReply::Part(stored)) => {
+        let Some(kind) = self.in_flight.take() else { return };
+        match (kind, reply) {
+            (RequestKind::Publish, ViewReply::Published { note }) => {
+                self.author.handle_published(note)
+            }
+            (RequestKind::ReadPart, ViewReply::Part(stored)) => {
                 if let Some(part) = self.follower.handle_part(stored.stamp, &stored.text) {
                     self.meter.inherit(part);
                     self.author.schedule(Urgency::Quiet);
                 }
             }
             // The backoff lasts until a whole attempt succeeds, or a worker that cannot finish would hog the turn.
-            (Step::TakeTurn, ViewReply::Accepted { .. }) => {
-                self.queued = Some((Step::ReadView, ViewRequest::Read));
+            (RequestKind::TakeTurn, ViewReply::Accepted { .. }) => {
+                self.queued = Some((RequestKind::ReadView, ViewRequest::Read));
                 return;
             }
-            (Step::ReadView, ViewReply::View(view)) => {
+            (RequestKind::ReadView, ViewReply::View(view)) => {
                 return self.handle_planned(self.prepare_plan(*view).run());
             }
             (
-                Step::Propose(Outline { header, has_part, moves, replaces_damaged }),
+                RequestKind::Propose(Outline { header, has_part, moves, replaces_damaged }),
                 ViewReply::Accepted { stamp },
             ) => {
                 self.follower.handle_accepted(now, stamp, header, has_part);
@@ -241,12 +249,13 @@ impl Placer {
 
     /// Handles an error or a timeout of the request in flight. Returns the number of consecutive failures.
     pub fn handle_failure(&mut self, now: Instant) -> u32 {
-        if matches!(self.in_flight.take(), Some(Step::Publish)) {
+        if matches!(self.in_flight.take(), Some(RequestKind::Publish)) {
             self.author.schedule(Urgency::Loud);
         }
-        self.retry_at =
-            now.saturating_add(self.periods.interval / 16 * (1 << self.failures.min(6)));
-        (self.is_ready, self.queued) = (false, None);
+        let backoff = self.periods.interval / 16 * (1 << self.failures.min(6));
+        self.retry_at = now.saturating_add(backoff);
+        self.is_ready = false;
+        self.queued = None;
         self.failures = self.failures.saturating_add(1);
         self.failures
     }
@@ -257,18 +266,19 @@ impl Placer {
         if self.in_flight.is_some() || !self.is_ready || now < self.retry_at {
             return None;
         }
-        let (step, request) = if self.follower.must_read_part() {
-            (Step::ReadPart, ViewRequest::ReadPart { worker: self.id })
+        let (kind, request) = if self.follower.must_read_part() {
+            (RequestKind::ReadPart, ViewRequest::ReadPart { worker: self.id })
         } else if let Some(urgent) =
-            self.queued.take_if(|(step, _)| !matches!(step, Step::TakeTurn))
+            self.queued.take_if(|(kind, _)| !matches!(kind, RequestKind::TakeTurn))
         {
             urgent
         } else if let Some(request) = self.poll_note() {
-            (Step::Publish, request)
+            (RequestKind::Publish, request)
         } else {
             self.queued.take()?
         };
-        (self.in_flight, self.must_probe) = (Some(step), false);
+        self.in_flight = Some(kind);
+        self.must_probe = false;
         Some(request)
     }
 
@@ -284,12 +294,13 @@ impl Placer {
 
     /// Returns whether the request in flight reads a view to plan from.
     pub(crate) const fn awaits_view(&self) -> bool {
-        matches!(self.in_flight, Some(Step::ReadView))
+        matches!(self.in_flight, Some(RequestKind::ReadView))
     }
 
     pub(crate) fn prepare_plan(&self, mut view: View) -> Planning {
         // A newcomer plans before it publishes its note, and so may any worker after data loss.
-        if let Some(own) = view.workers.iter_mut().find(|it| it.id == self.id && it.note.is_none())
+        if let Some(own) =
+            view.workers.iter_mut().find(|worker| worker.id == self.id && worker.note.is_none())
         {
             own.note = self.author.compose(self.meter.report(self.follower.followed()));
         }
@@ -299,11 +310,12 @@ impl Placer {
     /// Ends the request that read the view, and queues the proposal.
     pub(crate) fn handle_planned(&mut self, Planned(result): Planned) {
         self.in_flight = None;
-        self.queued = result.map(|it| {
-            if let Some(part) = it.own_part.and_then(|text| self.follower.anticipate(&text)) {
-                self.meter.inherit(&part);
-            }
-            (Step::Propose(it.outline), ViewRequest::Propose(it.proposal))
-        });
+        self.queued = None;
+        let Some(proposed) = result else { return };
+        if let Some(part) = proposed.own_part.and_then(|text| self.follower.anticipate(&text)) {
+            self.meter.inherit(&part);
+        }
+        self.queued =
+            Some((RequestKind::Propose(proposed.outline), ViewRequest::Propose(proposed.proposal)));
     }
 }

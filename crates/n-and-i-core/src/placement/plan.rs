@@ -88,9 +88,13 @@ impl Plan {
     /// Returns `None` if the checksum does not match.
     pub(super) fn decode(stored: &str) -> Option<Self> {
         let (text, sum) = stored.rsplit_once("&sum=")?;
-        (ViewVersion::of(text).to_string() == sum).then(|| Self {
+        if ViewVersion::of(text).to_string() != sum {
+            return None;
+        }
+        Some(Self {
             shares: list(text, "shares", |[id, weight, set]| {
-                let (weight, partitions) = (weight.parse().ok()?, set.parse().ok()?);
+                let weight = weight.parse().ok()?;
+                let partitions = set.parse().ok()?;
                 Some(Share { worker: worker(id)?, weight, partitions })
             }),
             unit: Unit::decode(text),
@@ -105,7 +109,8 @@ impl Plan {
 
     pub(super) fn encode(&self) -> String {
         let mut text = String::new();
-        let share = |it: &Share| format!("{}:{}:{}", it.worker, it.weight, it.partitions);
+        let share =
+            |share: &Share| format!("{}:{}:{}", share.worker, share.weight, share.partitions);
         put(&mut text, "shares", self.shares.iter().map(share));
         self.unit.encode(&mut text);
         fields::put_loads(&mut text, &self.loads);

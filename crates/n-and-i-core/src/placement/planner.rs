@@ -25,6 +25,8 @@ use demand::Demand;
 pub(super) use demand::lasting;
 pub use problem::{Move, Outcome, Partition, Reason, Worker};
 
+const TOO_HOT: f64 = 1.1;
+
 /// Gives each partition an owner, and evens out the load with few moves. Accepts any input, and is deterministic.
 pub fn plan(workers: &[Worker], partitions: &[Partition]) -> Outcome {
     let (owners, moves) = plan_within(workers, &[], partitions);
@@ -68,6 +70,6 @@ pub fn too_hot(workers: &[Worker], partitions: &[Partition]) -> Vec<usize> {
         return Vec::new();
     };
     let total: f64 = demand::rates(partitions).iter().sum();
-    let limit = 1.1 * total * biggest / capacities.iter().take(partitions.len()).sum::<f64>();
+    let limit = TOO_HOT * total * biggest / capacities.iter().take(partitions.len()).sum::<f64>();
     (0..partitions.len()).filter(|&index| demand::lasting(partitions[index].load) > limit).collect()
 }

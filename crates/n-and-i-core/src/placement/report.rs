@@ -62,8 +62,12 @@ impl Failing {
 
     /// Describes a failure. Keeps 160 bytes of `error`, with blanks for control characters.
     pub fn new(partition: u16, count: u32, error: &str) -> Self {
-        let kept = error.char_indices().take_while(|(at, it)| at + it.len_utf8() <= MAX_ERROR_LEN);
-        let error = kept.map(|(_, it)| if it.is_control() { ' ' } else { it }).collect();
+        let kept = error
+            .char_indices()
+            .take_while(|(at, character)| at + character.len_utf8() <= MAX_ERROR_LEN);
+        let error = kept
+            .map(|(_, character)| if character.is_control() { ' ' } else { character })
+            .collect();
         Self {
             partition,
             count,
@@ -142,13 +146,13 @@ impl Report {
         fields::put_loads(text, &self.loads);
         put(text, "rest", self.rest.map(|load| format!("{:x}", load.to_bits())));
         let failing = self.failing.iter().enumerate();
-        put(text, "failing", failing.map(|(index, it)| it.encode(index < MAX_ERRORS)));
-        let whole = || self.failing.iter().filter(|it| !it.is_partial);
+        put(text, "failing", failing.map(|(index, failure)| failure.encode(index < MAX_ERRORS)));
+        let whole = || self.failing.iter().filter(|failure| !failure.is_partial);
         let running: PartitionSet =
-            whole().filter(|it| it.is_running).map(|it| it.partition).collect();
+            whole().filter(|failure| failure.is_running).map(|failure| failure.partition).collect();
         put(text, "running", Some(running).filter(|set| !set.is_empty()));
-        let acute = self.failing.iter().filter(|it| it.is_acute());
-        let mut onsets: Vec<_> = acute.map(|it| it.onset.as_secs()).collect();
+        let acute = self.failing.iter().filter(|failure| failure.is_acute());
+        let mut onsets: Vec<_> = acute.map(|failure| failure.onset.as_secs()).collect();
         onsets.sort_unstable();
         put(text, "onset", onsets.get(onsets.len() / 2).filter(|median| **median > 0));
     }
@@ -157,7 +161,9 @@ impl Report {
 fn decode_failing(text: &str) -> Vec<Failing> {
     let running: PartitionSet =
         get(text, "running").and_then(|set| set.parse().ok()).unwrap_or_default();
-    let onset = Duration::from_secs(get(text, "onset").and_then(|it| it.parse().ok()).unwrap_or(0));
+    let onset = Duration::from_secs(
+        get(text, "onset").and_then(|seconds| seconds.parse().ok()).unwrap_or(0),
+    );
     list(text, "failing", |words| {
         let failing = Failing::decode(words)?;
         let is_running = running.contains(failing.partition);

@@ -91,7 +91,8 @@ mod tests {
 
     /// Returns the streak after five runs of this length, and the time of its last restart.
     fn after_runs_of(seconds: u64) -> (Streak, Instant) {
-        let (mut streak, mut now) = (Streak::default(), Instant::ORIGIN);
+        let mut streak = Streak::default();
+        let mut now = Instant::ORIGIN;
         for _ in 0..5 {
             now = now.saturating_add(Duration::from_secs(seconds));
             streak.handle_failure(now);

@@ -3,7 +3,7 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::census::{Census, Worker};
+use super::census::{Census, DecodedWorker};
 use super::diagnostic::ByCount;
 use super::header::{Header, Mode};
 use super::plan::Move;
@@ -73,7 +73,7 @@ impl Summary {
     /// Summarizes a view. Skips damaged notes and plans.
     pub fn of(view: &View) -> Self {
         let mut census = Census::of(view);
-        let mode = if census.members.iter().all(|it| it.report.weight.is_none()) {
+        let mode = if census.members.iter().all(|member| member.report.weight.is_none()) {
             // Nobody maintains the plan after placement was turned off.
             census.plan = super::plan::Plan::default();
             None
@@ -82,9 +82,11 @@ impl Summary {
         } else {
             census.mode
         };
-        let (partitions, is_planned) = (census.partitions(), mode == Some(Mode::Planned));
-        let failing =
-            census.workers().flat_map(|by| by.failing().map(|it| (by.view.id, it.clone())));
+        let partitions = census.partitions();
+        let is_planned = mode == Some(Mode::Planned);
+        let failing = census
+            .workers()
+            .flat_map(|worker| worker.failing().map(|failure| (worker.view.id, failure.clone())));
         Self {
             is_planned,
             by_count: if let Some(Mode::ByCount(reason)) = mode { Some(reason) } else { None },
@@ -98,7 +100,7 @@ impl Summary {
 }
 
 fn without_room(census: &Census<'_>, is_planned: bool) -> u32 {
-    let beyond_limit = |member: &Worker<'_>| {
+    let beyond_limit = |member: &DecodedWorker<'_>| {
         Some(member.view.target?.saturating_sub(member.report.max_partitions?.get()))
     };
     let count = if is_planned {
@@ -110,18 +112,26 @@ fn without_room(census: &Census<'_>, is_planned: bool) -> u32 {
 }
 
 fn workers(census: &Census<'_>, partitions: &[Partition], is_planned: bool) -> Vec<WorkerLoad> {
-    let weights: f64 = census.members.iter().map(|it| f64::from(it.weight())).sum();
-    let level = partitions.iter().map(|it| it.load.rate()).sum::<f64>() / weights;
-    let summarize = |worker: &Worker<'_>| {
-        let owned = worker.view.partitions.iter().filter_map(|it| partitions.get(usize::from(it)));
+    let weights: f64 = census.members.iter().map(|member| f64::from(member.weight())).sum();
+    let level = partitions.iter().map(|partition| partition.load.rate()).sum::<f64>() / weights;
+    let summarize = |worker: &DecodedWorker<'_>| {
+        let owned = worker
+            .view
+            .partitions
+            .iter()
+            .filter_map(|partition| partitions.get(usize::from(partition)));
         let is_member = worker.view.phase == Phase::Member;
         WorkerLoad {
             id: worker.view.id,
             weight: worker.report.weight.map(u32::from),
             max_partitions: worker.report.max_partitions.map(u32::from),
-            load: owned.fold(0.0, |sum, it| sum + it.load.rate()),
+            load: owned.fold(0.0, |sum, partition| sum + partition.load.rate()),
             fair_share: if is_member { level * f64::from(worker.weight()) } else { 0.0 },
-            planned: worker.part.as_ref().filter(|_| is_planned).map(|it| it.partitions.clone()),
+            planned: if is_planned {
+                worker.part.as_ref().map(|part| part.partitions.clone())
+            } else {
+                None
+            },
             is_slow: is_planned && is_member && census.plan.baselines.is_slow(worker.view.id),
             has_recorded_load: worker.report.unit == Unit::Recorded,
         }
@@ -130,18 +140,19 @@ fn workers(census: &Census<'_>, partitions: &[Partition], is_planned: bool) -> V
 }
 
 fn hottest(census: &Census<'_>, partitions: &[Partition]) -> Vec<PartitionLoad> {
-    let members = census.members.iter().map(|it| planner::Worker::new(it.weight()));
+    let members = census.members.iter().map(|member| planner::Worker::new(member.weight()));
     let too_hot = planner::too_hot(&members.collect::<Vec<_>>(), partitions);
     let workers = census.view.workers.iter();
-    let owners: BTreeMap<_, _> =
-        workers.flat_map(|by| by.partitions.iter().map(|it| (it, by.id))).collect();
+    let owners: BTreeMap<_, _> = workers
+        .flat_map(|worker| worker.partitions.iter().map(|partition| (partition, worker.id)))
+        .collect();
     let all = (0..=u16::MAX).zip(partitions).map(|(partition, entry)| PartitionLoad {
         partition,
         owner: owners.get(&partition).copied(),
         load: entry.load.rate(),
         is_too_hot: too_hot.binary_search(&partition.into()).is_ok(),
     });
-    let mut loaded: Vec<_> = all.filter(|it| it.load > 0.0).collect();
+    let mut loaded: Vec<_> = all.filter(|partition| partition.load > 0.0).collect();
     loaded.sort_by(|a, b| b.load.total_cmp(&a.load));
     loaded
 }

@@ -62,21 +62,27 @@ impl Draft {
 
     /// Gives each member its previous share, or that of one predecessor. Returns the shares that are left.
     fn add_members<'a>(&mut self, census: &Census<'_>, shares: &'a [Share]) -> Vec<&'a Share> {
-        let mut left: BTreeMap<_, _> = shares.iter().map(|it| (it.worker, it)).collect();
-        let mut own: Vec<_> = census.members.iter().map(|it| left.remove(&it.view.id)).collect();
+        let mut left: BTreeMap<_, _> = shares.iter().map(|share| (share.worker, share)).collect();
+        let mut own: Vec<_> =
+            census.members.iter().map(|member| left.remove(&member.view.id)).collect();
         self.has_newcomer = own.iter().any(Option::is_none);
         // A successor that has already taken partitions continues with their share.
         for (share, member) in own.iter_mut().zip(&census.members) {
-            let predecessor = |held: u16| *self.previous.get(usize::from(held))?;
-            *share = share.or_else(|| left.remove(&predecessor(member.view.partitions.last()?)?));
+            if share.is_none()
+                && let Some(owned) = member.view.partitions.last()
+                && let Some(Some(predecessor)) = self.previous.get(usize::from(owned))
+            {
+                *share = left.remove(predecessor);
+            }
         }
-        let mut departed = shares.iter().filter(|it| left.contains_key(&it.worker));
+        let mut departed = shares.iter().filter(|share| left.contains_key(&share.worker));
         for (share, member) in own.into_iter().zip(&census.members) {
             let share = share.or_else(|| departed.next());
-            let before = share.map(|it| it.weight);
+            let before = share.map(|share| share.weight);
             let weight = member.report.weight.map(u32::from).or(before).unwrap_or(1);
             let mut worker = Worker::new(weight);
-            (worker.is_new, worker.is_closed) = (before != Some(weight), member.view.is_silent);
+            worker.is_new = before != Some(weight);
+            worker.is_closed = member.view.is_silent;
             self.add(member.view.id, worker, share);
         }
         departed.collect()
@@ -91,7 +97,7 @@ impl Draft {
             self.add(share.worker, vacancy, Some(share));
         }
         // A vacancy that is older than the plan gets a placeholder id, and its part of the unowned partitions.
-        let weight = self.workers.first().map_or(1, |it| it.weight);
+        let weight = self.workers.first().map_or(1, |worker| worker.weight);
         for index in departed.len()..count {
             self.add(WorkerId::from_u128(index as u128), Worker::new(weight), None);
         }
@@ -101,11 +107,12 @@ impl Draft {
     }
 
     fn add(&mut self, id: WorkerId, worker: Worker, share: Option<&Share>) {
-        for partition in share.iter().flat_map(|it| it.partitions.iter()) {
+        for partition in share.iter().flat_map(|share| share.partitions.iter()) {
             if let Some(entry) = self.partitions.get_mut(usize::from(partition))
                 && entry.owner.is_none()
             {
-                (entry.owner, entry.is_pinned) = (Some(self.ids.len()), worker.is_closed);
+                entry.owner = Some(self.ids.len());
+                entry.is_pinned = worker.is_closed;
             }
         }
         self.ids.push(id);
@@ -114,7 +121,7 @@ impl Draft {
 
     pub(super) fn moves(&self, census: &Census<'_>, outcome: &Outcome) -> Vec<Move> {
         let mut causes = vec![Cause::Membership; self.partitions.len()];
-        for step in outcome.moves.iter().filter(|it| it.from.is_some()) {
+        for step in outcome.moves.iter().filter(|step| step.from.is_some()) {
             if !self.workers[step.to].is_new {
                 causes[step.partition] = Cause::Load;
             }
@@ -124,10 +131,11 @@ impl Draft {
         }
         let all = (0..=u16::MAX).zip(&outcome.owners).filter_map(|(partition, owner)| {
             let index = usize::from(partition);
-            let (from, to) = (self.previous[index], *self.ids.get(*owner)?);
+            let from = self.previous[index];
+            let to = *self.ids.get(*owner)?;
             Some(Move { partition, from, to, cause: causes[index], at: census.view.at })
         });
-        all.filter(|it| it.from != Some(it.to)).collect()
+        all.filter(|change| change.from != Some(change.to)).collect()
     }
 
     /// Returns the shares, vacancies first, so that departures stay in order.
@@ -156,9 +164,9 @@ fn previous_shares(census: &Census<'_>) -> Vec<Share> {
     }
     let was_by_count = matches!(census.mode, Some(Mode::ByCount(_)));
     let shares = census.workers().map(|worker| {
-        let remembered = worker.report.planned.as_ref().filter(|_| !was_by_count);
+        let remembered = if was_by_count { None } else { worker.report.planned.as_ref() };
         let partitions = remembered.unwrap_or(&worker.view.partitions).clone();
         Share { worker: worker.view.id, weight: worker.weight(), partitions }
     });
-    shares.filter(|it| !it.partitions.is_empty()).collect()
+    shares.filter(|share| !share.partitions.is_empty()).collect()
 }

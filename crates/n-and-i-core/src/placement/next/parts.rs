@@ -20,11 +20,13 @@ pub(super) fn changed(
     moves: &[Move],
     too_hot: &[usize],
 ) -> Vec<(WorkerId, String)> {
-    let too_hot: PartitionSet = too_hot.iter().filter_map(|it| u16::try_from(*it).ok()).collect();
-    let sets: BTreeMap<_, _> = plan.shares.iter().map(|it| (it.worker, &it.partitions)).collect();
+    let too_hot: PartitionSet =
+        too_hot.iter().filter_map(|index| u16::try_from(*index).ok()).collect();
+    let sets: BTreeMap<_, _> =
+        plan.shares.iter().map(|share| (share.worker, &share.partitions)).collect();
     let causes = [Cause::Load, Cause::Failure].map(|cause| {
-        let affected = moves.iter().filter(|it| it.cause == cause);
-        (cause, affected.map(|it| it.partition).collect::<PartitionSet>())
+        let affected = moves.iter().filter(|change| change.cause == cause);
+        (cause, affected.map(|change| change.partition).collect::<PartitionSet>())
     });
     let parts = census.members.iter().filter_map(|member| {
         let set = *sets.get(&member.view.id)?;
@@ -38,7 +40,10 @@ pub(super) fn changed(
         }
         let arriving = set.difference(&member.view.partitions);
         let arriving = arriving.lowest(u32::try_from(MAX_LOADS).unwrap_or(u32::MAX));
-        let loads = arriving.iter().filter_map(|it| Some((it, *plan.loads.get(&it)?))).collect();
+        let loads = arriving
+            .iter()
+            .filter_map(|partition| Some((partition, *plan.loads.get(&partition)?)))
+            .collect();
         let causes =
             causes.iter().map(|(cause, affected)| (*cause, affected.intersection(&arriving)));
         let causes = causes.filter(|(_, affected)| !affected.is_empty()).collect();

@@ -54,7 +54,7 @@ pub(super) fn detect(census: &Census<'_>, baselines: &mut Baselines, draft: &mut
 
     let counts = draft.counts();
     let is_slow = |member| is_slow(census, &baselines.slowdowns, member);
-    for member in (0..census.members.len()).filter(|it| is_slow(*it)) {
+    for member in (0..census.members.len()).filter(|member| is_slow(*member)) {
         // Below its share by count it may still grow, so that a fall in demand that was mistaken is found out.
         draft.workers[member].is_closed |= counts[member] >= draft.fair_count(member);
     }
@@ -123,13 +123,14 @@ fn adopt_speedups(census: &Census<'_>, baselines: &mut Baselines, draft: &Draft,
     for (index, (member, trend)) in census.members.iter().zip(&trends.members).enumerate() {
         let slowdown = baselines.slowdowns.get(&member.view.id);
         if member.report.is_time
-            && slowdown
-                .is_some_and(|it| !it.is_reported && elapsed(it.since, it.seen_at) >= patience)
-            && trend.is_some_and(|it| it.high >= IS_HUNG * trends.floor)
+            && slowdown.is_some_and(|slowdown| {
+                !slowdown.is_reported && elapsed(slowdown.since, slowdown.seen_at) >= patience
+            })
+            && trend.is_some_and(|trend| trend.high >= IS_HUNG * trends.floor)
         {
             baselines.slowdowns.remove(&member.view.id);
             let all = baselines.rates.iter_mut().zip(&draft.partitions);
-            for (baseline, partition) in all.filter(|(_, it)| it.owner == Some(index)) {
+            for (baseline, partition) in all.filter(|(_, entry)| entry.owner == Some(index)) {
                 *baseline = partition.load.rate() as f32;
             }
         }
@@ -137,7 +138,7 @@ fn adopt_speedups(census: &Census<'_>, baselines: &mut Baselines, draft: &Draft,
 }
 
 fn is_slow(census: &Census<'_>, slowdowns: &BTreeMap<WorkerId, Slowdown>, member: usize) -> bool {
-    census.members.get(member).is_some_and(|it| slowdowns.contains_key(&it.view.id))
+    census.members.get(member).is_some_and(|member| slowdowns.contains_key(&member.view.id))
 }
 
 fn is_lasting(census: &Census<'_>, slowdown: Slowdown) -> bool {
@@ -160,12 +161,15 @@ fn update(census: &Census<'_>, baselines: &mut Baselines, draft: &Draft, trends:
     let age = elapsed(baselines.started_at, now).min(MEMORY);
     for (baseline, partition) in baselines.rates.iter_mut().zip(&draft.partitions) {
         let trend = partition.owner.and_then(|owner| *trends.members.get(owner)?);
-        let has_risen = trend.is_some_and(|it| BEGINS * it.low > trends.ceiling);
-        let is_slow = partition.owner.is_some_and(|it| is_slow(census, &baselines.slowdowns, it));
+        let has_risen = trend.is_some_and(|trend| BEGINS * trend.low > trends.ceiling);
+        let is_slow =
+            partition.owner.is_some_and(|owner| is_slow(census, &baselines.slowdowns, owner));
         // A new baseline is the mean of all loads so far. It adapts slowly if a worker's loads fall or rise together.
         // Otherwise the end of a brief rise, as with a cold cache, would look like a slowdown.
-        let gain = step.div_duration_f64(if is_slow || has_risen { MEMORY } else { age }.max(step));
-        let (before, load) = (f64::from(*baseline), partition.load.rate());
+        let memory = if is_slow || has_risen { MEMORY } else { age };
+        let gain = step.div_duration_f64(memory.max(step));
+        let before = f64::from(*baseline);
+        let load = partition.load.rate();
         if before <= 0.0 {
             *baseline = load as f32;
         } else if partition.load.is_known() {
@@ -184,12 +188,12 @@ pub(super) fn shed(census: &Census<'_>, baselines: &Baselines, draft: &mut Draft
         (0..census.members.len()).partition(|member| slowdown(*member).is_some());
     targets.retain(|member| !draft.workers[*member].is_closed);
     for member in slow {
-        if !slowdown(member).is_some_and(|it| is_lasting(census, *it)) {
+        if !slowdown(member).is_some_and(|slowdown| is_lasting(census, *slowdown)) {
             continue;
         }
         let excess = draft.counts()[member].saturating_sub(draft.fair_count(member));
         let entries = (0..=u16::MAX).zip(&draft.partitions);
-        let movable = entries.filter(|(_, it)| it.owner == Some(member) && !it.is_pinned);
+        let movable = entries.filter(|(_, entry)| entry.owner == Some(member) && !entry.is_pinned);
         let mut surplus: Vec<_> = movable.map(|(partition, _)| partition).collect();
         let total: f64 = baselines.rates.iter().copied().map(f64::from).sum();
         let hot = HOT * draft.fair_share(member) * total;

@@ -76,7 +76,8 @@ impl Author {
         if !is_publishing && (is_missing || is_wrong) {
             self.schedule(Urgency::Loud);
         }
-        (self.settled, self.number) = (self.acknowledged, self.number.max(stored));
+        self.settled = self.acknowledged;
+        self.number = self.number.max(stored);
     }
 
     /// Brings the note's list of unreachable members up to date, at most once per `interval`.
@@ -100,15 +101,18 @@ impl Author {
 
     /// Keeps the worst persistent failure of each partition.
     pub(super) fn set_failures(&mut self, failures: impl IntoIterator<Item = Failing>) {
-        let persistent = failures.into_iter().filter(|it| it.count >= Failing::PERSISTENT);
+        let persistent =
+            failures.into_iter().filter(|failure| failure.count >= Failing::PERSISTENT);
         let mut failing: Vec<_> = persistent.collect();
-        failing.sort_by_key(|it| (it.partition, it.is_partial, it.is_running, Reverse(it.count)));
-        failing.dedup_by_key(|it| it.partition);
+        failing.sort_by_key(|failure| {
+            (failure.partition, failure.is_partial, failure.is_running, Reverse(failure.count))
+        });
+        failing.dedup_by_key(|failure| failure.partition);
         if failing.len() > MAX_FAILING {
-            failing.sort_by_key(|it| (it.is_partial, it.is_running));
+            failing.sort_by_key(|failure| (failure.is_partial, failure.is_running));
             failing.truncate(MAX_FAILING);
         }
-        let key = |it: &Failing| (it.partition, it.is_partial, it.is_running);
+        let key = |failure: &Failing| (failure.partition, failure.is_partial, failure.is_running);
         if failing.iter().map(key).ne(self.failing.iter().map(key)) {
             self.schedule(if self.weight.is_some() { Urgency::Loud } else { Urgency::Quiet });
         }

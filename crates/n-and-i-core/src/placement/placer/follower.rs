@@ -2,7 +2,6 @@
 
 use alloc::collections::VecDeque;
 use alloc::string::ToString;
-use core::mem;
 use core::time::Duration;
 
 use crate::partitions::{PartitionSet, Proposal, Renewed, Terms};
@@ -19,6 +18,7 @@ const SMALL_GROUP: u32 = 32;
 const LARGE_GROUP: u32 = 250;
 /// How many diagnostics wait for a caller that does not poll them.
 const MAX_DIAGNOSTICS: usize = 32;
+const INTERVALS_TO_WAIT: u32 = 3;
 
 #[derive(Clone, Debug)]
 pub(super) struct Follower {
@@ -62,7 +62,7 @@ impl Follower {
             stored_part: 0,
             part: None,
             mode: None,
-            planned: awaits_plan.then(PartitionSet::new),
+            planned: if awaits_plan { Some(PartitionSet::new()) } else { None },
             too_hot: PartitionSet::new(),
             is_slow: false,
             diagnostics: VecDeque::new(),
@@ -71,7 +71,7 @@ impl Follower {
 
     /// Returns the set that the worker has from a stored plan.
     pub(super) fn followed(&self) -> Option<PartitionSet> {
-        self.planned.clone().filter(|_| self.mode == Some(Mode::Planned))
+        if self.mode == Some(Mode::Planned) { self.planned.clone() } else { None }
     }
 
     pub(super) const fn without_room(&self) -> u32 {
@@ -91,11 +91,12 @@ impl Follower {
     ) -> Option<Proposal> {
         let interval = Periods::new(self.terms).interval;
         // An outage of the whole registry is no reason to give up the plan.
-        let step = now
-            .saturating_duration_since(mem::replace(&mut self.renewed_at, now))
-            .min(interval / 4);
+        let step = now.saturating_duration_since(self.renewed_at).min(interval / 4);
+        self.renewed_at = now;
         let is_new = self.observe(now, renewed);
-        self.has_joined = !mem::replace(&mut self.was_member, !renewed.waits) && !renewed.waits;
+        let is_member = !renewed.waits;
+        self.has_joined = is_member && !self.was_member;
+        self.was_member = is_member;
         let is_planned = self.header.mode == Some(Mode::Planned);
         if self.terms.partitions == 1 && !is_failing && !is_planned && self.planned.is_none() {
             return None;
@@ -112,15 +113,15 @@ impl Follower {
             return None;
         }
         let lacks_plan =
-            self.header.mode.is_none() || (is_planned && !renewed.waits && self.part.is_none());
+            self.header.mode.is_none() || (is_planned && is_member && self.part.is_none());
         let is_outdated = self.header.version != Some(version.to_string());
         let is_stalled = is_outdated && (!is_new || self.header.is_taken);
         let is_waiting = lacks_plan || is_stalled || self.must_read_part();
         self.waited = if is_waiting { self.waited + step } else { Duration::ZERO };
         match self.header.mode {
             Some(Mode::ByCount(reason)) => self.share_by_count(reason),
-            _ if self.waited > 3 * interval => self.share_by_count(ByCount::NoPlan),
-            Some(Mode::Planned) if renewed.waits => self.planned = Some(PartitionSet::new()),
+            _ if self.waited > INTERVALS_TO_WAIT * interval => self.share_by_count(ByCount::NoPlan),
+            Some(Mode::Planned) if !is_member => self.planned = Some(PartitionSet::new()),
             _ => self.follow(),
         }
         let is_stale = is_outdated || ((lacks_plan || self.has_joined) && !self.must_read_part());
@@ -142,7 +143,10 @@ impl Follower {
     /// Follows a first part that this worker is about to propose. If the proposal loses, the stored part replaces it.
     pub(super) fn anticipate(&mut self, text: &str) -> Option<Part> {
         let is_first = self.stored_part == 0 && self.planned.as_ref()?.is_empty();
-        let part = Part::decode(text, self.terms.partitions).filter(|_| is_first)?;
+        if !is_first {
+            return None;
+        }
+        let part = Part::decode(text, self.terms.partitions)?;
         self.report_arrivals(&part);
         self.planned = Some(part.partitions.clone());
         Some(part)
@@ -151,12 +155,15 @@ impl Follower {
     /// Returns whether the header is new.
     fn observe(&mut self, now: Instant, renewed: &Renewed) -> bool {
         let advice = &renewed.advice;
-        (self.header, self.stored_part) = (Header::decode(&advice.plan.text), advice.part);
+        self.header = Header::decode(&advice.plan.text);
+        self.stored_part = advice.part;
         if advice.part == 0 {
-            (self.read_part, self.part) = (0, None);
+            self.read_part = 0;
+            self.part = None;
         }
-        let is_new = mem::replace(&mut self.stamp, advice.plan.stamp) != advice.plan.stamp;
+        let is_new = self.stamp != advice.plan.stamp;
         if is_new {
+            self.stamp = advice.plan.stamp;
             self.seen_at = now;
         }
         is_new
@@ -181,8 +188,11 @@ impl Follower {
 
     /// A drained worker must not take its former partitions when it resumes.
     pub(super) fn handle_leaving(&mut self) {
-        (self.was_member, self.waited) = (false, Duration::ZERO);
-        self.planned = self.planned.take().map(|_| PartitionSet::new());
+        self.was_member = false;
+        self.waited = Duration::ZERO;
+        if self.planned.is_some() {
+            self.planned = Some(PartitionSet::new());
+        }
         self.too_hot = PartitionSet::new();
         self.is_slow = false;
     }
@@ -195,7 +205,9 @@ impl Follower {
         header: Header,
         has_part: bool,
     ) {
-        (self.stamp, self.seen_at, self.header) = (stamp, now, header);
+        self.stamp = stamp;
+        self.seen_at = now;
+        self.header = header;
         if has_part {
             self.stored_part = stamp;
         }
@@ -209,7 +221,8 @@ impl Follower {
     }
 
     pub(super) fn handle_part(&mut self, stamp: u64, text: &str) -> Option<&Part> {
-        (self.read_part, self.stored_part) = (stamp, stamp);
+        self.read_part = stamp;
+        self.stored_part = stamp;
         self.part = Part::decode(text, self.terms.partitions);
         if self.part.is_some() {
             self.waited = Duration::ZERO;
@@ -220,8 +233,12 @@ impl Follower {
 
     fn follow(&mut self) {
         let is_current = self.header.mode == Some(Mode::Planned) && !self.must_read_part();
-        let Some(part) = self.part.take_if(|_| is_current) else { return };
-        if self.mode.replace(Mode::Planned) != Some(Mode::Planned) {
+        if !is_current {
+            return;
+        }
+        let Some(part) = self.part.take() else { return };
+        if self.mode != Some(Mode::Planned) {
+            self.mode = Some(Mode::Planned);
             self.report(Diagnostic::FollowsPlan);
         }
         if self.planned.as_ref() != Some(&part.partitions) {
@@ -232,14 +249,16 @@ impl Follower {
         if !partitions.is_empty() {
             self.report(Diagnostic::TooHot { partitions });
         }
-        if mem::replace(&mut self.is_slow, part.is_slow) != part.is_slow {
+        if self.is_slow != part.is_slow {
+            self.is_slow = part.is_slow;
             self.report(if part.is_slow {
                 Diagnostic::SlowedDown
             } else {
                 Diagnostic::NoLongerSlow
             });
         }
-        (self.too_hot, self.part) = (part.too_hot.clone(), Some(part));
+        self.too_hot = part.too_hot.clone();
+        self.part = Some(part);
     }
 
     fn report_arrivals(&mut self, part: &Part) {
@@ -256,9 +275,11 @@ impl Follower {
     }
 
     fn share_by_count(&mut self, reason: ByCount) {
-        (self.planned, self.too_hot) = (None, PartitionSet::new());
+        self.planned = None;
+        self.too_hot = PartitionSet::new();
         self.is_slow = false;
-        if self.mode.replace(Mode::ByCount(reason)) != Some(Mode::ByCount(reason)) {
+        if self.mode != Some(Mode::ByCount(reason)) {
+            self.mode = Some(Mode::ByCount(reason));
             self.report(Diagnostic::SharesByCount(reason));
         }
     }

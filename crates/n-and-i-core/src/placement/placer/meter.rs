@@ -12,7 +12,7 @@ use crate::placement::part::Part;
 use crate::placement::report::{Report, Unit};
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Meter {
+pub(super) struct LoadMeter {
     unit: Unit,
     pub(super) is_time: bool,
     owned: BTreeMap<u16, Gauge>,
@@ -30,13 +30,17 @@ struct Gauge {
     has_failed: bool,
 }
 
-impl Meter {
+impl LoadMeter {
     pub(super) fn loads(&self) -> impl Iterator<Item = (u16, Load)> {
-        self.owned.iter().map(|(key, gauge)| (*key, gauge.load)).filter(|(_, it)| it.is_known())
+        self.owned
+            .iter()
+            .map(|(partition, gauge)| (*partition, gauge.load))
+            .filter(|(_, load)| load.is_known())
     }
 
     pub(super) fn inherit(&mut self, part: &Part) {
-        self.awaited.extend(part.loads.iter().map(|(key, load)| (*key, (part.unit, *load))));
+        self.awaited
+            .extend(part.loads.iter().map(|(partition, load)| (*partition, (part.unit, *load))));
         self.awaited.retain(|partition, _| part.partitions.contains(*partition));
     }
 
@@ -49,12 +53,15 @@ impl Meter {
         failing: &PartitionSet,
     ) {
         let mut before = mem::take(&mut self.owned);
-        if mem::replace(&mut self.unit, unit) != unit {
+        if self.unit != unit {
+            self.unit = unit;
             before.clear();
         }
         for (partition, amount) in amounts {
             let gauge = match before.remove(&partition) {
-                Some(it) => Gauge { amount: it.amount + amount, time: it.time + time, ..it },
+                Some(gauge) => {
+                    Gauge { amount: gauge.amount + amount, time: gauge.time + time, ..gauge }
+                }
                 // The first sample covers an unknown time, and includes the backlog of the move.
                 None => Gauge { load: self.awaited(partition), ..Gauge::default() },
             };
@@ -62,7 +69,8 @@ impl Meter {
             self.owned.insert(partition, Gauge { has_failed, ..gauge });
         }
         // After an expired lease, the same partitions come back.
-        self.awaited.extend(before.into_iter().map(|(key, gauge)| (key, (unit, gauge.load))));
+        self.awaited
+            .extend(before.into_iter().map(|(partition, gauge)| (partition, (unit, gauge.load))));
     }
 
     fn awaited(&self, partition: u16) -> Load {
@@ -71,11 +79,13 @@ impl Meter {
     }
 
     pub(super) fn end_period(&mut self, period: Duration) {
-        for gauge in self.owned.values_mut().filter(|it| it.time >= period / 4) {
-            let (amount, time) = (mem::take(&mut gauge.amount), mem::take(&mut gauge.time));
+        for gauge in self.owned.values_mut().filter(|gauge| gauge.time >= period / 4) {
+            let amount = mem::take(&mut gauge.amount);
+            let time = mem::take(&mut gauge.time);
             let rate = amount / time.as_secs_f64();
             // Failing work records less load than its demand, so it must not lower the estimate.
-            if !mem::take(&mut gauge.has_failed) || rate > gauge.load.rate() {
+            let has_failed = mem::take(&mut gauge.has_failed);
+            if !has_failed || rate > gauge.load.rate() {
                 gauge.load.observe(rate, time.div_duration_f64(period));
             }
         }
@@ -83,15 +93,18 @@ impl Meter {
 
     /// Returns a report with the heaviest loads, and the mean of the others.
     pub(super) fn report(&self, planned: Option<PartitionSet>) -> Report {
-        let is_missing = |key: &u16| !self.owned.contains_key(key);
+        let is_missing = |partition: &u16| !self.owned.contains_key(partition);
         let missing = planned.iter().flat_map(PartitionSet::iter).filter(is_missing);
-        let awaited = missing.map(|key| (key, self.awaited(key))).filter(|(_, it)| it.is_known());
+        let awaited = missing
+            .map(|partition| (partition, self.awaited(partition)))
+            .filter(|(_, load)| load.is_known());
         let mut loads: Vec<_> = self.loads().chain(awaited).collect();
         loads.sort_by(|(_, a), (_, b)| b.rate().total_cmp(&a.rate()));
         let rest = loads.split_off(loads.len().min(MAX_LOADS));
-        let (sum, count) =
-            rest.iter().fold((0.0, 0.0), |(sum, n), (_, it)| (sum + it.rate(), n + 1.0));
-        let rest = (!rest.is_empty()).then(|| Load::steady(sum / count));
+        let (sum, count) = rest
+            .iter()
+            .fold((0.0, 0.0), |(sum, count), (_, load)| (sum + load.rate(), count + 1.0));
+        let rest = if rest.is_empty() { None } else { Some(Load::steady(sum / count)) };
         Report {
             planned,
             unit: self.unit,

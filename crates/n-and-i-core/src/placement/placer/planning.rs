@@ -4,7 +4,7 @@ use alloc::string::String;
 
 use crate::partitions::{Proposal, View};
 use crate::placement::header::Header;
-use crate::placement::next::{Next, next_plan};
+use crate::placement::next::{NextPlan, next_plan};
 use crate::worker_id::WorkerId;
 
 /// The job of computing a plan, from [`Worker::take_planning`](crate::partitions::Worker::take_planning).
@@ -44,11 +44,11 @@ impl Planning {
     }
 
     fn propose(&self) -> Option<Proposed> {
-        let Next { header, body, parts, moves, replaces_damaged } = next_plan(&self.view)?;
+        let NextPlan { header, body, parts, moves, replaces_damaged } = next_plan(&self.view)?;
         let own = parts.iter().find(|(worker, _)| *worker == self.planner).map(|(_, text)| text);
         // Another planner may have written the part since the latest renewal.
-        let stored = self.view.workers.iter().find(|it| it.id == self.planner);
-        let own_part = own.or(stored.map(|it| &it.part.text)).cloned();
+        let stored = self.view.workers.iter().find(|worker| worker.id == self.planner);
+        let own_part = own.or(stored.map(|worker| &worker.part.text)).cloned();
         let has_part = own.is_some();
         let proposal = Proposal::new(self.view.plan.stamp, header.encode(), body, parts).ok()?;
         let outline = Outline { header, has_part, moves, replaces_damaged };

@@ -55,7 +55,7 @@ impl<'a> Assignment<'a> {
             limit: limits.get(index).copied().unwrap_or(usize::MAX),
             movable: Vec::new(),
         };
-        let mut this = Self {
+        let mut assignment = Self {
             partitions,
             costs,
             bins: workers.iter().enumerate().map(empty).collect(),
@@ -66,36 +66,40 @@ impl<'a> Assignment<'a> {
         let mut by_cost: Vec<usize> = (0..partitions.len()).collect();
         by_cost.sort_by_key(|&index| costs[index].to_bits());
         for &index in &by_cost {
-            match this.current_owner(index) {
-                None => this.reasons[index] = Some(Reason::Unowned),
+            match assignment.current_owner(index) {
+                None => assignment.reasons[index] = Some(Reason::Unowned),
                 Some(owner) if partitions[index].must_leave(owner) => {
-                    this.reasons[index] = Some(Reason::Avoided);
+                    assignment.reasons[index] = Some(Reason::Avoided);
                 }
-                Some(owner) => this.assign(index, owner),
+                Some(owner) => assignment.assign(index, owner),
             }
         }
         let mut scratch = Vec::new();
         for &index in by_cost.iter().rev() {
-            if this.reasons[index].is_some() {
-                this.assign(index, this.best_home(index, &mut scratch));
+            if assignment.reasons[index].is_some() {
+                assignment.assign(index, assignment.best_home(index, &mut scratch));
             }
         }
         by_cost.retain(|&index| !partitions[index].is_pinned && costs[index] > demand.negligible);
         for index in by_cost {
-            this.bins[this.owners[index]].movable.push(index);
+            assignment.bins[assignment.owners[index]].movable.push(index);
         }
-        this.ranking.sort_by(|&a, &b| this.bins[a].busy.total_cmp(&this.bins[b].busy));
-        this
+        assignment
+            .ranking
+            .sort_by(|&a, &b| assignment.bins[a].busy.total_cmp(&assignment.bins[b].busy));
+        assignment
     }
 
     /// Moves a movable partition.
     pub(super) fn shift(&mut self, partition: usize, to: usize, reason: Reason) {
-        let (from, costs) = (self.owners[partition], self.costs);
+        let from = self.owners[partition];
+        let costs = self.costs;
         let position = |bin: &Bin| {
             bin.movable
                 .partition_point(|&other| (costs[other], other) < (costs[partition], partition))
         };
-        let (old, new) = (position(&self.bins[from]), position(&self.bins[to]));
+        let old = position(&self.bins[from]);
+        let new = position(&self.bins[to]);
         self.bins[from].movable.remove(old);
         self.bins[to].movable.insert(new, partition);
         self.bins[from].count -= 1;
@@ -109,8 +113,12 @@ impl<'a> Assignment<'a> {
     /// Returns the owners, and how they differ from the current ones.
     pub(super) fn finish(self) -> (Vec<usize>, Vec<Move>) {
         let moves = self.owners.iter().enumerate().filter_map(|(partition, &to)| {
-            let (from, reason) = (self.current_owner(partition), self.reasons[partition]?);
-            (from != Some(to)).then_some(Move { partition, from, to, reason })
+            let from = self.current_owner(partition);
+            let reason = self.reasons[partition]?;
+            if from == Some(to) {
+                return None;
+            }
+            Some(Move { partition, from, to, reason })
         });
         let moves = moves.collect();
         (self.owners, moves)
@@ -137,12 +145,14 @@ impl<'a> Assignment<'a> {
             }
         }
         let cost = self.costs[partition];
-        let (mut least, mut best) = ([f64::INFINITY; 4], [None; 4]);
+        let mut least = [f64::INFINITY; 4];
+        let mut best = [None; 4];
         for (worker, (bin, &is_avoided)) in self.bins.iter().zip(&*is_avoided).enumerate() {
             let tier = 2 * usize::from(is_avoided) + usize::from(bin.is_closed);
             let busy = bin.busy + cost * bin.per_cost;
             if busy < least[tier] && bin.room() > 0 {
-                (least[tier], best[tier]) = (busy, Some(worker));
+                least[tier] = busy;
+                best[tier] = Some(worker);
             }
         }
         best[0].or(self.current_owner(partition)).or(best.into_iter().flatten().next()).unwrap_or(0)

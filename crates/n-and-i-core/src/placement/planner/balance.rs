@@ -3,11 +3,12 @@
 use super::assignment::Assignment;
 use super::problem::Reason;
 use super::tolerance::{STEADY, Tolerance};
-use super::transfer::{self, Pair, Transfer};
+use super::transfer::{self, Transfer, WorkerPair};
 
 /// The search steps allowed per plan, and in addition per partition. A step takes a few nanoseconds.
 const BASE_BUDGET: usize = 200_000;
 const BUDGET_PER_PARTITION: usize = 150;
+const STEPS_PER_MOVE: usize = 40;
 /// How many partners' offers a worker compares.
 const OFFERS: usize = 4;
 
@@ -70,15 +71,18 @@ impl Balancer<'_, '_> {
     /// Searches for a partner from the other end of the ranking.
     fn find(&mut self, worker: usize, reason: Reason, search: Search) -> Option<Transfer> {
         let assignment = &*self.assignment;
-        let (ranking, bins) = (&assignment.ranking, &assignment.bins);
-        let (margin, ceiling) = (self.tolerances[worker].margin, self.level * (1.0 + STEADY));
+        let ranking = &assignment.ranking;
+        let bins = &assignment.bins;
+        let margin = self.tolerances[worker].margin;
+        let ceiling = self.level * (1.0 + STEADY);
         let offers = ranking.iter().zip(ranking.iter().rev()).map_while(|(&idle, &busy)| {
             let (from, to) =
                 if reason == Reason::Overloaded { (worker, idle) } else { (busy, worker) };
             if self.budget == 0 || bins[from].busy - bins[to].busy <= margin {
                 return None;
             }
-            let (pair, mut work) = (Pair { assignment, from, to, margin, ceiling }, 1);
+            let pair = WorkerPair { assignment, from, to, margin, ceiling };
+            let mut work = 1;
             let offer = match search {
                 _ if bins[to].is_closed => None,
                 Search::Single => pair.single(&mut work),
@@ -91,7 +95,7 @@ impl Balancer<'_, '_> {
     }
 
     fn apply(&mut self, transfer: Transfer, reason: Reason) {
-        self.budget = self.budget.saturating_sub(40 * (1 + transfer.returned.len()));
+        self.budget = self.budget.saturating_sub(STEPS_PER_MOVE * (1 + transfer.returned.len()));
         let from = self.assignment.owners[transfer.partition];
         self.assignment.shift(transfer.partition, transfer.to, reason);
         for partition in transfer.returned {

@@ -143,14 +143,15 @@ fn fair_level(workers: &[Worker], partitions: &[Partition], costs: &[f64]) -> f6
     let open = descending(
         workers.iter().filter(|worker| !worker.is_closed).map(|worker| worker.capacity()),
     );
-    let (mut cost, mut capacity): (f64, f64) = (shared.iter().sum(), open.iter().sum());
-    for (heavy, big) in
-        shared.iter().zip(&open).take(shared.len().min(open.len()).saturating_sub(1))
-    {
+    let mut cost: f64 = shared.iter().sum();
+    let mut capacity: f64 = open.iter().sum();
+    let all_but_one = shared.len().min(open.len()).saturating_sub(1);
+    for (heavy, big) in shared.iter().zip(&open).take(all_but_one) {
         if heavy / big <= cost / capacity {
             break;
         }
-        (cost, capacity) = (cost - heavy, capacity - big);
+        cost -= heavy;
+        capacity -= big;
     }
     if cost > 0.0 && capacity > 0.0 {
         cost / capacity

@@ -18,7 +18,7 @@ pub(super) fn adjust_weights(
 ) -> Option<Vec<Worker>> {
     let weight = |index: usize| u64::from(workers[index].weight.max(1));
     let limit =
-        |index: usize| limits.get(index).map_or(partitions, |it| partitions.min(*it)) as u64;
+        |index: usize| limits.get(index).map_or(partitions, |limit| partitions.min(*limit)) as u64;
     let mut order: Vec<_> = (0..workers.len()).collect();
     order.sort_by(|&a, &b| (limit(a) * weight(b)).cmp(&(limit(b) * weight(a))));
     let mut weights_left: u64 = order.iter().map(|&index| weight(index)).sum();
@@ -27,7 +27,8 @@ pub(super) fn adjust_weights(
         return None;
     }
     let total = MEAN_WEIGHT * workers.len() as u64;
-    let (mut left, mut adjusted) = (total, workers.to_vec());
+    let mut left = total;
+    let mut adjusted = workers.to_vec();
     for index in order {
         let by_weight = left * weight(index) / weights_left;
         let share = by_weight.min(total * limit(index) / partitions as u64);

@@ -11,7 +11,8 @@ use crate::partitions::spread::{self, MAX_SPREAD_PARTITIONS};
 /// Replaces the partitions that move by evenly spaced ones of the same owner and cost. Every worker's load and the
 /// number of moves stay the same.
 pub(super) fn spread_moves(assignment: &mut Assignment<'_>) {
-    let (partitions, costs) = (assignment.partitions, assignment.costs);
+    let partitions = assignment.partitions;
+    let costs = assignment.costs;
     if partitions.len() > MAX_SPREAD_PARTITIONS as usize {
         return;
     }

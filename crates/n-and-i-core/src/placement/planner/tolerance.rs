@@ -14,6 +14,7 @@ const MAX_ABOVE: f64 = 0.1;
 const MAX_BELOW: f64 = 0.2;
 /// The standard errors of a typical worker that chance practically never exceeds.
 const BEYOND_CHANCE: f64 = 5.0;
+const MIN_MARGIN: f64 = 0.01;
 
 /// Distances in cost per unit of weight.
 pub(super) struct Tolerance {
@@ -40,14 +41,15 @@ pub(super) fn of_workers(assignment: &Assignment<'_>, demand: &Demand) -> Vec<To
     let level = demand.level;
     let tolerances = assignment.bins.iter().zip(variances).map(|(bin, own)| {
         let typical = square_root(median * bin.per_cost);
-        let chance = LASTING * LASTING * (own * bin.per_cost + total / (capacity * capacity))
+        let distance_variance = own * bin.per_cost + total / (capacity * capacity);
+        let chance = LASTING * LASTING * distance_variance
             + BEYOND_CHANCE * BEYOND_CHANCE * typical * typical;
         let certain = square_root(chance).max(STEADY * level);
         let noise = if demand.has_new_worker { 0.0 } else { 2.0 * typical / level };
-        let margin = level * (0.01 + noise).min(MAX_ABOVE);
+        let margin = level * (MIN_MARGIN + noise).min(MAX_ABOVE);
         if demand.is_reliable || demand.has_new_worker {
-            let [above, below] =
-                [MAX_ABOVE, MAX_BELOW].map(|widest| level * (STEADY + noise).min(widest));
+            let above = level * (STEADY + noise).min(MAX_ABOVE);
+            let below = level * (STEADY + noise).min(MAX_BELOW);
             Tolerance { above, below, certain, settled: margin.max(STEADY / 2.0 * level), margin }
         } else {
             // Correct in full: the average still lags behind a load that has only just emerged from the noise.

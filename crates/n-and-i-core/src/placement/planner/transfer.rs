@@ -6,6 +6,8 @@ use super::assignment::{Assignment, Bin};
 
 /// How many of the donor's heaviest partitions an exchange considers.
 const EXCHANGE_CANDIDATES: usize = 8;
+const LEAST_OF_IDEAL: f64 = 0.5;
+const MOST_OF_IDEAL: f64 = 1.25;
 
 /// One partition for the receiver, and possibly lighter ones in return.
 pub(super) struct Transfer {
@@ -17,7 +19,7 @@ pub(super) struct Transfer {
 }
 
 /// A donor and a less busy receiver. Its searches add the steps that they take to `work`.
-pub(super) struct Pair<'a> {
+pub(super) struct WorkerPair<'a> {
     pub(super) assignment: &'a Assignment<'a>,
     pub(super) from: usize,
     pub(super) to: usize,
@@ -27,13 +29,14 @@ pub(super) struct Pair<'a> {
     pub(super) ceiling: f64,
 }
 
-impl Pair<'_> {
+impl WorkerPair<'_> {
     /// Returns the best move of one partition.
     pub(super) fn single(&self, work: &mut usize) -> Option<Transfer> {
         if self.receiver().room() == 0 {
             return None;
         }
-        let (costs, movable) = (self.assignment.costs, &self.donor().movable);
+        let costs = self.assignment.costs;
+        let movable = &self.donor().movable;
         self.gain(costs[*movable.first()?])?;
         let ideal = self.ideal();
         let (lighter, heavier) =
@@ -63,8 +66,11 @@ impl Pair<'_> {
     }
 
     fn exchange_of(&self, partition: usize, work: &mut usize) -> Option<Transfer> {
-        let (costs, ideal) = (self.assignment.costs, self.ideal());
-        let (mut net, mut moves, mut returned) = (costs[partition], 1.0, Vec::new());
+        let costs = self.assignment.costs;
+        let ideal = self.ideal();
+        let mut net = costs[partition];
+        let mut moves = 1.0;
+        let mut returned = Vec::new();
         if !self.allows(partition, self.to, work)
             || net * self.receiver().per_cost + self.margin >= self.donor().busy
         {
@@ -74,16 +80,20 @@ impl Pair<'_> {
         let is_overfull = |returned: &[usize]| returned.is_empty() && self.receiver().room() == 0;
         // Stop near the ideal, because further partitions would add moves but little gain.
         for &other in self.receiver().movable.iter().rev() {
-            if (net > 1.25 * ideal || is_overfull(&returned))
+            if (net > MOST_OF_IDEAL * ideal || is_overfull(&returned))
                 && returned.len() <= self.donor().room()
-                && net - costs[other] >= 0.5 * ideal
+                && net - costs[other] >= LEAST_OF_IDEAL * ideal
                 && self.allows(other, self.from, work)
             {
-                (net, moves) = (net - costs[other], moves + 1.0);
+                net -= costs[other];
+                moves += 1.0;
                 returned.push(other);
             }
         }
-        let gain = self.gain(net).filter(|_| !is_overfull(&returned))? / moves;
+        if is_overfull(&returned) {
+            return None;
+        }
+        let gain = self.gain(net)? / moves;
         Some(Transfer { partition, to: self.to, returned, gain })
     }
 
@@ -95,10 +105,11 @@ impl Pair<'_> {
 
     /// Returns the gain from transferring `cost`, if that is worthwhile.
     fn gain(&self, cost: f64) -> Option<f64> {
-        let (donor, receiver) = (self.donor(), self.receiver());
+        let donor = self.donor();
+        let receiver = self.receiver();
         let relief = donor.busy - receiver.busy - 0.5 * cost * (donor.per_cost + receiver.per_cost);
         let fits = receiver.busy + cost * receiver.per_cost <= donor.busy.max(self.ceiling);
-        (relief > self.margin && fits).then_some(cost * relief)
+        if relief > self.margin && fits { Some(cost * relief) } else { None }
     }
 
     fn allows(&self, partition: usize, worker: usize, work: &mut usize) -> bool {

@@ -39,7 +39,7 @@ impl Comparison {
     fn check_work(&self) -> Result<(), String> {
         for from in self.hours() {
             let [count, load] =
-                [&self.by_count, &self.by_load].map(|it| it.served(from, from + HOUR));
+                [&self.by_count, &self.by_load].map(|run| run.served(from, from + HOUR));
             if load < count - TOLERANCE {
                 let minute = from / MINUTE;
                 return Err(format!(
@@ -111,7 +111,7 @@ impl Comparison {
         // A program's idle partitions fail too, and a lone crash does not tell which partition is at fault.
         let deadline = if style == Style::Program { deadline + 20 } else { deadline };
         let fewest =
-            self.by_load.during(start + 2, start + deadline).iter().map(|it| it.on_victims);
+            self.by_load.during(start + 2, start + deadline).iter().map(|second| second.on_victims);
         if let Some(left @ 1..) = fewest.min() {
             return Err(format!(
                 "the broken worker still has {left} partitions after {deadline} s"

@@ -6,15 +6,15 @@ use super::{HOUR, MINUTE, Run};
 
 const START: u64 = Case::SETTLED;
 
-/// Runs the checks of every case, and expects balancing to serve at least `least` percent in the first hour.
+/// Runs the checks of every case, and expects balancing to serve `at_least` percent in the first hour.
 #[track_caller]
-fn expect(case: Case, least: f64) -> Comparison {
+fn expect_percent_served(case: Case, at_least: f64) -> Comparison {
     let comparison = Comparison::of(case);
     let [count, load] = [&comparison.by_count, &comparison.by_load].map(first_hour);
     let moves = comparison.by_load.moves(START, START + HOUR);
     println!("served {load:.1} % with {moves} moves, and {count:.1} % by count");
     assert_eq!(comparison.check(), Ok(()), "{}", comparison.describe());
-    assert!(load >= least, "{}", comparison.describe());
+    assert!(load >= at_least, "{}", comparison.describe());
     comparison
 }
 
@@ -34,21 +34,21 @@ const fn slowed(speed: f64, ramp: u64) -> Event {
 fn a_singleton_survives_a_blip_beside_a_broken_replica() {
     for (lasts, least) in [(5, 99.7), (40, 98.0)] {
         let case = Case::new(2, 1).then(0, broken(Victim::Other(0), LASTING));
-        expect(case.then(1, broken(Victim::Busiest, lasts)), least);
+        expect_percent_served(case.then(1, broken(Victim::Busiest, lasts)), least);
     }
 }
 
 #[test]
 fn added_workers_relieve_overloaded_ones() {
     let case = Case { limit: 100, ..Case::new(3, 251) }.then(0, Event::Crash(Victim::Busiest));
-    expect(case.then(5 * MINUTE, Event::Add(4)), 88.0);
+    expect_percent_served(case.then(5 * MINUTE, Event::Add(4)), 88.0);
 }
 
 #[test]
 fn workers_that_know_their_limit_keep_serving_what_they_have_room_for() {
     let case = Case { limit: 9, knows_limit: true, noise: 0.5, ..Case::new(4, 24) };
     let case = case.then(0, Event::Crash(Victim::Busiest)).then(5, Event::Crash(Victim::Busiest));
-    let comparison = expect(case.then(30 * MINUTE, Event::Add(2)), 86.0);
+    let comparison = expect_percent_served(case.then(30 * MINUTE, Event::Add(2)), 86.0);
     for run in [&comparison.by_count, &comparison.by_load] {
         assert!(run.0.iter().all(|second| second.most_owned <= 9));
         assert!(run.served(START + MINUTE, START + 30 * MINUTE) > 70.0);
@@ -59,14 +59,15 @@ fn workers_that_know_their_limit_keep_serving_what_they_have_room_for() {
 #[test]
 fn a_broken_worker_does_not_overload_the_others() {
     let case = Case { limit: 100, length: 3 * HOUR, ..Case::new(3, 251) };
-    expect(case.then(0, broken(Victim::Busiest, HOUR)), 66.0);
+    expect_percent_served(case.then(0, broken(Victim::Busiest, HOUR)), 66.0);
 }
 
 #[test]
 fn a_rolling_update_with_a_slow_start_moves_each_partition_once() {
     for fails_after in [0, 1] {
         let case = Case { fails_after, ..Case::new(10, 251) };
-        let run = expect(case.then(0, Event::RollingUpdate { warm_up: 8 }), 99.5).by_load;
+        let run =
+            expect_percent_served(case.then(0, Event::RollingUpdate { warm_up: 8 }), 99.5).by_load;
         assert_eq!(run.moves(START, START + HOUR), 251);
         assert!(run.during(START, START + HOUR).iter().all(|second| second.most_owned <= 26));
     }
@@ -77,7 +78,7 @@ fn a_slow_or_hung_worker_gets_no_more_work() {
     for bottleneck in [Bottleneck::Latency, Bottleneck::Capacity(1.0)] {
         for (speed, least) in [(0.1, 76.0), (0.0, 74.0)] {
             let case = Case { bottleneck, ..Case::new(4, 251) }.then(0, slowed(speed, 0));
-            let run = expect(case, least).by_load;
+            let run = expect_percent_served(case, least).by_load;
             assert!(run.during(0, START).iter().all(|second| second.slow == 0));
             assert!(run.during(START, START + 6 * MINUTE).iter().any(|second| second.slow == 1));
         }
@@ -86,14 +87,15 @@ fn a_slow_or_hung_worker_gets_no_more_work() {
 
 #[test]
 fn a_worker_that_slows_down_gradually_gets_no_more_work() {
-    let run = expect(Case::new(4, 251).then(0, slowed(0.1, 90 * MINUTE)), 91.0).by_load;
+    let run =
+        expect_percent_served(Case::new(4, 251).then(0, slowed(0.1, 90 * MINUTE)), 91.0).by_load;
     assert!(run.at(START + 100 * MINUTE).on_victims <= 63);
 }
 
 #[test]
 fn a_worker_that_was_always_slow_keeps_only_its_share() {
     for (first_speed, least) in [(0.1, 76.0), (0.0, 74.0)] {
-        expect(Case { first_speed, ..Case::new(4, 251) }, least);
+        expect_percent_served(Case { first_speed, ..Case::new(4, 251) }, least);
     }
 }
 
@@ -102,7 +104,7 @@ fn recording_time_moves_work_off_a_slow_worker_and_back() {
     let event = Event::Slow { victim: Victim::Busiest, speed: 0.1, ramp: 0, lasts: HOUR };
     let (unit, bottleneck) = (Unit::TimeSpent, Bottleneck::Capacity(1.5));
     let case = Case { unit, bottleneck, length: 3 * HOUR, ..Case::new(4, 251) };
-    let run = expect(case.then(0, event), 90.0).by_load;
+    let run = expect_percent_served(case.then(0, event), 90.0).by_load;
     assert!(run.during(0, 3 * HOUR).iter().all(|second| second.slow == 0));
     assert!(run.at(START + HOUR + 30 * MINUTE).on_victims >= 50);
 }
@@ -113,7 +115,10 @@ fn failed_loads_stop_no_running_task() {
         for seed in 1..=3 {
             let case =
                 Case { seed, style: Style::RunTasks, length: START + HOUR, ..Case::new(4, 251) };
-            assert_eq!(expect(case.then(0, event), 99.9).by_load.moves(START, START + HOUR), 0);
+            assert_eq!(
+                expect_percent_served(case.then(0, event), 99.9).by_load.moves(START, START + HOUR),
+                0
+            );
         }
     }
 }
@@ -121,12 +126,13 @@ fn failed_loads_stop_no_running_task() {
 #[test]
 fn a_singleton_that_fails_slowly_moves() {
     let case = Case { fails_after: 70, ..Case::new(2, 1) };
-    expect(case.then(0, broken(Victim::Busiest, LASTING)), 90.0);
+    expect_percent_served(case.then(0, broken(Victim::Busiest, LASTING)), 90.0);
 }
 
 #[test]
 fn work_leaves_a_broken_worker_within_a_minute_and_returns() {
-    let run = expect(Case::new(4, 251).then(0, broken(Victim::Busiest, 90)), 99.0).by_load;
+    let run =
+        expect_percent_served(Case::new(4, 251).then(0, broken(Victim::Busiest, 90)), 99.0).by_load;
     assert_eq!(run.at(START + MINUTE).on_victims, 0);
     assert!(run.at(START + 6 * MINUTE).on_victims >= 58);
 }
@@ -135,6 +141,6 @@ fn work_leaves_a_broken_worker_within_a_minute_and_returns() {
 fn a_partition_that_crashes_its_program_does_not_travel() {
     for workers in [2, 4] {
         let case = Case { style: Style::Program, length: 4 * HOUR, ..Case::new(workers, 251) };
-        expect(case.then(0, Event::BadInput(0)), 50.0);
+        expect_percent_served(case.then(0, Event::BadInput(0)), 50.0);
     }
 }

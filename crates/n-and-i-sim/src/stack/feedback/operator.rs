@@ -67,13 +67,13 @@ impl Operator {
             site.hosts.iter().position(is_host).map_or("?".into(), |index| index.to_string())
         };
         let fresh = summary.moves.iter().take_while(|moved| Some(moved.at) > self.planned_at);
-        let describe = |it: &Move| {
+        let describe = |change: &Move| {
             format!(
                 "{}:{}>{} {}",
-                it.partition,
-                slot(it.from),
-                slot(Some(it.to)),
-                it.cause.as_str()
+                change.partition,
+                slot(change.from),
+                slot(Some(change.to)),
+                change.cause.as_str()
             )
         };
         let planned: Vec<_> = fresh.map(describe).collect();

@@ -12,14 +12,19 @@ use crate::clock::to_f64;
 fn recorded_load_is_evened_out_and_no_worker_looks_slow() {
     let text = fs::read_to_string(env::var("LOAD_FILE").expect("LOAD_FILE is set")).unwrap();
     let mut false_alarms = 0;
-    for (workers, seed) in [5, 10].into_iter().flat_map(|it| (1..=3).map(move |seed| (it, seed))) {
+    for (workers, seed) in
+        [5, 10].into_iter().flat_map(|workers| (1..=3).map(move |seed| (workers, seed)))
+    {
         let recording = Recording::parse(&text, seed);
         let (warm_up, length) = (30 * MINUTE, recording.minutes() as u64 * MINUTE);
         let case =
             Case { seed, length, recording: Some(recording), ..Case::new(workers, PARTITIONS) };
         let run = simulate(&case, true);
         let seconds = run.during(warm_up, length);
-        let ratios = seconds.iter().filter(|it| it.demand > 0.0).map(|it| it.busiest / it.demand);
+        let ratios = seconds
+            .iter()
+            .filter(|second| second.demand > 0.0)
+            .map(|second| second.busiest / second.demand);
         let busiest = ratios.sum::<f64>() * to_f64(workers as u64) / to_f64(seconds.len() as u64);
         let moves = u64::from(run.moves(warm_up, length)) * HOUR / (length - warm_up);
         let slow = seconds.iter().filter(|second| second.slow > 0).count();

@@ -160,7 +160,11 @@ impl Site {
         let noise = if self.now + 90 * MINUTE < self.case.length { self.case.noise } else { 0.0 };
         for (index, shard) in self.partitions.iter_mut().enumerate() {
             let factor = 1.0 + noise * (self.random.exponential(1.0) - 1.0);
-            let recorded = self.case.recording.as_ref().map(|it| it.load(index, self.now / MINUTE));
+            let recorded = self
+                .case
+                .recording
+                .as_ref()
+                .map(|recording| recording.load(index, self.now / MINUTE));
             shard.demand = recorded.unwrap_or(shard.mean * factor * self.traffic);
         }
     }
@@ -211,16 +215,20 @@ impl Site {
             self.fail_doomed(host)
         };
         let tasks = if self.case.style == Style::RunTasks { TASKS_PER_PARTITION } else { 1 };
-        let demand = |it: u16| self.partitions[usize::from(it)].demand / f64::from(tasks);
+        let demand =
+            |partition: u16| self.partitions[usize::from(partition)].demand / f64::from(tasks);
         let speed = self.speed(host);
         let fraction = match self.case.bottleneck {
             Bottleneck::Latency => speed,
             Bottleneck::Capacity(shares) => {
-                let needed: f64 = working.iter().map(|it| demand(*it) * self.cost(*it)).sum();
+                let needed: f64 = working
+                    .iter()
+                    .map(|partition| demand(*partition) * self.cost(*partition))
+                    .sum();
                 (speed * shares / to_f64(self.case.workers as u64) / needed.max(1e-9)).min(1.0)
             }
         };
-        let served: f64 = working.iter().map(|it| demand(*it) * fraction).sum();
+        let served: f64 = working.iter().map(|partition| demand(*partition) * fraction).sum();
         let loads = working.iter().filter(|_| served > 0.0).filter_map(|&partition| {
             let done = demand(partition) * fraction;
             match self.case.unit {
@@ -273,7 +281,8 @@ impl Site {
     }
 
     fn cost(&self, partition: u16) -> f64 {
-        let since = self.partitions[usize::from(partition)].owner.map_or(self.now, |it| it.1);
+        let since =
+            self.partitions[usize::from(partition)].owner.map_or(self.now, |(_, since)| since);
         if self.case.has_cold_caches && self.now < since + 5 * MINUTE { 3.0 } else { 1.0 }
     }
 }

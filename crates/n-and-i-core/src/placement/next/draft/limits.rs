@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use super::Draft;
-use crate::placement::census::Census;
+use crate::placement::census::{Census, DecodedWorker};
 use crate::placement::planner::{self, Outcome, Worker};
 
 /// Failover fills no worker beyond this multiple of its fair count. Two is the least that lets one
@@ -13,19 +13,19 @@ const MAX_FAIR_COUNTS: usize = 2;
 impl Draft {
     /// Reads the members' limits, and takes from each member the partitions beyond its limit.
     pub(super) fn apply_limits(&mut self, census: &Census<'_>) {
-        let limit = |it: &crate::placement::census::Worker<'_>| {
-            it.report.max_partitions.map_or(usize::MAX, |max| max.get() as usize)
+        let limit = |worker: &DecodedWorker<'_>| {
+            worker.report.max_partitions.map_or(usize::MAX, |max| max.get() as usize)
         };
         // A vacancy and a member without a note will probably be like the other workers.
-        let announced = census.workers().filter(|it| it.report.weight.is_some());
+        let announced = census.workers().filter(|worker| worker.report.weight.is_some());
         let assumed = announced.map(limit).max().unwrap_or(usize::MAX);
         let counts = self.counts();
         for (index, count) in counts.into_iter().enumerate() {
-            let member = census.members.get(index).filter(|it| it.report.weight.is_some());
+            let member = census.members.get(index).filter(|member| member.report.weight.is_some());
             self.limits.push(member.map_or(assumed.max(count), limit));
-            let Some(member) = member.filter(|it| limit(it) < count) else { continue };
+            let Some(member) = member.filter(|member| limit(member) < count) else { continue };
             let all = (0..=u16::MAX).zip(&mut self.partitions);
-            let mut planned: Vec<_> = all.filter(|(_, it)| it.owner == Some(index)).collect();
+            let mut planned: Vec<_> = all.filter(|(_, entry)| entry.owner == Some(index)).collect();
             // Work that runs stays where it is.
             planned.sort_by_key(|(partition, _)| !member.view.partitions.contains(*partition));
             for (_, excess) in planned.drain(limit(member)..) {
@@ -69,10 +69,12 @@ impl Draft {
     pub(crate) fn solve(&mut self) -> Outcome {
         let room = self.rooms().into_iter().fold(0, usize::saturating_add);
         let all = (0..=u16::MAX).zip(&self.partitions);
-        let unowned = all.filter(|(_, it)| it.owner.is_none()).map(|(partition, _)| partition);
+        let unowned =
+            all.filter(|(_, entry)| entry.owner.is_none()).map(|(partition, _)| partition);
         let unowned = self.heaviest_first(&unowned.collect());
         let left_over = unowned.get(room..).unwrap_or_default();
-        let (mut workers, mut limits) = (self.workers.clone(), self.limits.clone());
+        let mut workers = self.workers.clone();
+        let mut limits = self.limits.clone();
         if !left_over.is_empty() {
             for &partition in left_over {
                 let entry = &mut self.partitions[usize::from(partition)];

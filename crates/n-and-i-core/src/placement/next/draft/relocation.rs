@@ -30,7 +30,9 @@ impl Draft {
     /// Returns how many partitions each worker has.
     pub(crate) fn counts(&self) -> Vec<usize> {
         let mut counts = vec![0; self.workers.len()];
-        self.partitions.iter().filter_map(|it| it.owner).for_each(|owner| counts[owner] += 1);
+        for owner in self.partitions.iter().filter_map(|partition| partition.owner) {
+            counts[owner] += 1;
+        }
         counts
     }
 
@@ -50,7 +52,8 @@ impl Draft {
 
     /// Returns the fraction of the group's work that a worker should have.
     pub(crate) fn fair_share(&self, worker: usize) -> f64 {
-        self.workers[worker].capacity() / self.workers.iter().map(|it| it.capacity()).sum::<f64>()
+        self.workers[worker].capacity()
+            / self.workers.iter().map(|worker| worker.capacity()).sum::<f64>()
     }
 
     /// Returns the fraction of the group's work that a worker lacks for its fair share.
@@ -103,14 +106,18 @@ impl Draft {
 
     /// Leaves the planner only the partitions that have no owner.
     pub(crate) fn pin_all(&mut self) {
-        self.partitions.iter_mut().for_each(|it| it.is_pinned |= it.owner.is_some());
+        for partition in &mut self.partitions {
+            partition.is_pinned |= partition.owner.is_some();
+        }
     }
 
     /// Returns each worker's fraction of the group's work.
     fn carried(&self) -> Vec<f64> {
         let mut carried = vec![0.0; self.workers.len()];
         for (partition, cost) in self.partitions.iter().zip(&self.costs) {
-            partition.owner.inspect(|owner| carried[*owner] += cost);
+            if let Some(owner) = partition.owner {
+                carried[owner] += cost;
+            }
         }
         carried
     }

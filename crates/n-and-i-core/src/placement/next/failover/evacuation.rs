@@ -43,7 +43,8 @@ impl Failover<'_> {
         let has_newcomer = self.draft.has_newcomer || self.draft.has_new_worker();
         for member in 0..self.evidence.members.len() {
             let health = &self.evidence.members[member];
-            let (id, failing) = (health.id, health.failing.len());
+            let id = health.id;
+            let failing = health.failing.len();
             let is_probe = self.incidents.trials.get(&id).map(|trial| trial.is_probe);
             if health.unhealthy.is_empty() && is_probe.is_none() {
                 continue;
@@ -131,7 +132,8 @@ impl Failover<'_> {
         let mut failing = self.draft.heaviest_first(&self.evidence.members[member].failing);
         let suspect = self.suspect(member);
         suspect.failing = u16::try_from(failing.len()).unwrap_or(u16::MAX);
-        let (batch, misses) = (usize::from(suspect.batch), usize::from(suspect.misses));
+        let batch = usize::from(suspect.batch);
+        let misses = usize::from(suspect.misses);
         // The partition or the target may have caused a miss, so the next trial takes others.
         let turn = misses % failing.len();
         failing.rotate_left(turn);

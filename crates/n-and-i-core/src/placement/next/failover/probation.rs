@@ -89,7 +89,8 @@ impl Failover<'_> {
     /// Returns the moves of those `candidates` that run on a member with at least two partitions
     /// more. So a singleton is never put at risk.
     fn probes(&self, member: usize, candidates: &PartitionSet) -> Vec<(u16, usize)> {
-        let (mut counts, mut moves) = (self.draft.counts(), Vec::new());
+        let mut counts = self.draft.counts();
+        let mut moves = Vec::new();
         for partition in self.draft.heaviest_first(candidates) {
             let Some(owner) = self.draft.owner(partition) else { continue };
             let health = self.evidence.members.get(owner);
@@ -145,12 +146,15 @@ impl Failover<'_> {
     /// The concentration of work may be the cause, as when a worker runs out of memory well below
     /// twice its share. Giving the work back then loses less, even if the member is still broken.
     pub(super) fn lift_harmful_probations(&mut self) {
-        let harmful = self.incidents.probations.iter().filter_map(|(id, probation)| {
+        let mut harmful = Vec::new();
+        for (id, probation) in &self.incidents.probations {
             let member = self.evidence.indices[id];
             let added = self.failing_except(member).saturating_sub(probation.failing_before);
-            (f64::from(added) > 1_000.0 * self.draft.shortfall(member).max(0.0)).then_some(member)
-        });
-        let harmful: Vec<_> = harmful.collect();
+            let kept_away = 1_000.0 * self.draft.shortfall(member).max(0.0);
+            if f64::from(added) > kept_away {
+                harmful.push(member);
+            }
+        }
         if harmful.is_empty() {
             self.incidents.harmful_since = None;
             return;
@@ -168,7 +172,8 @@ impl Failover<'_> {
     }
 
     fn end_probation(&mut self, member: usize) {
-        let (now, health) = (self.now, &self.evidence.members[member]);
+        let now = self.now;
+        let health = &self.evidence.members[member];
         let Some(probation) = self.incidents.probations.remove(&health.id) else { return };
         let worker = &mut self.draft.workers[member];
         worker.is_closed = self.census.members[member].view.is_silent;

@@ -51,17 +51,19 @@ impl Trends {
         let typical = busy.get(busy.len() / 2).copied().unwrap_or(1.0);
         let mut samples: Vec<Vec<Sample>> = vec![Vec::new(); members];
         for (partition, &baseline) in partitions.iter().zip(baselines) {
-            let own = partition.owner.and_then(|owner| samples.get_mut(owner));
-            if let Some(own) = own.filter(|_| baseline > 0.0 && partition.load.is_known()) {
+            if baseline > 0.0
+                && partition.load.is_known()
+                && let Some(own) = partition.owner.and_then(|owner| samples.get_mut(owner))
+            {
                 let ratio = (partition.load.rate() / f64::from(baseline)).max(LOWEST_RATIO);
                 let steady = (planner::lasting(partition.load) / f64::from(baseline)).min(1.0);
                 own.push(Sample { ratio, steady, weight: f64::from(baseline / typical).min(1.0) });
             }
         }
         let members: Vec<_> = samples.into_iter().map(Trend::of).collect();
-        let significant = || members.iter().flatten().filter(|it| it.is_significant);
-        let floor = significant().map(|it| it.low).fold(0.0, f64::max).min(1.0);
-        let ceiling = significant().map(|it| it.high).fold(f64::INFINITY, f64::min).max(1.0);
+        let significant = || members.iter().flatten().filter(|trend| trend.is_significant);
+        let floor = significant().map(|trend| trend.low).fold(0.0, f64::max).min(1.0);
+        let ceiling = significant().map(|trend| trend.high).fold(f64::INFINITY, f64::min).max(1.0);
         Self { members, floor, ceiling }
     }
 
@@ -69,20 +71,25 @@ impl Trends {
     /// bursts, as with periodic jobs. Then a member's low loads are no news.
     pub(super) fn typical_except(&self, member: usize) -> f64 {
         let others = self.members.iter().enumerate().filter(|(index, _)| *index != member);
-        let significant = others.filter_map(|(_, trend)| trend.filter(|it| it.is_significant));
-        median(significant.map(|it| it.steady).collect())
+        let significant =
+            others.filter_map(|(_, trend)| trend.filter(|trend| trend.is_significant));
+        median(significant.map(|trend| trend.steady).collect())
     }
 }
 
 impl Trend {
     fn of(mut samples: Vec<Sample>) -> Option<Self> {
         samples.sort_unstable_by(|a, b| a.ratio.total_cmp(&b.ratio));
-        let total: f64 = samples.iter().map(|it| it.weight).sum();
+        let total: f64 = samples.iter().map(|sample| sample.weight).sum();
         Some(Self {
             low: first_beyond(samples.iter(), OUTLIERS * total)?,
             high: first_beyond(samples.iter().rev(), OUTLIERS * total)?,
             steady: median(
-                samples.iter().filter(|it| it.weight > 0.5).map(|it| it.steady).collect(),
+                samples
+                    .iter()
+                    .filter(|sample| sample.weight > 0.5)
+                    .map(|sample| sample.steady)
+                    .collect(),
             ),
             is_significant: total >= SIGNIFICANT,
             is_certain: total >= CERTAIN,
@@ -97,7 +104,7 @@ fn first_beyond<'a>(mut samples: impl Iterator<Item = &'a Sample>, skipped: f64)
         sum += sample.weight;
         sum > skipped
     });
-    sample.map(|it| it.ratio)
+    sample.map(|sample| sample.ratio)
 }
 
 /// Returns the upper median, or zero without any values.

@@ -10,7 +10,8 @@ use super::group::{BY_COUNT, Group, Tally};
 /// Ten workers and 251 partitions, of which the k-th heaviest has a load of 1 / (k + 5).
 fn skewed(weight: u32, variant: u32) -> Group {
     static SETTLED: [OnceLock<Group>; 8] = [const { OnceLock::new() }; 8];
-    let loads = (0..251).map(|it| 1.0 / f64::from((it + 9) * (37 + 20 * variant) % 251 + 5));
+    let loads =
+        (0..251).map(|partition| 1.0 / f64::from((partition + 9) * (37 + 20 * variant) % 251 + 5));
     // The planner doubts a load until it has four full samples.
     let seconds = if weight == BY_COUNT { 60.0 } else { 360.0 } + 0.3 * f64::from(variant);
     let settle = || Group::new(loads.collect()).settle(&[weight; 10], seconds);
@@ -137,7 +138,10 @@ fn a_hot_spot_is_evened_out_within_five_minutes() {
         let mut group = Group::new(vec![1.0; 64]);
         group.interval = Duration::from_secs(interval);
         let mut group = group.settle(&[1; 4], 600.0);
-        group.workers[0].owned.iter().for_each(|it| group.loads[usize::from(it)] = 5.0);
+        group.workers[0]
+            .owned
+            .iter()
+            .for_each(|partition| group.loads[usize::from(partition)] = 5.0);
         group.run(300.0);
         assert!(group.busiest() <= 1.25 * 32.0, "{} at {interval} s", group.busiest());
         assert_eq!(group.summary().moves[0].cause, Cause::Load);
@@ -155,7 +159,10 @@ fn a_partition_that_is_too_hot_is_named_once() {
         (7, true, false)
     );
     let named = Diagnostic::TooHot { partitions: [7].into_iter().collect() };
-    assert_eq!(group.tally.diagnostics.iter().filter(|it| **it == named).count(), 1);
+    assert_eq!(
+        group.tally.diagnostics.iter().filter(|diagnostic| **diagnostic == named).count(),
+        1
+    );
 }
 
 #[test]
@@ -225,6 +232,6 @@ fn the_largest_group_is_planned_and_a_larger_one_says_why_not() {
         let loads = vec![1.0; MAX_PARTITIONS as usize + extra];
         let summary = Group::new(loads).settle(&[1; 2], 70.0).summary();
         assert_eq!((summary.is_planned, summary.by_count), (reason.is_none(), reason));
-        assert!(summary.workers.iter().all(|it| (it.load - 4096.0).abs() < 2.0));
+        assert!(summary.workers.iter().all(|worker| (worker.load - 4096.0).abs() < 2.0));
     }
 }

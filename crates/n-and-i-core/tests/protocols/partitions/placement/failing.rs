@@ -53,7 +53,7 @@ fn a_broken_worker_is_probed_ever_less_often_and_gets_work_in_steps_once_it_reco
 fn a_worker_that_is_left_with_a_bad_partition_gets_its_share_back() {
     let mut group = three(24, 1);
     let bad = group.workers[0].owned.highest(1);
-    group.workers.iter_mut().for_each(|it| it.broken = bad.clone());
+    group.workers.iter_mut().for_each(|worker| worker.broken = bad.clone());
     group.workers[0].broken = PartitionSet::all(24);
     group.run(60.0);
     assert_eq!(group.workers[0].owned, bad);
@@ -77,7 +77,7 @@ fn one_partition_that_fails_on_one_worker_does_not_close_that_worker_for_good() 
 fn a_worker_with_a_long_known_bad_partition_is_evacuated_at_once_when_it_breaks() {
     let mut group = three(24, 1);
     let bad = group.workers[0].owned.lowest(1);
-    group.workers.iter_mut().for_each(|it| it.broken = bad.clone());
+    group.workers.iter_mut().for_each(|worker| worker.broken = bad.clone());
     group.run(1_800.0);
     group.workers[0].broken = PartitionSet::all(24);
     group.run(90.0);
@@ -100,8 +100,9 @@ fn nothing_moves_during_or_after_a_shared_outage() {
 #[test]
 fn nothing_moves_in_a_shared_outage_that_spares_idle_partitions() {
     let mut group = three(12, 1);
-    let busy: PartitionSet = group.workers.iter().flat_map(|it| it.owned.iter().take(2)).collect();
-    group.workers.iter_mut().for_each(|it| it.broken = busy.clone());
+    let busy: PartitionSet =
+        group.workers.iter().flat_map(|worker| worker.owned.iter().take(2)).collect();
+    group.workers.iter_mut().for_each(|worker| worker.broken = busy.clone());
     group.run(900.0);
     assert_eq!((group.tally.moves, group.summary().failing.len()), (0, 6));
 }
@@ -109,7 +110,7 @@ fn nothing_moves_in_a_shared_outage_that_spares_idle_partitions() {
 #[test]
 fn a_broken_worker_loses_its_work_although_something_fails_on_every_worker() {
     let mut group = three(24, 1);
-    group.workers.iter_mut().for_each(|it| it.broken = it.owned.lowest(1));
+    group.workers.iter_mut().for_each(|worker| worker.broken = worker.owned.lowest(1));
     group.workers[0].broken = PartitionSet::all(24);
     group.run(60.0);
     assert_eq!(group.counts(), [0, 12, 12]);
@@ -119,12 +120,14 @@ fn a_broken_worker_loses_its_work_although_something_fails_on_every_worker() {
 fn a_partition_that_fails_everywhere_tries_each_worker_ever_less_often_and_always_returns() {
     for partitions in [1, 12] {
         let mut group = three(partitions, 1);
-        let owned = |group: &Group| group.workers.iter().map(|it| it.owned.clone()).collect();
+        let owned =
+            |group: &Group| group.workers.iter().map(|worker| worker.owned.clone()).collect();
         let before: Vec<_> = owned(&group);
-        group.workers.iter_mut().for_each(|it| it.broken = PartitionSet::all(1));
+        group.workers.iter_mut().for_each(|worker| worker.broken = PartitionSet::all(1));
         group.run(90.0);
         let moves = group.summary().moves;
-        let tried = moves.iter().filter(|it| it.cause == Cause::Failure).map(|it| it.to);
+        let tried =
+            moves.iter().filter(|change| change.cause == Cause::Failure).map(|change| change.to);
         assert_eq!(tried.collect::<BTreeSet<_>>().len(), 3);
         group.run(3_510.0);
         assert_eq!((group.tally.moves, owned(&group)), (10, before.clone()));
@@ -138,13 +141,13 @@ fn a_singleton_needs_no_plan_until_it_fails_and_then_moves_for_good() {
     let mut group = three(1, 1);
     group.run(200.0);
     assert_eq!(group.tally.view_requests, 0);
-    group.workers.iter_mut().for_each(|it| it.broken = it.owned.clone());
+    group.workers.iter_mut().for_each(|worker| worker.broken = worker.owned.clone());
     for seconds in [25.0, 1_000.0] {
         group.run(seconds);
         assert_eq!((group.tally.moves, group.summary().failing), (1, vec![]));
     }
     // A worker on probation is better than none.
-    group.workers.retain(|it| !it.broken.is_empty());
+    group.workers.retain(|worker| !worker.broken.is_empty());
     group.run(15.0);
     group.assert_all_owned();
 }
@@ -184,9 +187,9 @@ fn a_second_broken_worker_does_not_end_the_probation_of_the_first() {
 #[test]
 fn a_replaced_standby_is_tried_at_once() {
     let mut group = Group::new(vec![1.0]).settle(&[1; 2], 50.0);
-    group.workers.iter_mut().for_each(|it| it.broken = PartitionSet::all(1));
+    group.workers.iter_mut().for_each(|worker| worker.broken = PartitionSet::all(1));
     group.run(1_500.0);
-    group.workers.retain(|it| !it.owned.is_empty());
+    group.workers.retain(|worker| !worker.owned.is_empty());
     group.start(1);
     group.run(60.0);
     assert_eq!(group.counts(), [0, 1]);

@@ -19,14 +19,19 @@ fn a_wrong_plan_is_replaced_within_two_intervals() {
                 println!("{header:?}, {body:?}, {part:?}");
                 let mut group = four();
                 let plan = group.view().plan;
-                let parts = group.workers.iter().map(|it| (it.id, part.into())).collect();
+                let parts = group.workers.iter().map(|worker| (worker.id, part.into())).collect();
                 let header = header.map_or(plan.text, String::from);
                 let proposal = Proposal::new(plan.stamp, header, body.map(String::from), parts);
                 group.ask(&ViewRequest::Propose(proposal.unwrap()));
                 group.run(10.0);
                 group.assert_all_owned();
                 group.run(40.0);
-                assert!(group.workers.iter().all(|it| it.placer.planned() == Some(&it.owned)));
+                assert!(
+                    group
+                        .workers
+                        .iter()
+                        .all(|worker| worker.placer.planned() == Some(&worker.owned))
+                );
                 assert!(group.busiest() <= 7.0, "{:?}", group.counts());
                 let replaced = group.tally.diagnostics.contains(&Diagnostic::ReplacedDamagedPlan);
                 assert_eq!(replaced, body.is_some());
@@ -51,7 +56,7 @@ fn another_worker_takes_the_turn_of_a_planner_that_dies() {
     group.workers[0].machine.handle_drain(group.now);
     let planner = (0..100).find_map(|_| {
         group.run(0.02);
-        group.workers.iter().position(|it| it.view_request == Some(ViewRequest::Read))
+        group.workers.iter().position(|worker| worker.view_request == Some(ViewRequest::Read))
     });
     group.workers.remove(planner.unwrap());
     group.run(6.5);
@@ -64,25 +69,26 @@ fn another_worker_takes_the_turn_of_a_planner_that_dies() {
 fn workers_share_by_count_while_view_requests_fail_for_some_or_all() {
     for blind in [1, 3] {
         let mut group = four();
-        group.workers[1..=blind].iter_mut().for_each(|it| it.is_blind = true);
+        group.workers[1..=blind].iter_mut().for_each(|worker| worker.is_blind = true);
         group.stop();
         group.run(30.0);
         assert_eq!(group.counts(), [8; 3]);
         assert!(group.tally.diagnostics.contains(&Diagnostic::SharesByCount(ByCount::NoPlan)));
-        group.workers.iter_mut().for_each(|it| it.is_blind = false);
+        group.workers.iter_mut().for_each(|worker| worker.is_blind = false);
         group.run(700.0);
-        assert!(group.workers.iter().all(|it| it.placer.planned() == Some(&it.owned)));
+        assert!(group.workers.iter().all(|worker| worker.placer.planned() == Some(&worker.owned)));
     }
 }
 
 fn all_have_notes(group: &mut Group) -> bool {
     let ViewReply::View(view) = group.ask(&ViewRequest::Read) else { return false };
-    view.workers.iter().all(|it| it.note.is_some())
+    view.workers.iter().all(|worker| worker.note.is_some())
 }
 
 /// Applies a random event. At least two workers remain that are neither drained nor leaving.
 fn disturb(group: &mut Group, random: &mut Random) {
-    let staying = group.workers.iter().filter(|it| !it.is_leaving && !it.machine.is_drained());
+    let staying =
+        group.workers.iter().filter(|worker| !worker.is_leaving && !worker.machine.is_drained());
     let has_spare = staying.count() > 2;
     let index = random.pick(&(0..group.workers.len()).collect::<Vec<_>>());
     match random.below(8) {
@@ -115,7 +121,8 @@ fn random_events_neither_end_the_plan_nor_leave_a_partition_unowned() {
                 group.counts().iter().sum::<u32>() as usize == group.loads.len()
             });
             assert!(is_owned, "{:?}", group.counts());
-            let is_by_count = |it: &&Diagnostic| matches!(it, Diagnostic::SharesByCount(_));
+            let is_by_count =
+                |diagnostic: &&Diagnostic| matches!(diagnostic, Diagnostic::SharesByCount(_));
             assert_eq!(group.tally.diagnostics.iter().find(is_by_count), None);
         }
     }

@@ -112,7 +112,7 @@ impl Group {
 
     /// Stops the oldest worker gracefully.
     pub(super) fn stop(&mut self) {
-        let worker = self.workers.iter_mut().find(|it| !it.is_leaving).unwrap();
+        let worker = self.workers.iter_mut().find(|worker| !worker.is_leaving).unwrap();
         worker.is_leaving = true;
         worker.machine.handle_leave(self.now);
     }
@@ -136,11 +136,12 @@ impl Group {
     }
 
     pub(super) fn counts(&self) -> Vec<u32> {
-        self.workers.iter().map(|it| it.owned.len()).collect()
+        self.workers.iter().map(|worker| worker.owned.len()).collect()
     }
 
     pub(super) fn busiest(&self) -> f64 {
-        let load = |it: &Worker| it.owned.iter().map(|key| self.loads[usize::from(key)]).sum();
+        let load =
+            |worker: &Worker| worker.owned.iter().map(|key| self.loads[usize::from(key)]).sum();
         self.workers.iter().map(load).fold(0.0, f64::max)
     }
 
@@ -172,7 +173,7 @@ impl Group {
                         .extend(std::iter::from_fn(|| worker.placer.poll_diagnostic()));
                 }
             }
-            workers.retain(|it| !it.machine.is_stopped());
+            workers.retain(|worker| !worker.machine.is_stopped());
             (self.workers, is_first) = (workers, false);
             if has_changed {
                 self.check_owners();
@@ -228,12 +229,13 @@ impl Worker {
     fn sample(&mut self, now: Instant, loads: &[f64]) {
         if self.placer.wants_sample(now) {
             let time = now.saturating_duration_since(std::mem::replace(&mut self.sampled_at, now));
-            let amounts = self
-                .owned
-                .iter()
-                .map(|it| (it, loads[usize::from(it)] * self.speed * time.as_secs_f64()));
+            let amounts = self.owned.iter().map(|partition| {
+                (partition, loads[usize::from(partition)] * self.speed * time.as_secs_f64())
+            });
             let broken = self.owned.intersection(&self.broken);
-            let failures = broken.iter().map(|it| Failing::new(it, 3, "disk: 100%;\nfull & hot"));
+            let failures = broken
+                .iter()
+                .map(|partition| Failing::new(partition, 3, "disk: 100%;\nfull & hot"));
             self.placer.handle_sample(
                 now,
                 self.unit,

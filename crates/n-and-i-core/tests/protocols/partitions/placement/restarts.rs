@@ -62,7 +62,7 @@ impl Run {
 fn a_singleton_returns_within_five_minutes_from_a_standby_that_fails_by_timeout() {
     for (timeout, outage) in [(5, 600), (10, 600), (10, 1_800), (30, 6_000)] {
         let (mut group, mut work) = (Group::new(vec![1.0]).settle(&[1; 2], 50.0), Work::default());
-        let home = group.workers.iter().position(|it| !it.owned.is_empty()).unwrap();
+        let home = group.workers.iter().position(|worker| !worker.owned.is_empty()).unwrap();
         for _ in 0..outage {
             work.step(&mut group, |worker, _| Some(if worker == home { 0 } else { timeout }));
         }
@@ -89,7 +89,7 @@ fn a_partition_that_fails_slowly_does_not_delay_the_evacuation_of_its_worker() {
         for _ in 0..90 {
             work.step(
                 &mut group,
-                |worker, it| if worker == 0 { Some(0) } else { fails_slowly(it) },
+                |worker, partition| if worker == 0 { Some(0) } else { fails_slowly(partition) },
             );
         }
         assert!(group.counts()[0] <= 1, "{delay}: {:?}", group.counts());

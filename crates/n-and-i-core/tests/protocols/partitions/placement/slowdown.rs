@@ -9,9 +9,9 @@ fn four() -> Group {
 }
 
 fn slow(group: &mut Group) -> Vec<bool> {
-    let reported: Vec<_> = group.workers.iter().map(|it| it.placer.is_slow()).collect();
-    let summarized = group.summary().workers.iter().filter(|it| it.is_slow).count();
-    assert_eq!(summarized, reported.iter().filter(|it| **it).count());
+    let reported: Vec<_> = group.workers.iter().map(|worker| worker.placer.is_slow()).collect();
+    let summarized = group.summary().workers.iter().filter(|worker| worker.is_slow).count();
+    assert_eq!(summarized, reported.iter().filter(|is_slow| **is_slow).count());
     reported
 }
 
@@ -32,7 +32,7 @@ fn a_slow_worker_is_reported_until_it_recovers_and_nothing_moves() {
 #[test]
 fn a_slow_majority_gets_no_work_of_the_healthy_worker() {
     let mut group = four();
-    group.workers[1..].iter_mut().for_each(|it| it.speed = 0.0);
+    group.workers[1..].iter_mut().for_each(|worker| worker.speed = 0.0);
     group.run(900.0);
     assert_eq!(group.tally.moves, 0);
 }
@@ -72,7 +72,7 @@ fn a_worker_that_has_never_recorded_a_load_is_idle_and_takes_a_hot_partition() {
     for _ in 0..600 {
         group.run(1.0);
         let worker = &mut group.workers[1];
-        if worker.owned.iter().any(|it| group.loads[usize::from(it)] > 0.0) {
+        if worker.owned.iter().any(|partition| group.loads[usize::from(partition)] > 0.0) {
             worker.unit = Unit::Recorded;
         }
     }
@@ -135,7 +135,9 @@ fn periodic_jobs_are_no_slowdown() {
 fn demand_that_falls_on_all_workers_but_one_is_no_slowdown() {
     let mut group = four();
     for minute in 0..60 {
-        group.workers[1..].iter_mut().for_each(|it| it.speed = 1.0 - f64::from(minute) / 80.0);
+        group.workers[1..]
+            .iter_mut()
+            .for_each(|worker| worker.speed = 1.0 - f64::from(minute) / 80.0);
         group.run(60.0);
     }
     assert!(!group.tally.diagnostics.contains(&Diagnostic::SlowedDown));
@@ -145,7 +147,7 @@ fn demand_that_falls_on_all_workers_but_one_is_no_slowdown() {
 fn less_time_spent_shows_a_faster_worker_unless_it_ends_altogether() {
     for (factor, is_slow) in [(0.5, false), (0.0, true)] {
         let mut group = four();
-        group.workers.iter_mut().for_each(|it| it.placer.set_records_time(true));
+        group.workers.iter_mut().for_each(|worker| worker.placer.set_records_time(true));
         group.workers[0].speed = factor;
         group.run(1_800.0);
         assert_eq!(group.tally.diagnostics.contains(&Diagnostic::SlowedDown), is_slow);

@@ -7,7 +7,7 @@ use super::group::Group;
 #[track_caller]
 fn assert_group_spread(group: &Group) {
     group.assert_all_owned();
-    let leases: Vec<_> = group.workers.iter().map(|it| it.owned.clone()).collect();
+    let leases: Vec<_> = group.workers.iter().map(|worker| worker.owned.clone()).collect();
     assert_spread(&leases, 1.5);
 }
 
