@@ -1,4 +1,16 @@
-//! What workers tell each other through the registry. All of it is advice: only the lease table grants ownership.
+//! Decides which worker should own which partition, from what the workers tell each other.
+//!
+//! Sharing by count gives each worker equally many partitions, however busy they are, and leaves
+//! work on a worker where it keeps failing. Placement improves on that without a leader:
+//!
+//! 1. Each worker stores a *note* in the registry, with its address, loads and failures.
+//! 2. Any worker may read the *view*, which is a snapshot of the group's leases, notes and plan,
+//!    and compute the next *plan*. A compare-and-set decides whose plan counts.
+//! 3. Each worker reads its *part* of the plan, and asks the lease table for those partitions.
+//!
+//! All of this is advice. Only the lease table grants ownership, so a wrong or damaged plan never
+//! gives a partition two owners. [`Placer`] is one worker's side, and
+//! `docs/internals/placement-rules.md` lists the rules.
 
 mod addresses;
 mod baselines;

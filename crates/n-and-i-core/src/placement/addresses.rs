@@ -1,4 +1,9 @@
 //! Finds published addresses that cannot lead to their worker.
+//!
+//! Requests for a partition go to the address in its owner's note. A wrong address does not affect
+//! the leases, so the group looks healthy while requests fail. Three mistakes can be detected: an
+//! address that names no host, one that several workers publish, and one that other workers report
+//! as unreachable.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -8,8 +13,8 @@ use core::net::IpAddr;
 use super::note::Note;
 use crate::partitions::{Phase, View, WorkerView};
 
-/// Returns whether an address names no host, like `0.0.0.0:8080`, `:8080` or `http://[::]/`. A server can listen on
-/// such an address, but a client that connects to it reaches its own machine.
+/// Returns whether an address names no host, like `0.0.0.0:8080`, `:8080` or `http://[::]/`. A
+/// server can listen on such an address, but a client that connects to it reaches its own machine.
 pub fn is_wildcard_address(address: &str) -> bool {
     let is_unspecified = |host: &str| {
         let host = host.trim_start_matches('[').trim_end_matches(']');
@@ -32,13 +37,14 @@ pub struct SharedAddress<'a> {
     pub address: String,
     /// The members that have published it, and are neither silent nor leaving.
     pub workers: Vec<&'a WorkerView>,
-    /// Whether two of them have run side by side for [long enough](Self::OVERLAP_INTERVALS). Until then, one may be a
-    /// restarted process, and the other its crashed predecessor.
+    /// Whether two of them have run side by side for [long enough](Self::OVERLAP_INTERVALS). Until
+    /// then, one may be a restarted process, and the other its crashed predecessor.
     pub is_confirmed: bool,
 }
 
 impl<'a> SharedAddress<'a> {
-    /// For how many intervals two members must overlap. By then, a crashed worker is silent or evicted.
+    /// For how many intervals two members must overlap. By then, a crashed worker is silent or
+    /// evicted.
     pub const OVERLAP_INTERVALS: u32 = 3;
 
     /// Returns the shared addresses of a group, in alphabetical order.
@@ -100,7 +106,10 @@ pub(crate) fn is_active_member(worker: &WorkerView) -> bool {
     worker.phase == Phase::Member && !worker.is_silent
 }
 
-/// A fencing token is the time of a grant in milliseconds, so the worker has run at least since then.
+/// Returns whether the worker has certainly run for [`SharedAddress::OVERLAP_INTERVALS`].
+///
+/// The view has no start times. But a fencing token is the time of a grant in milliseconds, so the
+/// worker has run at least since then.
 fn is_established(view: &View, worker: &WorkerView) -> bool {
     let overlap =
         u64::from(SharedAddress::OVERLAP_INTERVALS) * u64::from(view.terms.interval_millis);

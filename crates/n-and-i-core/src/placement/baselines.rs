@@ -1,4 +1,8 @@
-//! The plan's memory of what the loads used to be, and of the workers whose loads have fallen together.
+//! The plan's memory of what the loads used to be, and of the workers whose loads have fallen.
+//!
+//! A slow worker records less load, and looks idle. Only a comparison with each partition's earlier
+//! load, its *baseline*, tells the two apart. Any worker may compute the next plan, so the
+//! baselines are stored in the plan. `next/slowdown.rs` maintains them.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -8,7 +12,7 @@ use alloc::vec::Vec;
 use super::fields::{get, list, put, worker};
 use crate::worker_id::WorkerId;
 
-/// Times are in microseconds on the registry's clock.
+/// The baselines and slowdowns of a group. Times are in microseconds on the registry's clock.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Baselines {
     /// Each partition's average load over the last hours, or zero before its first load.
@@ -18,6 +22,7 @@ pub(super) struct Baselines {
     pub(super) slowdowns: BTreeMap<WorkerId, Slowdown>,
 }
 
+/// A period during which nearly all loads of one worker are below their baselines.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Slowdown {
     pub(super) since: u64,
@@ -28,6 +33,7 @@ pub(super) struct Slowdown {
 }
 
 impl Baselines {
+    /// Returns whether the worker has a slowdown that operators are told about.
     pub(super) fn is_slow(&self, worker: WorkerId) -> bool {
         self.slowdowns.get(&worker).is_some_and(|slowdown| slowdown.is_reported)
     }
@@ -37,6 +43,8 @@ impl Baselines {
         Self {
             rates: list(text, "baselines", |[bits]| {
                 let rate = u32::from_str_radix(bits, 16).map(f32::from_bits).ok();
+                // The position in the list is the partition, so a damaged item must not be skipped.
+                // It becomes zero, which means that there is no baseline yet.
                 Some(rate.filter(|rate| rate.is_normal() && *rate > 0.0).unwrap_or(0.0))
             }),
             started_at: time("baselines_since"),

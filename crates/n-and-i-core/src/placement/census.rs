@@ -1,4 +1,7 @@
 //! A view with its notes and its plan decoded.
+//!
+//! The registry stores notes and plans as opaque texts. The planner and the operator's summary both
+//! start from this one decoding, so that they agree on the members, the unit and the loads.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -13,20 +16,26 @@ use crate::partitions::{Phase, View, WorkerView};
 
 pub(super) struct Census<'a> {
     pub(super) view: &'a View,
+    /// How the group shares its partitions, according to the stored header.
     pub(super) mode: Option<Mode>,
     /// The stored plan, or an empty one if that is missing or damaged.
     pub(super) plan: Plan,
+    /// Whether a plan is stored, but its checksum does not match.
     pub(super) is_damaged: bool,
     pub(super) members: Vec<DecodedWorker<'a>>,
     /// Standbys, and workers that leave or are drained.
     pub(super) others: Vec<DecodedWorker<'a>>,
+    /// What the group's loads measure: recorded amounts if any member reports those, and otherwise
+    /// numbers of tasks.
     pub(super) unit: Unit,
 }
 
+/// A worker's entry in the view, with the report from its note and its part of the plan.
 pub(super) struct DecodedWorker<'a> {
     pub(super) view: &'a WorkerView,
     pub(super) report: Report,
-    /// `None` if the plan has no share for the worker, because the stored part is then left over, as from before a drain.
+    /// `None` if the plan has no share for the worker. A stored part is then a leftover, as from
+    /// before the worker was drained.
     pub(super) part: Option<Part>,
 }
 
@@ -69,6 +78,7 @@ impl<'a> Census<'a> {
         Self { view, mode, plan, is_damaged, members, others, unit }
     }
 
+    /// Returns all workers, members first.
     pub(super) fn workers(&self) -> impl Iterator<Item = &DecodedWorker<'a>> {
         self.members.iter().chain(&self.others)
     }
@@ -78,7 +88,8 @@ impl<'a> Census<'a> {
         is_too_large(members.saturating_add(self.view.vacancies), self.view.terms.partitions)
     }
 
-    /// Returns every partition with its load: as its owner reports it, or else as the plan remembers it.
+    /// Returns every partition with its load: as its owner reports it, or else as the plan
+    /// remembers it.
     pub(super) fn partitions(&self) -> Vec<Partition> {
         let mut all = alloc::vec![Partition::default(); self.view.terms.partitions as usize];
         let mut set = |partition: u16, load: Load| {
@@ -90,10 +101,14 @@ impl<'a> Census<'a> {
             self.plan.loads.iter().for_each(|(partition, load)| set(*partition, *load));
         }
         for DecodedWorker { view, report, .. } in self.workers() {
-            // After data loss, a note may be the only record of an unowned partition's load.
+            // After the registry has lost its data, the plan's loads are gone and partitions are
+            // unowned. The note of the worker that is waiting for such a partition is then the only
+            // record of its load.
             let awaited = report.planned.as_ref().map(|set| set.intersection(&self.view.free));
             for partition in view.partitions.union(&awaited.unwrap_or_default()).iter() {
                 if let Some(load) = report.loads.get(&partition).copied().or(report.rest) {
+                    // A worker that still counts tasks while others record loads has recorded
+                    // nothing, so its partitions count as idle.
                     set(partition, if report.unit == self.unit { load } else { Load::steady(0.0) });
                 }
             }

@@ -31,8 +31,8 @@ pub enum Diagnostic {
     },
     /// This worker has replaced a damaged plan.
     ReplacedDamagedPlan,
-    /// Nearly all of this worker's loads have fallen together, and those of other workers have not. It gets no more
-    /// partitions than it would by count.
+    /// Nearly all of this worker's loads have fallen together, and those of other workers have not.
+    /// It gets no more partitions than it would by count.
     SlowedDown,
     /// This worker's loads are in line with the group's again.
     NoLongerSlow,
@@ -83,7 +83,8 @@ impl fmt::Display for Cause {
 pub enum ByCount {
     /// A member does not follow plans.
     MixedGroup,
-    /// The group exceeds [`MAX_WORKERS`](super::MAX_WORKERS) or [`MAX_PARTITIONS`](super::MAX_PARTITIONS).
+    /// The group exceeds [`MAX_WORKERS`](super::MAX_WORKERS) or
+    /// [`MAX_PARTITIONS`](super::MAX_PARTITIONS).
     TooLarge,
     /// The registry does not store plans.
     NoView,

@@ -1,4 +1,8 @@
-//! The text format of notes and plans: `name=value` fields separated by `&`, with list items separated by `;`.
+//! The text format of notes and plans.
+//!
+//! A text is a list of `name=value` fields separated by `&`. A value may list items separated by
+//! `;`, whose words are separated by `:`. Workers of different releases share a group, so readers
+//! skip the fields that they do not know, and the items that they cannot parse.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -21,11 +25,13 @@ pub(super) fn put(text: &mut String, name: &str, items: impl IntoIterator<Item =
     }
 }
 
+/// Returns the value of the first field with this name.
 pub(super) fn get<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.split('&').find_map(|field| field.strip_prefix(name)?.strip_prefix('='))
 }
 
-/// Parses a list whose items have `N` words separated by `:`. Skips damaged items.
+/// Parses a list whose items have `N` words. Missing words are empty, and the last word takes the
+/// rest of its item. Skips the items that `parse` rejects.
 pub(super) fn list<'a, const N: usize, T, C: FromIterator<T>>(
     text: &'a str,
     name: &str,
@@ -39,10 +45,12 @@ pub(super) fn list<'a, const N: usize, T, C: FromIterator<T>>(
     items.filter_map(parse_item).collect()
 }
 
+/// Parses a worker id, which is stored in hexadecimal.
 pub(super) fn worker(word: &str) -> Option<WorkerId> {
     u128::from_str_radix(word, 16).ok().map(WorkerId::from_u128)
 }
 
+/// Parses the hexadecimal [bits](Load::to_bits) of a known load.
 pub(super) fn load(word: &str) -> Option<Load> {
     u64::from_str_radix(word, 16).ok().map(Load::from_bits).filter(|load| load.is_known())
 }
@@ -58,6 +66,8 @@ pub(super) fn get_loads(text: &str) -> BTreeMap<u16, Load> {
     list(text, "loads", |[partition, bits]| Some((partition.parse().ok()?, load(bits)?)))
 }
 
+/// Appends `value`, and percent-encodes the separators of fields and items, blanks, and all that is
+/// not printable ASCII.
 pub(super) fn escape(value: &str, text: &mut String) {
     for byte in value.bytes() {
         if byte.is_ascii_graphic() && !matches!(byte, b'%' | b'&' | b';') {
@@ -69,6 +79,7 @@ pub(super) fn escape(value: &str, text: &mut String) {
     }
 }
 
+/// Reverses [`escape`]. Returns `None` for a broken escape or invalid UTF-8.
 pub(super) fn unescape(value: &[u8]) -> Option<String> {
     let mut input = value.iter().copied();
     let mut bytes = Vec::new();

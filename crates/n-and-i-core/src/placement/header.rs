@@ -1,4 +1,7 @@
-//! The plan's header, which every lease answer carries.
+//! The plan's header: the few fields that every reply to a renewal carries.
+//!
+//! Reading the whole view is expensive. The header lets each worker see, without a further request,
+//! whether to follow its part, and whether the plan is outdated.
 
 use alloc::string::String;
 
@@ -23,13 +26,14 @@ impl Mode {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Header {
-    /// `None` before the era's first plan, or if the header is damaged.
+    /// `None` before the first plan since the lease table was created, or if the header is damaged.
     pub(super) mode: Option<Mode>,
     /// The version of the view from which the plan was computed.
     pub(super) version: Option<String>,
     /// Whether a worker has taken the turn to compute the next plan.
     pub(super) is_taken: bool,
-    /// Whether a grace period is running, so that the plan needs another look soon.
+    /// Whether a grace period or a failover timer is running, so that the next plan should come
+    /// soon even if nothing else changes.
     pub(super) is_provisional: bool,
     /// How many partitions the plan leaves unowned, because every member is at its limit.
     pub(super) without_room: u32,

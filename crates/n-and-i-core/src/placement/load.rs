@@ -4,19 +4,26 @@
 const DECAY: f64 = core::f64::consts::LN_2 / 2.0;
 /// Greater rates are clamped, so that rates and their errors fit an `f32`.
 const MAX_RATE: f64 = 1e36;
+/// Smaller rates become zero. A subnormal `f32` would stop decaying, and then look like a steady
+/// load.
 const MIN_RATE: f64 = 1e-36;
+/// The total weight of the samples after four periods. From then on, their measured variance is
+/// trusted.
 const MATURE_HISTORY: f64 = 0.75;
 
 /// An exponentially weighted moving average of a partition's load, in any unit.
 ///
-/// No absolute threshold can tell noise from load, because the unit is unknown. So the average carries its own
-/// standard error. Both belong to the partition, and move with it to the next owner.
+/// No absolute threshold can tell noise from load, because the unit is unknown. So the average
+/// carries its own standard error. Both belong to the partition, and move with it to the next
+/// owner.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Load {
     rate: f32,
-    /// The standard error of `rate`. Its lowest byte is zero, to leave room for `history` in the encoding.
+    /// The standard error of `rate`. Its lowest byte is zero, to leave room for `history` in the
+    /// encoding.
     error: f32,
-    /// The total weight of the samples so far, in 255ths. It keeps a young average from being biased towards zero.
+    /// The total weight of the samples so far, in 255ths. It keeps a young average from being
+    /// biased towards zero.
     history: u8,
 }
 
@@ -27,23 +34,29 @@ impl Load {
     /// The load before the first sample. The planner assumes an average partition.
     pub const UNKNOWN: Self = Self { rate: 0.0, error: 0.0, history: 0 };
 
-    /// Returns a load that has always been `rate`, or [`Self::UNKNOWN`] if `rate` is negative or not finite.
+    /// Returns a load that has always been `rate`, or [`Self::UNKNOWN`] if `rate` is negative or
+    /// not finite.
     pub fn steady(rate: f64) -> Self {
         Self::new(rate, 0.0, u8::MAX)
     }
 
-    /// Adds a sample: the mean `rate` over the last `periods` planning periods. Call it about once per period.
+    /// Adds a sample: the mean `rate` over the last `periods` planning periods. Call it about once
+    /// per period.
     ///
     /// Ignores a sample that covers no time, or has a value that is negative or not finite.
     pub fn observe(&mut self, rate: f64, periods: f64) {
         if !is_valid(rate) || !is_valid(periods) || periods < 1e-9 {
             return;
         }
+        // The earlier samples keep the fraction `kept` of their weight, and the new one has the
+        // weight `1 - kept`. Dividing by the total weight, `history`, makes the first sample count
+        // in full, instead of being averaged with zero.
         let kept = exp_of_negative(DECAY * periods);
         let history = 1.0 - kept * (1.0 - f64::from(self.history) / 255.0);
         let gain = ((1.0 - kept) / history).min(1.0);
         let surprise = rate.min(MAX_RATE) - self.rate();
-        // For independent samples, the average's variance is `gain / 2` times the mean squared surprise.
+        // For independent samples, the average's variance is `gain / 2` times the mean squared
+        // surprise.
         let sampled = if self.is_known() { surprise * surprise * gain / 2.0 } else { 0.0 };
         // The variance of a young average shrinks quickly, so earlier estimates count less.
         let memory = (1.0 - gain) * f64::from(self.history) / 255.0;
@@ -67,7 +80,8 @@ impl Load {
         self.history > 0
     }
 
-    /// Encodes the load without loss. [`Self::UNKNOWN`] is zero, and an idle partition is below 256.
+    /// Encodes the load without loss. [`Self::UNKNOWN`] is zero, and an idle partition is below
+    /// 256.
     pub fn to_bits(self) -> u64 {
         u64::from(self.rate.to_bits()) << 32
             | u64::from(self.error.to_bits())
@@ -82,11 +96,16 @@ impl Load {
         Self::new(rate.into(), error.into(), bits as u8)
     }
 
+    /// Returns the standard error of the rate.
     pub(super) fn error(self) -> f64 {
         square_root(self.variance())
     }
 
-    /// Returns the variance of the rate. The first samples may agree by chance, so they are doubted like a burst.
+    /// Returns the variance of the rate.
+    ///
+    /// The first few samples may agree by chance, and a single burst would then look like a steady
+    /// load. So a young average gets an extra variance in proportion to its rate, which fades as
+    /// samples arrive.
     pub(super) fn variance(self) -> f64 {
         let doubt = self.rate() * (MATURE_HISTORY - f64::from(self.history) / 255.0).max(0.0);
         self.measured_variance() + 3.0 * doubt * doubt
@@ -100,7 +119,6 @@ impl Load {
         if !is_valid(rate) || !is_valid(error) || history == 0 {
             return Self::UNKNOWN;
         }
-        // A subnormal number would stop decaying, and then look like a steady load.
         #[expect(clippy::cast_possible_truncation, reason = "seven digits are enough")]
         let narrow = |value: f64| if value < MIN_RATE { 0.0 } else { value.min(MAX_RATE) as f32 };
         let rate = narrow(rate);

@@ -1,4 +1,12 @@
 //! The pure function from a view to the next plan.
+//!
+//! All of its memory is in the stored plan, so it does not matter which worker runs it. The steps:
+//!
+//! 1. [`mode`] decides whether the group can follow a plan at all.
+//! 2. A [`Draft`] starts from the previous plan, adjusted to the present members.
+//! 3. [`slowdown`] and [`failover`] close workers to further work, and move or pin partitions.
+//! 4. The numeric planner places the unowned partitions, and balances those that are not pinned.
+//! 5. [`parts`] finds the workers whose part has changed.
 
 mod draft;
 mod failover;
@@ -27,11 +35,16 @@ pub(super) struct NextPlan {
     pub(super) body: Option<String>,
     /// The parts that have changed.
     pub(super) parts: Vec<(WorkerId, String)>,
+    /// How many partitions change their owner.
     pub(super) moves: usize,
+    /// Whether the stored body was damaged.
     pub(super) replaces_damaged: bool,
 }
 
-/// Returns `None` while the table recovers from data loss, because not all workers have said what they own.
+/// Computes the next plan.
+///
+/// Returns `None` while the lease table recovers from data loss. Some workers have not yet said
+/// what they own, and a plan would move their partitions needlessly.
 pub(super) fn next_plan(view: &View) -> Option<NextPlan> {
     if !view.unknown.is_empty() {
         return None;
@@ -59,6 +72,7 @@ pub(super) fn next_plan(view: &View) -> Option<NextPlan> {
     Some(next)
 }
 
+/// Gives each partition an owner, and records the result in `plan` and `next`.
 fn assign(census: &Census<'_>, plan: &mut Plan, next: &mut NextPlan) {
     let mut draft = Draft::new(census);
     slowdown::detect(census, &mut plan.baselines, &mut draft);

@@ -11,8 +11,8 @@ const UNREACHABLE: &str = "unreachable";
 
 /// What a worker publishes about itself.
 ///
-/// The encoding is a list of `name=value` fields, separated by `&`. Values are percent-encoded, so a note is printable
-/// ASCII without blanks.
+/// The encoding is a list of `name=value` fields, separated by `&`. Values are percent-encoded, so
+/// a note is printable ASCII without blanks.
 ///
 /// ```
 /// use n_and_i_core::placement::Note;
@@ -24,10 +24,11 @@ const UNREACHABLE: &str = "unreachable";
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 #[non_exhaustive]
 pub struct Note {
-    /// Where other processes reach the worker. Readers ignore an address that is not [valid](Note::is_valid_address).
+    /// Where other processes reach the worker. Readers ignore an address that is not
+    /// [valid](Note::is_valid_address).
     pub address: Option<String>,
-    /// Members that renew, but that the worker cannot reach at their addresses. A note lists at most
-    /// [`Note::MAX_UNREACHABLE`].
+    /// Members that renew, but that the worker cannot reach at their addresses. A note lists at
+    /// most [`Note::MAX_UNREACHABLE`].
     pub unreachable: Vec<WorkerId>,
 }
 

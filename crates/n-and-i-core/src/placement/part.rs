@@ -1,4 +1,7 @@
 //! One worker's part of the plan.
+//!
+//! Parts are stored apart from the plan's body, so that a worker reads only what concerns it, and
+//! only when that has changed.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -14,13 +17,15 @@ use crate::partitions::PartitionSet;
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Part {
     pub(super) partitions: PartitionSet,
+    /// Those of the partitions whose load alone exceeds every worker's fair share.
     pub(super) too_hot: PartitionSet,
     /// Whether the worker has slowed down.
     pub(super) is_slow: bool,
-    /// The partitions that arrive for another cause than membership.
+    /// The partitions that arrive because of load or a failure. The others arrive because a worker
+    /// joined or left.
     pub(super) causes: BTreeMap<Cause, PartitionSet>,
     pub(super) unit: Unit,
-    /// The smoothed loads of the arriving partitions.
+    /// The smoothed loads of the arriving partitions, from which the worker continues to measure.
     pub(super) loads: BTreeMap<u16, Load>,
 }
 

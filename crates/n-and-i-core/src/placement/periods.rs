@@ -4,6 +4,7 @@ use core::time::Duration;
 
 use crate::partitions::Terms;
 
+/// The group's interval, and the *period* in which loads are measured.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Periods {
     pub(super) interval: Duration,
@@ -18,8 +19,10 @@ impl Periods {
     }
 }
 
-/// Returns the time between two readings of the registry's clock, in microseconds. A step backwards counts as elapsed
-/// time, so that neither a clock step nor a damaged plan can prolong a wait.
+/// Returns the time between two readings of the registry's clock, which are in microseconds.
+///
+/// If the clock has stepped back, or a damaged plan has a time in the future, a wait could last
+/// arbitrarily long. So the distance counts as elapsed time in either direction.
 pub(super) const fn elapsed(since: u64, now: u64) -> Duration {
     Duration::from_micros(now.abs_diff(since))
 }

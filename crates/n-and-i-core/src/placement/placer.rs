@@ -1,4 +1,11 @@
 //! One worker's side of placement, as a sans-IO state machine.
+//!
+//! A worker publishes its *note* ([`author`]) with the loads that it has measured ([`meter`]), and
+//! follows its *part* of the group's plan ([`follower`]). When the plan is stale, workers compete
+//! for the *turn* to compute the next one ([`planning`]), so that only the winner pays for reading
+//! the *view*, the snapshot of the whole group.
+//!
+//! This module orders their requests, sends one at a time, and backs off after failures.
 
 mod author;
 mod follower;
@@ -24,12 +31,15 @@ use meter::LoadMeter;
 use planning::Outline;
 pub use planning::{Planned, Planning};
 
+/// How often per period the worker's loads and failures are sampled, at most.
 const SAMPLES_PER_PERIOD: u32 = 16;
 
-/// Publishes a worker's note, follows the group's plan, and computes the next plan when it wins the turn.
+/// Publishes a worker's note, follows the group's plan, and computes the next plan when it wins the
+/// turn.
 ///
-/// It runs beside the worker's [`Machine`](crate::partitions::Machine), and needs no timer because renewals drive it.
-/// After each `handle_*` call, pass [`planned`](Self::planned) to the machine, and call the `poll_*` methods.
+/// It runs beside the worker's [`Machine`](crate::partitions::Machine), and needs no timer because
+/// renewals drive it. After each `handle_*` call, pass [`planned`](Self::planned) to the machine,
+/// and call the `poll_*` methods.
 #[derive(Clone, Debug)]
 pub struct Placer {
     id: WorkerId,
@@ -44,6 +54,7 @@ pub struct Placer {
     /// The next request of an attempt to plan.
     queued: Option<(RequestKind, ViewRequest)>,
     in_flight: Option<RequestKind>,
+    /// How many requests have failed since the last success.
     failures: u32,
     /// Whether requests may be sent. After a failure, only a later renewal allows that again.
     is_ready: bool,
@@ -52,6 +63,8 @@ pub struct Placer {
     must_probe: bool,
 }
 
+/// What a request is for. An attempt to plan is `TakeTurn`, `ReadView` and `Propose`, in this
+/// order.
 #[derive(Clone, Debug)]
 enum RequestKind {
     Publish,
@@ -62,7 +75,8 @@ enum RequestKind {
 }
 
 impl Placer {
-    /// Creates the machine. A worker without a `weight` follows no plan, and only publishes its address and failures.
+    /// Creates the machine. A worker without a `weight` follows no plan, and only publishes its
+    /// address and failures.
     pub fn new(
         id: WorkerId,
         terms: Terms,
@@ -125,7 +139,8 @@ impl Placer {
         self.follower.is_slow
     }
 
-    /// Returns whether [`handle_sample`](Self::handle_sample) is due. Check this after each renewal.
+    /// Returns whether [`handle_sample`](Self::handle_sample) is due. Check this after each
+    /// renewal.
     pub fn wants_sample(&self, now: Instant) -> bool {
         self.sampled_at.is_none_or(|at| {
             now.saturating_duration_since(at) >= self.periods.report / SAMPLES_PER_PERIOD
@@ -134,8 +149,12 @@ impl Placer {
 
     /// Handles a renewal. `is_leaving` says whether the worker is leaving or drained.
     pub fn handle_renewal(&mut self, now: Instant, renewed: &Renewed, is_leaving: bool) {
-        // Without a view, one attempt to publish an address gets the cause into the log.
+        // A renewal without a version means that the registry stores no notes or plans, so requests
+        // would fail. A worker with an address still tries once, so that the error tells the
+        // operator why nobody can look it up.
         self.is_ready = now >= self.retry_at && (renewed.version.is_some() || self.must_probe);
+        // An unsent bid for the turn is based on the previous header. It is made again below if it
+        // is still due.
         self.queued.take_if(|(kind, _)| matches!(kind, RequestKind::TakeTurn));
         // A drained worker needs its note too, because operators resume it by its address.
         self.author
@@ -150,6 +169,9 @@ impl Placer {
         let is_failing = self.author.failing().iter().any(Failing::is_acute);
         let was_planned = self.follower.mode == Some(Mode::Planned);
         let turn = self.follower.handle_renewal(now, renewed, is_failing);
+        // Publish the set that the worker now follows, or that it follows none. If the mode changed
+        // because this worker's note was damaged and had lost its weight, this also repairs the
+        // note.
         if was_planned != (self.follower.mode == Some(Mode::Planned)) {
             // This also replaces a damaged note, which makes the group look mixed.
             self.author.schedule(Urgency::Loud);
@@ -165,8 +187,8 @@ impl Placer {
         }
     }
 
-    /// Takes the worker's own note from a current view, and publishes it again if its address is damaged. Renewals
-    /// show only the note's number.
+    /// Takes the worker's own note from a current view, and publishes it again if its address is
+    /// damaged. Renewals show only the note's number.
     pub fn handle_stored_note(&mut self, stored: &Note) {
         self.author.handle_stored(stored);
     }
@@ -176,12 +198,14 @@ impl Placer {
         self.author.unreachable = members.take(Note::MAX_UNREACHABLE).collect();
     }
 
-    /// Says whether the recorded amounts are time spent. Those fall on a faster worker, which is no slowdown.
+    /// Says whether the recorded amounts are time spent. Those fall on a faster worker, which is no
+    /// slowdown.
     pub const fn set_records_time(&mut self, records_time: bool) {
         self.meter.is_time = records_time;
     }
 
-    /// Takes every owned partition with the amount recorded since the previous sample, and all current failures.
+    /// Takes every owned partition with the amount recorded since the previous sample, and all
+    /// current failures.
     pub fn handle_sample(
         &mut self,
         now: Instant,
@@ -199,6 +223,7 @@ impl Placer {
         }
         self.author.set_failures(failures);
         self.sampled += time;
+        // End the period with the sample that is nearest to its end.
         if self.sampled + time / 2 >= self.periods.report {
             self.sampled = Duration::ZERO;
             self.meter.end_period(self.periods.report);
@@ -208,7 +233,8 @@ impl Placer {
         }
     }
 
-    /// Handles the reply to the request in flight. A view makes it plan, which takes milliseconds in a large group.
+    /// Handles the reply to the request in flight. A view makes it plan, which takes milliseconds
+    /// in a large group.
     pub fn handle_reply(&mut self, now: Instant, reply: ViewReply) {
         let Some(kind) = self.in_flight.take() else { return };
         match (kind, reply) {
@@ -221,7 +247,9 @@ impl Placer {
                     self.author.schedule(Urgency::Quiet);
                 }
             }
-            // The backoff lasts until a whole attempt succeeds, or a worker that cannot finish would hog the turn.
+            // Return without resetting `failures`. Otherwise a worker that can take the turn but
+            // never read the view would not back off, and would keep taking the turn from workers
+            // that can plan.
             (RequestKind::TakeTurn, ViewReply::Accepted { .. }) => {
                 self.queued = Some((RequestKind::ReadView, ViewRequest::Read));
                 return;
@@ -247,11 +275,13 @@ impl Placer {
         self.failures = 0;
     }
 
-    /// Handles an error or a timeout of the request in flight. Returns the number of consecutive failures.
+    /// Handles an error or a timeout of the request in flight. Returns the number of consecutive
+    /// failures.
     pub fn handle_failure(&mut self, now: Instant) -> u32 {
         if matches!(self.in_flight.take(), Some(RequestKind::Publish)) {
             self.author.schedule(Urgency::Loud);
         }
+        // The backoff doubles from a sixteenth of the interval up to four intervals.
         let backoff = self.periods.interval / 16 * (1 << self.failures.min(6));
         self.retry_at = now.saturating_add(backoff);
         self.is_ready = false;
@@ -266,6 +296,9 @@ impl Placer {
         if self.in_flight.is_some() || !self.is_ready || now < self.retry_at {
             return None;
         }
+        // The worker's own part comes first, because work waits for it. Then comes a plan that it
+        // has begun, because the group waits for that. Its note precedes a bid for the turn, so
+        // that the plan is made from current data.
         let (kind, request) = if self.follower.must_read_part() {
             (RequestKind::ReadPart, ViewRequest::ReadPart { worker: self.id })
         } else if let Some(urgent) =
@@ -297,8 +330,11 @@ impl Placer {
         matches!(self.in_flight, Some(RequestKind::ReadView))
     }
 
+    /// Returns the job of computing a plan from `view`.
     pub(crate) fn prepare_plan(&self, mut view: View) -> Planning {
-        // A newcomer plans before it publishes its note, and so may any worker after data loss.
+        // A new member plans before it has published its note, and so may any worker after the
+        // registry has lost its data. Add the note to the view, or the plan would lack the
+        // planner's own weight, limit and loads.
         if let Some(own) =
             view.workers.iter_mut().find(|worker| worker.id == self.id && worker.note.is_none())
         {

@@ -1,4 +1,8 @@
 //! The plan's body: all that one planner passes on to the next.
+//!
+//! Any worker may compute the next plan, so planners keep no state of their own. The body has a
+//! checksum, and a damaged body counts as missing: the next planner rebuilds it from the workers'
+//! notes.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -66,7 +70,7 @@ pub(super) struct Share {
     pub(super) partitions: PartitionSet,
 }
 
-/// Times are in microseconds on the registry's clock.
+/// The decoded body. Times are in microseconds on the registry's clock.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Plan {
     /// Empty while the group shares by count.
@@ -85,7 +89,7 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// Returns `None` if the checksum does not match.
+    /// Parses a stored body. Returns `None` if the checksum does not match.
     pub(super) fn decode(stored: &str) -> Option<Self> {
         let (text, sum) = stored.rsplit_once("&sum=")?;
         if ViewVersion::of(text).to_string() != sum {

@@ -1,13 +1,15 @@
-//! Computes the next owners of a group's partitions from their loads, the workers' weights and the current owners.
+//! Computes the next owners of a group's partitions from their loads, the workers' weights and the
+//! current owners.
 //!
 //! 1. Partitions that need an owner go, heaviest first, to the worker that is least busy with them.
-//! 2. A worker outside a tolerance band around its fair share sheds or takes partitions, unless noise explains the
-//!    difference.
+//! 2. A worker outside a tolerance band around its fair share sheds or takes partitions, unless
+//!    noise explains the difference.
 //! 3. If no single move helps such a worker, it exchanges a heavy partition for lighter ones.
 //! 4. Among a worker's equally heavy partitions, evenly spaced ones move.
 //!
-//! Steps 2 and 3 only ever lower the sum of `load² / weight` over the workers, so constant load reaches a fixed
-//! point. Their work per plan is bounded, and the next plan continues where one has stopped.
+//! Steps 2 and 3 only ever lower the sum of `load² / weight` over the workers, so constant load
+//! reaches a fixed point. Their work per plan is bounded, and the next plan continues where one has
+//! stopped.
 
 mod assignment;
 mod balance;
@@ -25,16 +27,18 @@ use demand::Demand;
 pub(super) use demand::lasting;
 pub use problem::{Move, Outcome, Partition, Reason, Worker};
 
+/// A partition is too hot above this multiple of the biggest worker's fair share.
 const TOO_HOT: f64 = 1.1;
 
-/// Gives each partition an owner, and evens out the load with few moves. Accepts any input, and is deterministic.
+/// Gives each partition an owner, and evens out the load with few moves. Accepts any input, and is
+/// deterministic.
 pub fn plan(workers: &[Worker], partitions: &[Partition]) -> Outcome {
     let (owners, moves) = plan_within(workers, &[], partitions);
     Outcome { owners, moves, too_hot: too_hot(workers, partitions) }
 }
 
-/// Returns the owners and the moves of a [`plan`] that gives no worker more partitions than its entry in `limits`. The
-/// limits must leave room for all partitions.
+/// Returns the owners and the moves of a [`plan`] that gives no worker more partitions than its
+/// entry in `limits`. The limits must leave room for all partitions.
 pub(super) fn plan_within(
     workers: &[Worker],
     limits: &[usize],
@@ -53,8 +57,8 @@ pub(super) fn plan_within(
     assignment.finish()
 }
 
-/// Returns each partition's fraction of the group's work. Idle partitions count a little, and all count the same if
-/// none has a load.
+/// Returns each partition's fraction of the group's work. Idle partitions count a little, and all
+/// count the same if none has a load.
 pub(super) fn fractions(partitions: &[Partition]) -> Vec<f64> {
     let mut costs = demand::rates(partitions);
     demand::add_base_cost(&mut costs);
@@ -62,8 +66,9 @@ pub(super) fn fractions(partitions: &[Partition]) -> Vec<f64> {
     costs.into_iter().map(|cost| cost / total).collect()
 }
 
-/// Returns the partitions whose lasting load alone exceeds the biggest worker's fair share by over 10 %, in ascending
-/// order. With fewer partitions than workers, only as many workers count as there are partitions.
+/// Returns the partitions whose lasting load alone exceeds the biggest worker's fair share by over
+/// 10 %, in ascending order. With fewer partitions than workers, only as many workers count as
+/// there are partitions.
 pub fn too_hot(workers: &[Worker], partitions: &[Partition]) -> Vec<usize> {
     let capacities = demand::descending(workers.iter().map(|worker| worker.capacity()));
     let Some(biggest) = capacities.first() else {

@@ -1,4 +1,7 @@
-//! The fields of a worker's note that planners read.
+//! The fields of a worker's note that planners read: its settings, loads and failures.
+//!
+//! A note must fit in 64 KiB however many partitions its worker owns. So it lists a bounded number
+//! of loads, failures and error messages.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -45,14 +48,17 @@ pub struct Failing {
     pub partition: u16,
     /// The number of consecutive failures.
     pub count: u32,
-    /// The start of the latest error message. In a note, it is empty for all but the first eight partitions.
+    /// The start of the latest error message. In a note, it is empty for all but the first eight
+    /// partitions.
     pub error: String,
-    /// Whether the partition's other tasks are healthy, so that the partition stays with its worker.
+    /// Whether the partition's other tasks are healthy, so that the partition stays with its
+    /// worker.
     pub is_partial: bool,
-    /// Whether the work [runs again](super::Streak::is_running) or runs despite the failure, so that the partition stays with its worker.
+    /// Whether the work [runs again](super::Streak::is_running) or runs despite the failure, so
+    /// that the partition stays with its worker.
     pub is_running: bool,
-    /// The time from the first failure to the third. It decides how long the work must run elsewhere to count as
-    /// recovered. A note keeps only the worker's median, in whole seconds.
+    /// The time from the first failure to the third. It decides how long the work must run
+    /// elsewhere to count as recovered. A note keeps only the worker's median, in whole seconds.
     pub onset: Duration,
 }
 
@@ -96,7 +102,9 @@ impl Failing {
     }
 
     fn encode(&self, has_error: bool) -> String {
-        // Planners of format 3 know only one reason to leave a partition where it is.
+        // Planners of an earlier release (format 3) do not know the `running` field, and leave a
+        // partition where it is only if its failure is partial. So running work is stored as
+        // partial too, and `decode_failing` tells the two apart again.
         let mut item = format!("{}:{}:{}:", self.partition, self.count, u8::from(!self.is_acute()));
         if has_error {
             fields::escape(&self.error, &mut item);
@@ -105,6 +113,7 @@ impl Failing {
     }
 }
 
+/// What a worker tells planners about itself.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Report {
     /// Present if the worker follows plans.
@@ -158,6 +167,7 @@ impl Report {
     }
 }
 
+/// Parses the failures, and completes them from the fields `running` and `onset`.
 fn decode_failing(text: &str) -> Vec<Failing> {
     let running: PartitionSet =
         get(text, "running").and_then(|set| set.parse().ok()).unwrap_or_default();
@@ -168,6 +178,7 @@ fn decode_failing(text: &str) -> Vec<Failing> {
         let failing = Failing::decode(words)?;
         let is_running = running.contains(failing.partition);
         Some(Failing {
+            // Running work is stored as partial, for planners of earlier releases.
             is_partial: failing.is_partial && !is_running,
             is_running,
             onset,

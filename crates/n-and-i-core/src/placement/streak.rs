@@ -1,4 +1,8 @@
-//! The consecutive failures of one piece of restarted work.
+//! Counts the consecutive failures of a partition or task that is restarted after each failure.
+//!
+//! Restarted work never says that it has recovered. It just does not fail again. A fixed waiting
+//! time would take work that fails slowly, as with a long timeout, for recovered before each
+//! failure. So the time grows with the length of the last failed run.
 
 use core::time::Duration;
 
@@ -12,7 +16,8 @@ const MARGIN: Duration = Duration::from_secs(2);
 
 /// Counts the consecutive failures of a partition or task, and decides when the work has recovered.
 ///
-/// Work may fail slowly, as with a timeout. So a restarted run is measured against the last failed one.
+/// Work may fail slowly, as with a timeout. So a restarted run is measured against the last failed
+/// one.
 ///
 /// ```
 /// use core::time::Duration;
@@ -29,9 +34,12 @@ const MARGIN: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Streak {
     count: u32,
+    /// When the first of these failures happened.
     began: Instant,
     onset: Duration,
+    /// How long the work had run before its latest failure, or zero if that run was healthy.
     last_run: Duration,
+    /// `None` while the work waits for its restart.
     restarted_at: Option<Instant>,
 }
 
@@ -58,19 +66,21 @@ impl Streak {
         self.restarted_at.get_or_insert(now);
     }
 
-    /// Returns the number of consecutive failures. It is zero once the work has run for a minute plus twice its last
-    /// failed run.
+    /// Returns the number of consecutive failures. It is zero once the work has run for a minute
+    /// plus twice its last failed run.
     pub fn count(&self, now: Instant) -> u32 {
         if self.run(now) < Self::RECOVERY + 2 * self.last_run { self.count } else { 0 }
     }
 
-    /// Returns whether an operator should see the failure: for a minute, or while the work keeps failing.
+    /// Returns whether an operator should see the failure: for a minute, or while the work keeps
+    /// failing.
     pub fn is_notable(&self, now: Instant) -> bool {
         let least = if self.run(now) < Self::RECOVERY { 1 } else { Failing::PERSISTENT };
         self.count(now) >= least
     }
 
-    /// Returns whether the restarted work has outlasted its failed runs, so that a move would only interrupt it.
+    /// Returns whether the restarted work has outlasted its failed runs, so that a move would only
+    /// interrupt it.
     pub fn is_running(&self, now: Instant) -> bool {
         self.run(now) > 2 * self.last_run + MARGIN
     }
@@ -80,6 +90,7 @@ impl Streak {
         self.onset
     }
 
+    /// Returns how long the work has run since its restart.
     fn run(&self, now: Instant) -> Duration {
         self.restarted_at.map_or(Duration::ZERO, |start| now.saturating_duration_since(start))
     }

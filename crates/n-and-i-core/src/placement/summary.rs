@@ -28,7 +28,8 @@ pub struct Summary {
     pub failing: Vec<(WorkerId, Failing)>,
     /// The latest 32 moves, newest first.
     pub moves: Vec<Move>,
-    /// How many partitions stay unowned because of the members' [limits](WorkerLoad::max_partitions).
+    /// How many partitions stay unowned because of the members'
+    /// [limits](WorkerLoad::max_partitions).
     pub without_room: u32,
 }
 
@@ -74,7 +75,8 @@ impl Summary {
     pub fn of(view: &View) -> Self {
         let mut census = Census::of(view);
         let mode = if census.members.iter().all(|member| member.report.weight.is_none()) {
-            // Nobody maintains the plan after placement was turned off.
+            // No member follows plans, so nobody updates the stored one. It is left over from
+            // before load balancing was turned off, and its loads and moves are outdated.
             census.plan = super::plan::Plan::default();
             None
         } else if census.is_too_large() {
@@ -99,6 +101,10 @@ impl Summary {
     }
 }
 
+/// Returns how many partitions are unowned because of limits.
+///
+/// A plan states that number. By count, it is what the lease table would give the members beyond
+/// their limits. Either may be outdated, so it is capped at the partitions that are unowned now.
 fn without_room(census: &Census<'_>, is_planned: bool) -> u32 {
     let beyond_limit = |member: &DecodedWorker<'_>| {
         Some(member.view.target?.saturating_sub(member.report.max_partitions?.get()))
@@ -139,6 +145,7 @@ fn workers(census: &Census<'_>, partitions: &[Partition], is_planned: bool) -> V
     census.workers().map(summarize).collect()
 }
 
+/// Returns the partitions that have any load, heaviest first.
 fn hottest(census: &Census<'_>, partitions: &[Partition]) -> Vec<PartitionLoad> {
     let members = census.members.iter().map(|member| planner::Worker::new(member.weight()));
     let too_hot = planner::too_hot(&members.collect::<Vec<_>>(), partitions);

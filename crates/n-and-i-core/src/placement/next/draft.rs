@@ -1,4 +1,16 @@
-//! Translates between a group and the numeric planner, which knows workers only by index.
+//! The next plan while it is being made.
+//!
+//! The numeric planner knows workers only by index, and nothing of their history. A draft
+//! translates in both directions, and carries the previous plan over so that few partitions move:
+//!
+//! - A member keeps its *share*, which is its set of partitions in the plan.
+//! - A new member inherits the whole share of one departed member. So a rolling update moves each
+//!   partition once.
+//! - A *vacancy* is the place of a departed member that is kept for a successor. It keeps its share
+//!   too.
+//!
+//! A *closed* worker receives no further partitions unless nobody else can take them. The planner
+//! does not move a *pinned* partition.
 
 mod limits;
 mod relocation;
@@ -60,13 +72,16 @@ impl Draft {
         draft
     }
 
-    /// Gives each member its previous share, or that of one predecessor. Returns the shares that are left.
+    /// Gives each member its previous share, or that of one predecessor. Returns the shares that
+    /// are left.
     fn add_members<'a>(&mut self, census: &Census<'_>, shares: &'a [Share]) -> Vec<&'a Share> {
         let mut left: BTreeMap<_, _> = shares.iter().map(|share| (share.worker, share)).collect();
         let mut own: Vec<_> =
             census.members.iter().map(|member| left.remove(&member.view.id)).collect();
         self.has_newcomer = own.iter().any(Option::is_none);
-        // A successor that has already taken partitions continues with their share.
+        // The lease table may have granted a successor some partitions before this plan. The
+        // successor then inherits the share that those belong to. With any other share, they would
+        // move a second time.
         for (share, member) in own.iter_mut().zip(&census.members) {
             if share.is_none()
                 && let Some(owned) = member.view.partitions.last()
@@ -88,7 +103,8 @@ impl Draft {
         departed.collect()
     }
 
-    /// Reserves a share for each vacancy. Balancing waits until the vacancies are filled or have expired.
+    /// Reserves a share for each vacancy. Balancing waits until the vacancies are filled or have
+    /// expired.
     fn add_vacancies(&mut self, count: usize, departed: &[&Share]) {
         // The latest departures come last, and their vacancies expire last.
         for share in &departed[departed.len().saturating_sub(count)..] {
@@ -96,7 +112,9 @@ impl Draft {
             vacancy.is_closed = true;
             self.add(share.worker, vacancy, Some(share));
         }
-        // A vacancy that is older than the plan gets a placeholder id, and its part of the unowned partitions.
+        // The plan may know fewer departed members than there are vacancies, as when it was rebuilt
+        // after they left. Each further vacancy gets a placeholder id, and the planner reserves
+        // some of the unowned partitions for it.
         let weight = self.workers.first().map_or(1, |worker| worker.weight);
         for index in departed.len()..count {
             self.add(WorkerId::from_u128(index as u128), Worker::new(weight), None);
@@ -106,6 +124,8 @@ impl Draft {
         }
     }
 
+    /// Appends a worker with its share. The partitions of a silent member or a vacancy are pinned.
+    /// If a partition is in two shares, the first one keeps it.
     fn add(&mut self, id: WorkerId, worker: Worker, share: Option<&Share>) {
         for partition in share.iter().flat_map(|share| share.partitions.iter()) {
             if let Some(entry) = self.partitions.get_mut(usize::from(partition))
@@ -119,6 +139,7 @@ impl Draft {
         self.workers.push(worker);
     }
 
+    /// Returns the partitions whose owner differs from the previous plan, each with its cause.
     pub(super) fn moves(&self, census: &Census<'_>, outcome: &Outcome) -> Vec<Move> {
         let mut causes = vec![Cause::Membership; self.partitions.len()];
         for step in outcome.moves.iter().filter(|step| step.from.is_some()) {
@@ -138,7 +159,10 @@ impl Draft {
         all.filter(|change| change.from != Some(change.to)).collect()
     }
 
-    /// Returns the shares, vacancies first, so that departures stay in order.
+    /// Returns the new shares.
+    ///
+    /// The vacancies come first. A member that leaves later then follows them, so the next draft
+    /// finds the departed members in the order of their departure.
     pub(super) fn into_shares(self, members: usize, outcome: &Outcome) -> Vec<Share> {
         let mut sets = vec![Vec::new(); self.ids.len()];
         for (partition, owner) in (0..=u16::MAX).zip(&outcome.owners) {
@@ -162,6 +186,8 @@ fn previous_shares(census: &Census<'_>) -> Vec<Share> {
     if !census.plan.shares.is_empty() {
         return census.plan.shares.clone();
     }
+    // Notes remember the sets of a lost plan. But if the group has shared by count since, those
+    // sets are outdated, and what the workers own is the better start.
     let was_by_count = matches!(census.mode, Some(Mode::ByCount(_)));
     let shares = census.workers().map(|worker| {
         let remembered = if was_by_count { None } else { worker.report.planned.as_ref() };

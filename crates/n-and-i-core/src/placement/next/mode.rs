@@ -1,4 +1,9 @@
 //! Decides whether a group follows a plan or shares by count.
+//!
+//! A plan works only if every member follows it. Otherwise some partitions would be wanted by two
+//! workers, and others by none. So the whole group falls back on sharing by count if a member does
+//! not follow plans, or ignores its part. A member announces that it follows plans by publishing a
+//! weight in its note.
 
 use crate::partitions::PartitionSet;
 use crate::placement::census::{Census, DecodedWorker};
@@ -7,10 +12,13 @@ use crate::placement::header::Mode;
 use crate::placement::periods::{Periods, elapsed};
 use crate::placement::plan::Plan;
 
+/// How many intervals a member has to acknowledge a new part.
 const INTERVALS_TO_FOLLOW: u64 = 3;
+/// For how many periods the group shares by count after a member has failed to do that.
 const SUSPENDED_PERIODS: u32 = 10;
 
-/// Updates the plan's grace periods. Returns `None` to postpone the decision.
+/// Returns the group's mode, and updates the plan's grace periods. Returns `None` to postpone the
+/// decision.
 pub(super) fn decide(census: &Census<'_>, plan: &mut Plan) -> Option<Mode> {
     let now = census.view.at.as_micros();
     let periods = Periods::new(census.view.terms);
@@ -19,11 +27,15 @@ pub(super) fn decide(census: &Census<'_>, plan: &mut Plan) -> Option<Mode> {
     if census.is_too_large() {
         return Some(Mode::ByCount(ByCount::TooLarge));
     }
+    // The plan is gone, but notes show that there was one.
     let is_rebuilding = plan.shares.is_empty()
         && census.members.iter().any(|member| member.report.planned.is_some());
-    // Under a plan, owning partitions proves nothing: a successor takes its share before it has a note or a part.
+    // Before the first plan, a member that owns partitions without having published a weight must
+    // have taken them by count. Later that proves nothing: a successor takes its predecessor's
+    // partitions before it has a note or a part.
     let is_first_plan = plan.shares.is_empty() && !is_rebuilding;
-    // A note arrives a round trip after its worker, so a missing one gets a grace period.
+    // A note arrives a round trip after its worker has joined. Without a grace period, every new
+    // member would make the group share by count for a moment.
     for DecodedWorker { view, .. } in
         census.members.iter().filter(|member| member.report.weight.is_none())
     {
@@ -47,6 +59,7 @@ pub(super) fn decide(census: &Census<'_>, plan: &mut Plan) -> Option<Mode> {
     if plan.suspended_at.is_some() {
         return Some(Mode::ByCount(ByCount::NoPlan));
     }
+    // A lost plan is rebuilt from the sets in the notes, so wait for the missing notes.
     if is_rebuilding && !plan.unannounced.is_empty() {
         return None;
     }

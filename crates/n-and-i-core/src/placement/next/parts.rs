@@ -1,4 +1,7 @@
 //! Derives the workers' parts from a plan.
+//!
+//! Each part that is written makes its worker read it. So only the parts that have changed are
+//! proposed.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -38,6 +41,8 @@ pub(super) fn changed(
         if census.mode == Some(Mode::Planned) && member.part.as_ref().is_some_and(is_current) {
             return None;
         }
+        // Loads and causes are included only for the partitions that the worker does not own yet,
+        // and for no more of them than fit in a part.
         let arriving = set.difference(&member.view.partitions);
         let arriving = arriving.lowest(u32::try_from(MAX_LOADS).unwrap_or(u32::MAX));
         let loads = arriving

@@ -1,8 +1,9 @@
-//! Keeps a slow worker from looking idle. `docs/internals/placement-rules.md` has the rules.
+//! Keeps a slow worker from looking idle.
 //!
-//! Work that records what it has done records less on a slow worker, and balancing would answer with more work. But
-//! demand falls partition by partition, or everywhere. So if nearly all loads of one worker fall together, the worker
-//! gets no more than it would by count.
+//! Work that records what it has done records less on a slow worker, and balancing would answer
+//! with more work. But demand falls partition by partition, or everywhere. So if nearly all loads
+//! of one worker fall below their *baselines*, which are their averages over the last hours, the
+//! worker gets no more than it would by count. `docs/internals/placement-rules.md` has the rules.
 
 mod trend;
 
@@ -20,13 +21,17 @@ use crate::placement::report::Unit;
 use crate::worker_id::WorkerId;
 use trend::{Trend, Trends};
 
-/// A slowdown begins below the first of these fractions of the other workers' trend, and ends above the second.
+/// A slowdown begins when a member's ratios of load to baseline fall below this fraction of the
+/// group's.
 const BEGINS: f64 = 0.85;
+/// A slowdown ends above this fraction. The gap keeps it from ending and beginning by noise.
 const ENDS: f64 = 0.95;
-/// A milder slowdown protects the worker, but is not worth an operator's attention.
+/// Operators are told of a slowdown below this fraction. A milder one still protects the worker.
 const IS_REPORTED: f64 = 0.7;
-/// Time spent falls on a faster machine too. Only a hang takes it below this fraction, within so many periods.
+/// If loads are time spent, they fall on a faster machine too. Only a hang takes them below this
+/// fraction.
 const IS_HUNG: f64 = 0.05;
+/// Within this many periods, the smoothed loads of a hung worker decay below [`IS_HUNG`].
 const PERIODS_TO_HANG: u32 = 12;
 /// Workers report at different times, so a fall everywhere looks like a slowdown for a period.
 const CONFIRMING_PERIODS: u32 = 3;
@@ -35,7 +40,8 @@ const HOT: f64 = 0.125;
 /// The time constant of the baselines. It is long enough to notice a decline of 1 % a minute.
 const MEMORY: Duration = Duration::from_secs(3 * 3_600);
 
-/// Updates the baselines. Closes the slow members, and gives their partitions their earlier loads.
+/// Updates the baselines and the slowdowns. Closes the slow members to further work, and makes
+/// their partitions count with the loads that they would have on a healthy member.
 pub(super) fn detect(census: &Census<'_>, baselines: &mut Baselines, draft: &mut Draft) {
     let now = census.view.at.as_micros();
     if census.unit != Unit::Recorded {
@@ -55,7 +61,8 @@ pub(super) fn detect(census: &Census<'_>, baselines: &mut Baselines, draft: &mut
     let counts = draft.counts();
     let is_slow = |member| is_slow(census, &baselines.slowdowns, member);
     for member in (0..census.members.len()).filter(|member| is_slow(*member)) {
-        // Below its share by count it may still grow, so that a fall in demand that was mistaken is found out.
+        // A member below its share by count stays open. Perhaps only the demand for its partitions
+        // has ended. Other partitions then run at full speed on it, which ends the slowdown.
         draft.workers[member].is_closed |= counts[member] >= draft.fair_count(member);
     }
     for (partition, rate) in draft.partitions.iter_mut().zip(earlier) {
@@ -66,6 +73,7 @@ pub(super) fn detect(census: &Census<'_>, baselines: &mut Baselines, draft: &mut
     }
 }
 
+/// Returns the slowdowns that begin or continue with this plan.
 fn slowdowns(
     census: &Census<'_>,
     baselines: &Baselines,
@@ -116,7 +124,8 @@ fn slowdowns(
     slow.collect()
 }
 
-/// Ends the slowdown of each member whose time spent has levelled off, and takes its loads for the new normal.
+/// Ends the slowdown of each member whose time spent has levelled off, and takes its loads for the
+/// new normal.
 #[expect(clippy::cast_possible_truncation, reason = "a load is an `f32`")]
 fn adopt_speedups(census: &Census<'_>, baselines: &mut Baselines, draft: &Draft, trends: &Trends) {
     let patience = PERIODS_TO_HANG * Periods::new(census.view.terms).report;
@@ -141,6 +150,7 @@ fn is_slow(census: &Census<'_>, slowdowns: &BTreeMap<WorkerId, Slowdown>, member
     census.members.get(member).is_some_and(|member| slowdowns.contains_key(&member.view.id))
 }
 
+/// Returns whether the loads have been low for longer than staggered reports can explain.
 fn is_lasting(census: &Census<'_>, slowdown: Slowdown) -> bool {
     elapsed(slowdown.since, slowdown.seen_at) >= confirmation(census)
 }
@@ -164,8 +174,10 @@ fn update(census: &Census<'_>, baselines: &mut Baselines, draft: &Draft, trends:
         let has_risen = trend.is_some_and(|trend| BEGINS * trend.low > trends.ceiling);
         let is_slow =
             partition.owner.is_some_and(|owner| is_slow(census, &baselines.slowdowns, owner));
-        // A new baseline is the mean of all loads so far. It adapts slowly if a worker's loads fall or rise together.
-        // Otherwise the end of a brief rise, as with a cold cache, would look like a slowdown.
+        // While baselines are young, they average over their age, and so are the mean of all loads
+        // so far. That must not apply if all loads of a worker have changed together. After a fall,
+        // the baselines would soon hide the slowdown. After a brief rise, as with a cold cache, the
+        // return to normal would look like one.
         let memory = if is_slow || has_risen { MEMORY } else { age };
         let gain = step.div_duration_f64(memory.max(step));
         let before = f64::from(*baseline);
@@ -180,8 +192,8 @@ fn update(census: &Census<'_>, baselines: &mut Baselines, draft: &Draft, trends:
 
 /// Moves the partitions that a slow member has beyond its share by count.
 ///
-/// Hot partitions go first, and then the lowest baselines: those partitions may never have run at full speed, and the
-/// others are the evidence of the slowdown.
+/// Hot partitions go first, and then the lowest baselines: those partitions may never have run at
+/// full speed, and the others are the evidence of the slowdown.
 pub(super) fn shed(census: &Census<'_>, baselines: &Baselines, draft: &mut Draft) {
     let slowdown = |member: usize| baselines.slowdowns.get(&census.members[member].view.id);
     let (slow, mut targets): (Vec<_>, Vec<_>) =

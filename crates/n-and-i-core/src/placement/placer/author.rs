@@ -1,4 +1,12 @@
 //! Decides what the worker's note says, and when to publish it.
+//!
+//! A note that changes the view's version makes lookups refresh and planners run. That is right for
+//! an address or a new failure, but too expensive for every load report. So a note is published
+//! with one of two urgencies.
+//!
+//! The registry may also lose a note, as in a failover. So notes are numbered, each reply to a
+//! renewal has the number of the stored note, and the worker publishes again if that is not what it
+//! expects.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -28,14 +36,17 @@ pub(super) struct Author {
     failing: Vec<Failing>,
     /// The members that the worker cannot reach.
     pub(super) unreachable: Vec<WorkerId>,
-    /// Those that the note lists, and when that list may change again.
+    /// The unreachable members that the note lists.
     listed_unreachable: Vec<WorkerId>,
+    /// When that list may change again.
     relist_at: Instant,
     /// The number of the latest note that was sent.
     number: u64,
-    /// The number that the registry had acknowledged at the previous renewal, and the one that it has by now.
+    /// What `acknowledged` was at the previous renewal.
     settled: u64,
+    /// The number of the latest note that the registry has acknowledged.
     acknowledged: u64,
+    /// The urgency of the next note, if one is due.
     due: Option<Urgency>,
 }
 
@@ -60,12 +71,18 @@ impl Author {
         &self.failing
     }
 
+    /// Makes a note due. If one is due already, the greater urgency counts.
     pub(super) fn schedule(&mut self, urgency: Urgency) {
         self.due = self.due.max(Some(urgency));
     }
 
-    /// Publishes again if the registry has lost the note. A renewal may have overtaken the latest note, but not one
-    /// that was acknowledged before the previous renewal.
+    /// Publishes again if a renewal shows that the registry has lost the note. `stored` is the
+    /// number of the stored note, or zero if there is none.
+    ///
+    /// Renewals and notes travel independently. The registry may answer a renewal, then store a
+    /// note, and the note's reply may still arrive first. So a renewal that lacks the latest note
+    /// proves nothing. It must only have the notes that were acknowledged before the previous
+    /// renewal.
     pub(super) fn handle_renewal(&mut self, stored: u64, is_publishing: bool) {
         let has_settings = self.address.is_some() || self.weight.or(self.max_partitions).is_some();
         let has_content =
@@ -77,6 +94,8 @@ impl Author {
             self.schedule(Urgency::Loud);
         }
         self.settled = self.acknowledged;
+        // Number the next note above whatever is stored, so that the registry takes it for the
+        // newer one.
         self.number = self.number.max(stored);
     }
 
@@ -89,6 +108,7 @@ impl Author {
         }
     }
 
+    /// Publishes again if the stored note does not have the worker's address.
     pub(super) fn handle_stored(&mut self, stored: &Note) {
         if stored.address != self.address {
             self.schedule(Urgency::Loud);
@@ -109,9 +129,12 @@ impl Author {
         });
         failing.dedup_by_key(|failure| failure.partition);
         if failing.len() > MAX_FAILING {
+            // Keep the failures that are a reason to move their partition.
             failing.sort_by_key(|failure| (failure.is_partial, failure.is_running));
             failing.truncate(MAX_FAILING);
         }
+        // A growing count is no news, and waits for the next load report. A change in what fails is
+        // published at once, and triggers a plan if the worker follows plans.
         let key = |failure: &Failing| (failure.partition, failure.is_partial, failure.is_running);
         if failing.iter().map(key).ne(self.failing.iter().map(key)) {
             self.schedule(if self.weight.is_some() { Urgency::Loud } else { Urgency::Quiet });
@@ -129,6 +152,7 @@ impl Author {
         partitions::Note::new(self.number.saturating_add(1), text).ok()
     }
 
+    /// Returns the request that publishes the note, if one is due. Calls `report` only then.
     pub(super) fn poll_request(
         &mut self,
         worker: WorkerId,

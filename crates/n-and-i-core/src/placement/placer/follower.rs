@@ -1,4 +1,13 @@
-//! Decides which set a worker follows, and when it tries to plan.
+//! Decides which partitions a worker asks for, and when it tries to plan.
+//!
+//! Each reply to a renewal carries the plan's header, and the *stamp* of the worker's part. A stamp
+//! identifies a write, and is zero if nothing is stored. From these, the worker sees whether to
+//! read its part again, and whether the plan is stale.
+//!
+//! No worker is the leader. Whoever finds the plan stale bids for the *turn*, by a compare-and-set
+//! on the header, and the winner plans. If the winner fails, the turn is free again after half an
+//! interval. Work must not depend on any of this, so a worker that gets no plan in time shares by
+//! count.
 
 use alloc::collections::VecDeque;
 use alloc::string::ToString;
@@ -14,10 +23,12 @@ use crate::time::Instant;
 
 /// Up to this many members, a stale plan is replaced at once. Larger groups pause between plans.
 const SMALL_GROUP: u32 = 32;
-/// Beyond this many members the pause grows faster, because their renewals already keep the registry busy.
+/// Beyond this many members the pause grows faster, because their renewals already keep the
+/// registry busy.
 const LARGE_GROUP: u32 = 250;
 /// How many diagnostics wait for a caller that does not poll them.
 const MAX_DIAGNOSTICS: usize = 32;
+/// How many intervals a worker waits for a plan before it shares by count.
 const INTERVALS_TO_WAIT: u32 = 3;
 
 #[derive(Clone, Debug)]
@@ -33,12 +44,14 @@ pub(super) struct Follower {
     was_member: bool,
     /// Whether the latest renewal made the worker a member.
     has_joined: bool,
-    /// The stamps of the part that was read, and of the stored one.
+    /// The stamp of the part that was last read.
     read_part: u64,
+    /// The stamp of the part in the registry.
     stored_part: u64,
     part: Option<Part>,
-    /// What the worker does, which lags behind the header.
+    /// How the worker shares partitions. It lags behind the header until the part has been read.
     pub(super) mode: Option<Mode>,
+    /// The partitions to ask for, or `None` to share by count.
     pub(super) planned: Option<PartitionSet>,
     pub(super) too_hot: PartitionSet,
     pub(super) is_slow: bool,
@@ -47,6 +60,8 @@ pub(super) struct Follower {
 
 impl Follower {
     pub(super) fn new(terms: Terms, follows_plans: bool) -> Self {
+        // Start with an empty set. Partitions that the worker took by count would move again as
+        // soon as the plan arrives.
         let awaits_plan =
             follows_plans && terms.partitions > 1 && !is_too_large(0, terms.partitions);
         Self {
@@ -69,7 +84,8 @@ impl Follower {
         }
     }
 
-    /// Returns the set that the worker has from a stored plan.
+    /// Returns the worker's set if it comes from a stored plan, and is not just the empty set with
+    /// which the worker waits for one.
     pub(super) fn followed(&self) -> Option<PartitionSet> {
         if self.mode == Some(Mode::Planned) { self.planned.clone() } else { None }
     }
@@ -90,7 +106,9 @@ impl Follower {
         is_failing: bool,
     ) -> Option<Proposal> {
         let interval = Periods::new(self.terms).interval;
-        // An outage of the whole registry is no reason to give up the plan.
+        // One renewal adds at most a quarter of an interval to the wait. Otherwise the first
+        // renewal after an outage of the registry would make every worker give up the plan,
+        // although nobody could have planned meanwhile.
         let step = now.saturating_duration_since(self.renewed_at).min(interval / 4);
         self.renewed_at = now;
         let is_new = self.observe(now, renewed);
@@ -98,6 +116,7 @@ impl Follower {
         self.has_joined = is_member && !self.was_member;
         self.was_member = is_member;
         let is_planned = self.header.mode == Some(Mode::Planned);
+        // A single partition cannot be balanced, so it needs no plan until its work fails.
         if self.terms.partitions == 1 && !is_failing && !is_planned && self.planned.is_none() {
             return None;
         }
@@ -115,6 +134,8 @@ impl Follower {
         let lacks_plan =
             self.header.mode.is_none() || (is_planned && is_member && self.part.is_none());
         let is_outdated = self.header.version != Some(version.to_string());
+        // In a group that keeps changing, every plan is outdated at once. That is no reason to give
+        // up as long as new plans arrive. A header that only takes the turn is no new plan.
         let is_stalled = is_outdated && (!is_new || self.header.is_taken);
         let is_waiting = lacks_plan || is_stalled || self.must_read_part();
         self.waited = if is_waiting { self.waited + step } else { Duration::ZERO };
@@ -124,6 +145,8 @@ impl Follower {
             Some(Mode::Planned) if !is_member => self.planned = Some(PartitionSet::new()),
             _ => self.follow(),
         }
+        // A worker that has just become a member needs a share. If it has an unread part, that may
+        // already be the share.
         let is_stale = is_outdated || ((lacks_plan || self.has_joined) && !self.must_read_part());
         if now.saturating_duration_since(self.seen_at) < self.pause(renewed, is_stale) {
             return None;
@@ -133,14 +156,17 @@ impl Follower {
         Proposal::new(self.stamp, taken.encode(), None, [].into()).ok()
     }
 
-    /// Returns whether the worker should read the view at once. A new member of a small group does that once, because
-    /// its predecessor's partitions are idle meanwhile.
+    /// Returns whether the worker should read the view without taking the turn. A new member of a
+    /// small group does that once, to save a round trip while its predecessor's partitions are
+    /// idle.
     pub(super) fn may_skip_turn(&self, renewed: &Renewed) -> bool {
         let lacks_part = self.header.mode == Some(Mode::Planned) && self.stored_part == 0;
         self.has_joined && lacks_part && renewed.members <= SMALL_GROUP
     }
 
-    /// Follows a first part that this worker is about to propose. If the proposal loses, the stored part replaces it.
+    /// Follows the worker's first part while it is still being proposed, so that the worker can ask
+    /// for its partitions sooner. If the proposal loses, the stored part replaces it. Returns the
+    /// part if it is followed.
     pub(super) fn anticipate(&mut self, text: &str) -> Option<Part> {
         let is_first = self.stored_part == 0 && self.planned.as_ref()?.is_empty();
         if !is_first {
@@ -152,7 +178,8 @@ impl Follower {
         Some(part)
     }
 
-    /// Returns whether the header is new.
+    /// Takes the header and the part's stamp from a renewal. Returns whether the header has
+    /// changed.
     fn observe(&mut self, now: Instant, renewed: &Renewed) -> bool {
         let advice = &renewed.advice;
         self.header = Header::decode(&advice.plan.text);
@@ -172,7 +199,9 @@ impl Follower {
     /// Returns how long a header must have stood before this worker tries to plan.
     fn pause(&self, renewed: &Renewed, is_stale: bool) -> Duration {
         let Periods { interval, report } = Periods::new(self.terms);
-        // A read costs the registry in proportion to the group's size.
+        // Reading the view costs the registry in proportion to the group's size, so large groups
+        // plan less often: a millisecond for each member beyond a small group, and three beyond a
+        // large one.
         let beyond = |size| Duration::from_millis(renewed.members.saturating_sub(size).into());
         let shortest = beyond(SMALL_GROUP) + 2 * beyond(LARGE_GROUP);
         if self.header.is_taken {
@@ -186,7 +215,8 @@ impl Follower {
         }
     }
 
-    /// A drained worker must not take its former partitions when it resumes.
+    /// Empties the set of a worker that leaves or is drained. The plan gives its partitions to
+    /// others, so it must not ask for them again when it resumes.
     pub(super) fn handle_leaving(&mut self) {
         self.was_member = false;
         self.waited = Duration::ZERO;
@@ -197,7 +227,8 @@ impl Follower {
         self.is_slow = false;
     }
 
-    /// The registry has accepted this worker's plan.
+    /// Handles the registry's acceptance of this worker's plan. `has_part` says whether the plan
+    /// has changed this worker's part, which then has the same stamp.
     pub(super) fn handle_accepted(
         &mut self,
         now: Instant,
@@ -220,6 +251,7 @@ impl Follower {
         }
     }
 
+    /// Handles the part that was read from the registry. Returns it, unless it is damaged.
     pub(super) fn handle_part(&mut self, stamp: u64, text: &str) -> Option<&Part> {
         self.read_part = stamp;
         self.stored_part = stamp;
@@ -231,6 +263,7 @@ impl Follower {
         self.part.as_ref()
     }
 
+    /// Adopts the part that was read, if it is current, and reports what changes.
     fn follow(&mut self) {
         let is_current = self.header.mode == Some(Mode::Planned) && !self.must_read_part();
         if !is_current {
@@ -261,10 +294,12 @@ impl Follower {
         self.part = Some(part);
     }
 
+    /// Reports the partitions that `part` adds to the worker's set, by cause.
     fn report_arrivals(&mut self, part: &Part) {
         let explained = part.causes.values().fold(PartitionSet::new(), |all, set| all.union(set));
         let others = part.partitions.difference(&explained);
-        // A worker that has shared by count already owns the others.
+        // A worker that has shared by count has no previous set. The first plan starts from what it
+        // owns, so report only the partitions that arrive for load or a failure.
         let before = self.planned.clone().unwrap_or_else(|| others.clone());
         for (&cause, set) in part.causes.iter().chain([(&Cause::Membership, &others)]) {
             let partitions = set.difference(&before);
@@ -284,6 +319,7 @@ impl Follower {
         }
     }
 
+    /// Queues a diagnostic. Drops the oldest one if the queue is full.
     pub(super) fn report(&mut self, diagnostic: Diagnostic) {
         if self.diagnostics.len() == MAX_DIAGNOSTICS {
             self.diagnostics.pop_front();

@@ -1,4 +1,8 @@
 //! Turns a worker's samples into smoothed loads.
+//!
+//! Samples add up over a period, and then update each partition's moving average. The average must
+//! survive a move, or the planner would lose sight of a hot partition whenever it has moved it. So
+//! the plan passes it on in the next owner's part, and the meter continues from there.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -20,6 +24,7 @@ pub(super) struct LoadMeter {
     awaited: BTreeMap<u16, (Unit, Load)>,
 }
 
+/// The measurement of one owned partition.
 #[derive(Clone, Copy, Debug, Default)]
 struct Gauge {
     load: Load,
@@ -38,6 +43,7 @@ impl LoadMeter {
             .filter(|(_, load)| load.is_known())
     }
 
+    /// Remembers the loads of the partitions that the part announces, until they arrive.
     pub(super) fn inherit(&mut self, part: &Part) {
         self.awaited
             .extend(part.loads.iter().map(|(partition, load)| (*partition, (part.unit, *load))));
@@ -53,6 +59,7 @@ impl LoadMeter {
         failing: &PartitionSet,
     ) {
         let mut before = mem::take(&mut self.owned);
+        // Loads in different units cannot be averaged, so start over.
         if self.unit != unit {
             self.unit = unit;
             before.clear();
@@ -62,36 +69,43 @@ impl LoadMeter {
                 Some(gauge) => {
                     Gauge { amount: gauge.amount + amount, time: gauge.time + time, ..gauge }
                 }
-                // The first sample covers an unknown time, and includes the backlog of the move.
+                // Discard the first sample of a partition. It covers an unknown time, and includes
+                // the backlog that built up during the move.
                 None => Gauge { load: self.awaited(partition), ..Gauge::default() },
             };
             let has_failed = gauge.has_failed || failing.contains(partition);
             self.owned.insert(partition, Gauge { has_failed, ..gauge });
         }
-        // After an expired lease, the same partitions come back.
+        // Keep the loads of partitions that are no longer owned. If the lease has expired, the same
+        // partitions come back, without a new part that would carry their loads.
         self.awaited
             .extend(before.into_iter().map(|(partition, gauge)| (partition, (unit, gauge.load))));
     }
 
+    /// Returns the load with which a partition starts here, unless that is in another unit.
     fn awaited(&self, partition: u16) -> Load {
         let entry = self.awaited.get(&partition).filter(|(unit, _)| *unit == self.unit);
         entry.map_or(Load::UNKNOWN, |(_, load)| *load)
     }
 
+    /// Updates the averages. A partition that was measured for less than a quarter of the period
+    /// keeps its samples for the next one.
     pub(super) fn end_period(&mut self, period: Duration) {
         for gauge in self.owned.values_mut().filter(|gauge| gauge.time >= period / 4) {
             let amount = mem::take(&mut gauge.amount);
             let time = mem::take(&mut gauge.time);
             let rate = amount / time.as_secs_f64();
-            // Failing work records less load than its demand, so it must not lower the estimate.
             let has_failed = mem::take(&mut gauge.has_failed);
+            // Failing work records less load than its demand. If that lowered the average, its
+            // worker would look idle, and would get more work.
             if !has_failed || rate > gauge.load.rate() {
                 gauge.load.observe(rate, time.div_duration_f64(period));
             }
         }
     }
 
-    /// Returns a report with the heaviest loads, and the mean of the others.
+    /// Returns a report with the heaviest loads, and the mean of the others. It includes the
+    /// `planned` partitions that have not arrived, so that their loads survive a loss of the plan.
     pub(super) fn report(&self, planned: Option<PartitionSet>) -> Report {
         let is_missing = |partition: &u16| !self.owned.contains_key(partition);
         let missing = planned.iter().flat_map(PartitionSet::iter).filter(is_missing);

@@ -1,4 +1,7 @@
-//! The computation of a plan, which borrows nothing, so that it can run outside a lock.
+//! The computation of a plan, as a job that borrows nothing.
+//!
+//! Planning takes milliseconds in a large group. A driver can run the job outside its lock, so that
+//! the worker's renewals do not wait for it.
 
 use alloc::string::String;
 
@@ -7,7 +10,8 @@ use crate::placement::header::Header;
 use crate::placement::next::{NextPlan, next_plan};
 use crate::worker_id::WorkerId;
 
-/// The job of computing a plan, from [`Worker::take_planning`](crate::partitions::Worker::take_planning).
+/// The job of computing a plan, from
+/// [`Worker::take_planning`](crate::partitions::Worker::take_planning).
 #[derive(Debug)]
 #[must_use = "the worker takes no part in load balancing until it gets the result"]
 pub struct Planning {
@@ -32,6 +36,7 @@ pub(super) struct Proposed {
 #[derive(Clone, Debug)]
 pub(super) struct Outline {
     pub(super) header: Header,
+    /// Whether the proposal changes the planner's own part.
     pub(super) has_part: bool,
     pub(super) moves: usize,
     pub(super) replaces_damaged: bool,
@@ -46,7 +51,8 @@ impl Planning {
     fn propose(&self) -> Option<Proposed> {
         let NextPlan { header, body, parts, moves, replaces_damaged } = next_plan(&self.view)?;
         let own = parts.iter().find(|(worker, _)| *worker == self.planner).map(|(_, text)| text);
-        // Another planner may have written the part since the latest renewal.
+        // The proposal has only the parts that change. If this worker's is not among them, take the
+        // stored one: another planner may have written it since this worker's latest renewal.
         let stored = self.view.workers.iter().find(|worker| worker.id == self.planner);
         let own_part = own.or(stored.map(|worker| &worker.part.text)).cloned();
         let has_part = own.is_some();

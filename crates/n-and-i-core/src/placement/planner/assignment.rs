@@ -1,4 +1,8 @@
 //! The assignment under construction, indexed for the planner's searches.
+//!
+//! It starts from the current owners, and places the partitions that need an owner. The searches
+//! then keep asking for the idlest or busiest worker, and for a worker's partition nearest to some
+//! cost. So the workers stay sorted by how busy they are, and each worker's partitions by cost.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -12,6 +16,7 @@ pub(super) struct Assignment<'a> {
     pub(super) bins: Vec<Bin>,
     /// The workers, idlest first.
     pub(super) ranking: Vec<usize>,
+    /// Each partition's next owner.
     pub(super) owners: Vec<usize>,
     /// Why each partition first moved.
     pub(super) reasons: Vec<Option<Reason>>,
@@ -39,7 +44,8 @@ impl Bin {
 }
 
 impl<'a> Assignment<'a> {
-    /// Keeps the current owners where allowed, and places the other partitions. There must be a worker.
+    /// Keeps the current owners where allowed, and places the other partitions. There must be a
+    /// worker.
     pub(super) fn new(
         workers: &[Worker],
         limits: &[usize],
@@ -64,6 +70,7 @@ impl<'a> Assignment<'a> {
             reasons: vec![None; partitions.len()],
         };
         let mut by_cost: Vec<usize> = (0..partitions.len()).collect();
+        // Costs are positive, and positive floats sort like their bits.
         by_cost.sort_by_key(|&index| costs[index].to_bits());
         for &index in &by_cost {
             match assignment.current_owner(index) {
@@ -75,6 +82,7 @@ impl<'a> Assignment<'a> {
             }
         }
         let mut scratch = Vec::new();
+        // Place the heaviest partitions first, so that the light ones can fill the gaps.
         for &index in by_cost.iter().rev() {
             if assignment.reasons[index].is_some() {
                 assignment.assign(index, assignment.best_home(index, &mut scratch));
@@ -124,6 +132,7 @@ impl<'a> Assignment<'a> {
         (self.owners, moves)
     }
 
+    /// Returns the partition's owner in the planner's input, if that is a valid index.
     pub(super) fn current_owner(&self, partition: usize) -> Option<usize> {
         self.partitions[partition].owner.filter(|&owner| owner < self.bins.len())
     }
@@ -134,8 +143,8 @@ impl<'a> Assignment<'a> {
         self.bins[worker].busy += self.costs[partition] * self.bins[worker].per_cost;
     }
 
-    /// Returns the allowed worker that is least busy with the partition. Falls back on the current owner, then on a
-    /// closed worker, then on an avoided one.
+    /// Returns the allowed worker that is least busy with the partition. Falls back on the current
+    /// owner, then on a closed worker, then on an avoided one.
     fn best_home(&self, partition: usize, is_avoided: &mut Vec<bool>) -> usize {
         is_avoided.clear();
         is_avoided.resize(self.bins.len(), false);
@@ -145,6 +154,8 @@ impl<'a> Assignment<'a> {
             }
         }
         let cost = self.costs[partition];
+        // Find the least busy worker of each tier: open, closed, avoided, and both avoided and
+        // closed.
         let mut least = [f64::INFINITY; 4];
         let mut best = [None; 4];
         for (worker, (bin, &is_avoided)) in self.bins.iter().zip(&*is_avoided).enumerate() {
@@ -158,12 +169,15 @@ impl<'a> Assignment<'a> {
         best[0].or(self.current_owner(partition)).or(best.into_iter().flatten().next()).unwrap_or(0)
     }
 
+    /// Adds a cost, which may be negative, to a worker, and keeps the ranking sorted.
     fn add_and_rank(&mut self, worker: usize, cost: f64) {
         self.ranking.remove(self.rank(worker));
         self.bins[worker].busy += cost * self.bins[worker].per_cost;
         self.ranking.insert(self.rank(worker), worker);
     }
 
+    /// Returns the worker's position in the ranking. Equally busy workers are in the order of their
+    /// indices.
     fn rank(&self, worker: usize) -> usize {
         self.ranking.partition_point(|&other| {
             (self.bins[other].busy, other) < (self.bins[worker].busy, worker)

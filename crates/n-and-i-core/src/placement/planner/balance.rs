@@ -1,20 +1,29 @@
 //! The local search that brings workers back to their fair share.
+//!
+//! An optimal assignment is expensive to find, and would move most partitions. So the search starts
+//! from the current one, and corrects only the workers that are outside their tolerance. It moves
+//! single partitions for as long as that helps, and only then tries exchanges, which cost several
+//! moves. A budget of steps bounds its time, so the result does not depend on the machine's speed.
 
 use super::assignment::Assignment;
 use super::problem::Reason;
 use super::tolerance::{STEADY, Tolerance};
 use super::transfer::{self, Transfer, WorkerPair};
 
-/// The search steps allowed per plan, and in addition per partition. A step takes a few nanoseconds.
+/// The search steps allowed per plan, and in addition per partition. A step takes a few
+/// nanoseconds.
 const BASE_BUDGET: usize = 200_000;
 const BUDGET_PER_PARTITION: usize = 150;
+/// What a move is charged, for keeping the assignment sorted.
 const STEPS_PER_MOVE: usize = 40;
 /// How many partners' offers a worker compares.
 const OFFERS: usize = 4;
 
 #[derive(Clone, Copy)]
 enum Search {
+    /// Move one partition.
     Single,
+    /// Exchange one partition for lighter ones.
     Exchange,
 }
 
@@ -44,6 +53,8 @@ impl Balancer<'_, '_> {
         has_moved
     }
 
+    /// Moves partitions from or to a worker that is outside its tolerance. Returns whether any
+    /// moved.
     fn correct(&mut self, worker: usize, search: Search) -> bool {
         let tolerance = &self.tolerances[worker];
         let (reason, sign, band) = if self.assignment.bins[worker].busy > self.level {
@@ -61,14 +72,17 @@ impl Balancer<'_, '_> {
             self.apply(transfer, reason);
             has_moved = true;
             match search {
+                // Once a correction has begun, go on until the worker is well inside its band.
                 Search::Single => limit = tolerance.settled,
+                // After an exchange, single moves may help again, and they are cheaper.
                 Search::Exchange => break,
             }
         }
         has_moved
     }
 
-    /// Searches for a partner from the other end of the ranking.
+    /// Returns the best transfer among the first few partners that offer one. An overloaded worker
+    /// asks the idlest workers first, and an underloaded one the busiest.
     fn find(&mut self, worker: usize, reason: Reason, search: Search) -> Option<Transfer> {
         let assignment = &*self.assignment;
         let ranking = &assignment.ranking;

@@ -1,21 +1,30 @@
-//! What each partition costs, and what a fair share is.
+//! Turns measured loads into what each partition *costs*, and finds the fair cost per unit of
+//! weight.
+//!
+//! Balancing the measured loads as they are would go wrong in three ways. Idle partitions would
+//! weigh nothing, and could pile up on one worker, so each gets a base cost. A burst would look
+//! like a hot partition, so unless loads differ by more than noise, only their lasting part is
+//! trusted. And one partition above the fair share would make all other workers look idle, so it is
+//! left out of the fair level.
 
 use alloc::vec::Vec;
 
 use super::problem::{Partition, Worker};
 use crate::placement::load::Load;
 
-/// Each partition also costs this fraction of the mean load, so that idle partitions are spread too.
+/// Each partition also costs this fraction of the mean load, so that idle partitions are spread
+/// too.
 const BASE_COST: f64 = 0.02;
 /// A partition below this fraction of the mean load is idle.
 const IDLE: f64 = 0.1;
-/// The standard errors by which a load must exceed zero to be more than a burst. A step takes three periods.
+/// By how many standard errors a load must exceed zero to be more than a burst. A load that jumps
+/// to a new steady level takes three periods to pass this test.
 pub(super) const LASTING: f64 = 2.5;
 
 pub(super) struct Demand {
     /// The cost of each partition, which is positive and finite.
     pub(super) costs: Vec<f64>,
-    /// The noise in each cost.
+    /// The variance of each cost.
     pub(super) variances: Vec<f64>,
     /// The fair cost per unit of weight.
     pub(super) level: f64,
@@ -35,6 +44,8 @@ impl Demand {
         let has_orphan = partitions
             .iter()
             .any(|partition| partition.owner.is_none_or(|owner| owner >= workers.len()));
+        // Partitions have to be placed now, but their loads may differ only by recent bursts.
+        // Placing them by those would be uneven as soon as the bursts end.
         if !is_reliable && (has_new_worker || has_orphan) {
             spread_bursts(&mut costs, partitions);
         }
@@ -90,9 +101,11 @@ fn mean(values: impl Iterator<Item = f64>) -> f64 {
     sum / f64::max(count, 1.0)
 }
 
-/// Tests whether loads vary much more between partitions than over time, as an analysis of variance does.
+/// Tests whether loads vary much more between partitions than over time, as an analysis of variance
+/// does.
 ///
-/// Leaves out the heaviest partitions, so that neither a few bursts nor a few busy partitions speak for all others.
+/// Leaves out the heaviest partitions, so that neither a few bursts nor a few busy partitions speak
+/// for all others.
 fn is_skewed(partitions: &[Partition], workers: usize) -> bool {
     let mut loads: Vec<Load> = known_loads(partitions).collect();
     loads.sort_unstable_by_key(|load| load.to_bits());
@@ -102,9 +115,12 @@ fn is_skewed(partitions: &[Partition], workers: usize) -> bool {
     between > LASTING * LASTING * mean(loads.iter().map(|load| load.variance()))
 }
 
-/// Spreads the load that may be noise over all partitions, because the next burst can hit any of them.
+/// Spreads the load that may be noise over all partitions, because the next burst can hit any of
+/// them.
 fn spread_bursts(rates: &mut [f64], partitions: &[Partition]) {
-    // What most partitions have is no burst. Otherwise equal rates would differ by their number of samples.
+    // The rate that three quarters of the partitions reach is no burst, however uncertain each
+    // measurement is. Without this floor, partitions with equal rates would get different costs,
+    // just because some have been measured for longer.
     let known = descending(known_loads(partitions).map(Load::rate));
     let common = known.get(known.len() * 3 / 4).copied().unwrap_or(0.0);
     let lasting = |load: Load| lasting(load).max(common.min(load.rate()));
@@ -116,8 +132,9 @@ fn spread_bursts(rates: &mut [f64], partitions: &[Partition]) {
     }
 }
 
-/// Adds a standard error to loads that clearly stand out, because the average of a new hot spot lags behind.
-/// Halves their error, which then reflects the rise more than noise.
+/// Raises the loads that clearly stand out by one standard error, because the average of a new hot
+/// spot lags behind its true load. Also halves their error, which reflects the rise more than
+/// noise. That quarters the variance.
 fn anticipate_hot_spots(rates: &mut [f64], variances: &mut [f64], partitions: &[Partition]) {
     let average = mean(known_loads(partitions).map(Load::rate));
     for ((rate, variance), Partition { load, .. }) in
@@ -130,7 +147,8 @@ fn anticipate_hot_spots(rates: &mut [f64], variances: &mut [f64], partitions: &[
     }
 }
 
-/// Returns the cost per weight if all open workers were even. A partition above that gets a worker to itself.
+/// Returns the cost per unit of weight that the open workers would have if they were even.
+/// Partitions that stay on closed workers do not count.
 fn fair_level(workers: &[Worker], partitions: &[Partition], costs: &[f64]) -> f64 {
     let stays_on_closed = |partition: &Partition| {
         partition.owner.is_some_and(|owner| {
@@ -145,6 +163,8 @@ fn fair_level(workers: &[Worker], partitions: &[Partition], costs: &[f64]) -> f6
     );
     let mut cost: f64 = shared.iter().sum();
     let mut capacity: f64 = open.iter().sum();
+    // A partition cannot be split. While the heaviest one alone exceeds the level of the biggest
+    // worker, set both aside, and share the rest among the other workers.
     let all_but_one = shared.len().min(open.len()).saturating_sub(1);
     for (heavy, big) in shared.iter().zip(&open).take(all_but_one) {
         if heavy / big <= cost / capacity {

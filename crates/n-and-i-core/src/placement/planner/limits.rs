@@ -7,10 +7,11 @@ use super::problem::Worker;
 /// The mean of the adjusted weights, which sets their precision.
 const MEAN_WEIGHT: u64 = 64;
 
-/// Lowers the weight of each worker whose limit is below its share by weight, and passes the rest on to the others.
+/// Lowers the weight of each worker whose limit is below its share by weight, and passes the rest
+/// on to the others.
 ///
-/// Otherwise such a worker would always look idle, and would collect the hottest partitions. Returns `None` if no limit
-/// is that low.
+/// Otherwise such a worker would always look idle, and would collect the hottest partitions.
+/// Returns `None` if no limit is that low.
 pub(super) fn adjust_weights(
     workers: &[Worker],
     limits: &[usize],
@@ -20,6 +21,7 @@ pub(super) fn adjust_weights(
     let limit =
         |index: usize| limits.get(index).map_or(partitions, |limit| partitions.min(*limit)) as u64;
     let mut order: Vec<_> = (0..workers.len()).collect();
+    // Sort by limit per weight, tightest first. Cross-multiplying keeps the comparison exact.
     order.sort_by(|&a, &b| (limit(a) * weight(b)).cmp(&(limit(b) * weight(a))));
     let mut weights_left: u64 = order.iter().map(|&index| weight(index)).sum();
     let tightest = *order.first()?;
@@ -29,6 +31,9 @@ pub(super) fn adjust_weights(
     let total = MEAN_WEIGHT * workers.len() as u64;
     let mut left = total;
     let mut adjusted = workers.to_vec();
+    // Each worker gets its part of the weight that is left, but no greater a fraction of the total
+    // than its limit is of the partitions. Because the tightest come first, what they cannot take
+    // goes to workers that have room for it.
     for index in order {
         let by_weight = left * weight(index) / weights_left;
         let share = by_weight.min(total * limit(index) / partitions as u64);

@@ -9,7 +9,8 @@ use crate::placement::load::Load;
 pub struct Worker {
     /// Its relative capacity. Zero counts as one.
     pub weight: u32,
-    /// Whether it has joined or changed its weight since the last plan. Then even an idle group is rebalanced.
+    /// Whether it has joined or changed its weight since the last plan. Then even an idle group is
+    /// rebalanced.
     pub is_new: bool,
     /// Whether to give it no further partitions, except those that would otherwise have no owner.
     pub is_closed: bool,
@@ -21,6 +22,7 @@ impl Worker {
         Self { weight, is_new: false, is_closed: false }
     }
 
+    /// Returns the weight as a divisor, which is at least one.
     pub(in crate::placement) fn capacity(self) -> f64 {
         f64::from(self.weight.max(1))
     }

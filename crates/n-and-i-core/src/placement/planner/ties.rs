@@ -1,15 +1,17 @@
 //! Chooses which of a worker's equally heavy partitions move.
 //!
-//! The search takes neighbours among equals. While loads are unknown or zero, a new worker would thus get a contiguous
-//! run, and with it all tasks of a young table.
+//! Among equally heavy partitions, the search takes those with neighbouring numbers. While loads
+//! are unknown or zero, all are equal, so a new worker would get a contiguous range. Consecutive
+//! ids fall into consecutive partitions, so a table with only a few rows would have all of its
+//! tasks on one worker. This step exchanges the chosen partitions for evenly spaced ones.
 
 use alloc::vec::Vec;
 
 use super::assignment::Assignment;
 use crate::partitions::spread::{self, MAX_SPREAD_PARTITIONS};
 
-/// Replaces the partitions that move by evenly spaced ones of the same owner and cost. Every worker's load and the
-/// number of moves stay the same.
+/// Replaces the partitions that move by evenly spaced ones of the same owner and cost. Every
+/// worker's load and the number of moves stay the same.
 pub(super) fn spread_moves(assignment: &mut Assignment<'_>) {
     let partitions = assignment.partitions;
     let costs = assignment.costs;
@@ -22,6 +24,7 @@ pub(super) fn spread_moves(assignment: &mut Assignment<'_>) {
         .filter_map(|index| Some((assignment.current_owner(index)?, costs[index].to_bits(), index)))
         .collect();
     interchangeable.sort_unstable();
+    // Each chunk has one owner and one cost. A chunk of one partition leaves no choice.
     for equals in interchangeable.chunk_by(|a, b| (a.0, a.1) == (b.0, b.1)) {
         if let [(owner, ..), _, ..] = equals {
             spread_among(assignment, *owner, equals.iter().map(|&(.., index)| index).collect());
@@ -29,7 +32,8 @@ pub(super) fn spread_moves(assignment: &mut Assignment<'_>) {
     }
 }
 
-/// Takes back the moves of `equals`, which belong to `owner`, and gives each receiver as many evenly spaced ones.
+/// Takes back the moves of `equals`, which belong to `owner`, and gives each receiver as many
+/// evenly spaced ones.
 fn spread_among(assignment: &mut Assignment<'_>, owner: usize, mut equals: Vec<usize>) {
     let mut moves = Vec::new();
     for &index in &equals {

@@ -1,4 +1,38 @@
 //! How far each worker may be from its fair share before partitions move.
+//!
+//! Measured loads are noisy, and each move interrupts work. With a fixed tolerance, the planner
+//! would either chase noise or ignore a real imbalance. So the tolerance follows from the variances
+//! that the loads carry.
+//!
+//! # Derivation
+//!
+//! A worker of weight `w` is as *busy* as the sum of its partitions' costs, divided by `w`. The
+//! fair *level* is about the sum of all costs, divided by the sum of all weights, `W`. Take the
+//! errors of the costs to be independent, so that their variances add up: to `v` for the worker's
+//! partitions, and to `V` for all. Dividing a quantity by `w` divides its variance by `w²`. So the
+//! distance `busy - level` has the variance
+//!
+//! ```text
+//! v / w² + V / W²
+//! ```
+//!
+//! This leaves out that the worker's costs are part of the level too, which errs towards a wider
+//! tolerance. A distance of [`LASTING`] standard errors is more than a burst.
+//!
+//! But `v` is itself estimated from a few samples, and every worker is tested in every plan. Sooner
+//! or later some worker has a large distance and a small `v` by chance. So a second term uses an
+//! estimate that no single worker can distort. With `m` the median of `v / w` over the workers, a
+//! *typical* worker of weight `w` has the variance `m / w`. The two terms are combined like
+//! independent errors:
+//!
+//! ```text
+//! certain² = LASTING² · (v / w² + V / W²) + BEYOND_CHANCE² · m / w
+//! ```
+//!
+//! If the loads of the partitions differ by no more than noise, only a distance beyond `certain`
+//! moves anything. If they do differ, or a new worker needs its share, the imbalance is real. The
+//! tolerance is then [`STEADY`], widened a little for noise. The factors are tuning choices, and do
+//! not follow from this model.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -9,28 +43,35 @@ use crate::placement::load::square_root;
 
 /// The tolerance under steady load, as a fraction of the fair share.
 pub(super) const STEADY: f64 = 0.08;
-/// Fluctuating load widens the tolerance up to these fractions. Too little load does less harm than too much.
+/// Fluctuating load widens the tolerance up to these fractions. Too little load does less harm than
+/// too much.
 const MAX_ABOVE: f64 = 0.1;
 const MAX_BELOW: f64 = 0.2;
-/// The standard errors of a typical worker that chance practically never exceeds.
+/// A distance of this many standard errors of a typical worker practically never occurs by chance.
 const BEYOND_CHANCE: f64 = 5.0;
+/// The least improvement that is worth a move under steady load, as a fraction of the fair share.
 const MIN_MARGIN: f64 = 0.01;
 
-/// Distances in cost per unit of weight.
+/// One worker's thresholds for its distance from the fair level, in cost per unit of weight.
 pub(super) struct Tolerance {
     /// The excess at which the worker sheds partitions.
     pub(super) above: f64,
     /// The deficit at which the worker takes partitions.
     pub(super) below: f64,
-    /// The distance that noise cannot explain. Only that justifies an exchange, which takes several moves.
+    /// The distance that noise cannot explain. Only that justifies an exchange, which takes several
+    /// moves.
     pub(super) certain: f64,
-    /// The distance at which a correction ends. A worker left at the edge of its band would soon cross it again.
+    /// The distance at which a correction ends. A worker left at the edge of its band would soon
+    /// cross it again.
     pub(super) settled: f64,
     /// The least improvement that is worth a move.
     pub(super) margin: f64,
 }
 
+/// Returns each worker's tolerance.
 pub(super) fn of_workers(assignment: &Assignment<'_>, demand: &Demand) -> Vec<Tolerance> {
+    // In the terms of the derivation, these are `v / w`. `median` is `m`, `capacity` is `W`,
+    // `total` is `V`, and `per_cost` is `1 / w`.
     let mut variances = vec![0.0; assignment.bins.len()];
     for (variance, &owner) in demand.variances.iter().zip(&assignment.owners) {
         variances[owner] += variance * assignment.bins[owner].per_cost;
@@ -45,6 +86,8 @@ pub(super) fn of_workers(assignment: &Assignment<'_>, demand: &Demand) -> Vec<To
         let chance = LASTING * LASTING * distance_variance
             + BEYOND_CHANCE * BEYOND_CHANCE * typical * typical;
         let certain = square_root(chance).max(STEADY * level);
+        // Two typical standard errors, as a fraction of the level. Noise must not keep a new worker
+        // from getting its full share.
         let noise = if demand.has_new_worker { 0.0 } else { 2.0 * typical / level };
         let margin = level * (MIN_MARGIN + noise).min(MAX_ABOVE);
         if demand.is_reliable || demand.has_new_worker {
@@ -52,7 +95,8 @@ pub(super) fn of_workers(assignment: &Assignment<'_>, demand: &Demand) -> Vec<To
             let below = level * (STEADY + noise).min(MAX_BELOW);
             Tolerance { above, below, certain, settled: margin.max(STEADY / 2.0 * level), margin }
         } else {
-            // Correct in full: the average still lags behind a load that has only just emerged from the noise.
+            // A load that has only just emerged from the noise is still underestimated by its
+            // average. So correct all the way to the level.
             Tolerance { above: certain, below: certain, certain, settled: 0.0, margin }
         }
     });

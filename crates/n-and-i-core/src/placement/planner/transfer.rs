@@ -1,4 +1,16 @@
 //! Finds the partitions to move between two workers.
+//!
+//! The planner lowers the sum of `cost² / weight` over the workers, which is least when all are
+//! equally busy. Let the donor and the receiver have the weights `d` and `r`, and differ in cost
+//! per weight by `gap`. Moving a cost `c` then lowers that sum by
+//!
+//! ```text
+//! 2 · c · (gap - c · (1/d + 1/r) / 2)
+//! ```
+//!
+//! The outer bracket is the *relief*, and must exceed a margin. The decrease is greatest at the
+//! *ideal* cost `gap / (1/d + 1/r)`, and falls off on both sides of it. So the search looks for a
+//! partition, or an exchange, whose cost is near the ideal.
 
 use alloc::vec::Vec;
 
@@ -6,6 +18,8 @@ use super::assignment::{Assignment, Bin};
 
 /// How many of the donor's heaviest partitions an exchange considers.
 const EXCHANGE_CANDIDATES: usize = 8;
+/// An exchange aims for a net cost between these multiples of the ideal. Getting closer would add
+/// moves, but little gain.
 const LEAST_OF_IDEAL: f64 = 0.5;
 const MOST_OF_IDEAL: f64 = 1.25;
 
@@ -37,6 +51,8 @@ impl WorkerPair<'_> {
         }
         let costs = self.assignment.costs;
         let movable = &self.donor().movable;
+        // The relief shrinks as the cost grows. If the lightest partition is not worth moving, none
+        // is.
         self.gain(costs[*movable.first()?])?;
         let ideal = self.ideal();
         let (lighter, heavier) =
@@ -65,20 +81,25 @@ impl WorkerPair<'_> {
         best(candidates.filter_map(|&partition| self.exchange_of(partition, work)))
     }
 
+    /// Returns the exchange of `partition` for some of the receiver's partitions, if that is
+    /// worthwhile.
     fn exchange_of(&self, partition: usize, work: &mut usize) -> Option<Transfer> {
         let costs = self.assignment.costs;
         let ideal = self.ideal();
         let mut net = costs[partition];
         let mut moves = 1.0;
         let mut returned = Vec::new();
+        // If this partition alone would make the receiver about as busy as the donor is, an
+        // exchange would only move the problem.
         if !self.allows(partition, self.to, work)
             || net * self.receiver().per_cost + self.margin >= self.donor().busy
         {
             return None;
         }
         *work += 4 + self.receiver().movable.len();
+        // A receiver at its limit must return at least one partition.
         let is_overfull = |returned: &[usize]| returned.is_empty() && self.receiver().room() == 0;
-        // Stop near the ideal, because further partitions would add moves but little gain.
+        // Return the heaviest partitions that fit, so that few move.
         for &other in self.receiver().movable.iter().rev() {
             if (net > MOST_OF_IDEAL * ideal || is_overfull(&returned))
                 && returned.len() <= self.donor().room()
@@ -112,6 +133,7 @@ impl WorkerPair<'_> {
         if relief > self.margin && fits { Some(cost * relief) } else { None }
     }
 
+    /// Returns whether the partition may move to the worker.
     fn allows(&self, partition: usize, worker: usize, work: &mut usize) -> bool {
         let avoid = &self.assignment.partitions[partition].avoid;
         *work += 1 + avoid.len() / 8;
@@ -127,6 +149,7 @@ impl WorkerPair<'_> {
     }
 }
 
+/// Returns the transfer with the greatest gain, and the first one among equals.
 pub(super) fn best(transfers: impl Iterator<Item = Transfer>) -> Option<Transfer> {
     transfers.reduce(|best, next| if next.gain > best.gain { next } else { best })
 }

@@ -50,8 +50,8 @@ impl Comparison {
         Ok(())
     }
 
-    /// The last hour must have few moves, or a quarter of those of the busiest hour, or moves that still get more
-    /// work served. Trials and probes never stop altogether.
+    /// The last hour must have few moves, or a quarter of those of the busiest hour, or moves that
+    /// still get more work served. Trials and probes never stop altogether.
     fn check_moves(&self) -> Result<(), String> {
         let Case { length, workers, .. } = self.case;
         let in_hour = |from| self.by_load.moves(from, from + HOUR);
@@ -100,7 +100,8 @@ impl Comparison {
         Ok(())
     }
 
-    /// If one worker's failure is the only event, its work must leave it, and come back after the repair.
+    /// If one worker's failure is the only event, its work must leave it, and come back after the
+    /// repair.
     fn check_failover(&self) -> Result<(), String> {
         let Case { ref events, limit, fails_after, interval_millis, style, .. } = self.case;
         let [(start, Event::Break { lasts, .. })] = events[..] else { return Ok(()) };
@@ -108,7 +109,8 @@ impl Comparison {
         if lasts <= deadline || limit < usize::MAX {
             return Ok(());
         }
-        // A program's idle partitions fail too, and a lone crash does not tell which partition is at fault.
+        // A program's idle partitions fail too, and a lone crash does not tell which partition is
+        // at fault.
         let deadline = if style == Style::Program { deadline + 20 } else { deadline };
         let fewest =
             self.by_load.during(start + 2, start + deadline).iter().map(|second| second.on_victims);
@@ -127,7 +129,8 @@ impl Comparison {
         Ok(())
     }
 
-    /// Returns a table of both runs, with a row for every five minutes, and the latest moves of each plan.
+    /// Returns a table of both runs, with a row for every five minutes, and the latest moves of
+    /// each plan.
     pub(super) fn describe(&self) -> String {
         let mut text = format!(
             "{:?}\nminute | by count, by load: served, moves, on victims, most\n",

@@ -6,7 +6,8 @@ use super::{HOUR, MINUTE, Run};
 
 const START: u64 = Case::SETTLED;
 
-/// Runs the checks of every case, and expects balancing to serve `at_least` percent in the first hour.
+/// Runs the checks of every case, and expects balancing to serve `at_least` percent in the first
+/// hour.
 #[track_caller]
 fn expect_percent_served(case: Case, at_least: f64) -> Comparison {
     let comparison = Comparison::of(case);

@@ -1,4 +1,5 @@
-//! The machines, the demand and the shared dependencies of a case, and the record of what was served.
+//! The machines, the demand and the shared dependencies of a case, and the record of what was
+//! served.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

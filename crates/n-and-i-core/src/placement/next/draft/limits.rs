@@ -1,4 +1,8 @@
-//! Keeps each worker within its limit of partitions, and chooses the partitions that nobody has room for.
+//! Keeps each worker within its limit of partitions.
+//!
+//! A worker may publish a limit, and failover adds a bound of its own. The numeric planner needs
+//! room for every partition. If the limits leave too little, the partitions that do not fit go to
+//! an imaginary extra worker, which means that they stay unowned.
 
 use alloc::vec::Vec;
 
@@ -7,7 +11,7 @@ use crate::placement::census::{Census, DecodedWorker};
 use crate::placement::planner::{self, Outcome, Worker};
 
 /// Failover fills no worker beyond this multiple of its fair count. Two is the least that lets one
-/// of two workers take over from the other.
+/// of two equal workers take over from the other.
 const MAX_FAIR_COUNTS: usize = 2;
 
 impl Draft {
@@ -16,7 +20,9 @@ impl Draft {
         let limit = |worker: &DecodedWorker<'_>| {
             worker.report.max_partitions.map_or(usize::MAX, |max| max.get() as usize)
         };
-        // A vacancy and a member without a note will probably be like the other workers.
+        // A vacancy, or a member whose note has not arrived, has no known limit. It will probably
+        // be configured like the other workers, so assume their highest limit, but take nothing
+        // from it on that guess.
         let announced = census.workers().filter(|worker| worker.report.weight.is_some());
         let assumed = announced.map(limit).max().unwrap_or(usize::MAX);
         let counts = self.counts();
@@ -26,7 +32,7 @@ impl Draft {
             let Some(member) = member.filter(|member| limit(member) < count) else { continue };
             let all = (0..=u16::MAX).zip(&mut self.partitions);
             let mut planned: Vec<_> = all.filter(|(_, entry)| entry.owner == Some(index)).collect();
-            // Work that runs stays where it is.
+            // Keep the partitions that the member already owns, so that no running work stops.
             planned.sort_by_key(|(partition, _)| !member.view.partitions.contains(*partition));
             for (_, excess) in planned.drain(limit(member)..) {
                 excess.owner = None;
@@ -63,9 +69,11 @@ impl Draft {
         }
     }
 
-    /// Runs the planner. In the outcome, a partition that nobody has room for has an owner beyond the last worker.
+    /// Runs the planner. In the outcome, a partition that nobody has room for has an owner beyond
+    /// the last worker.
     ///
-    /// Those are the lightest of the partitions without an owner. So no running work makes way for other work.
+    /// Those are the lightest of the partitions without an owner. So no running work makes way for
+    /// other work.
     pub(crate) fn solve(&mut self) -> Outcome {
         let room = self.rooms().into_iter().fold(0, usize::saturating_add);
         let all = (0..=u16::MAX).zip(&self.partitions);
@@ -81,7 +89,9 @@ impl Draft {
                 entry.owner = Some(workers.len());
                 entry.is_pinned = true;
             }
-            // This weight makes its limit the tightest, so that it gets no share of the others' load.
+            // The extra worker must not lower the others' fair share of the load. With a huge
+            // weight, its limit is the tightest in relation to its weight. The planner then cuts
+            // that weight to what the limit allows, and the others keep their proportions.
             workers.push(Worker { is_closed: true, ..Worker::new(u32::from(u16::MAX)) });
             limits.push(left_over.len());
         }

@@ -66,12 +66,13 @@ impl Draft {
         let carried = self.carried();
         workers.sort_by_key(|&index| {
             let worker = self.workers[index];
+            // Floats that are not negative sort like their bits.
             (worker.is_closed, (carried[index] / worker.capacity()).to_bits())
         });
     }
 
-    /// Returns a new owner for each partition: the least busy of the `targets`, and an open one if there is any.
-    /// Leaves out the partitions that no target has [room](Self::bounded_rooms) for.
+    /// Returns a new owner for each partition: the least busy of the `targets`, and an open one if
+    /// there is any. Leaves out the partitions that no target has [room](Self::bounded_rooms) for.
     pub(crate) fn distribute(&self, partitions: &[u16], targets: &[usize]) -> Vec<(u16, usize)> {
         let mut carried = self.carried();
         let mut rooms = self.bounded_rooms();
@@ -98,6 +99,7 @@ impl Draft {
         }
     }
 
+    /// Keeps the planner from moving a partition, if it has an owner.
     pub(crate) fn pin(&mut self, partition: u16) {
         if let Some(entry) = self.partitions.get_mut(usize::from(partition)) {
             entry.is_pinned |= entry.owner.is_some();

@@ -49,7 +49,9 @@ impl Failover<'_> {
             if health.unhealthy.is_empty() && is_probe.is_none() {
                 continue;
             }
-            // The onset spans two failed runs. On its target, the work needs three to be reported.
+            // The onset is the time from the first failure to the third, and so spans two failed
+            // runs. On its target, the work must fail three times to be reported, and the trial
+            // must outlast that.
             let length = health.onset.min(MAX_TRIAL) * 5 / 2 + self.periods.interval;
             let length = whole_seconds(length.clamp(MIN_TRIAL, MAX_TRIAL));
             let suspect = self.suspect(member);
@@ -165,7 +167,8 @@ impl Failover<'_> {
             let backoff = seconds(suspect.trial_length)
                 .saturating_mul(4_u32.saturating_pow(suspect.misses.into()));
             suspect.batch = 1;
-            // The count keeps changing, because it also selects the next partition and target.
+            // The count also selects the next partition and target. If it stuck at its maximum,
+            // every further trial would repeat the same miss.
             suspect.misses = suspect.misses.checked_add(1).unwrap_or(u8::MAX / 2);
             self.postpone(member, backoff.min(MAX_BACKOFF));
         }

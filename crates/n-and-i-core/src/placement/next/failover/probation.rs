@@ -38,11 +38,13 @@ impl Failover<'_> {
         let probation = self.incidents.probations.entry(id).or_insert(new);
         probation.since = self.now;
         probation.has_passed = false;
-        // A crash fails idle partitions too, and those would prove nothing.
+        // Keep the heaviest partitions as probes. A crash fails idle partitions too, but an idle
+        // probe would pass on a worker that is still broken.
         let candidates = self.draft.heaviest_first(&probation.probes.union(recovered));
         probation.probes = candidates.into_iter().take(PROBES).collect();
     }
 
+    /// Keeps the planner from giving work to the members on probation.
     pub(super) fn close_probationers(&mut self) {
         for id in self.incidents.probations.keys() {
             self.draft.workers[self.evidence.indices[id]].is_closed = true;
@@ -149,6 +151,7 @@ impl Failover<'_> {
         let mut harmful = Vec::new();
         for (id, probation) in &self.incidents.probations {
             let member = self.evidence.indices[id];
+            // Both amounts are in thousandths of the group's work.
             let added = self.failing_except(member).saturating_sub(probation.failing_before);
             let kept_away = 1_000.0 * self.draft.shortfall(member).max(0.0);
             if f64::from(added) > kept_away {
@@ -171,6 +174,7 @@ impl Failover<'_> {
         }
     }
 
+    /// Opens the member again, so that it gets its share.
     fn end_probation(&mut self, member: usize) {
         let now = self.now;
         let health = &self.evidence.members[member];

@@ -1,7 +1,7 @@
 //! Compares each member's loads with their baselines.
 //!
-//! Only quantiles of the ratios are compared, so the test needs no model of the noise. Noisier loads need a deeper
-//! fall to count as a slowdown.
+//! Only quantiles of the ratios are compared, so the test needs no model of the noise. Noisier
+//! loads need a deeper fall to count as a slowdown.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -16,12 +16,15 @@ const CERTAIN: f64 = 3.5;
 /// Lower ratios count as this one, because they only tell how long ago a load has ended.
 const LOWEST_RATIO: f64 = 0.01;
 
+/// The trend of each member, and the range of trends that is normal for the group.
 pub(super) struct Trends {
     /// `None` for a member without any baseline.
     pub(super) members: Vec<Option<Trend>>,
-    /// The highest `low` of any member, and at most one. Below that, a member has fallen behind the group.
+    /// The highest `low` of any member, and at most one. Below that, a member has fallen behind the
+    /// group.
     pub(super) floor: f64,
-    /// The lowest `high` of any member, and at least one.
+    /// The lowest `high` of any member, and at least one. Above that, a member has risen beyond the
+    /// group.
     pub(super) ceiling: f64,
 }
 
@@ -32,15 +35,19 @@ pub(super) struct Trend {
     pub(super) high: f64,
     /// The median ratio without the part of each load that bursts explain, and at most one.
     steady: f64,
+    /// Whether the member has enough busy partitions to begin a slowdown.
     pub(super) is_significant: bool,
+    /// Whether it has enough of them to tell an operator.
     pub(super) is_certain: bool,
 }
 
+/// One partition's ratio of load to baseline.
 #[derive(Clone)]
 struct Sample {
     ratio: f64,
     steady: f64,
-    /// At most one, so that neither a hot partition nor many idle ones speak for a member.
+    /// The baseline in relation to the median one, and at most one. So neither one hot partition
+    /// nor many idle ones decide a member's trend.
     weight: f64,
 }
 
@@ -67,8 +74,8 @@ impl Trends {
         Self { members, floor, ceiling }
     }
 
-    /// Returns the steady ratio of a typical other member. It is low if demand has fallen on most members, or comes in
-    /// bursts, as with periodic jobs. Then a member's low loads are no news.
+    /// Returns the steady ratio of a typical other member. It is low if demand has fallen on most
+    /// members, or comes in bursts, as with periodic jobs. Then a member's low loads are no news.
     pub(super) fn typical_except(&self, member: usize) -> f64 {
         let others = self.members.iter().enumerate().filter(|(index, _)| *index != member);
         let significant =

@@ -32,7 +32,8 @@ fn compare(name: &str, event: impl Fn(&mut Group, u32)) -> f64 {
     let [by_count, planned] = [BY_COUNT, 1].map(|weight| {
         (0..4).fold((0.0, 0.0), |(lost, moves), variant| {
             let mut group = skewed(weight, variant);
-            // By count, the cost depends on the load of the worker that goes. So count partitions' worth of work.
+            // By count, the cost depends on the load of the worker that goes. So count partitions'
+            // worth of work.
             if weight == BY_COUNT {
                 group.loads.fill(1.0);
             }

@@ -11,7 +11,8 @@ fn three(partitions: usize, weight: u32) -> Group {
     Group::new(vec![1.0; partitions]).settle(&[weight; 3], 100.0)
 }
 
-/// Runs until the first worker's number of partitions changes. Returns the seconds that took, and the new number.
+/// Runs until the first worker's number of partitions changes. Returns the seconds that took, and
+/// the new number.
 fn next_change(group: &mut Group) -> (u32, u32) {
     let before = group.counts()[0];
     let seconds = (1..10_000).find(|_| {

@@ -21,7 +21,8 @@ struct Run {
 }
 
 impl Work {
-    /// Runs for a second. `lifetime` says after how many seconds a partition fails on the worker with that index.
+    /// Runs for a second. `lifetime` says after how many seconds a partition fails on the worker
+    /// with that index.
     fn step(&mut self, group: &mut Group, lifetime: impl Fn(usize, u16) -> Option<u64>) {
         let (now, mut before) = (group.now, std::mem::take(&mut self.0));
         for (index, worker) in group.workers.iter_mut().enumerate() {
