@@ -140,8 +140,10 @@ impl Comparison {
             write!(text, "{:6}", from / MINUTE).unwrap();
             for run in [&self.by_count, &self.by_load] {
                 let until = from + 5 * MINUTE;
-                let (served, moves) = (run.served(from, until), run.moves(from, until));
-                let (victims, most) = (run.at(until - 1).on_victims, run.at(until - 1).most_owned);
+                let served = run.served(from, until);
+                let moves = run.moves(from, until);
+                let victims = run.at(until - 1).on_victims;
+                let most = run.at(until - 1).most_owned;
                 write!(text, " | {served:3.0} % {moves:4} {victims:4} {most:4}").unwrap();
             }
             text.push('\n');
@@ -181,7 +183,8 @@ fn search(cases: u64, generate: fn(u64) -> Case, check: fn(&Comparison) -> Resul
     }
     let first = variable("FIRST_SEED").unwrap_or(1);
     let seeds = first..first + variable("CASES").unwrap_or(cases);
-    let (mut failures, mut gains) = (0, Vec::new());
+    let mut failures = 0;
+    let mut gains = Vec::new();
     for seed in seeds.clone() {
         let comparison = Comparison::of(generate(seed));
         let served = |run: &Run| run.served(Case::SETTLED, comparison.case.length);

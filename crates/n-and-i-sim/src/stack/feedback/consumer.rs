@@ -22,7 +22,8 @@ pub(super) struct Service {
 
 impl Service {
     pub(super) async fn run(self, peers: Peers<Partitions>, time: Time) {
-        let (handle, style) = (peers.handle(), self.site.lock().case.style);
+        let handle = peers.handle();
+        let style = self.site.lock().case.style;
         let service = self.clone();
         let serve = async {
             let result = if style == Style::RunTasks {
@@ -38,7 +39,8 @@ impl Service {
 
     /// Does the work of all partitions once per second, which is much cheaper than a timer for each.
     async fn tick(&self, handle: &Handle, time: &Time, style: Style) {
-        let (mut program, unit) = (Program::default(), self.site.lock().case.unit);
+        let mut program = Program::default();
+        let unit = self.site.lock().case.unit;
         loop {
             // In the middle of a second, so that each second of the history gets one turn of each worker.
             let past = Duration::from_nanos(time.true_time().subsec_nanos().into());
@@ -114,7 +116,8 @@ struct Program {
 impl Program {
     fn supervise(&mut self, service: &Service, handle: &Handle) {
         let mut site = service.site.lock();
-        let (now, fails_after) = (site.now, site.case.fails_after);
+        let now = site.now;
+        let fails_after = site.case.fails_after;
         let is_poisoned = site.is_poisoned(service.host);
         let host = &mut site.hosts[service.host];
         self.reports.retain(|partition, _| host.owned.binary_search(partition).is_ok());

@@ -103,7 +103,8 @@ fn a_worker_that_was_always_slow_keeps_only_its_share() {
 #[test]
 fn recording_time_moves_work_off_a_slow_worker_and_back() {
     let event = Event::Slow { victim: Victim::Busiest, speed: 0.1, ramp: 0, lasts: HOUR };
-    let (unit, bottleneck) = (Unit::TimeSpent, Bottleneck::Capacity(1.5));
+    let unit = Unit::TimeSpent;
+    let bottleneck = Bottleneck::Capacity(1.5);
     let case = Case { unit, bottleneck, length: 3 * HOUR, ..Case::new(4, 251) };
     let run = expect_percent_served(case.then(0, event), 90.0).by_load;
     assert!(run.during(0, 3 * HOUR).iter().all(|second| second.slow == 0));

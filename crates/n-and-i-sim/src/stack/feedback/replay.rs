@@ -16,7 +16,8 @@ fn recorded_load_is_evened_out_and_no_worker_looks_slow() {
         [5, 10].into_iter().flat_map(|workers| (1..=3).map(move |seed| (workers, seed)))
     {
         let recording = Recording::parse(&text, seed);
-        let (warm_up, length) = (30 * MINUTE, recording.minutes() as u64 * MINUTE);
+        let warm_up = 30 * MINUTE;
+        let length = recording.minutes() as u64 * MINUTE;
         let case =
             Case { seed, length, recording: Some(recording), ..Case::new(workers, PARTITIONS) };
         let run = simulate(&case, true);

@@ -178,7 +178,7 @@ impl Site {
         let fails_at_once = self.case.fails_after == 0
             && self.case.style != Style::Program
             && self.is_doomed(host, key.0);
-        let alive = Some(alive).filter(|_| !fails_at_once);
+        let alive = if fails_at_once { None } else { Some(alive) };
         self.hosts[host].runs.insert(key, Attempt { began: self.now, alive });
         failure
     }
@@ -195,7 +195,8 @@ impl Site {
 
     /// Returns whether the partition's work cannot succeed on this host.
     pub(super) fn is_doomed(&self, host: usize, partition: u16) -> bool {
-        let (host, shard) = (&self.hosts[host], &self.partitions[usize::from(partition)]);
+        let host = &self.hosts[host];
+        let shard = &self.partitions[usize::from(partition)];
         shard.mean > 0.0
             && (self.now < host.broken_until.max(shard.failing_until)
                 || host.owned.len() > host.limit)
@@ -246,7 +247,8 @@ impl Site {
     }
 
     fn set_owned(&mut self, host: usize, owned: Vec<i32>) {
-        let (second, is_victim) = (self.history.last_mut().unwrap(), self.hosts[host].is_victim);
+        let second = self.history.last_mut().unwrap();
+        let is_victim = self.hosts[host].is_victim;
         for number in &owned {
             let shard = &mut self.partitions[usize::try_from(*number).unwrap()];
             if shard.owner.is_none_or(|(owner, _)| owner != host) {
@@ -263,7 +265,8 @@ impl Site {
 
     /// Fails the runs whose time has come. Returns the partition of each healthy run.
     fn fail_doomed(&mut self, host: usize) -> Vec<u16> {
-        let (mut runs, mut healthy) = (std::mem::take(&mut self.hosts[host].runs), Vec::new());
+        let mut runs = std::mem::take(&mut self.hosts[host].runs);
+        let mut healthy = Vec::new();
         for (&(partition, _), run) in &mut runs {
             if !self.is_doomed(host, partition) {
                 healthy.push(partition);

@@ -200,7 +200,8 @@ fn a_replaced_standby_is_tried_at_once() {
 fn a_shared_outage_moves_nothing_if_more_partitions_fail_than_a_note_lists() {
     let mut group = Group::new(vec![1.0; 2_048]).settle(&[1, 1, 4], 300.0);
     for worker in &mut group.workers {
-        (worker.broken, worker.speed) = (PartitionSet::all(2_048), 0.0);
+        worker.broken = PartitionSet::all(2_048);
+        worker.speed = 0.0;
     }
     group.run(900.0);
     assert_eq!(group.tally.moves, 0);

@@ -65,7 +65,8 @@ pub(super) struct Tally {
 impl Group {
     /// Returns a group without workers, at an interval of 5 s.
     pub(super) fn new(loads: Vec<f64>) -> Self {
-        let (interval, last_owners) = (Duration::from_secs(5), vec![None; loads.len()]);
+        let interval = Duration::from_secs(5);
+        let last_owners = vec![None; loads.len()];
         Self { interval, loads, last_owners, ..Self::default() }
     }
 
@@ -90,7 +91,8 @@ impl Group {
 
     pub(super) fn start(&mut self, weight: u32) {
         self.started += 1;
-        let (id, terms) = (WorkerId::from_u128(self.started << 64), self.terms());
+        let id = WorkerId::from_u128(self.started << 64);
+        let terms = self.terms();
         let mut worker = Worker {
             id,
             machine: Machine::new(id, terms, self.now, 3 * self.interval / 2, self.interval),
@@ -118,7 +120,9 @@ impl Group {
     }
 
     pub(super) fn restart_store_empty(&mut self, seconds: u64) {
-        (self.table, self.notes, self.server) = (None, Notes::default(), self.server + 1);
+        self.table = None;
+        self.notes = Notes::default();
+        self.server += 1;
         self.down_until = self.now.saturating_add(Duration::from_secs(seconds));
     }
 
@@ -161,7 +165,8 @@ impl Group {
         let mut is_first = true;
         while self.now < end {
             self.now = self.now.saturating_add(TICK);
-            let (mut workers, mut has_changed) = (std::mem::take(&mut self.workers), is_first);
+            let mut workers = std::mem::take(&mut self.workers);
+            let mut has_changed = is_first;
             for worker in &mut workers {
                 let is_due = worker.machine.poll_timeout().is_some_and(|at| at <= self.now);
                 if is_first || is_due || worker.request.is_some() || worker.view_request.is_some() {
@@ -174,7 +179,8 @@ impl Group {
                 }
             }
             workers.retain(|worker| !worker.machine.is_stopped());
-            (self.workers, is_first) = (workers, false);
+            self.workers = workers;
+            is_first = false;
             if has_changed {
                 self.check_owners();
             }
@@ -195,7 +201,9 @@ impl Group {
 
     fn serve_lease(&mut self, worker: &mut Worker) {
         let Some(request) = worker.request.take() else { return };
-        let (now, terms, at) = (self.now, self.terms(), self.at());
+        let now = self.now;
+        let terms = self.terms();
+        let at = self.at();
         if now < self.down_until {
             return worker.machine.handle_failure(now, request.number, false);
         }

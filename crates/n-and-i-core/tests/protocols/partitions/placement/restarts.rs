@@ -24,7 +24,8 @@ impl Work {
     /// Runs for a second. `lifetime` says after how many seconds a partition fails on the worker
     /// with that index.
     fn step(&mut self, group: &mut Group, lifetime: impl Fn(usize, u16) -> Option<u64>) {
-        let (now, mut before) = (group.now, std::mem::take(&mut self.0));
+        let now = group.now;
+        let mut before = std::mem::take(&mut self.0);
         for (index, worker) in group.workers.iter_mut().enumerate() {
             worker.failures.clear();
             for partition in worker.owned.iter() {
@@ -62,7 +63,8 @@ impl Run {
 #[test]
 fn a_singleton_returns_within_five_minutes_from_a_standby_that_fails_by_timeout() {
     for (timeout, outage) in [(5, 600), (10, 600), (10, 1_800), (30, 6_000)] {
-        let (mut group, mut work) = (Group::new(vec![1.0]).settle(&[1; 2], 50.0), Work::default());
+        let mut group = Group::new(vec![1.0]).settle(&[1; 2], 50.0);
+        let mut work = Work::default();
         let home = group.workers.iter().position(|worker| !worker.owned.is_empty()).unwrap();
         for _ in 0..outage {
             work.step(&mut group, |worker, _| Some(if worker == home { 0 } else { timeout }));
