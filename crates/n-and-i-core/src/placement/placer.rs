@@ -239,7 +239,7 @@ impl Placer {
         let Some(kind) = self.in_flight.take() else { return };
         match (kind, reply) {
             (RequestKind::Publish, ViewReply::Published { note }) => {
-                self.author.handle_published(note)
+                self.author.handle_published(note);
             }
             (RequestKind::ReadPart, ViewReply::Part(stored)) => {
                 if let Some(part) = self.follower.handle_part(stored.stamp, &stored.text) {
