@@ -22,12 +22,16 @@ impl Backoff {
     /// Returns the delay before the next attempt, and doubles it for the one after.
     pub(super) fn next_delay(&mut self) -> Duration {
         let delay = Duration::from_secs(1 << self.attempts).min(Self::MAX);
-        self.attempts += u8::from(delay < Self::MAX);
+        // Stop counting at the longest delay, or the shift above would overflow in the end.
+        if delay < Self::MAX {
+            self.attempts += 1;
+        }
         delay
     }
 }
 
 /// Adds less than half of `delay`, to stagger the restarts of work that failed together.
 pub(super) fn with_jitter(delay: Duration, seed: u32) -> Duration {
-    delay + delay * (seed % 16) / 32
+    const STEPS: u32 = 16;
+    delay + delay * (seed % STEPS) / (2 * STEPS)
 }

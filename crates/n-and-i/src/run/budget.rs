@@ -17,7 +17,8 @@ impl Budget {
 
     /// Spends `polls`, and yields if that exceeds the budget. `FuturesUnordered` then yields too.
     pub(super) fn poll_spend(&self, cx: &Context<'_>, polls: usize) -> Poll<()> {
-        if self.0.fetch_add(polls, Ordering::Relaxed) + polls <= Self::POLLS {
+        let spent_before = self.0.fetch_add(polls, Ordering::Relaxed);
+        if spent_before + polls <= Self::POLLS {
             return Poll::Ready(());
         }
         cx.waker().wake_by_ref();

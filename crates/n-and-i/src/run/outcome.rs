@@ -4,7 +4,7 @@ use std::any::Any;
 use std::fmt::Display;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-pub(super) enum Outcome<E> {
+pub(super) enum WorkOutcome<E> {
     Returned(Result<(), E>),
     /// Holds the description of the panic.
     Panicked(String),
@@ -12,7 +12,7 @@ pub(super) enum Outcome<E> {
     Dropped,
 }
 
-impl<E: Display> Outcome<E> {
+impl<E: Display> WorkOutcome<E> {
     /// Converts the result of `catch_unwind`, which is `None` for work that was dropped.
     pub(super) fn new(caught: Option<std::thread::Result<Result<(), E>>>) -> Self {
         match caught {

@@ -15,7 +15,7 @@ use futures_util::{FutureExt, StreamExt};
 
 use super::backoff::{Backoff, with_jitter};
 use super::budget::Budget;
-use super::outcome::{Outcome, cancel};
+use super::outcome::{WorkOutcome, cancel};
 use crate::config::Partitions;
 use crate::log_target::TARGET;
 use crate::ownership::{Partition, SharedLife};
@@ -79,26 +79,38 @@ impl Peers<Partitions> {
         hub.set_manual_loop(false);
         hub.enable_partition_tasks();
         let budget = Budget::default();
-        let (mut started, mut tasks) = (BTreeSet::new(), FuturesUnordered::new());
-        let (mut to_start, mut first_error) = (VecDeque::from(hub.partitions()), None);
+        // The partitions that have a future in `tasks`.
+        let mut started = BTreeSet::new();
+        let mut tasks = FuturesUnordered::new();
+        // Owned partitions that may still need a future.
+        let mut to_start = VecDeque::from(hub.partitions());
+        let mut first_error = None;
         let limit = hub.with_worker(|worker| worker.machine().max_partitions()).flatten();
         let limit = limit.map_or(usize::MAX, |max| max.get() as usize);
-        let (hub, budget) = (&*hub, &budget);
+        // Borrow these, so that the closure and the futures inside it can share them.
+        let hub = &*hub;
+        let budget = &budget;
         poll_fn(move |cx| {
             budget.refill();
             loop {
-                // A task that has waited in `live` cleans up after the lease has made room for another partition.
+                // The lease respects the worker's limit, but that is not enough. A task that waited in `Partition::live` may still clean up after its partition is gone and another was granted. Count the tasks, so that no more than the limit run.
                 let room = limit.saturating_sub(started.len());
-                let new = std::iter::from_fn(|| to_start.pop_front())
-                    .filter(|&number| started.insert(number));
-                for number in new.take(room.min(Budget::POLLS)) {
-                    tasks.push(run_budgeted(hub, budget, number, work.clone()));
+                let mut allowed_starts = room.min(Budget::POLLS);
+                while allowed_starts > 0
+                    && let Some(number) = to_start.pop_front()
+                {
+                    if started.insert(number) {
+                        tasks.push(run_budgeted(hub, budget, number, work.clone()));
+                        allowed_starts -= 1;
+                    }
                 }
                 while let Poll::Ready(Some((number, error))) = tasks.poll_next_unpin(cx) {
                     started.remove(&number);
                     first_error = first_error.take().or(error);
-                    // It may have been granted again while its task was ending.
-                    to_start.extend(hub.lease_on(number).map(|_| number));
+                    // If the partition was granted again while its task was ending, the loop above skipped it as started. No further change would start it.
+                    if hub.lease_on(number).is_some() {
+                        to_start.push_back(number);
+                    }
                 }
                 // After the tasks, because this tells the driver whether they have finished.
                 if self.is_terminated() || self.poll_change(cx, !hub.is_busy()).is_pending() {
@@ -141,30 +153,37 @@ where
     F: Future<Output = Result<(), E>>,
     E: Display,
 {
-    let (mut backoff, mut streak) = (Backoff::default(), None::<Streak>);
-    while let Some(task) = PartitionTask::begin(hub, number, true) {
-        let (began, partition) = (hub.time.now(), Partition::new(&task.life));
+    let group = hub.group.name();
+    let mut backoff = Backoff::default();
+    // The consecutive failures on this partition. The worker reports them until this is dropped.
+    let mut streak: Option<Streak> = None;
+    while let Some(task) = PartitionTask::working(hub, number) {
+        let began = hub.time.now();
+        let partition = Partition::new(&task.life);
         if let Some(streak) = &streak {
             streak.restart(began);
         }
-        let work = work.clone();
-        let outcome = {
-            let supervisor = partition.supervisor();
-            let work = AssertUnwindSafe(async move { work(partition).await }).catch_unwind();
-            let mut work = pin!(work.fuse());
-            let caught = supervisor.run(work.as_mut()).await;
-            cancel(|| work.set(Fuse::terminated()));
-            Outcome::new(caught)
-        };
-        let (was_lost, token) = (!task.life.is_live(), task.life.token());
+        let outcome = run_once(partition, work.clone()).await;
+
+        // Read the task's state first, because dropping the task ends it.
+        let was_lost = !task.life.is_live();
+        let token = task.life.token();
         let is_cancel_safe = task.life.is_cancel_safe();
         drop(task);
-        let (group, now) = (hub.group.name(), hub.time.now());
+
+        let now = hub.time.now();
         backoff.ran_for(now.saturating_duration_since(began));
-        let delay = (!was_lost).then(|| backoff.next_delay());
-        if matches!(outcome, Outcome::Dropped) && !is_cancel_safe {
+        // Work that ended because it lost its partition did as it was told, and needs no backoff.
+        let delay = if was_lost { None } else { Some(backoff.next_delay()) };
+        if matches!(outcome, WorkOutcome::Dropped) && !is_cancel_safe {
             metrics::work_dropped(&hub.group);
-            tracing::warn!(target: TARGET, group, owned = %format_args!("partitions {number}"), token, "work dropped");
+            tracing::warn!(
+                target: TARGET,
+                group,
+                owned = %format_args!("partitions {number}"),
+                token,
+                "work dropped"
+            );
         }
         if let Some(error) = outcome.failure() {
             metrics::work_failed(&hub.group);
@@ -176,16 +195,43 @@ where
         }
         let Some(delay) = delay else {
             match outcome {
-                Outcome::Returned(Err(error)) if hub.mailbox.is_stopping() => return Some(error),
+                WorkOutcome::Returned(Err(error)) if hub.mailbox.is_stopping() => {
+                    return Some(error);
+                }
+                // Restart at once if the worker has regained the partition meanwhile.
                 _ => continue,
             }
         };
-        if let Some(waiting) = PartitionTask::begin(hub, number, false) {
-            tracing::debug!(target: TARGET, group, partition = number, delay = %PlainDuration(delay), "work starts again");
+        // Wait as a task of the partition, so that a revocation cuts the pause short.
+        if let Some(waiting) = PartitionTask::in_backoff(hub, number) {
+            tracing::debug!(
+                target: TARGET,
+                group,
+                partition = number,
+                delay = %PlainDuration(delay),
+                "work starts again"
+            );
             Partition::new(&waiting.life).pause(with_jitter(delay, number.unsigned_abs())).await;
         }
     }
     None
+}
+
+/// Runs `work` until it returns, panics or misses its drain deadline, and then drops it.
+async fn run_once<W, F, E>(partition: Partition, work: W) -> WorkOutcome<E>
+where
+    W: FnOnce(Partition) -> F,
+    F: Future<Output = Result<(), E>>,
+    E: Display,
+{
+    let supervisor = partition.supervisor();
+    // Call `work` inside the future, so that a panic in the call itself is caught too.
+    let work = AssertUnwindSafe(async move { work(partition).await }).catch_unwind();
+    let mut work = pin!(work.fuse());
+    let caught = supervisor.run(work.as_mut()).await;
+    // A pinned future cannot be moved into `drop`. Overwriting it drops it in place.
+    cancel(|| work.set(Fuse::terminated()));
+    WorkOutcome::new(caught)
 }
 
 /// Keeps a partition task registered with the driver until it is dropped.
@@ -195,8 +241,15 @@ struct PartitionTask<'a> {
 }
 
 impl<'a> PartitionTask<'a> {
-    fn begin(hub: &'a Hub, number: i32, is_working: bool) -> Option<Self> {
-        let life = hub.begin_task(number, is_working)?;
+    /// Registers a task that runs the user's work. Returns `None` if the partition is not owned.
+    fn working(hub: &'a Hub, number: i32) -> Option<Self> {
+        let life = hub.begin_task(number, true)?;
+        Some(Self { hub, life })
+    }
+
+    /// Registers a task that only waits for a restart, and so does not count as running work.
+    fn in_backoff(hub: &'a Hub, number: i32) -> Option<Self> {
+        let life = hub.begin_task(number, false)?;
         Some(Self { hub, life })
     }
 }

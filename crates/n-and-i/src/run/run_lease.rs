@@ -88,10 +88,16 @@ impl<S> Peers<S> {
                     Some(Ok(())) if lease.is_live() => return Ok(()),
                     Some(Ok(())) => {}
                     None => {
-                        let group = &self.hub.group;
-                        metrics::work_dropped(group);
-                        let (group, token) = (group.name(), lease.token());
-                        tracing::warn!(target: TARGET, group, owned = %lease, token, "work dropped");
+                        metrics::work_dropped(&self.hub.group);
+                        let group = self.hub.group.name();
+                        let token = lease.token();
+                        tracing::warn!(
+                            target: TARGET,
+                            group,
+                            owned = %lease,
+                            token,
+                            "work dropped"
+                        );
                     }
                 }
             }
@@ -129,19 +135,19 @@ impl<S> Peers<S> {
                 self.poll_event(cx, lease, drain_by, working.as_mut(), alarm.as_mut())
             });
             match event.await {
-                Event::Change(change) => {
-                    // Freeze the deadline, unless the driver extends it for a shutdown or a renewable drain.
-                    let stops = change
+                Wakeup::Change(change) => {
+                    // Freeze the deadline at its current value, so that nothing postpones it. There are two exceptions, in which the driver extends the deadline on purpose: a shutdown, and a lease whose renewals continue while it drains.
+                    let is_stopping = change
                         .as_ref()
                         .is_none_or(|change| change.reason() == Some(Reason::Stopped));
-                    if !stops && !lease.has_renewable_drain() {
+                    if !is_stopping && !lease.has_renewable_drain() {
                         drain_by.get_or_insert_with(|| lease.drain_window().deadline());
                     }
                     *next = change.and_then(|change| change.owned.ok());
                 }
-                Event::Returned(output) => return Some(output),
-                Event::DeadlinePassed => return None,
-                Event::Alarm => {}
+                Wakeup::Returned(output) => return Some(output),
+                Wakeup::DeadlinePassed => return None,
+                Wakeup::Alarm => {}
             }
         }
     }
@@ -153,25 +159,25 @@ impl<S> Peers<S> {
         drain_by: Option<Instant>,
         working: Pin<&mut F>,
         alarm: Pin<&mut A>,
-    ) -> Poll<Event<S, F::Output>> {
+    ) -> Poll<Wakeup<S, F::Output>> {
         if !self.is_terminated()
             && let Poll::Ready(change) = self.poll_change(cx, false)
         {
-            return Poll::Ready(Event::Change(change));
+            return Poll::Ready(Wakeup::Change(change));
         }
         // Check the clock first: a process that was frozen must not resume work on lost tasks.
         let is_late = drain_by.is_some_and(|deadline| self.hub.time.now() >= deadline);
         if is_late || (!lease.may_finish() && !lease.is_live()) {
-            return Poll::Ready(Event::DeadlinePassed);
+            return Poll::Ready(Wakeup::DeadlinePassed);
         }
         if let Poll::Ready(output) = working.poll(cx) {
-            return Poll::Ready(Event::Returned(output));
+            return Poll::Ready(Wakeup::Returned(output));
         }
-        alarm.poll(cx).map(|_| Event::Alarm)
+        alarm.poll(cx).map(|_| Wakeup::Alarm)
     }
 }
 
-enum Event<S, T> {
+enum Wakeup<S, T> {
     /// The assignment changed, or the worker has stopped.
     Change(Option<Change<S>>),
     Returned(T),

@@ -1,7 +1,7 @@
 //! The loop that runs one future per task.
 //!
 //! It is `run_each` with a [`Runner`] as each partition's work, so it drains and releases partitions by the same rules.
-//! One [`Loader`] sends each runner its partition's tasks. Pure state machines decide: `Schedule` which partitions
+//! One [`Loader`] sends each runner its partition's tasks. Pure state machines decide: `LoadSchedule` which partitions
 //! to load when, `Roster` which task to start, stop or cancel, and `Pacer` how fast tasks may start.
 
 mod loader;
@@ -26,7 +26,7 @@ use crate::config::Partitions;
 use crate::ownership::Task;
 use crate::worker::Peers;
 use loader::Loader;
-use runner::{Runner, Shared};
+use runner::{Runner, RunnerContext};
 
 pub use reloader::{ReloadError, Reloader};
 pub use source::TaskSource;
@@ -79,7 +79,7 @@ impl Peers<Partitions> {
         F: Future<Output = Result<(), E>>,
         E: Display,
     {
-        let shared = &Shared::new(Arc::clone(&self.hub), source.start_rate);
+        let shared = &RunnerContext::new(Arc::clone(&self.hub), source.start_rate);
         let (loader, subscriptions) = Loader::new(source, Arc::clone(&self.hub));
         let mut loader = pin!(loader.run());
         let mut runners = pin!(self.run_each(move |partition| async move {

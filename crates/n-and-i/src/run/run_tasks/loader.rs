@@ -12,10 +12,10 @@ use futures_util::future::{Either, select};
 use futures_util::{FutureExt, StreamExt};
 use n_and_i_core::Instant;
 
-use super::reloader::Request;
+use super::reloader::LoadRequest;
 use super::requests::Requests;
-use super::roster::List;
-use super::schedule::{Batch, Schedule};
+use super::roster::TaskList;
+use super::schedule::{Batch, LoadSchedule};
 use super::source::TaskSource;
 use super::subscriptions::{Delivery, Subscribers, Subscriptions};
 use crate::log_target::TARGET;
@@ -28,7 +28,7 @@ use crate::worker::Hub;
 /// How many keys are hashed between two yields.
 const KEYS_PER_POLL: usize = 1_024;
 
-type Lists<K, V> = BTreeMap<i32, List<K, V>>;
+type Lists<K, V> = BTreeMap<i32, TaskList<K, V>>;
 
 pub(super) struct Loader<K, V> {
     source: TaskSource<K, V>,
@@ -42,17 +42,20 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
     pub(super) fn new(source: TaskSource<K, V>, hub: Arc<Hub>) -> (Self, Arc<Subscriptions<K, V>>) {
         let count = || hub.group.partitions().unwrap_or(1);
         let partition_count = *source.reloader.partition_count.get_or_init(count);
-        let shared = Subscriptions::new(source.reloader());
-        let subscriptions = Arc::clone(&shared);
-        (
-            Self { source, hub, subscriptions, partition_count, has_logged_foreign_key: false },
-            shared,
-        )
+        let subscriptions = Subscriptions::new(source.reloader());
+        let loader = Self {
+            source,
+            hub,
+            subscriptions: Arc::clone(&subscriptions),
+            partition_count,
+            has_logged_foreign_key: false,
+        };
+        (loader, subscriptions)
     }
 
     pub(super) async fn run(mut self) -> Infallible {
         let time = self.hub.time.clone();
-        let mut schedule = Schedule::new(time.now(), self.source.period);
+        let mut schedule = LoadSchedule::new(time.now(), self.source.period);
         let mut requests = Requests::default();
         loop {
             let due = if requests.is_empty() { schedule.due() } else { Instant::ORIGIN };
@@ -77,14 +80,15 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
                     let results = failing.iter().map(|&partition| (partition, Err(error.clone())));
                     deliver(&subscribers, results).count().await;
                     requests.handle_lost(|partition| !self.subscriptions.contains(*partition));
-                    requests.handle_failure(&(&failing | &call.partitions), &error);
+                    let affected = &failing | &call.partitions;
+                    requests.handle_failure(&affected, &error);
                 }
             }
         }
     }
 
     /// Waits for requests, but no longer than until `due`.
-    async fn next_requests(&mut self, due: Instant) -> Vec<Request> {
+    async fn next_requests(&mut self, due: Instant) -> Vec<LoadRequest> {
         yield_now().await;
         let mut first = None;
         if self.hub.time.now() < due {
@@ -107,18 +111,23 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
     async fn load(&mut self, partitions: &Batch) -> Result<Lists<K, V>, String> {
         let call = self.call_source(partitions.iter().copied().collect());
         let caught = AssertUnwindSafe(call).catch_unwind().await;
-        caught.unwrap_or_else(|panic| Err(describe_panic(&*panic))).inspect_err(|error| {
+        let result = caught.unwrap_or_else(|panic| Err(describe_panic(&*panic)));
+        if let Err(error) = &result {
             metrics::work_failed(&self.hub.group);
             let group = self.hub.group.name();
-            let partition = partitions.first().filter(|_| partitions.len() == 1);
+            // Name a partition only if it was loaded alone, and so must be the one that fails.
+            let partition = if partitions.len() == 1 { partitions.first() } else { None };
             tracing::warn!(target: TARGET, group, partition, error, "loading tasks failed");
-        })
+        }
+        result
     }
 
     async fn call_source(&mut self, partitions: Vec<i32>) -> Result<Lists<K, V>, String> {
-        let lists = partitions.iter().map(|&partition| (partition, List::new())).collect();
-        let (time, timeout) = (&self.hub.time, self.source.timeout);
-        let late = pin!(time.clone().sleep_until(time.now().saturating_add(timeout)));
+        let lists = partitions.iter().map(|&partition| (partition, TaskList::new())).collect();
+        let time = &self.hub.time;
+        let timeout = self.source.timeout;
+        let deadline = time.now().saturating_add(timeout);
+        let late = pin!(time.clone().sleep_until(deadline));
         let tasks = match select((self.source.load)(partitions), late).await {
             Either::Left((tasks, _)) => tasks?,
             Either::Right(_) => return Err(format!("timed out after {timeout:?}")),
@@ -128,22 +137,37 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
 
     /// Adds each task to its partition's list, and logs an example of the tasks that have no list.
     async fn divide(&mut self, tasks: Vec<(K, V)>, mut lists: Lists<K, V>) -> Lists<K, V> {
-        let (group, mut invalid) = (self.hub.group.name(), None);
+        let group = self.hub.group.name();
+        // The first key that maps to no partition at all, such as a negative id.
+        let mut invalid = None;
         for (index, (key, value)) in tasks.into_iter().enumerate() {
             let partition = (self.source.reloader.partition_of)(&key, self.partition_count);
             if let Some(list) = lists.get_mut(&partition) {
                 list.insert(key, value);
             } else if !(0..self.partition_count).contains(&partition) {
                 invalid.get_or_insert((key, partition));
-            } else if !std::mem::replace(&mut self.has_logged_foreign_key, true) {
-                tracing::info!(target: TARGET, group, partition, key = %PlainKey(&key), "tasks of other partitions are ignored");
+            } else if !self.has_logged_foreign_key {
+                self.has_logged_foreign_key = true;
+                tracing::info!(
+                    target: TARGET,
+                    group,
+                    partition,
+                    key = %PlainKey(&key),
+                    "tasks of other partitions are ignored"
+                );
             }
             if (index + 1) % KEYS_PER_POLL == 0 {
                 yield_now().await;
             }
         }
         if let Some((key, partition)) = invalid {
-            tracing::warn!(target: TARGET, group, partition, key = %PlainKey(&key), "task key has no partition");
+            tracing::warn!(
+                target: TARGET,
+                group,
+                partition,
+                key = %PlainKey(&key),
+                "task key has no partition"
+            );
         }
         lists
     }
@@ -152,7 +176,13 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
         let group = self.hub.group.name();
         for (partition, list) in lists {
             if let Some(key) = list.duplicate() {
-                tracing::warn!(target: TARGET, group, partition, key = %PlainKey(&key), "duplicate task key");
+                tracing::warn!(
+                    target: TARGET,
+                    group,
+                    partition,
+                    key = %PlainKey(&key),
+                    "duplicate task key"
+                );
             }
         }
     }
@@ -161,7 +191,7 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
 /// Sends each runner its result. Returns the partitions that accept it, as a stream that ends once it is applied.
 fn deliver<K, V>(
     subscribers: &Subscribers<K, V>,
-    results: impl Iterator<Item = (i32, Result<List<K, V>, String>)>,
+    results: impl Iterator<Item = (i32, Result<TaskList<K, V>, String>)>,
 ) -> mpsc::UnboundedReceiver<i32> {
     let (receipt, accepted) = mpsc::unbounded();
     for (partition, result) in results {

@@ -16,15 +16,15 @@ pub(super) struct Pacer<W> {
     spacing: Duration,
     next_start: Instant,
     issued: u64,
-    queue: BTreeMap<Ticket, Option<W>>,
+    queue: BTreeMap<StartTicket, Option<W>>,
 }
 
 /// A place in the queue.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Ticket(u64);
+pub(super) struct StartTicket(u64);
 
 #[derive(PartialEq, Debug)]
-pub(super) enum Turn {
+pub(super) enum StartTurn {
     /// Start one task, and leave the queue.
     Now,
     At(Instant),
@@ -37,27 +37,28 @@ impl<W> Pacer<W> {
         Self { spacing, next_start: Instant::ORIGIN, issued: 0, queue: BTreeMap::new() }
     }
 
-    pub(super) fn join(&mut self) -> Ticket {
+    pub(super) fn join(&mut self) -> StartTicket {
         self.issued += 1;
-        self.queue.insert(Ticket(self.issued), None);
-        Ticket(self.issued)
+        self.queue.insert(StartTicket(self.issued), None);
+        StartTicket(self.issued)
     }
 
-    pub(super) fn poll_turn(&mut self, now: Instant, ticket: Ticket, waker: W) -> Turn {
+    pub(super) fn poll_turn(&mut self, now: Instant, ticket: StartTicket, waker: W) -> StartTurn {
         if self.queue.keys().next() != Some(&ticket) {
             self.queue.insert(ticket, Some(waker));
-            return Turn::AfterOthers;
-        } else if now < self.next_start {
-            return Turn::At(self.next_start);
+            return StartTurn::AfterOthers;
+        }
+        if now < self.next_start {
+            return StartTurn::At(self.next_start);
         }
         let elapsed = now.saturating_duration_since(Instant::ORIGIN);
         let earliest = Instant::from_elapsed(elapsed.saturating_sub(SLACK));
         self.next_start = self.next_start.max(earliest).saturating_add(self.spacing);
-        Turn::Now
+        StartTurn::Now
     }
 
     /// Returns the waker of the partition that is first now, if it still waits for others.
-    pub(super) fn leave(&mut self, ticket: Ticket) -> Option<W> {
+    pub(super) fn leave(&mut self, ticket: StartTicket) -> Option<W> {
         self.queue.remove(&ticket);
         self.queue.values_mut().next()?.take()
     }
@@ -72,12 +73,12 @@ mod tests {
         let at = |millis| Instant::from_elapsed(Duration::from_millis(millis));
         let mut pacer = Pacer::new(NonZeroU32::new(100).unwrap());
         let tickets: Vec<_> = (0..251).map(|_| pacer.join()).collect();
-        assert_eq!(pacer.poll_turn(at(10_000), tickets[11], "twelfth"), Turn::AfterOthers);
+        assert_eq!(pacer.poll_turn(at(10_000), tickets[11], "twelfth"), StartTurn::AfterOthers);
         for (index, &ticket) in tickets[..11].iter().enumerate() {
-            assert_eq!(pacer.poll_turn(at(20_000), ticket, ""), Turn::Now);
+            assert_eq!(pacer.poll_turn(at(20_000), ticket, ""), StartTurn::Now);
             assert_eq!(pacer.leave(ticket), (index == 10).then_some("twelfth"));
         }
-        assert_eq!(pacer.poll_turn(at(20_000), tickets[11], ""), Turn::At(at(20_010)));
-        assert_eq!(pacer.poll_turn(at(90_000), tickets[11], ""), Turn::Now);
+        assert_eq!(pacer.poll_turn(at(20_000), tickets[11], ""), StartTurn::At(at(20_010)));
+        assert_eq!(pacer.poll_turn(at(90_000), tickets[11], ""), StartTurn::Now);
     }
 }

@@ -9,13 +9,13 @@ use futures_channel::{mpsc, oneshot};
 /// [`TaskSource::reloader`](crate::TaskSource::reloader).
 pub struct Reloader<K> {
     pub(super) partition_of: fn(&K, i32) -> i32,
-    requests: mpsc::UnboundedSender<Request>,
+    requests: mpsc::UnboundedSender<LoadRequest>,
     /// Set when `run_tasks` starts.
     pub(super) partition_count: Arc<OnceLock<i32>>,
 }
 
 #[derive(Debug)]
-pub(super) struct Request {
+pub(super) struct LoadRequest {
     /// `None` stands for all owned partitions.
     pub(super) partition: Option<i32>,
     pub(super) reply: Option<oneshot::Sender<Result<(), ReloadError>>>,
@@ -24,7 +24,7 @@ pub(super) struct Request {
 impl<K> Reloader<K> {
     pub(super) fn new(
         partition_of: fn(&K, i32) -> i32,
-    ) -> (Self, mpsc::UnboundedReceiver<Request>) {
+    ) -> (Self, mpsc::UnboundedReceiver<LoadRequest>) {
         let (requests, receiver) = mpsc::unbounded();
         (Self { partition_of, requests, partition_count: Arc::default() }, receiver)
     }
@@ -68,7 +68,7 @@ impl<K> Reloader<K> {
 
     /// Requests the first load of a partition.
     pub(super) fn announce(&self, partition: i32) {
-        self.requests.unbounded_send(Request { partition: Some(partition), reply: None }).ok();
+        self.requests.unbounded_send(LoadRequest { partition: Some(partition), reply: None }).ok();
     }
 
     fn count_if_started(&self) -> Result<Option<i32>, ReloadError> {
@@ -81,7 +81,7 @@ impl<K> Reloader<K> {
     async fn request(&self, partition: Option<i32>) -> Result<(), ReloadError> {
         let (reply, result) = oneshot::channel();
         // A failed send drops `reply`.
-        self.requests.unbounded_send(Request { partition, reply: Some(reply) }).ok();
+        self.requests.unbounded_send(LoadRequest { partition, reply: Some(reply) }).ok();
         result.await.unwrap_or(Err(ReloadError::Stopped))
     }
 }

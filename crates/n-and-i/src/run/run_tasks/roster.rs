@@ -20,13 +20,13 @@ use n_and_i_core::Instant;
 use crate::run::backoff::{Backoff, with_jitter};
 
 /// The tasks of one partition, from one load.
-pub(super) struct List<K, V> {
+pub(super) struct TaskList<K, V> {
     tasks: BTreeMap<K, V>,
     /// The further values of keys that were loaded more than once.
     duplicates: BTreeMap<K, Vec<V>>,
 }
 
-impl<K: Ord + Clone, V: PartialEq> List<K, V> {
+impl<K: Ord + Clone, V: PartialEq> TaskList<K, V> {
     pub(super) fn new() -> Self {
         Self { tasks: BTreeMap::new(), duplicates: BTreeMap::new() }
     }
@@ -57,7 +57,7 @@ impl<K: Ord + Clone, V: PartialEq> List<K, V> {
 }
 
 #[derive(PartialEq, Debug)]
-pub(super) enum Output<K, V> {
+pub(super) enum RunCommand<K, V> {
     Start(Arc<(K, V)>),
     /// The task is removed or changed. Its run, if any, must return by this deadline.
     Stop(K, Instant),
@@ -66,44 +66,47 @@ pub(super) enum Output<K, V> {
 }
 
 pub(super) struct Roster<K, V> {
-    entries: BTreeMap<K, Entry<K, V>>,
+    entries: BTreeMap<K, RosterEntry<K, V>>,
     timers: BTreeSet<(Instant, K)>,
     /// The tasks that wait for their turn, oldest first. `None` without a rate limit.
     queue: Option<BTreeSet<(Instant, K)>>,
-    outputs: VecDeque<Output<K, V>>,
-    time_to_finish: Duration,
+    outputs: VecDeque<RunCommand<K, V>>,
+    drain_timeout: Duration,
     jitter_seed: u32,
 }
 
-struct Entry<K, V> {
+struct RosterEntry<K, V> {
     /// What the latest load says, or `None` if the task is removed.
     listed: Option<Arc<(K, V)>>,
-    state: State,
+    state: RunState,
     backoff: Backoff,
 }
 
 #[derive(Clone, Copy)]
-enum State {
+enum RunState {
+    /// The task waits for its turn under the rate limit.
     Queued { since: Instant },
+    /// The task has a live run.
     Running { since: Instant },
+    /// The run was told to end, and is cancelled at `until`.
     Stopping { until: Instant },
+    /// The run has ended by itself, and the task is in backoff.
     Waiting { until: Instant },
 }
 
 impl<K: Ord + Clone, V: PartialEq> Roster<K, V> {
-    pub(super) fn new(time_to_finish: Duration, jitter_seed: u32, is_paced: bool) -> Self {
-        let (entries, timers, outputs) = Default::default();
+    pub(super) fn new(drain_timeout: Duration, jitter_seed: u32, is_paced: bool) -> Self {
         Self {
-            entries,
-            timers,
-            queue: is_paced.then(BTreeSet::new),
-            outputs,
-            time_to_finish,
+            entries: BTreeMap::new(),
+            timers: BTreeSet::new(),
+            queue: if is_paced { Some(BTreeSet::new()) } else { None },
+            outputs: VecDeque::new(),
+            drain_timeout,
             jitter_seed,
         }
     }
 
-    pub(super) fn poll_output(&mut self) -> Option<Output<K, V>> {
+    pub(super) fn poll_output(&mut self) -> Option<RunCommand<K, V>> {
         self.outputs.pop_front()
     }
 
@@ -118,27 +121,37 @@ impl<K: Ord + Clone, V: PartialEq> Roster<K, V> {
     /// Starts the task that has been queued for longest.
     pub(super) fn handle_turn(&mut self, now: Instant) {
         let Some((_, key)) = self.queue.as_mut().and_then(BTreeSet::pop_first) else { return };
-        if let Some(Entry { listed: Some(task), state, .. }) = self.entries.get_mut(&key) {
-            *state = State::Running { since: now };
-            self.outputs.push_back(Output::Start(Arc::clone(task)));
+        if let Some(RosterEntry { listed: Some(task), state, .. }) = self.entries.get_mut(&key) {
+            *state = RunState::Running { since: now };
+            self.outputs.push_back(RunCommand::Start(Arc::clone(task)));
         }
     }
 
-    pub(super) fn handle_list(&mut self, now: Instant, list: List<K, V>) {
-        let listed = self.entries.values_mut().map(|entry| &mut entry.listed);
-        let outdated: Vec<_> =
-            listed.filter_map(|task| task.take_if(|task| !list.contains(task))).collect();
+    /// Applies a load: stops the tasks that it removes or changes, and starts the new ones.
+    pub(super) fn handle_list(&mut self, now: Instant, list: TaskList<K, V>) {
+        let mut outdated = Vec::new();
+        for entry in self.entries.values_mut() {
+            if let Some(task) = entry.listed.take_if(|task| !list.contains(task)) {
+                outdated.push(task);
+            }
+        }
         for (key, _) in outdated.iter().map(Arc::as_ref) {
-            // A queued task keeps its place when its value changes, or it might never start.
+            // A queued task keeps its place when only its value changes. Otherwise a task that changes with every load would go to the back each time, and might never start.
             let state = self.entries.get(key).map(|entry| entry.state);
-            if !(matches!(state, Some(State::Queued { .. })) && list.tasks.contains_key(key)) {
+            let is_queued = matches!(state, Some(RunState::Queued { .. }));
+            let keeps_place = is_queued && list.tasks.contains_key(key);
+            if !keeps_place {
                 self.stop(now, key);
             }
         }
-        for task in list.tasks {
-            match self.entries.get_mut(&task.0) {
-                Some(entry) => _ = entry.listed.get_or_insert_with(|| Arc::new(task)),
-                None => self.start(now, Arc::new(task), Backoff::default()),
+        for (key, value) in list.tasks {
+            match self.entries.get_mut(&key) {
+                None => self.start(now, Arc::new((key, value)), Backoff::default()),
+                // The new value starts when the old run has ended, or when its turn comes.
+                Some(entry) if entry.listed.is_none() => {
+                    entry.listed = Some(Arc::new((key, value)))
+                }
+                Some(_unchanged) => {}
             }
         }
     }
@@ -147,22 +160,22 @@ impl<K: Ord + Clone, V: PartialEq> Roster<K, V> {
     pub(super) fn handle_end(&mut self, now: Instant, key: &K) -> Option<Duration> {
         let entry = self.entries.get_mut(key)?;
         match entry.state {
-            State::Running { since } => {
+            RunState::Running { since } => {
                 entry.backoff.ran_for(now.saturating_duration_since(since));
                 let delay = entry.backoff.next_delay();
                 let until = now.saturating_add(with_jitter(delay, self.jitter_seed));
                 self.jitter_seed = self.jitter_seed.wrapping_add(1);
-                entry.state = State::Waiting { until };
+                entry.state = RunState::Waiting { until };
                 self.timers.insert((until, key.clone()));
                 Some(delay)
             }
-            State::Stopping { until } => {
+            RunState::Stopping { until } => {
                 self.timers.remove(&(until, key.clone()));
                 let next = self.entries.remove(key)?.listed?;
                 self.start(now, next, Backoff::default());
                 None
             }
-            State::Queued { .. } | State::Waiting { .. } => None,
+            RunState::Queued { .. } | RunState::Waiting { .. } => None,
         }
     }
 
@@ -171,17 +184,21 @@ impl<K: Ord + Clone, V: PartialEq> Roster<K, V> {
             && let Some((_, key)) = self.timers.pop_first()
         {
             match self.entries.get(&key) {
-                Some(Entry { state: State::Waiting { .. }, listed: Some(task), backoff }) => {
+                Some(RosterEntry {
+                    state: RunState::Waiting { .. },
+                    listed: Some(task),
+                    backoff,
+                }) => {
                     self.start(now, Arc::clone(task), *backoff);
                 }
-                _ => self.outputs.push_back(Output::Cancel(key)),
+                _ => self.outputs.push_back(RunCommand::Cancel(key)),
             }
         }
     }
 
     /// The partition's lease has ended, so nothing starts again. Runs that are stopping keep their deadlines.
     pub(super) fn handle_close(&mut self) {
-        self.outputs.retain(|output| !matches!(output, Output::Start(_)));
+        self.outputs.retain(|output| !matches!(output, RunCommand::Start(_)));
         self.entries.clear();
         self.queue = None;
     }
@@ -189,34 +206,34 @@ impl<K: Ord + Clone, V: PartialEq> Roster<K, V> {
     fn start(&mut self, now: Instant, task: Arc<(K, V)>, backoff: Backoff) {
         let state = if let Some(queue) = &mut self.queue {
             queue.insert((now, task.0.clone()));
-            State::Queued { since: now }
+            RunState::Queued { since: now }
         } else {
-            self.outputs.push_back(Output::Start(Arc::clone(&task)));
-            State::Running { since: now }
+            self.outputs.push_back(RunCommand::Start(Arc::clone(&task)));
+            RunState::Running { since: now }
         };
-        self.entries.insert(task.0.clone(), Entry { listed: Some(task), state, backoff });
+        self.entries.insert(task.0.clone(), RosterEntry { listed: Some(task), state, backoff });
     }
 
     fn stop(&mut self, now: Instant, key: &K) {
         let Some(entry) = self.entries.get_mut(key) else { return };
-        let deadline = now.saturating_add(self.time_to_finish);
+        let deadline = now.saturating_add(self.drain_timeout);
         match entry.state {
-            State::Running { .. } => {
-                entry.state = State::Stopping { until: deadline };
+            RunState::Running { .. } => {
+                entry.state = RunState::Stopping { until: deadline };
                 self.timers.insert((deadline, key.clone()));
             }
-            State::Waiting { until } => {
+            RunState::Waiting { until } => {
                 self.timers.remove(&(until, key.clone()));
                 self.entries.remove(key);
             }
-            State::Queued { since } => {
+            RunState::Queued { since } => {
                 if let Some(queue) = &mut self.queue {
                     queue.remove(&(since, key.clone()));
                 }
                 self.entries.remove(key);
             }
-            State::Stopping { .. } => return,
+            RunState::Stopping { .. } => return,
         }
-        self.outputs.push_back(Output::Stop(key.clone(), deadline));
+        self.outputs.push_back(RunCommand::Stop(key.clone(), deadline));
     }
 }

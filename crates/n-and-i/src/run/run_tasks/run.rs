@@ -12,7 +12,7 @@ use n_and_i_core::Instant;
 use super::subscriptions::Receipt;
 use crate::ownership::Task;
 use crate::run::budget::Budget;
-use crate::run::outcome::{Outcome, cancel};
+use crate::run::outcome::{WorkOutcome, cancel};
 
 /// Runs `work` within the budget and the task's lease. Holds `receipt` until it has polled the work once.
 ///
@@ -22,7 +22,7 @@ pub(super) fn run<K, V, W, F, E>(
     work: W,
     budget: &Budget,
     mut receipt: Option<Receipt>,
-) -> impl Future<Output = (Arc<(K, V)>, Outcome<E>)>
+) -> impl Future<Output = (Arc<(K, V)>, WorkOutcome<E>)>
 where
     W: FnOnce(Task<K, V>) -> F,
     F: Future<Output = Result<(), E>>,
@@ -36,7 +36,7 @@ where
             Ok(polled) => ready!(polled).map(Ok),
             Err(panic) => Some(Err(panic)),
         };
-        Poll::Ready((Arc::clone(&run.task.definition), Outcome::new(caught)))
+        Poll::Ready((Arc::clone(&run.task.definition), WorkOutcome::new(caught)))
     })
 }
 
@@ -53,13 +53,18 @@ where
 {
     /// Returns `None` if the work missed its drain deadline.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<(), E>>> {
-        if let Some(work) = self.work.take().filter(|_| self.task.is_live()) {
+        // A task that was stopped before its first poll never starts, and counts as returned.
+        if let Some(work) = self.work.take()
+            && self.task.is_live()
+        {
             self.future = Some(Box::pin(work(self.task.clone())));
         }
         // Taken out, so that the caller also catches a panic in its destructor.
         let Some(mut future) = self.future.take() else { return Poll::Ready(Some(Ok(()))) };
         let polled = self.task.lease.poll_work(cx, future.as_mut());
-        self.future = polled.is_pending().then_some(future);
+        if polled.is_pending() {
+            self.future = Some(future);
+        }
         polled
     }
 }

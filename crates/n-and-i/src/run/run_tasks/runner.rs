@@ -14,21 +14,21 @@ use futures_util::{FutureExt, StreamExt};
 use n_and_i_core::Instant;
 use n_and_i_core::partitions::worker::TaskCount;
 
-use super::pacer::{Pacer, Ticket, Turn};
-use super::roster::{Output, Roster};
+use super::pacer::{Pacer, StartTicket, StartTurn};
+use super::roster::{Roster, RunCommand};
 use super::run::run;
 use super::subscriptions::{Delivery, Receipt, Subscription};
 use crate::log_target::TARGET;
 use crate::ownership::{Partition, Task, TaskLease};
 use crate::reports::Streak;
 use crate::run::budget::Budget;
-use crate::run::outcome::Outcome;
+use crate::run::outcome::WorkOutcome;
 use crate::telemetry::metrics;
 use crate::telemetry::plain::{PlainKey, optional_duration};
 use crate::worker::Hub;
 
 /// What all runners of a worker share.
-pub(super) struct Shared<E> {
+pub(super) struct RunnerContext<E> {
     hub: Arc<Hub>,
     /// Runners charge it after their turn, so that a busy partition cannot starve another.
     pub(super) budget: Budget,
@@ -36,7 +36,7 @@ pub(super) struct Shared<E> {
     shutdown_error: Mutex<Option<E>>,
 }
 
-impl<E> Shared<E> {
+impl<E> RunnerContext<E> {
     pub(super) fn new(hub: Arc<Hub>, start_rate: Option<NonZeroU32>) -> Self {
         let pacer = start_rate.map(|rate| Mutex::new(Pacer::new(rate)));
         Self { hub, budget: Budget::default(), pacer, shutdown_error: Mutex::new(None) }
@@ -50,7 +50,7 @@ impl<E> Shared<E> {
         Some(self.pacer.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn leave_queue(&self, ticket: Option<Ticket>) {
+    fn leave_queue(&self, ticket: Option<StartTicket>) {
         if let Some(next) = ticket.and_then(|ticket| self.pacer()?.leave(ticket)) {
             next.wake();
         }
@@ -62,14 +62,14 @@ impl<E> Shared<E> {
 }
 
 pub(super) struct Runner<'a, K, V, E> {
-    shared: &'a Shared<E>,
+    shared: &'a RunnerContext<E>,
     partition: Arc<Partition>,
     /// `None` once the partition's lease has ended.
     subscription: Option<Subscription<K, V>>,
     /// Held until the roster's outputs for the latest list are carried out.
     receipt: Option<Receipt>,
     roster: Roster<K, V>,
-    ticket: Option<Ticket>,
+    ticket: Option<StartTicket>,
     timer: Option<(Instant, BoxFuture<'static, ()>)>,
     leases: BTreeMap<K, Arc<TaskLease>>,
     failing_tasks: BTreeMap<K, Streak>,
@@ -81,7 +81,7 @@ pub(super) struct Runner<'a, K, V, E> {
 
 impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
     pub(super) fn new(
-        shared: &'a Shared<E>,
+        shared: &'a RunnerContext<E>,
         partition: Partition,
         subscription: Subscription<K, V>,
     ) -> Self {
@@ -169,9 +169,11 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
 
     fn poll_timer(&mut self, cx: &mut Context<'_>) {
         while let Some(due) = self.poll_timeout(cx) {
+            // Keep the timer across polls, unless the deadline has changed.
             self.timer.take_if(|(time, _)| *time != due);
-            let sleep = || (due, self.partition.time().clone().sleep_until(due).boxed());
-            if self.timer.get_or_insert_with(sleep).1.poll_unpin(cx).is_pending() {
+            let new_timer = || (due, self.partition.time().clone().sleep_until(due).boxed());
+            let (_, sleep) = self.timer.get_or_insert_with(new_timer);
+            if sleep.poll_unpin(cx).is_pending() {
                 return;
             }
             self.roster.handle_timeout(self.now());
@@ -188,12 +190,13 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
     /// Returns the time of the partition's next turn, if it is first in the queue.
     fn poll_turns(&mut self, cx: &Context<'_>) -> Option<Instant> {
         while self.roster.wants_turn() {
-            let (now, mut pacer) = (self.now(), self.shared.pacer()?);
+            let now = self.now();
+            let mut pacer = self.shared.pacer()?;
             let ticket = *self.ticket.get_or_insert_with(|| pacer.join());
             match pacer.poll_turn(now, ticket, cx.waker().clone()) {
-                Turn::Now => drop(pacer),
-                Turn::At(time) => return Some(time),
-                Turn::AfterOthers => return None,
+                StartTurn::Now => drop(pacer),
+                StartTurn::At(time) => return Some(time),
+                StartTurn::AfterOthers => return None,
             }
             self.roster.handle_turn(now);
             self.shared.leave_queue(self.ticket.take());
@@ -210,15 +213,18 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
     ) {
         for _ in 0..Budget::POLLS {
             match self.roster.poll_output() {
-                Some(Output::Start(definition)) => {
+                Some(RunCommand::Start(definition)) => {
                     start(self.begin(definition), self.receipt.clone());
                 }
-                Some(Output::Stop(key, deadline)) => {
+                Some(RunCommand::Stop(key, deadline)) => {
                     self.failing_tasks.remove(&key);
                     self.stop(&key, deadline);
                 }
-                Some(Output::Cancel(key)) => self.stop(&key, self.now()),
-                None => return self.receipt = None,
+                Some(RunCommand::Cancel(key)) => self.stop(&key, self.now()),
+                None => {
+                    self.receipt = None;
+                    return;
+                }
             }
             cx.waker().wake_by_ref();
         }
@@ -239,26 +245,42 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
         }
     }
 
-    fn handle_end(&mut self, (key, _): &(K, V), outcome: Outcome<E>) {
+    fn handle_end(&mut self, (key, _): &(K, V), outcome: WorkOutcome<E>) {
         let hub = &self.shared.hub;
-        let (group, partition) = (hub.group.name(), self.partition.number());
+        let group = hub.group.name();
+        let partition = self.partition.number();
         self.leases.remove(key);
         let streak = self.failing_tasks.remove(key);
         let delay = self.roster.handle_end(self.now(), key);
         if let Some(error) = outcome.failure() {
             metrics::work_failed(&hub.group);
-            tracing::warn!(target: TARGET, group, partition, key = %PlainKey(&key), error, delay = optional_duration(delay), "task failed");
+            tracing::warn!(
+                target: TARGET,
+                group,
+                partition,
+                key = %PlainKey(&key),
+                error,
+                delay = optional_duration(delay),
+                "task failed"
+            );
+            // Only a task that will restart counts as failing.
             if delay.is_some() {
-                self.failing_tasks
-                    .insert(key.clone(), self.record_failure(streak, Some(key), error));
+                let streak = self.record_failure(streak, Some(key), error);
+                self.failing_tasks.insert(key.clone(), streak);
             }
         }
         match outcome {
-            Outcome::Dropped => {
+            WorkOutcome::Dropped => {
                 metrics::work_dropped(&hub.group);
-                tracing::warn!(target: TARGET, group, partition, key = %PlainKey(&key), "task dropped");
+                tracing::warn!(
+                    target: TARGET,
+                    group,
+                    partition,
+                    key = %PlainKey(&key),
+                    "task dropped"
+                );
             }
-            Outcome::Returned(Err(error))
+            WorkOutcome::Returned(Err(error))
                 if hub.mailbox.is_stopping() && !self.partition.is_live() =>
             {
                 self.shared.error().get_or_insert(error);
@@ -281,11 +303,17 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
     fn record_failed_load(&mut self, error: &str) {
         let streak = self.failing_load.take();
         let streak = self.record_failure(streak, None, format!("loading tasks failed: {error}"));
-        self.failing_load = Some(match (self.has_loaded, self.leases.is_empty()) {
-            (false, _) => streak,
-            (true, false) => streak.beside_running_work(),
-            (true, true) => streak.for_bad_input(),
-        });
+        let streak = if !self.has_loaded {
+            // No task runs here, so another worker can only do better.
+            streak
+        } else if self.leases.is_empty() {
+            // The last list has nothing to run. If all such partitions counted as failing, the whole worker would look broken.
+            streak.for_bad_input()
+        } else {
+            // The tasks from the last list keep running here. The next owner would need a successful load to start them, so a move could stop them for good.
+            streak.beside_running_work()
+        };
+        self.failing_load = Some(streak);
     }
 
     fn record_duplicate(&mut self, key: Option<&K>) {

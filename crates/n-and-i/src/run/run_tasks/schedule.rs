@@ -31,7 +31,7 @@ const NEVER: Instant = Instant::from_nanos(u64::MAX);
 
 pub(super) type Batch = BTreeSet<i32>;
 
-pub(super) struct Schedule {
+pub(super) struct LoadSchedule {
     period: Duration,
     /// When the next round starts.
     due: Instant,
@@ -48,7 +48,7 @@ pub(super) struct Schedule {
 }
 
 /// One call of the user's loader.
-pub(super) struct Call {
+pub(super) struct LoadCall {
     /// Never empty.
     pub(super) partitions: Batch,
     began: Instant,
@@ -66,7 +66,7 @@ struct Round {
     failing_time: Duration,
 }
 
-impl Schedule {
+impl LoadSchedule {
     pub(super) fn new(now: Instant, period: Duration) -> Self {
         Self {
             period,
@@ -94,7 +94,7 @@ impl Schedule {
         now: Instant,
         owned: &Batch,
         requests: &[&Batch],
-    ) -> Option<Call> {
+    ) -> Option<LoadCall> {
         self.retain(|partition| owned.contains(partition));
         // Requests and the round take turns, so that neither starves the other.
         let is_requests_turn = self.round.is_some() && !self.last_call_was_requested;
@@ -107,11 +107,11 @@ impl Schedule {
         let is_requested = scheduled.is_none();
         let partitions = scheduled.or_else(|| self.next_requested(requests))?;
         self.last_call_was_requested = is_requested;
-        Some(Call { partitions, began: now, is_requested })
+        Some(LoadCall { partitions, began: now, is_requested })
     }
 
     /// Records a successful call. A requested call postpones the next round only if it covered all `owned` partitions.
-    pub(super) fn handle_success(&mut self, now: Instant, call: &Call, owned: &Batch) {
+    pub(super) fn handle_success(&mut self, now: Instant, call: &LoadCall, owned: &Batch) {
         if call.partitions == *owned {
             *self = Self::new(now, self.period);
         }
@@ -129,11 +129,14 @@ impl Schedule {
     ///
     /// A round reports each partition at most once. Otherwise the neighbours of a bad partition would seem to keep
     /// failing while it is narrowed down.
-    pub(super) fn handle_failure(&mut self, now: Instant, call: &Call) -> Batch {
+    pub(super) fn handle_failure(&mut self, now: Instant, call: &LoadCall) -> Batch {
         let follows_success = std::mem::take(&mut self.last_call_succeeded);
-        let Some(round) = self.round.as_mut().filter(|_| !call.is_requested) else {
-            self.retry_requested(now, &call.partitions, follows_success);
-            return call.partitions.clone();
+        let round = match &mut self.round {
+            Some(round) if !call.is_requested => round,
+            _ => {
+                self.retry_requested(now, &call.partitions, follows_success);
+                return call.partitions.clone();
+            }
         };
         round.failures += 1;
         round.failing_time += now.saturating_duration_since(call.began);
@@ -164,10 +167,7 @@ impl Schedule {
         let batch = if round.failures > 0 && !round.has_succeeded {
             self.next_probe()
         } else {
-            // The largest suspect holds up the most tasks. `max_by_key` returns the last of equals.
-            let suspects = self.suspects.iter().rev().map(|suspect| suspect & &round.pending);
-            let largest = || suspects.filter(|batch| !batch.is_empty()).max_by_key(Batch::len);
-            self.healthy_among(&round.pending).or_else(largest)
+            self.healthy_among(&round.pending).or_else(|| self.largest_suspect(&round.pending))
         };
         if batch.is_none() {
             self.end_round(now);
@@ -175,7 +175,14 @@ impl Schedule {
         batch
     }
 
-    /// Picks one partition. Suspects take part, because they may be the only ones that load by now.
+    /// Returns the suspect with the most `pending` partitions, because it holds up the most tasks.
+    fn largest_suspect(&self, pending: &Batch) -> Option<Batch> {
+        // `max_by_key` returns the last of equals. Reverse, so that the least recently tried wins.
+        let suspects = self.suspects.iter().rev().map(|suspect| suspect & pending);
+        suspects.filter(|batch| !batch.is_empty()).max_by_key(Batch::len)
+    }
+
+    /// Picks one partition to probe. Suspects take part, because they may be the only ones that load by now.
     fn next_probe(&mut self) -> Option<Batch> {
         let round = self.round.as_ref()?;
         let has_failed_alone = round.reported.len() == 1;
@@ -214,7 +221,9 @@ impl Schedule {
 
     /// Makes each half of a failed batch a suspect.
     fn bisect(&mut self, failed: &Batch) {
-        self.suspects.iter_mut().for_each(|suspect| suspect.retain(|it| !failed.contains(it)));
+        for suspect in &mut self.suspects {
+            suspect.retain(|partition| !failed.contains(partition));
+        }
         let lower: Batch = failed.iter().copied().take(failed.len() / 2).collect();
         let upper = failed - &lower;
         self.suspects.extend([lower, upper]);
@@ -246,12 +255,14 @@ impl Schedule {
         for suspect in self.suspects.iter().flatten() {
             healthy.remove(suspect);
         }
-        (!healthy.is_empty()).then_some(healthy)
+        if healthy.is_empty() { None } else { Some(healthy) }
     }
 
     /// Removes all other partitions from the suspects and from the round.
     fn retain(&mut self, keeps: impl Fn(&i32) -> bool) {
-        self.suspects.iter_mut().for_each(|suspect| suspect.retain(&keeps));
+        for suspect in &mut self.suspects {
+            suspect.retain(&keeps);
+        }
         self.suspects.retain(|suspect| !suspect.is_empty());
         if let Some(round) = &mut self.round {
             round.pending.retain(&keeps);

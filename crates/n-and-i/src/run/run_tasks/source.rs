@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_channel::mpsc::UnboundedReceiver;
 use futures_core::future::BoxFuture;
 
-use super::reloader::{Reloader, Request};
+use super::reloader::{LoadRequest, Reloader};
 use crate::config::{ConfigError, Key};
 
 type Load<K, V> = dyn FnMut(Vec<i32>) -> BoxFuture<'static, Result<Vec<(K, V)>, String>> + Send;
@@ -20,7 +20,7 @@ pub struct TaskSource<K, V = ()> {
     pub(super) timeout: Duration,
     pub(super) start_rate: Option<NonZeroU32>,
     pub(super) reloader: Reloader<K>,
-    pub(super) requests: UnboundedReceiver<Request>,
+    pub(super) requests: UnboundedReceiver<LoadRequest>,
 }
 
 impl<K, V> TaskSource<K, V> {
@@ -62,7 +62,7 @@ impl<K, V> TaskSource<K, V> {
     /// # Errors
     /// If the period is shorter than a millisecond.
     pub fn with_period(self, period: Duration) -> Result<Self, ConfigError> {
-        Ok(Self { period: check("period", period)?, ..self })
+        Ok(Self { period: at_least_a_millisecond("period", period)?, ..self })
     }
 
     /// Sets the time after which a load is cancelled and counts as failed. The default is 30 seconds.
@@ -70,7 +70,7 @@ impl<K, V> TaskSource<K, V> {
     /// # Errors
     /// If the timeout is shorter than a millisecond.
     pub fn with_timeout(self, timeout: Duration) -> Result<Self, ConfigError> {
-        Ok(Self { timeout: check("timeout", timeout)?, ..self })
+        Ok(Self { timeout: at_least_a_millisecond("timeout", timeout)?, ..self })
     }
 
     /// Limits how many tasks this worker starts or restarts per second. By default there is no limit.
@@ -93,7 +93,7 @@ impl<K, V> TaskSource<K, V> {
     }
 }
 
-fn check(field: &'static str, value: Duration) -> Result<Duration, ConfigError> {
+fn at_least_a_millisecond(field: &'static str, value: Duration) -> Result<Duration, ConfigError> {
     if value < Duration::from_millis(1) {
         return Err(ConfigError::DurationTooShort { field, value });
     }

@@ -9,11 +9,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 
 use super::reloader::Reloader;
-use super::roster::List;
+use super::roster::TaskList;
 
 /// The result of a load for one partition.
 pub(super) struct Delivery<K, V> {
-    pub(super) result: Result<List<K, V>, String>,
+    pub(super) result: Result<TaskList<K, V>, String>,
     pub(super) receipt: Receipt,
 }
 

@@ -5,7 +5,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Drives a schedule against a database in which some partitions are bad.
 struct Bench {
-    schedule: Schedule,
+    schedule: LoadSchedule,
     now: Instant,
     owned: Batch,
     bad: Batch,
@@ -19,7 +19,7 @@ struct Bench {
 impl Bench {
     fn new(count: i32, bad: impl IntoIterator<Item = i32>) -> Self {
         Self {
-            schedule: Schedule::new(Instant::ORIGIN, PERIOD),
+            schedule: LoadSchedule::new(Instant::ORIGIN, PERIOD),
             now: Instant::ORIGIN,
             owned: (0..count).collect(),
             bad: bad.into_iter().collect(),
@@ -219,7 +219,9 @@ fn a_round_ends_when_its_partitions_are_lost() {
 fn requests_share_a_call_but_not_with_a_suspect() {
     let mut bench = Bench::new(8, [3]);
     bench.settle();
-    let (all, one, bad) = (bench.owned.clone(), Batch::from([1]), Batch::from([3]));
+    let all = bench.owned.clone();
+    let one = Batch::from([1]);
+    let bad = Batch::from([3]);
     assert_eq!(bench.call(&[&one, &bad, &[2].into()]).0, [1, 2].into());
     assert_eq!(bench.call(&[&bad, &one]).0, bad);
     assert_eq!(bench.call(&[&all]).0, bench.healthy());
