@@ -5,6 +5,7 @@ use std::time::Duration;
 /// Exponential backoff, from a second up to a minute.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Backoff {
+    /// The next delay is two to this power, in seconds.
     attempts: u8,
 }
 

@@ -1,4 +1,8 @@
 //! Cooperative scheduling, so that a driver on the same thread can renew the lease.
+//!
+//! A loop runs thousands of futures inside one task of the executor. If it polled all that are
+//! ready before it yielded, the driver might not run until the lease has expired. So each poll of a
+//! loop has a budget, and the futures that exceed it wait for the next poll.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
@@ -8,9 +12,10 @@ use std::task::{Context, Poll};
 pub(super) struct Budget(AtomicUsize);
 
 impl Budget {
+    /// The number of futures that one poll of a loop may serve.
     pub(super) const POLLS: usize = 128;
 
-    /// Returns how much was spent since the previous refill.
+    /// Restores the whole budget. Returns how much was spent since the previous refill.
     pub(super) fn refill(&self) -> usize {
         self.0.swap(0, Ordering::Relaxed)
     }

@@ -4,6 +4,7 @@ use std::any::Any;
 use std::fmt::Display;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+/// How one run of the user's work ended.
 pub(super) enum WorkOutcome<E> {
     Returned(Result<(), E>),
     /// Holds the description of the panic.
@@ -32,11 +33,14 @@ impl<E: Display> WorkOutcome<E> {
     }
 }
 
-/// Drops the user's future. A panic in its destructor reaches the panic hook, but not the other work.
+/// Drops the user's future. A panic in its destructor reaches the panic hook, but not the other
+/// work.
 pub(super) fn cancel(drop_work: impl FnOnce()) {
     _ = catch_unwind(AssertUnwindSafe(drop_work));
 }
 
+/// Returns the message of a caught panic. `panic!` throws a `&str` for a literal, and a `String`
+/// for a formatted message.
 pub(super) fn describe_panic(panic: &(dyn Any + Send)) -> String {
     let message = panic.downcast_ref::<&str>().copied();
     let message = message.or_else(|| panic.downcast_ref::<String>().map(String::as_str));

@@ -1,4 +1,9 @@
 //! The loop that runs one task per partition.
+//!
+//! A rebalance moves only a few partitions, and a failure usually affects only one, so the work on
+//! the others must not be interrupted. Each owned partition therefore has its own future,
+//! [`restart_while_owned`], which runs the user's work until the partition is gone. The loop itself
+//! only starts these futures, and tells the driver whether any work is running.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Display;
@@ -26,24 +31,25 @@ use crate::worker::Hub;
 use crate::worker::Peers;
 
 impl Peers<Partitions> {
-    /// Runs `work` as one partition task for each partition that this worker owns, until the worker is
-    /// stopped.
+    /// Runs `work` as one partition task for each partition that this worker owns, until the worker
+    /// is stopped.
     ///
-    /// A task starts when its partition is granted. When [`Partition::is_live`] or [`Partition::ended`]
-    /// reports a revocation, the task must finish its in-flight jobs and return, which releases the
-    /// partition. The other tasks keep running, so each can hold state such as a cache or a connection.
+    /// A task starts when its partition is granted. When [`Partition::is_live`] or
+    /// [`Partition::ended`] reports a revocation, the task must finish its in-flight jobs and
+    /// return, which releases the partition. The other tasks keep running, so each can hold state
+    /// such as a cache or a connection.
     ///
-    /// - **A task must return within the [drain timeout](crate::Config::with_time_to_finish)**, 20 seconds by
-    ///   default. Otherwise it is cancelled, with the event `work dropped`.
-    /// - **A task that returns early, fails or panics is restarted** with exponential backoff, from a second
-    ///   up to a minute. Errors are logged as `work failed`.
-    /// - **If a registry outage outlasts the lease**, all tasks end, and restart after the outage. A shorter
-    ///   outage interrupts nothing.
+    /// - **A task must return within the [drain timeout](crate::Config::with_time_to_finish)**, 20
+    ///   seconds by default. Otherwise it is cancelled, with the event `work dropped`.
+    /// - **A task that returns early, fails or panics is restarted** with exponential backoff, from
+    ///   a second up to a minute. Errors are logged as `work failed`.
+    /// - **If a registry outage outlasts the lease**, all tasks end, and restart after the outage.
+    ///   A shorter outage interrupts nothing.
     ///
     /// Each task gets a clone of `work`. Wrap state that cannot be cloned in an [`Arc`].
     ///
-    /// All partition tasks run inside this future. To use several threads, spawn their work with a handle
-    /// that cancels on drop, such as `spawned` of `n-and-i-tokio` or `smol::spawn`.
+    /// All partition tasks run inside this future. To use several threads, spawn their work with a
+    /// handle that cancels on drop, such as `spawned` of `n-and-i-tokio` or `smol::spawn`.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -64,11 +70,12 @@ impl Peers<Partitions> {
     /// ```
     ///
     /// # Errors
-    /// Returns the first error of a task during shutdown, when tasks are no longer restarted. The other tasks
-    /// drain first.
+    /// Returns the first error of a task during shutdown, when tasks are no longer restarted. The
+    /// other tasks drain first.
     ///
     /// # Panics
-    /// If the [`Registry`](crate::Registry) or the [`Runtime`](crate::Runtime) panicked in the driver.
+    /// If the [`Registry`](crate::Registry) or the [`Runtime`](crate::Runtime) panicked in the
+    /// driver.
     pub async fn run_each<W, F, E>(mut self, work: W) -> Result<(), E>
     where
         W: FnOnce(Partition) -> F + Clone,
@@ -93,7 +100,9 @@ impl Peers<Partitions> {
         poll_fn(move |cx| {
             budget.refill();
             loop {
-                // The lease respects the worker's limit, but that is not enough. A task that waited in `Partition::live` may still clean up after its partition is gone and another was granted. Count the tasks, so that no more than the limit run.
+                // The lease respects the worker's limit, but that is not enough. A task that waited
+                // in `Partition::live` may still clean up after its partition is gone and another
+                // was granted. Count the tasks, so that no more than the limit run.
                 let room = limit.saturating_sub(started.len());
                 let mut allowed_starts = room.min(Budget::POLLS);
                 while allowed_starts > 0
@@ -107,12 +116,14 @@ impl Peers<Partitions> {
                 while let Poll::Ready(Some((number, error))) = tasks.poll_next_unpin(cx) {
                     started.remove(&number);
                     first_error = first_error.take().or(error);
-                    // If the partition was granted again while its task was ending, the loop above skipped it as started. No further change would start it.
+                    // If the partition was granted again while its task was ending, the loop above
+                    // skipped it as started. No further change would start it.
                     if hub.lease_on(number).is_some() {
                         to_start.push_back(number);
                     }
                 }
-                // After the tasks, because this tells the driver whether they have finished.
+                // Poll for a change only after the tasks, because this call also tells the driver
+                // whether they have finished.
                 if self.is_terminated() || self.poll_change(cx, !hub.is_busy()).is_pending() {
                     break;
                 }
@@ -122,6 +133,7 @@ impl Peers<Partitions> {
                 assert!(!self.has_panicked(), "the driver of this worker panicked");
                 return Poll::Ready(first_error.take().map_or(Ok(()), Err));
             }
+            // The budget has postponed some starts, and nothing else would wake the loop for them.
             if !to_start.is_empty() && started.len() < limit {
                 cx.waker().wake_by_ref();
             }
@@ -131,7 +143,7 @@ impl Peers<Partitions> {
     }
 }
 
-/// Runs [`restart_while_owned`] within the budget.
+/// Runs [`restart_while_owned`] within the budget. Returns the partition's number with the result.
 async fn run_budgeted<W, F, E>(hub: &Hub, budget: &Budget, number: i32, work: W) -> (i32, Option<E>)
 where
     W: FnOnce(Partition) -> F + Clone,
@@ -146,7 +158,8 @@ where
     (number, error.await)
 }
 
-/// Runs the work on a partition, and restarts it with backoff. Returns the error of work that fails during shutdown.
+/// Runs the work on a partition, and restarts it with backoff. Returns the error of work that fails
+/// during shutdown.
 async fn restart_while_owned<W, F, E>(hub: &Hub, number: i32, work: W) -> Option<E>
 where
     W: FnOnce(Partition) -> F + Clone,

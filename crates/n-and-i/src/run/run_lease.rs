@@ -1,4 +1,9 @@
 //! The loop that runs one future per lease.
+//!
+//! Work on an old lease must be gone before its tasks go to another worker, even if the work
+//! ignores the end of its lease. So the loop polls the work itself, checks the drain deadline
+//! before each poll, and drops the work at that deadline. Only then does it acknowledge the change
+//! to the driver, and start the work on the latest lease.
 
 use std::future::{pending, poll_fn};
 use std::pin::{Pin, pin};
@@ -16,24 +21,26 @@ use crate::worker::Peers;
 impl<S> Peers<S> {
     /// Runs `work` whenever this worker owns something, until it is stopped.
     ///
-    /// Calls `work` once per lease. When [`Lease::is_live`] or [`Lease::ended`] reports the lease's end,
-    /// `work` must finish its in-flight tasks and return. At the [drain deadline](Lease::drain_window) it is
-    /// dropped, with the event `work dropped`. Calls never overlap.
+    /// Calls `work` once per lease. When [`Lease::is_live`] or [`Lease::ended`] reports the lease's
+    /// end, `work` must finish its in-flight tasks and return. At the [drain
+    /// deadline](Lease::drain_window) it is dropped, with the event `work dropped`. Calls never
+    /// overlap.
     ///
-    /// When there is no task, wait with [`Lease::pause`]. If `work` returns while its lease is live, the
-    /// worker leaves the group.
+    /// When there is no task, wait with [`Lease::pause`]. If `work` returns while its lease is
+    /// live, the worker leaves the group.
     ///
     /// To stop the worker, use [`with_graceful_shutdown`](Peers::with_graceful_shutdown) or a
     /// [`Handle`](crate::Handle). Dropping the future of `run` cancels `work` without a drain.
     ///
-    /// For per-partition state such as a connection, use [`run_each`](Peers::run_each), which stops only the
-    /// work on partitions that move.
+    /// For per-partition state such as a connection, use [`run_each`](Peers::run_each), which stops
+    /// only the work on partitions that move.
     ///
-    /// Spawn the future directly: `spawn(peers.run(...))`. Inside an `async` block, current compilers reject
-    /// work that holds a reference with "implementation of `Send` is not general enough".
+    /// Spawn the future directly: `spawn(peers.run(...))`. Inside an `async` block, current
+    /// compilers reject work that holds a reference with "implementation of `Send` is not general
+    /// enough".
     ///
-    /// Do not block in `work`: it can be cancelled only at an `.await`. Keep spawned tasks in a `JoinSet`, so
-    /// that they are aborted with it.
+    /// Do not block in `work`: it can be cancelled only at an `.await`. Keep spawned tasks in a
+    /// `JoinSet`, so that they are aborted with it.
     ///
     /// ```
     /// # async fn example(peers: n_and_i::Peers) -> Result<(), std::io::Error> {
@@ -55,15 +62,16 @@ impl<S> Peers<S> {
     /// ```
     ///
     /// # Errors
-    /// Returns the first error from `work`, also during a drain. The worker leaves the group immediately, so
-    /// handle transient errors inside `work`.
+    /// Returns the first error from `work`, also during a drain. The worker leaves the group
+    /// immediately, so handle transient errors inside `work`.
     ///
-    /// `E` cannot carry a registry's error. If the registry [serves no pairs](crate::Registry::serves_pairs), a worker with
-    /// pairs logs an error and returns `Ok` without running `work`. [`last_error`](crate::Handle::last_error) has the cause.
+    /// `E` cannot carry a registry's error. If the registry [serves no
+    /// pairs](crate::Registry::serves_pairs), a worker with pairs logs an error and returns `Ok`
+    /// without running `work`. [`last_error`](crate::Handle::last_error) has the cause.
     ///
     /// # Panics
-    /// If `work` panics, or if the [`Registry`](crate::Registry) or the [`Runtime`](crate::Runtime) panicked
-    /// in the driver.
+    /// If `work` panics, or if the [`Registry`](crate::Registry) or the [`Runtime`](crate::Runtime)
+    /// panicked in the driver.
     pub async fn run<W, E>(mut self, mut work: W) -> Result<(), E>
     where
         W: AsyncFnMut(Lease<S>) -> Result<(), E>,
@@ -77,7 +85,8 @@ impl<S> Peers<S> {
                     continue;
                 }
                 self.hub.set_lease_in_work(Some(lease.clone().untyped()));
-                // The work is dropped with this statement, before its tasks are released.
+                // The work is a temporary, so it is dropped at the end of this statement. That must
+                // happen before the acknowledgement below lets its tasks go to others.
                 let end = self.supervise(&lease, pin!(work(lease.clone())), &mut next).await;
                 self.hub.set_lease_in_work(None);
                 if !lease.is_live() {
@@ -112,14 +121,15 @@ impl<S> Peers<S> {
         }
     }
 
-    /// Polls the work until it returns, or returns `None` at the drain deadline. Stores the following lease
-    /// in `next`.
+    /// Polls the work until it returns, or returns `None` at the drain deadline. Stores the
+    /// following lease in `next`.
     async fn supervise<F: Future>(
         &mut self,
         lease: &Lease<S>,
         mut working: Pin<&mut F>,
         next: &mut Option<Lease<S>>,
     ) -> Option<F::Output> {
+        // The drain deadline as it was at the first change, if later extensions must not count.
         let mut drain_by: Option<Instant> = None;
         loop {
             let time = self.hub.time.clone();
@@ -136,7 +146,9 @@ impl<S> Peers<S> {
             });
             match event.await {
                 Wakeup::Change(change) => {
-                    // Freeze the deadline at its current value, so that nothing postpones it. There are two exceptions, in which the driver extends the deadline on purpose: a shutdown, and a lease whose renewals continue while it drains.
+                    // Freeze the deadline at its current value, so that nothing postpones it. There
+                    // are two exceptions, in which the driver extends the deadline on purpose: a
+                    // shutdown, and a lease whose renewals continue while it drains.
                     let is_stopping = change
                         .as_ref()
                         .is_none_or(|change| change.reason() == Some(Reason::Stopped));
@@ -152,6 +164,7 @@ impl<S> Peers<S> {
         }
     }
 
+    /// Polls for a change, the drain deadline, the work and the alarm, in this order.
     fn poll_event<F: Future, A: Future>(
         &mut self,
         cx: &mut Context<'_>,
@@ -165,7 +178,9 @@ impl<S> Peers<S> {
         {
             return Poll::Ready(Wakeup::Change(change));
         }
-        // Check the clock first: a process that was frozen must not resume work on lost tasks.
+        // Check the clock before the work is polled. If the process was frozen past the deadline,
+        // the alarm may not have fired yet, and the work would resume on tasks that another worker
+        // owns by now.
         let is_late = drain_by.is_some_and(|deadline| self.hub.time.now() >= deadline);
         if is_late || (!lease.may_finish() && !lease.is_live()) {
             return Poll::Ready(Wakeup::DeadlinePassed);
@@ -177,10 +192,13 @@ impl<S> Peers<S> {
     }
 }
 
+/// Why the supervision of the work has woken up.
 enum Wakeup<S, T> {
     /// The assignment changed, or the worker has stopped.
     Change(Option<Change<S>>),
+    /// The work returned this result.
     Returned(T),
+    /// The work must be dropped.
     DeadlinePassed,
     /// A timer fired, so the deadline needs another check.
     Alarm,

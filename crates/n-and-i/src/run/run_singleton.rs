@@ -7,10 +7,12 @@ use crate::ownership::Partition;
 use crate::worker::Peers;
 
 impl Peers<Partitions> {
-    /// Runs `work` on one worker of the group at a time, until this worker is stopped. The others wait to take over.
+    /// Runs `work` on one worker of the group at a time, until this worker is stopped. The others
+    /// wait to take over.
     ///
-    /// The work runs on the owner of partition 0, the only partition of a [`Config::singleton`](crate::Config::singleton).
-    /// It drains and restarts as in [`run_each`](Peers::run_each).
+    /// The work runs on the owner of partition 0, the only partition of a
+    /// [`Config::singleton`](crate::Config::singleton). It drains and restarts as in
+    /// [`run_each`](Peers::run_each).
     ///
     /// ```
     /// # use std::time::Duration;
@@ -32,7 +34,8 @@ impl Peers<Partitions> {
     /// Returns an error of `work` during shutdown, when it is no longer restarted.
     ///
     /// # Panics
-    /// If the [`Registry`](crate::Registry) or the [`Runtime`](crate::Runtime) panicked in the driver.
+    /// If the [`Registry`](crate::Registry) or the [`Runtime`](crate::Runtime) panicked in the
+    /// driver.
     #[doc(alias = "leader", alias = "cron")]
     pub async fn run_singleton<W, F, E>(self, work: W) -> Result<(), E>
     where
@@ -44,6 +47,7 @@ impl Peers<Partitions> {
             if partition.number() == 0 {
                 return work(partition).await;
             }
+            // The group has further partitions. Hold them idle: a return would cause restarts.
             partition.ended().await;
             Ok(())
         })

@@ -1,8 +1,11 @@
 //! The loop that runs one future per task.
 //!
-//! It is `run_each` with a [`Runner`] as each partition's work, so it drains and releases partitions by the same rules.
-//! One [`Loader`] sends each runner its partition's tasks. Pure state machines decide: `LoadSchedule` which partitions
-//! to load when, `Roster` which task to start, stop or cancel, and `Pacer` how fast tasks may start.
+//! It is `run_each` with a [`Runner`] as each partition's work, so it drains and releases
+//! partitions by the same rules. One [`Loader`] calls the user's source, and sends each runner its
+//! partition's tasks. A *run* is one call of the user's work on one task.
+//!
+//! Pure state machines make the decisions: the schedule which partitions to load when, the roster
+//! which run to start, stop or cancel, and the pacer how fast runs may start.
 
 mod loader;
 mod pacer;
@@ -34,17 +37,18 @@ pub use source::TaskSource;
 impl Peers<Partitions> {
     /// Runs `work` once for each task in this worker's partitions, until the worker is stopped.
     ///
-    /// After each load from `source`, new tasks start, removed tasks end, and tasks with a changed value restart. Two
-    /// runs of one key never overlap, on this worker or in the group.
+    /// After each load from `source`, new tasks start, removed tasks end, and tasks with a changed
+    /// value restart. Two runs of one key never overlap, on this worker or in the group.
     ///
     /// - **A task that is no longer [live](Task::is_live) must return** within the [drain
     ///   timeout](crate::Config::with_time_to_finish). Otherwise it is cancelled.
-    /// - **A task that returns early, fails or panics restarts alone**, with exponential backoff from a second up to a
-    ///   minute.
+    /// - **A task that returns early, fails or panics restarts alone**, with exponential backoff
+    ///   from a second up to a minute.
     /// - **All tasks start at once**, unless you [limit the rate](TaskSource::with_max_start_rate).
-    /// - **If a load fails**, running tasks continue. The worker narrows the failure down to the partitions that cause
-    ///   it, and loads the others without them.
-    /// - **If a registry outage outlasts the lease**, all tasks end. They restart after the outage, from a new load.
+    /// - **If a load fails**, running tasks continue. The worker narrows the failure down to the
+    ///   partitions that cause it, and loads the others without them.
+    /// - **If a registry outage outlasts the lease**, all tasks end. They restart after the outage,
+    ///   from a new load.
     ///
     /// Each run gets a clone of `work`. All tasks run inside this future, so they must not block.
     ///
@@ -70,7 +74,8 @@ impl Peers<Partitions> {
     /// Returns the first error of a task that drains during shutdown. The other tasks drain first.
     ///
     /// # Panics
-    /// If the [`Registry`](crate::Registry) or the [`Runtime`](crate::Runtime) panicked in the driver.
+    /// If the [`Registry`](crate::Registry) or the [`Runtime`](crate::Runtime) panicked in the
+    /// driver.
     pub async fn run_tasks<K, V, W, F, E>(self, source: TaskSource<K, V>, work: W) -> Result<(), E>
     where
         K: Ord + Clone + Debug,
@@ -92,6 +97,7 @@ impl Peers<Partitions> {
             if runners.as_mut().poll(cx).is_ready() {
                 return Poll::Ready(shared.take_error().map_or(Ok(()), Err));
             }
+            // The loader never completes, so this is always pending.
             loader.as_mut().poll(cx).map(|never| match never {})
         })
         .await

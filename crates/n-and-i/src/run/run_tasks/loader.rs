@@ -1,4 +1,9 @@
 //! Calls the user's loader, and divides the result among the partitions.
+//!
+//! One query for all partitions is much cheaper than one for each, so a worker has a single loader.
+//! It makes one call at a time: when the schedule says so, or when a new runner or a `Reloader`
+//! requests one. It waits until the runners have applied a result before it answers the requests
+//! and makes the next call.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -28,17 +33,21 @@ use crate::worker::Hub;
 /// How many keys are hashed between two yields.
 const KEYS_PER_POLL: usize = 1_024;
 
+/// The tasks from one load, by partition.
 type Lists<K, V> = BTreeMap<i32, TaskList<K, V>>;
 
+/// Loads the tasks for all runners of a worker.
 pub(super) struct Loader<K, V> {
     source: TaskSource<K, V>,
     hub: Arc<Hub>,
     subscriptions: Arc<Subscriptions<K, V>>,
     partition_count: i32,
+    /// A source may return all tasks in every load, so only the first foreign key is logged.
     has_logged_foreign_key: bool,
 }
 
 impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
+    /// Returns the loader, and the subscriptions through which runners receive its results.
     pub(super) fn new(source: TaskSource<K, V>, hub: Arc<Hub>) -> (Self, Arc<Subscriptions<K, V>>) {
         let count = || hub.group.partitions().unwrap_or(1);
         let partition_count = *source.reloader.partition_count.get_or_init(count);
@@ -53,11 +62,13 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
         (loader, subscriptions)
     }
 
+    /// Serves the schedule and the requests until the future is dropped.
     pub(super) async fn run(mut self) -> Infallible {
         let time = self.hub.time.clone();
         let mut schedule = LoadSchedule::new(time.now(), self.source.period);
         let mut requests = Requests::default();
         loop {
+            // While a request is unanswered, the next call is due at once.
             let due = if requests.is_empty() { schedule.due() } else { Instant::ORIGIN };
             let new = self.next_requests(due).await;
             let subscribers = self.subscriptions.current();
@@ -73,11 +84,13 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
                     let results = lists.into_iter().map(|(partition, list)| (partition, Ok(list)));
                     let accepted = deliver(&subscribers, results).collect().await;
                     requests.handle_applied(&accepted);
+                    // A runner that did not accept its list has lost its partition during the call.
                     requests.handle_lost(|partition| call.partitions.contains(partition));
                 }
                 Err(error) => {
                     let failing = schedule.handle_failure(time.now(), &call);
                     let results = failing.iter().map(|&partition| (partition, Err(error.clone())));
+                    // Counting drains the stream, which waits until the runners have the error.
                     deliver(&subscribers, results).count().await;
                     requests.handle_lost(|partition| !self.subscriptions.contains(*partition));
                     let affected = &failing | &call.partitions;
@@ -89,6 +102,7 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
 
     /// Waits for requests, but no longer than until `due`.
     async fn next_requests(&mut self, due: Instant) -> Vec<LoadRequest> {
+        // Yield even if a call is due, or a source that is always ready would block the thread.
         yield_now().await;
         let mut first = None;
         if self.hub.time.now() < due {
@@ -97,7 +111,8 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
                 first = request;
             }
         }
-        // `run_each` starts a large grant over several polls. Let it finish, so that one load covers the grant.
+        // `run_each` starts the runners of a large grant over several polls. Yield for each that is
+        // still missing, so that one load covers the whole grant.
         for partition in self.hub.partitions() {
             if !self.subscriptions.contains(partition) {
                 yield_now().await;
@@ -122,6 +137,8 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
         result
     }
 
+    /// Calls the source with a timeout. Returns a list for each partition, even for one without
+    /// tasks, so that its runner stops the tasks that were removed.
     async fn call_source(&mut self, partitions: Vec<i32>) -> Result<Lists<K, V>, String> {
         let lists = partitions.iter().map(|&partition| (partition, TaskList::new())).collect();
         let time = &self.hub.time;
@@ -188,7 +205,8 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
     }
 }
 
-/// Sends each runner its result. Returns the partitions that accept it, as a stream that ends once it is applied.
+/// Sends each runner its result. Returns a stream of the partitions whose runners accept it. The
+/// stream ends once all of them have applied their results.
 fn deliver<K, V>(
     subscribers: &Subscribers<K, V>,
     results: impl Iterator<Item = (i32, Result<TaskList<K, V>, String>)>,

@@ -1,4 +1,9 @@
 //! Spaces the starts of a worker's tasks, as a pure state machine.
+//!
+//! A grant can bring thousands of tasks, whose starts together could overload the user's servers.
+//! The rate limit is for the whole worker, but each partition has its own runner. So the runners
+//! queue here for each start, and the first in the queue may go once enough time has passed since
+//! the previous start.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -9,12 +14,16 @@ use n_and_i_core::Instant;
 /// How far starts may catch up after a late timer. It also bounds a burst, at a tenth of the rate.
 const SLACK: Duration = Duration::from_millis(100);
 
-/// A queue of the partitions that want to start a task. Each has at most one place, so they start tasks in rotation.
+/// A queue of the partitions that want to start a task. Each has at most one place, so they start
+/// tasks in rotation.
 ///
-/// Only the first waits for a time. The others leave a `W`, with which the caller wakes them when they are first.
+/// Only the first in the queue sets a timer. The others leave a waker `W`, with which the caller
+/// wakes them when they are first.
 pub(super) struct Pacer<W> {
+    /// The time between two starts.
     spacing: Duration,
     next_start: Instant,
+    /// The number of the latest ticket.
     issued: u64,
     queue: BTreeMap<StartTicket, Option<W>>,
 }
@@ -23,11 +32,14 @@ pub(super) struct Pacer<W> {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct StartTicket(u64);
 
+/// When the holder of a ticket may start a task.
 #[derive(PartialEq, Debug)]
 pub(super) enum StartTurn {
     /// Start one task, and leave the queue.
     Now,
+    /// The ticket is first in the queue. Poll again at this time.
     At(Instant),
+    /// Other tickets come first. Poll again when woken.
     AfterOthers,
 }
 
@@ -37,12 +49,14 @@ impl<W> Pacer<W> {
         Self { spacing, next_start: Instant::ORIGIN, issued: 0, queue: BTreeMap::new() }
     }
 
+    /// Takes the last place in the queue.
     pub(super) fn join(&mut self) -> StartTicket {
         self.issued += 1;
         self.queue.insert(StartTicket(self.issued), None);
         StartTicket(self.issued)
     }
 
+    /// Returns when the holder of `ticket` may start. Keeps `waker` if others come first.
     pub(super) fn poll_turn(&mut self, now: Instant, ticket: StartTicket, waker: W) -> StartTurn {
         if self.queue.keys().next() != Some(&ticket) {
             self.queue.insert(ticket, Some(waker));
@@ -51,13 +65,16 @@ impl<W> Pacer<W> {
         if now < self.next_start {
             return StartTurn::At(self.next_start);
         }
+        // Count from when this start was due, not from now, or each late timer would lower the
+        // rate. But go back by at most `SLACK`, or an idle period would earn a large burst.
         let elapsed = now.saturating_duration_since(Instant::ORIGIN);
         let earliest = Instant::from_elapsed(elapsed.saturating_sub(SLACK));
         self.next_start = self.next_start.max(earliest).saturating_add(self.spacing);
         StartTurn::Now
     }
 
-    /// Returns the waker of the partition that is first now, if it still waits for others.
+    /// Gives up a place in the queue. Returns the waker of the partition that is first now, if it
+    /// still waits for others.
     pub(super) fn leave(&mut self, ticket: StartTicket) -> Option<W> {
         self.queue.remove(&ticket);
         self.queue.values_mut().next()?.take()

@@ -1,4 +1,4 @@
-//! Loads on demand.
+//! Lets user code request a load, and wait until it is applied.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -14,14 +14,17 @@ pub struct Reloader<K> {
     pub(super) partition_count: Arc<OnceLock<i32>>,
 }
 
+/// A message that asks the loader for a load.
 #[derive(Debug)]
 pub(super) struct LoadRequest {
     /// `None` stands for all owned partitions.
     pub(super) partition: Option<i32>,
+    /// `None` if nobody waits for the result, as for a runner's first load.
     pub(super) reply: Option<oneshot::Sender<Result<(), ReloadError>>>,
 }
 
 impl<K> Reloader<K> {
+    /// Returns the reloader, and the channel on which the loader receives its requests.
     pub(super) fn new(
         partition_of: fn(&K, i32) -> i32,
     ) -> (Self, mpsc::UnboundedReceiver<LoadRequest>) {
@@ -29,15 +32,18 @@ impl<K> Reloader<K> {
         (Self { partition_of, requests, partition_count: Arc::default() }, receiver)
     }
 
-    /// Loads the tasks of all partitions that this worker owns. Concurrent calls share a load. Cancel safe.
+    /// Loads the tasks of all partitions that this worker owns. Concurrent calls share a load.
+    /// Cancel safe.
     ///
-    /// Returns when a load that began after this call is applied. By then, new tasks have run up to their first wait, and the
-    /// runs of removed or changed tasks are no longer live. It does not wait for those runs to drain, or for
-    /// starts that a [rate limit](crate::TaskSource::with_max_start_rate) delays. Before
-    /// `run_tasks` starts, there is nothing to load, and it returns at once.
+    /// Returns when a load that began after this call is applied. By then, new tasks have run up to
+    /// their first wait, and the runs of removed or changed tasks are no longer live. It does not
+    /// wait for those runs to drain, or for starts that a [rate
+    /// limit](crate::TaskSource::with_max_start_rate) delays. Before `run_tasks` starts, there is
+    /// nothing to load, and it returns at once.
     ///
     /// # Errors
-    /// If the load fails for any partition, or `run_tasks` has ended. Other partitions may have been loaded by then.
+    /// If the load fails for any partition, or `run_tasks` has ended. Other partitions may have
+    /// been loaded by then.
     pub async fn reload(&self) -> Result<(), ReloadError> {
         if self.count_if_started()?.is_none() {
             return Ok(());
@@ -47,7 +53,8 @@ impl<K> Reloader<K> {
 
     /// Like [`reload`](Reloader::reload), but loads only the partition of `key`.
     ///
-    /// The key must have the source's key type, because a number or a UUID has another partition than its text:
+    /// The key must have the source's key type, because a number or a UUID has another partition
+    /// than its text:
     ///
     /// ```compile_fail,E0271
     /// async fn created(reloader: n_and_i::Reloader<i64>) {
@@ -71,6 +78,7 @@ impl<K> Reloader<K> {
         self.requests.unbounded_send(LoadRequest { partition: Some(partition), reply: None }).ok();
     }
 
+    /// Returns the group's partition count, or `None` if `run_tasks` has not started yet.
     fn count_if_started(&self) -> Result<Option<i32>, ReloadError> {
         if self.requests.is_closed() {
             return Err(ReloadError::Stopped);
@@ -80,7 +88,7 @@ impl<K> Reloader<K> {
 
     async fn request(&self, partition: Option<i32>) -> Result<(), ReloadError> {
         let (reply, result) = oneshot::channel();
-        // A failed send drops `reply`.
+        // If the loader is gone, the failed send drops `reply`, and the next line reports that.
         self.requests.unbounded_send(LoadRequest { partition, reply: Some(reply) }).ok();
         result.await.unwrap_or(Err(ReloadError::Stopped))
     }

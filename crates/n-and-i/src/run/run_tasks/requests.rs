@@ -1,11 +1,15 @@
-//! The requests that wait for a load. A request may need several calls, because failing partitions load separately.
+//! The requests that wait for a load.
+//!
+//! A request may need several calls of the loader, because failing partitions load separately. So
+//! each request keeps the set of partitions that it still waits for. It is answered when that set
+//! is empty, or when a call fails for one of them.
 
 use futures_channel::oneshot;
 
 use super::reloader::{LoadRequest, ReloadError};
 use super::schedule::Batch;
 
-/// The oldest request comes first.
+/// The unanswered requests, the oldest first.
 #[derive(Default)]
 pub(super) struct Requests(Vec<PendingRequest>);
 
@@ -39,6 +43,8 @@ impl Requests {
         self.handle_lost(|partition| !owned.contains(partition));
     }
 
+    /// Stops waiting for lost partitions. That fails a request for one key, but not a request for
+    /// all partitions, which means those that the worker still owns.
     pub(super) fn handle_lost(&mut self, is_lost: impl Fn(&i32) -> bool) {
         self.answer(|waiting| {
             waiting.remaining.retain(|partition| !is_lost(partition));
@@ -52,6 +58,7 @@ impl Requests {
         });
     }
 
+    /// Stops waiting for partitions whose runners have applied a load.
     pub(super) fn handle_applied(&mut self, partitions: &Batch) {
         self.answer(|waiting| {
             waiting.remaining.retain(|partition| !partitions.contains(partition));
@@ -59,7 +66,8 @@ impl Requests {
         });
     }
 
-    /// Fails each request that waits for one of the partitions. So a request causes at most one failed call.
+    /// Fails each request that waits for one of the partitions. So a request causes at most one
+    /// failed call.
     pub(super) fn handle_failure(&mut self, partitions: &Batch, error: &str) {
         self.answer(|waiting| {
             if waiting.remaining.is_disjoint(partitions) {

@@ -1,5 +1,9 @@
 //! Reconciles a partition's runs with its loaded tasks, as a pure state machine.
 //!
+//! Each load lists the tasks that should run. A run cannot be replaced at once, because it needs
+//! time to drain, and two runs of one key must not overlap. So the roster keeps a state for each
+//! key, and tells the runner which run to start, stop or cancel:
+//!
 //! | state | the task is changed | is removed | its run ends | the timer fires |
 //! |---|---|---|---|---|
 //! | `Running` | `Stopping` | `Stopping` | `Waiting` | |
@@ -31,6 +35,7 @@ impl<K: Ord + Clone, V: PartialEq> TaskList<K, V> {
         Self { tasks: BTreeMap::new(), duplicates: BTreeMap::new() }
     }
 
+    /// Adds a task. Of several values for one key, the first is the one that starts.
     pub(super) fn insert(&mut self, key: K, value: V) {
         match self.tasks.entry(key) {
             MapEntry::Vacant(entry) => _ = entry.insert(value),
@@ -49,15 +54,18 @@ impl<K: Ord + Clone, V: PartialEq> TaskList<K, V> {
         self.duplicates.keys().next()
     }
 
-    /// Any value of a duplicate counts, so that the order of the rows restarts nothing.
+    /// Returns whether the list has this key with this value. Any value of a duplicate key counts,
+    /// or a query that returns its rows in another order would restart the task.
     fn contains(&self, (key, value): &(K, V)) -> bool {
         self.tasks.get(key) == Some(value)
             || self.duplicates.get(key).is_some_and(|values| values.contains(value))
     }
 }
 
+/// What the runner must do.
 #[derive(PartialEq, Debug)]
 pub(super) enum RunCommand<K, V> {
+    /// Start a run of this task.
     Start(Arc<(K, V)>),
     /// The task is removed or changed. Its run, if any, must return by this deadline.
     Stop(K, Instant),
@@ -65,13 +73,16 @@ pub(super) enum RunCommand<K, V> {
     Cancel(K),
 }
 
+/// The state of each task in one partition.
 pub(super) struct Roster<K, V> {
     entries: BTreeMap<K, RosterEntry<K, V>>,
+    /// The deadline of each task that is `Stopping` or `Waiting`.
     timers: BTreeSet<(Instant, K)>,
     /// The tasks that wait for their turn, oldest first. `None` without a rate limit.
     queue: Option<BTreeSet<(Instant, K)>>,
     outputs: VecDeque<RunCommand<K, V>>,
     drain_timeout: Duration,
+    /// Advances with each restart, so that tasks that fail together get different delays.
     jitter_seed: u32,
 }
 
@@ -114,6 +125,7 @@ impl<K: Ord + Clone, V: PartialEq> Roster<K, V> {
         self.timers.first().map(|&(time, _)| time)
     }
 
+    /// Returns whether a task waits for the rate limit.
     pub(super) fn wants_turn(&self) -> bool {
         self.queue.as_ref().is_some_and(|queue| !queue.is_empty())
     }
@@ -136,7 +148,8 @@ impl<K: Ord + Clone, V: PartialEq> Roster<K, V> {
             }
         }
         for (key, _) in outdated.iter().map(Arc::as_ref) {
-            // A queued task keeps its place when only its value changes. Otherwise a task that changes with every load would go to the back each time, and might never start.
+            // A queued task keeps its place when only its value changes. Otherwise a task that
+            // changes with every load would go to the back each time, and might never start.
             let state = self.entries.get(key).map(|entry| entry.state);
             let is_queued = matches!(state, Some(RunState::Queued { .. }));
             let keeps_place = is_queued && list.tasks.contains_key(key);
@@ -156,7 +169,8 @@ impl<K: Ord + Clone, V: PartialEq> Roster<K, V> {
         }
     }
 
-    /// A run has ended and was dropped. Returns the backoff, if it ended without being told to.
+    /// Records that a run has ended and was dropped. Returns the delay before its restart, if it
+    /// ended without being told to.
     pub(super) fn handle_end(&mut self, now: Instant, key: &K) -> Option<Duration> {
         let entry = self.entries.get_mut(key)?;
         match entry.state {
@@ -171,6 +185,7 @@ impl<K: Ord + Clone, V: PartialEq> Roster<K, V> {
             }
             RunState::Stopping { until } => {
                 self.timers.remove(&(until, key.clone()));
+                // A removed task is forgotten here. A changed one starts with its new value.
                 let next = self.entries.remove(key)?.listed?;
                 self.start(now, next, Backoff::default());
                 None
@@ -179,6 +194,7 @@ impl<K: Ord + Clone, V: PartialEq> Roster<K, V> {
         }
     }
 
+    /// Restarts the tasks whose backoff is over, and cancels the runs that missed their deadline.
     pub(super) fn handle_timeout(&mut self, now: Instant) {
         while self.poll_timeout().is_some_and(|time| time <= now)
             && let Some((_, key)) = self.timers.pop_first()
@@ -196,13 +212,15 @@ impl<K: Ord + Clone, V: PartialEq> Roster<K, V> {
         }
     }
 
-    /// The partition's lease has ended, so nothing starts again. Runs that are stopping keep their deadlines.
+    /// Records that the partition's lease has ended, so that nothing starts again. The timers stay,
+    /// so runs that are already stopping are still cancelled at their own deadlines.
     pub(super) fn handle_close(&mut self) {
         self.outputs.retain(|output| !matches!(output, RunCommand::Start(_)));
         self.entries.clear();
         self.queue = None;
     }
 
+    /// Starts a run, or queues the task if there is a rate limit.
     fn start(&mut self, now: Instant, task: Arc<(K, V)>, backoff: Backoff) {
         let state = if let Some(queue) = &mut self.queue {
             queue.insert((now, task.0.clone()));
@@ -214,6 +232,7 @@ impl<K: Ord + Clone, V: PartialEq> Roster<K, V> {
         self.entries.insert(task.0.clone(), RosterEntry { listed: Some(task), state, backoff });
     }
 
+    /// Tells the task's run to end, or forgets a task that has no run.
     fn stop(&mut self, now: Instant, key: &K) {
         let Some(entry) = self.entries.get_mut(key) else { return };
         let deadline = now.saturating_add(self.drain_timeout);

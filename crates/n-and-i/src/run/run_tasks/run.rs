@@ -14,9 +14,10 @@ use crate::ownership::Task;
 use crate::run::budget::Budget;
 use crate::run::outcome::{WorkOutcome, cancel};
 
-/// Runs `work` within the budget and the task's lease. Holds `receipt` until it has polled the work once.
+/// Runs `work` within the budget and the task's lease. The work is dropped before the future
+/// completes.
 ///
-/// The work is dropped before the future completes. An `async fn` would store each argument twice, for every task.
+/// This is no `async fn`, because that would store each argument twice, for every task.
 pub(super) fn run<K, V, W, F, E>(
     task: Task<K, V>,
     work: W,
@@ -31,6 +32,8 @@ where
     let mut run = Run { task, work: Some(work), future: None };
     poll_fn(move |cx| {
         ready!(budget.poll_spend(cx, 1));
+        // Drop the receipt at the end of the first poll. A reload waits for all receipts, and so
+        // returns only when the new tasks have run up to their first wait.
         let _receipt = receipt.take();
         let caught = match catch_unwind(AssertUnwindSafe(|| run.poll(cx))) {
             Ok(polled) => ready!(polled).map(Ok),
@@ -40,6 +43,7 @@ where
     })
 }
 
+/// One run of a task: first the user's closure, then the future that it returned.
 struct Run<K, V, W, F> {
     task: Task<K, V>,
     work: Option<W>,
@@ -59,7 +63,8 @@ where
         {
             self.future = Some(Box::pin(work(self.task.clone())));
         }
-        // Taken out, so that the caller also catches a panic in its destructor.
+        // Take the future out, so that it is dropped in this function when it is done. The caller
+        // then catches a panic in its destructor like any other panic of the work.
         let Some(mut future) = self.future.take() else { return Poll::Ready(Some(Ok(()))) };
         let polled = self.task.lease.poll_work(cx, future.as_mut());
         if polled.is_pending() {

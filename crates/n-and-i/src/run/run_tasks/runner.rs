@@ -1,4 +1,8 @@
 //! Runs the tasks of one partition, as its [`Roster`] decides.
+//!
+//! The roster is pure, so the runner does its I/O. It passes in the loaded lists, the ends of runs,
+//! the timers and the turns under the rate limit, and carries out the commands that come back. It
+//! also reports failures. A runner lives as long as the worker owns the partition without a break.
 
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Display};
@@ -30,9 +34,12 @@ use crate::worker::Hub;
 /// What all runners of a worker share.
 pub(super) struct RunnerContext<E> {
     hub: Arc<Hub>,
-    /// Runners charge it after their turn, so that a busy partition cannot starve another.
+    /// The budget for all runners together. A runner charges it after its own poll, not before, so
+    /// that each gets to do some work and a busy partition cannot starve another.
     pub(super) budget: Budget,
+    /// `None` without a rate limit.
     pacer: Option<Mutex<Pacer<Waker>>>,
+    /// The first error of a task during shutdown, which `run_tasks` returns.
     shutdown_error: Mutex<Option<E>>,
 }
 
@@ -50,6 +57,7 @@ impl<E> RunnerContext<E> {
         Some(self.pacer.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
+    /// Gives up a runner's place in the pacer's queue, and wakes the runner that is first now.
     fn leave_queue(&self, ticket: Option<StartTicket>) {
         if let Some(next) = ticket.and_then(|ticket| self.pacer()?.leave(ticket)) {
             next.wake();
@@ -61,21 +69,29 @@ impl<E> RunnerContext<E> {
     }
 }
 
+/// The work that `run_each` runs for one partition.
 pub(super) struct Runner<'a, K, V, E> {
     shared: &'a RunnerContext<E>,
     partition: Arc<Partition>,
     /// `None` once the partition's lease has ended.
     subscription: Option<Subscription<K, V>>,
-    /// Held until the roster's outputs for the latest list are carried out.
+    /// Held until the roster's outputs for the latest list are carried out, so that the loader does
+    /// not take the list for applied any earlier.
     receipt: Option<Receipt>,
     roster: Roster<K, V>,
+    /// This partition's place in the pacer's queue.
     ticket: Option<StartTicket>,
+    /// The timer for the next deadline or turn, and when it fires.
     timer: Option<(Instant, BoxFuture<'static, ()>)>,
+    /// The lease of each run, through which the runner tells the run to end.
     leases: BTreeMap<K, Arc<TaskLease>>,
+    /// The consecutive failures of each task. The worker reports a streak until it is dropped.
     failing_tasks: BTreeMap<K, Streak>,
     /// A list has arrived since the worker gained the partition.
     has_loaded: bool,
+    /// Present while the partition's loads fail.
     failing_load: Option<Streak>,
+    /// Present while the latest list has a key twice.
     duplicate_key: Option<Streak>,
 }
 
@@ -136,6 +152,8 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
         .await;
     }
 
+    /// Stops starting runs after the partition's lease has ended, and wakes the runs so that they
+    /// notice the end.
     fn close(&mut self) {
         self.subscription = None;
         self.set_task_count(None);
@@ -167,6 +185,7 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
         effort
     }
 
+    /// Passes all due deadlines to the roster, and leaves a timer for the next one.
     fn poll_timer(&mut self, cx: &mut Context<'_>) {
         while let Some(due) = self.poll_timeout(cx) {
             // Keep the timer across polls, unless the deadline has changed.
@@ -187,13 +206,15 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
         self.roster.poll_timeout().into_iter().chain(turn).min()
     }
 
-    /// Returns the time of the partition's next turn, if it is first in the queue.
+    /// Starts queued tasks while the pacer allows it. Returns the time of the partition's next
+    /// turn, if it is first in the queue.
     fn poll_turns(&mut self, cx: &Context<'_>) -> Option<Instant> {
         while self.roster.wants_turn() {
             let now = self.now();
             let mut pacer = self.shared.pacer()?;
             let ticket = *self.ticket.get_or_insert_with(|| pacer.join());
             match pacer.poll_turn(now, ticket, cx.waker().clone()) {
+                // Unlock the pacer, because `leave_queue` locks it again.
                 StartTurn::Now => drop(pacer),
                 StartTurn::At(time) => return Some(time),
                 StartTurn::AfterOthers => return None,
@@ -201,6 +222,7 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
             self.roster.handle_turn(now);
             self.shared.leave_queue(self.ticket.take());
         }
+        // The task that this partition queued for may have been removed meanwhile.
         self.shared.leave_queue(self.ticket.take());
         None
     }
@@ -230,6 +252,7 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
         }
     }
 
+    /// Creates the lease for a new run, and returns the task to pass to the user's work.
     fn begin(&mut self, definition: Arc<(K, V)>) -> Task<K, V> {
         if let Some(streak) = self.failing_tasks.get(&definition.0) {
             streak.restart(self.now());
@@ -245,6 +268,7 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
         }
     }
 
+    /// Passes the end of a run to the roster, and reports a failure or a missed deadline.
     fn handle_end(&mut self, (key, _): &(K, V), outcome: WorkOutcome<E>) {
         let hub = &self.shared.hub;
         let group = hub.group.name();
@@ -289,6 +313,8 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
         }
     }
 
+    /// Adds a failure to `streak`, or to a new streak. `key` is `None` if the failure concerns the
+    /// whole partition.
     fn record_failure(&self, streak: Option<Streak>, key: Option<&K>, error: String) -> Streak {
         let streak = streak.unwrap_or_else(|| {
             let task = key.map(|key| format!("{key:?}"));
@@ -298,8 +324,7 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
         streak
     }
 
-    /// Reports a failed load. It is no reason to move a partition that has a list, because the next owner would need a
-    /// load to start the tasks. An empty list counts too: its failures would make the whole worker look broken.
+    /// Reports a failed load, and says whether load balancing should move the partition for it.
     fn record_failed_load(&mut self, error: &str) {
         let streak = self.failing_load.take();
         let streak = self.record_failure(streak, None, format!("loading tasks failed: {error}"));
@@ -307,15 +332,18 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
             // No task runs here, so another worker can only do better.
             streak
         } else if self.leases.is_empty() {
-            // The last list has nothing to run. If all such partitions counted as failing, the whole worker would look broken.
+            // The last list has nothing to run. If all such partitions counted as failing, the
+            // whole worker would look broken.
             streak.for_bad_input()
         } else {
-            // The tasks from the last list keep running here. The next owner would need a successful load to start them, so a move could stop them for good.
+            // The tasks from the last list keep running here. The next owner would need a
+            // successful load to start them, so a move could stop them for good.
             streak.beside_running_work()
         };
         self.failing_load = Some(streak);
     }
 
+    /// Reports that the latest list has `key` twice, or ends that report if there is no such key.
     fn record_duplicate(&mut self, key: Option<&K>) {
         let streak = self.duplicate_key.take();
         self.duplicate_key = key.map(|key| {

@@ -1,7 +1,11 @@
 //! Decides which partitions are loaded when, as a pure state machine.
 //!
-//! A *round* loads every owned partition, normally in one call. An error does not say whether one bad row caused it or
-//! the database is down, so a round bisects a failed call only after another call has succeeded:
+//! One bad row fails the whole call, and must not keep the tasks of all other partitions from
+//! loading. So the schedule finds the bad partitions by bisection, and loads them separately.
+//!
+//! A *round* loads every owned partition, normally in one call. An error does not say whether one
+//! bad row caused it or the database is down, and a search would only add load to an outage. So a
+//! round bisects a failed call only after another call has succeeded:
 //!
 //! | a call fails | next |
 //! |---|---|
@@ -21,27 +25,33 @@ use n_and_i_core::Instant;
 
 use crate::run::backoff::Backoff;
 
-/// A round ends after this many failed calls. That is enough to find one bad partition among 16,384.
+/// A round ends after this many failed calls. That is enough to find one bad partition among
+/// 16,384.
 const MAX_FAILURES: u32 = 16;
 /// A round also ends once its failed calls have taken this long, so that timeouts do not add up.
 const MAX_FAILING_TIME: Duration = Duration::from_secs(5);
-/// A prime, so that the probes visit every partition. A large one, because bad partitions may be neighbours.
+/// How far each probe is from the previous one. It is a prime, so that the probes visit every
+/// partition, and large, because bad partitions may be neighbours.
 const PROBE_STRIDE: usize = 2_654_435_761;
 const NEVER: Instant = Instant::from_nanos(u64::MAX);
 
+/// A set of partitions that are loaded in one call.
 pub(super) type Batch = BTreeSet<i32>;
 
+/// The state of the periodic loads, and of the search for bad partitions.
 pub(super) struct LoadSchedule {
     period: Duration,
     /// When the next round starts.
     due: Instant,
     round: Option<Round>,
-    /// Disjoint batches that are kept apart from the healthy partitions, the least recently tried first.
+    /// Disjoint batches that are kept apart from the healthy partitions, the least recently tried
+    /// first.
     suspects: Vec<Batch>,
     /// Delays the next round while no call succeeds.
     outage_backoff: Backoff,
     /// Delays the next round while only suspects fail.
     suspect_backoff: Backoff,
+    /// The position of the latest probe among its candidates.
     probe_index: usize,
     last_call_succeeded: bool,
     last_call_was_requested: bool,
@@ -52,17 +62,21 @@ pub(super) struct LoadCall {
     /// Never empty.
     pub(super) partitions: Batch,
     began: Instant,
+    /// The call serves a request, and is no part of a round.
     is_requested: bool,
 }
 
+/// The progress of one attempt to load all owned partitions.
 #[derive(Default)]
 struct Round {
     /// The partitions that have neither loaded nor failed as a single suspect.
     pending: Batch,
     /// The partitions whose failure is reported already.
     reported: Batch,
+    /// A call has succeeded during this round, so the database is up.
     has_succeeded: bool,
     failures: u32,
+    /// The total duration of the failed calls.
     failing_time: Duration,
 }
 
@@ -110,9 +124,11 @@ impl LoadSchedule {
         Some(LoadCall { partitions, began: now, is_requested })
     }
 
-    /// Records a successful call. A requested call postpones the next round only if it covered all `owned` partitions.
+    /// Records a successful call. A requested call postpones the next round only if it covered all
+    /// `owned` partitions.
     pub(super) fn handle_success(&mut self, now: Instant, call: &LoadCall, owned: &Batch) {
         if call.partitions == *owned {
+            // Everything loads, so forget the suspects and the backoffs.
             *self = Self::new(now, self.period);
         }
         self.last_call_succeeded = true;
@@ -127,8 +143,8 @@ impl LoadSchedule {
 
     /// Records a failed call, and returns the partitions to report the failure for.
     ///
-    /// A round reports each partition at most once. Otherwise the neighbours of a bad partition would seem to keep
-    /// failing while it is narrowed down.
+    /// A round reports each partition at most once. Otherwise the neighbours of a bad partition
+    /// would seem to keep failing while it is narrowed down.
     pub(super) fn handle_failure(&mut self, now: Instant, call: &LoadCall) -> Batch {
         let follows_success = std::mem::take(&mut self.last_call_succeeded);
         let round = match &mut self.round {
@@ -140,6 +156,7 @@ impl LoadSchedule {
         };
         round.failures += 1;
         round.failing_time += now.saturating_duration_since(call.began);
+        // Assume an outage if the probe has failed too, or if there is no other partition to probe.
         let is_outage = !round.has_succeeded && (round.failures > 1 || round.pending.len() == 1);
         let failed = if is_outage { &round.pending } else { &call.partitions };
         let unreported = failed - &round.reported;
@@ -147,6 +164,7 @@ impl LoadSchedule {
         if is_outage {
             self.end_round(now);
         } else if round.has_succeeded {
+            // A single partition cannot be narrowed down further. It waits for the next round.
             if call.partitions.len() == 1 {
                 round.pending.retain(|partition| !call.partitions.contains(partition));
             }
@@ -182,9 +200,11 @@ impl LoadSchedule {
         suspects.filter(|batch| !batch.is_empty()).max_by_key(Batch::len)
     }
 
-    /// Picks one partition to probe. Suspects take part, because they may be the only ones that load by now.
+    /// Picks one partition to probe. Suspects take part, because they may be the only ones that
+    /// load by now.
     fn next_probe(&mut self) -> Option<Batch> {
         let round = self.round.as_ref()?;
+        // If the failed call had only one partition, probing that one again would show nothing.
         let has_failed_alone = round.reported.len() == 1;
         let candidates =
             if has_failed_alone { &(&round.pending - &round.reported) } else { &round.pending };
@@ -192,7 +212,8 @@ impl LoadSchedule {
         candidates.iter().nth(self.probe_index).map(|&partition| Batch::from([partition]))
     }
 
-    /// Returns a batch for the oldest request. Other requests share it, unless that would mix suspects with others.
+    /// Returns a batch for the oldest request. Other requests share it, unless that would mix
+    /// suspects with others.
     fn next_requested(&self, requests: &[&Batch]) -> Option<Batch> {
         let oldest = requests.first()?;
         let wanted: Batch = requests.iter().copied().flatten().copied().collect();
@@ -203,15 +224,20 @@ impl LoadSchedule {
         Some(suspect & &wanted)
     }
 
+    /// Brings the next round forward after a requested call has failed, so that the round retries
+    /// its partitions.
     fn retry_requested(&mut self, now: Instant, partitions: &Batch, follows_success: bool) {
         // The retry of a suspect is scheduled already.
         let Some(partitions) = self.healthy_among(partitions) else { return };
-        // A bad partition that was just gained must not fail the next load of the others.
+        // The database worked a moment ago, so these partitions are probably bad, such as one that
+        // the worker has just gained. Keep them apart, or they would fail the next load of the
+        // others.
         if follows_success {
             self.suspects.push(partitions);
         }
-        // A round that fell due during this call waits for the backoff too. Only after the first failure, or a stream
-        // of failing requests would prevent all rounds.
+        // If a round fell due during this call, postpone it by the backoff too, instead of retrying
+        // at once. Do that only after the first failure, or a stream of failing requests would
+        // postpone the round forever.
         if follows_success && self.due <= now {
             self.due = NEVER;
         }
@@ -230,6 +256,7 @@ impl LoadSchedule {
         self.suspects.retain(|suspect| !suspect.is_empty());
     }
 
+    /// Schedules the next round: after the period if all is well, and otherwise after a backoff.
     fn end_round(&mut self, now: Instant) {
         let Some(round) = self.round.take() else { return };
         let delay = if round.failures > 0 && !round.has_succeeded {
@@ -245,6 +272,7 @@ impl LoadSchedule {
         self.start_round_within(now, delay);
     }
 
+    /// Makes the next round start after at most `delay`, and after at most one period.
     fn start_round_within(&mut self, now: Instant, delay: Duration) {
         self.due = self.due.min(now.saturating_add(delay.min(self.period)));
     }
@@ -258,7 +286,7 @@ impl LoadSchedule {
         if healthy.is_empty() { None } else { Some(healthy) }
     }
 
-    /// Removes all other partitions from the suspects and from the round.
+    /// Keeps only the partitions for which `keeps` holds, in the suspects and in the round.
     fn retain(&mut self, keeps: impl Fn(&i32) -> bool) {
         for suspect in &mut self.suspects {
             suspect.retain(&keeps);

@@ -10,9 +10,12 @@ use futures_core::future::BoxFuture;
 use super::reloader::{LoadRequest, Reloader};
 use crate::config::{ConfigError, Key};
 
+/// The user's loader, boxed and with its error as text, so that a source names only its key and
+/// value types.
 type Load<K, V> = dyn FnMut(Vec<i32>) -> BoxFuture<'static, Result<Vec<(K, V)>, String>> + Send;
 
-/// Supplies the tasks for [`run_tasks`](crate::Peers::run_tasks), as pairs of a [key](Key) and a value.
+/// Supplies the tasks for [`run_tasks`](crate::Peers::run_tasks), as pairs of a [key](Key) and a
+/// value.
 #[must_use = "it loads nothing until it is passed to `run_tasks`"]
 pub struct TaskSource<K, V = ()> {
     pub(super) load: Box<Load<K, V>>,
@@ -24,15 +27,17 @@ pub struct TaskSource<K, V = ()> {
 }
 
 impl<K, V> TaskSource<K, V> {
-    /// Creates a source from a function that returns **all** tasks of the given partitions. Tasks of other partitions
-    /// are ignored, so a small list needs no filter.
+    /// Creates a source from a function that returns **all** tasks of the given partitions. Tasks
+    /// of other partitions are ignored, so a small list needs no filter.
     ///
-    /// The worker calls a clone of `load` when it gains partitions, [periodically](TaskSource::with_period) and [on
-    /// demand](TaskSource::reloader). Calls never overlap. The partitions are in ascending order, and never empty. A call
-    /// that fails, panics or [times out](TaskSource::with_timeout) changes nothing, and is retried with backoff.
+    /// The worker calls a clone of `load` when it gains partitions,
+    /// [periodically](TaskSource::with_period) and [on demand](TaskSource::reloader). Calls never
+    /// overlap. The partitions are in ascending order, and never empty. A call that fails, panics
+    /// or [times out](TaskSource::with_timeout) changes nothing, and is retried with backoff.
     ///
-    /// After a failure, the worker also calls `load` with fewer partitions, to find those that cause it. If `load` reads
-    /// only the given partitions, a bad row then affects only its own partition.
+    /// After a failure, the worker also calls `load` with fewer partitions, to find those that
+    /// cause it. If `load` reads only the given partitions, a bad row then affects only its own
+    /// partition.
     pub fn new<L, F, I, E, Kind>(load: L) -> Self
     where
         L: FnOnce(Vec<i32>) -> F + Clone + Send + 'static,
@@ -65,7 +70,8 @@ impl<K, V> TaskSource<K, V> {
         Ok(Self { period: at_least_a_millisecond("period", period)?, ..self })
     }
 
-    /// Sets the time after which a load is cancelled and counts as failed. The default is 30 seconds.
+    /// Sets the time after which a load is cancelled and counts as failed. The default is 30
+    /// seconds.
     ///
     /// # Errors
     /// If the timeout is shorter than a millisecond.
@@ -73,11 +79,13 @@ impl<K, V> TaskSource<K, V> {
         Ok(Self { timeout: at_least_a_millisecond("timeout", timeout)?, ..self })
     }
 
-    /// Limits how many tasks this worker starts or restarts per second. By default there is no limit.
+    /// Limits how many tasks this worker starts or restarts per second. By default there is no
+    /// limit.
     ///
-    /// Use it if a start is expensive for something else, such as a server from which each task restores its state. The
-    /// limit is per worker, so divide that server's capacity by the number of workers. Up to a tenth of `per_second` can
-    /// start together. Partitions take turns, and a task that waits for its start delays no hand-off.
+    /// Use it if a start is expensive for something else, such as a server from which each task
+    /// restores its state. The limit is per worker, so divide that server's capacity by the number
+    /// of workers. Up to a tenth of `per_second` can start together. Partitions take turns, and a
+    /// task that waits for its start delays no hand-off.
     ///
     /// # Errors
     /// If the rate is zero.
@@ -87,7 +95,8 @@ impl<K, V> TaskSource<K, V> {
         Ok(Self { start_rate: Some(rate), ..self })
     }
 
-    /// Returns a handle that requests a load, for example from an HTTP handler that has created a task.
+    /// Returns a handle that requests a load, for example from an HTTP handler that has created a
+    /// task.
     pub fn reloader(&self) -> Reloader<K> {
         self.reloader.clone()
     }

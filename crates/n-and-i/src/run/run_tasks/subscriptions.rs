@@ -1,7 +1,9 @@
 //! The channels from the loader to the runners.
 //!
-//! Each tenure of a partition has its own channel, and the loader picks the channels before it loads. So a load that
-//! began before the worker lost a partition is never applied after the worker has regained it.
+//! A worker can lose a partition and regain it while a load is under way. That load may be older
+//! than what the owner in between has seen, so it must not be applied. Each runner therefore has
+//! its own channel, and the loader picks the channels before it loads. The old result then goes to
+//! the old runner's channel, which is closed.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,11 +19,15 @@ pub(super) struct Delivery<K, V> {
     pub(super) receipt: Receipt,
 }
 
-/// A runner sends its partition's number to accept a list. The load is applied when all clones are dropped.
+/// Tells the loader how far a delivery has come. A runner sends its partition's number to accept
+/// the delivery. The load is applied when all clones of the receipt are dropped.
 pub(super) type Receipt = UnboundedSender<i32>;
+/// A runner's end of its channel. The runner drops it when its partition's lease ends.
 pub(super) type Subscription<K, V> = UnboundedReceiver<Delivery<K, V>>;
+/// The loader's ends of the channels, by partition.
 pub(super) type Subscribers<K, V> = BTreeMap<i32, UnboundedSender<Delivery<K, V>>>;
 
+/// The channels of all runners, shared between the runners and the loader.
 pub(super) struct Subscriptions<K, V> {
     subscribers: Mutex<Subscribers<K, V>>,
     reloader: Reloader<K>,
@@ -40,10 +46,12 @@ impl<K, V> Subscriptions<K, V> {
         subscription
     }
 
+    /// Returns whether a runner listens for this partition's tasks.
     pub(super) fn contains(&self, partition: i32) -> bool {
         self.lock().get(&partition).is_some_and(|sender| !sender.is_closed())
     }
 
+    /// Returns the channels of the runners that listen now, and forgets the others.
     pub(super) fn current(&self) -> Subscribers<K, V> {
         let mut subscribers = self.lock();
         subscribers.retain(|_, sender| !sender.is_closed());

@@ -70,6 +70,7 @@ impl Bench {
         (1..200).find(is_settled).expect("the search ends")
     }
 
+    /// Returns the seconds until the next call is due.
     fn pause(&self) -> u64 {
         self.schedule.due().saturating_duration_since(self.now).as_secs()
     }
