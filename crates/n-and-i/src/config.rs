@@ -90,7 +90,7 @@ impl Config {
             timing: Timing::new(interval, Timing::DEFAULT_GAP)?,
             partitions: None,
             standby: None,
-            finish_millis: None,
+            drain_timeout_millis: None,
             worker: default_worker_name().into(),
             clock: WorkerClock::default(),
             migration: Migration::default(),
@@ -178,9 +178,10 @@ impl Config<Partitions> {
     /// Work that exceeds the timeout is dropped and logged. Make the process's termination grace period a
     /// little longer.
     #[must_use]
-    #[doc(alias = "drain_timeout", alias = "grace_period")]
+    #[doc(alias("drain_timeout", "with_drain_timeout", "grace_period"))]
     pub fn with_time_to_finish(mut self, at_most: Duration) -> Self {
-        self.group.finish_millis = Some(u32::try_from(at_most.as_millis()).unwrap_or(u32::MAX));
+        self.group.drain_timeout_millis =
+            Some(u32::try_from(at_most.as_millis()).unwrap_or(u32::MAX));
         self
     }
 
@@ -252,8 +253,8 @@ impl<S> Config<S> {
     /// If the name is empty, is longer than 100 bytes, or contains whitespace or control characters.
     pub fn with_worker_name(mut self, name: impl AsRef<str>) -> Result<Self, ConfigError> {
         let name = name.as_ref();
-        let is_bad = |c: char| c.is_whitespace() || c.is_control();
-        if !(1..=MAX_WORKER_NAME).contains(&name.len()) || name.contains(is_bad) {
+        let is_forbidden = |character: char| character.is_whitespace() || character.is_control();
+        if !(1..=MAX_WORKER_NAME).contains(&name.len()) || name.contains(is_forbidden) {
             return Err(ConfigError::WorkerName { name: name.to_owned() });
         }
         self.group.worker = name.into();

@@ -42,7 +42,8 @@ impl Config {
 
 impl<S> Config<S> {
     pub(crate) fn settings(&self) -> Settings {
-        let (group, profile) = (&self.group, &self.profile);
+        let group = &self.group;
+        let profile = &self.profile;
         let mut settings = Settings::new(group.terms().into())
             .with_standby(group.standby())
             .with_drain_timeout(group.time_to_finish());
@@ -55,9 +56,13 @@ impl<S> Config<S> {
         if let Some(announces) = profile.announces_stop {
             settings = settings.with_announced_stop(announces);
         }
-        // `with_address` has checked the address by the same rule.
-        let addressed = profile.address.as_deref().map(|it| settings.clone().with_address(it));
-        addressed.and_then(Result::ok).unwrap_or(settings)
+        // This cannot fail: `Config::with_address` has checked the address by the same rule.
+        if let Some(address) = profile.address.as_deref()
+            && let Ok(with_address) = settings.clone().with_address(address)
+        {
+            settings = with_address;
+        }
+        settings
     }
 }
 
@@ -100,8 +105,10 @@ impl Config<Partitions> {
     /// If the weight is zero or above [`Config::MAX_WEIGHT`]. To give a worker nothing, [drain](crate::Handle::drain) it.
     #[doc(alias = "capacity")]
     pub fn with_weight(mut self, weight: u32) -> Result<Self, ConfigError> {
-        let valid = NonZeroU32::new(weight).filter(|_| weight <= Config::MAX_WEIGHT);
-        let weight = valid.ok_or(ConfigError::Weight { weight })?;
+        let weight = match NonZeroU32::new(weight) {
+            Some(valid) if weight <= Config::MAX_WEIGHT => valid,
+            _ => return Err(ConfigError::Weight { weight }),
+        };
         self.profile.balancing = Some(Balancing { weight, is_explicit: true });
         Ok(self)
     }

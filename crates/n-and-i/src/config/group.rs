@@ -10,6 +10,9 @@ use n_and_i_core::Timing;
 use super::terms::Terms;
 use crate::runtime::WorkerClock;
 
+/// The drain timeout, unless the user sets one.
+const DEFAULT_DRAIN_TIMEOUT_MILLIS: u32 = 20_000;
+
 /// A group's name, keys and parameters, as the driver passes them to a registry. Cheap to clone.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Group {
@@ -18,7 +21,7 @@ pub struct Group {
     pub(super) partitions: Option<i32>,
     pub(super) standby: Option<Duration>,
     /// The drain timeout for revoked partitions.
-    pub(super) finish_millis: Option<u32>,
+    pub(super) drain_timeout_millis: Option<u32>,
     pub(super) worker: Arc<str>,
     pub(crate) clock: WorkerClock,
     pub(crate) migration: super::Migration,
@@ -60,7 +63,9 @@ pub(super) fn default_worker_name() -> String {
 impl Group {
     /// The group's name.
     pub fn name(&self) -> &str {
-        &self.tag[self.prefix().len() + 1..self.tag.len() - 2]
+        let start = self.prefix().len() + "{".len();
+        let end = self.tag.len() - "}:".len();
+        &self.tag[start..end]
     }
 
     /// The key prefix, which precedes the group's name.
@@ -97,7 +102,8 @@ impl Group {
     /// The drain timeout for revoked partitions.
     #[doc(alias = "drain_timeout")]
     pub fn time_to_finish(&self) -> Duration {
-        Duration::from_millis(self.finish_millis.unwrap_or(20_000).into())
+        let millis = self.drain_timeout_millis.unwrap_or(DEFAULT_DRAIN_TIMEOUT_MILLIS);
+        Duration::from_millis(millis.into())
     }
 
     /// Returns a scratch group inside this group's key space, where the same permissions and the same hash slot apply.
@@ -109,7 +115,7 @@ impl Group {
     /// Returns the name in a tag, unless the tag has another prefix or belongs to a scratch group.
     pub(crate) fn name_in_tag<'a>(prefix: &str, tag: &'a str) -> Option<&'a str> {
         let name = tag.strip_prefix(prefix)?.strip_prefix('{')?.strip_suffix("}:")?;
-        (!name.contains(['{', '}'])).then_some(name)
+        if name.contains(['{', '}']) { None } else { Some(name) }
     }
 
     pub(crate) fn is_scratch(&self) -> bool {
@@ -118,7 +124,7 @@ impl Group {
 
     /// Returns whether the user set the drain timeout explicitly.
     pub(crate) fn has_time_to_finish(&self) -> bool {
-        self.finish_millis.is_some()
+        self.drain_timeout_millis.is_some()
     }
 
     /// The partition count, or `None` if the group shares by pairs.

@@ -19,7 +19,8 @@ pub enum Partitions {}
 
 /// Hashes a key to its partition: the first 28 bits of its MD5 modulo `count`, which SQL can compute too.
 pub(crate) fn partition_of_key(key: &[u8], count: i32) -> i32 {
+    const HASH_BITS: u32 = 28;
     let [a, b, c, d, ..] = md5::compute(key).0;
-    let hash = i32::from_be_bytes([a, b, c, d]).cast_unsigned() >> 4;
+    let hash = u32::from_be_bytes([a, b, c, d]) >> (u32::BITS - HASH_BITS);
     hash.cast_signed() % count
 }

@@ -107,6 +107,7 @@ impl<S: LeaseStore> Registry for S {
         group: &Group,
         request: Request,
     ) -> impl Future<Output = Result<Answer, RegistrationError>> + Send {
+        // Call `execute` before the first poll, and only if the terms match.
         let execution = wire::check_terms(group, &request).map(|()| self.execute(group, request));
         async { execution?.await }
     }

@@ -24,10 +24,10 @@ const SERVER_ID: u64 = 0;
 /// [`MemoryRegistry::with_clock`] takes another.
 #[derive(Clone)]
 pub struct MemoryRegistry {
-    shared: Arc<Shared>,
+    server: Arc<MemoryServer>,
 }
 
-struct Shared {
+struct MemoryServer {
     clock: Box<dyn Fn() -> ServerTime + Send + Sync>,
     /// By tag: prefix and name together.
     groups: Mutex<HashMap<String, Store>>,
@@ -47,18 +47,18 @@ impl MemoryRegistry {
 
     /// Creates an empty registry that reads its time from `clock`, which may step.
     pub fn with_clock(clock: impl Fn() -> ServerTime + Send + Sync + 'static) -> Self {
-        let shared = Shared { clock: Box::new(clock), groups: Mutex::default() };
-        Self { shared: Arc::new(shared) }
+        let server = MemoryServer { clock: Box::new(clock), groups: Mutex::default() };
+        Self { server: Arc::new(server) }
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<String, Store>> {
-        self.shared.groups.lock().unwrap_or_else(PoisonError::into_inner)
+        self.server.groups.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn with_store<T>(&self, group: &Group, run: impl FnOnce(&mut Store, ServerTime) -> T) -> T {
         let mut groups = self.lock();
         // Read the clock under the lock, so that requests execute in timestamp order.
-        let at = (self.shared.clock)();
+        let at = (self.server.clock)();
         if let Some(store) = groups.get_mut(group.tag()) {
             return run(store, at);
         }
@@ -138,7 +138,9 @@ impl Registry for MemoryRegistry {
         group: &Group,
         request: ViewRequest,
     ) -> impl Future<Output = Result<ViewReply, RegistrationError>> + Send {
-        let (mut groups, at) = (self.lock(), (self.shared.clock)());
+        // Not `with_store`, because a read must not create the group.
+        let mut groups = self.lock();
+        let at = (self.server.clock)();
         let store = groups.get_mut(group.tag());
         ready(Ok(store.map_or(ViewReply::NoGroup, |store| store.view(at, &request))))
     }
@@ -147,7 +149,8 @@ impl Registry for MemoryRegistry {
         &self,
         prefix: &str,
     ) -> impl Future<Output = Result<Vec<String>, RegistrationError>> + Send {
-        let (groups, at) = (self.lock(), (self.shared.clock)());
+        let groups = self.lock();
+        let at = (self.server.clock)();
         let live = groups.iter().filter(|(_, store)| store.terms(at).is_some());
         ready(Ok(wire::group_names(prefix, live.map(|(tag, _)| tag))))
     }

@@ -14,6 +14,8 @@ use crate::config::{Config, ConfigError, Group};
 use crate::log_target::TARGET;
 use crate::registry::{Registered, RegistrationError, Registry, Request, random, wire};
 use crate::runtime::{WorkerClock, boot_time};
+/// How many intervals the state of a worker without a driver is kept after its latest request.
+const KEPT_INTERVALS: u32 = 10;
 
 /// A registry that migrates a group from another registry or name: see [`Registry::moved_from`].
 ///
@@ -27,14 +29,14 @@ pub struct Moved<R, O> {
     /// `None` if unchanged.
     old_name: Option<String>,
     old_prefix: Option<String>,
-    workers: Mutex<HashMap<WorkerId, Arc<Mutex<Move>>>>,
+    workers: Mutex<HashMap<WorkerId, Arc<Mutex<WorkerMigration>>>>,
     /// By the group's tag.
     locators: Mutex<HashMap<String, Locator>>,
 }
 
 /// One worker's migration state.
 #[derive(Debug)]
-struct Move {
+struct WorkerMigration {
     guard: Guard,
     clock: WorkerClock,
     /// When to forget a worker that has no driver, unless it makes another request.
@@ -95,30 +97,35 @@ impl<R, O> Moved<R, O> {
         Ok(old)
     }
 
-    fn move_of(&self, worker: WorkerId, group: &Group) -> Arc<Mutex<Move>> {
-        let (mut workers, now) = (lock(&self.workers), group.clock.now());
+    /// Returns a worker's migration state, and creates it on the worker's first request.
+    fn migration_of(&self, worker: WorkerId, group: &Group) -> Arc<Mutex<WorkerMigration>> {
+        let mut workers = lock(&self.workers);
+        let now = group.clock.now();
+        // Nothing tells a registry that a worker has ended, so clean up whenever a new one comes.
         if !workers.contains_key(&worker) {
             workers.retain(|_, other| {
                 let other = lock(other);
-                !other.clock.has_ended().unwrap_or_else(|| boot_time() > other.keep_until)
+                let has_ended =
+                    other.clock.has_ended().unwrap_or_else(|| boot_time() > other.keep_until);
+                !has_ended
             });
         }
         let start = || {
             let guard = Guard::new(worker, group.terms().into(), now);
-            Arc::new(Mutex::new(Move {
+            Arc::new(Mutex::new(WorkerMigration {
                 guard,
                 clock: group.clock.clone(),
                 keep_until: now,
                 has_registered: false,
             }))
         };
-        let progress = workers.entry(worker).or_insert_with(start);
+        let migration = workers.entry(worker).or_insert_with(start);
         // Only hand-made requests use one id on several terms.
-        if lock(progress).guard.terms() != group.terms().into() {
-            *progress = start();
+        if lock(migration).guard.terms() != group.terms().into() {
+            *migration = start();
         }
-        lock(progress).keep_until = now.saturating_add(10 * group.interval());
-        Arc::clone(progress)
+        lock(migration).keep_until = now.saturating_add(KEPT_INTERVALS * group.interval());
+        Arc::clone(migration)
     }
 }
 
@@ -133,10 +140,11 @@ impl<R: Registry, O: Registry> Moved<R, O> {
         &self,
         group: &Group,
         worker: WorkerId,
-        progress: &Mutex<Move>,
+        migration: &Mutex<WorkerMigration>,
         check: &mut Check,
     ) -> Result<Option<partitions::Request>, RegistrationError> {
-        let (name, registry) = (group.name(), self.old.kind());
+        let name = group.name();
+        let registry = self.old.kind();
         if !self.old.keeps_leases() {
             let text =
                 format!("moved_from a {registry} registry, must be from one that keeps leases");
@@ -144,15 +152,15 @@ impl<R: Registry, O: Registry> Moved<R, O> {
         }
         let old = self.old_group(group)?;
         loop {
-            let step = lock(progress).guard.poll_step(old.clock.now(), check);
+            let step = lock(migration).guard.poll_step(old.clock.now(), check);
             match step {
                 Step::Compare => {
                     let is_same = self.is_same_place(group, &old, worker).await?;
-                    lock(progress).guard.handle_comparison(is_same);
+                    lock(migration).guard.handle_comparison(is_same);
                 }
                 Step::AskOld(request) => {
                     let answer = self.old.lease(&old, request).await?;
-                    lock(progress).guard.handle_old_answer(old.clock.now(), check, &answer);
+                    lock(migration).guard.handle_old_answer(old.clock.now(), check, &answer);
                 }
                 Step::SleepUntil(at) => {
                     if let Some(time) = old.clock.time() {
@@ -160,7 +168,12 @@ impl<R: Registry, O: Registry> Moved<R, O> {
                     }
                 }
                 Step::Report(Progress::Waits) => {
-                    tracing::info!(target: TARGET, group = name, registry, "waits for the old group to end");
+                    tracing::info!(
+                        target: TARGET,
+                        group = name,
+                        registry,
+                        "waits for the old group to end"
+                    );
                 }
                 Step::Report(Progress::TookOver) => {
                     tracing::info!(target: TARGET, group = name, registry, "old group has ended");
@@ -186,7 +199,8 @@ impl<R: Registry, O: Registry> Moved<R, O> {
             let text = "moved_from names the group's own place, which is itself moving: remove the outer moved_from";
             return Err(RegistrationError::Configuration(text.into()));
         }
-        let (name, registry) = (group.name(), self.old.kind());
+        let name = group.name();
+        let registry = self.old.kind();
         tracing::warn!(target: TARGET, group = name, registry, "group has not moved");
         Ok(true)
     }
@@ -202,7 +216,9 @@ impl<R: Registry, O: Registry> Moved<R, O> {
         if !self.new.keeps_leases() {
             return Ok(false);
         }
-        let (scratch, other) = (group.scratch(random()?), WorkerId::from_u128(!worker.as_u128()));
+        let scratch = group.scratch(random()?);
+        // An era names the worker that started it. Ask the old registry under another id, so that the era names `worker` only if the new registry's request created it.
+        let other = WorkerId::from_u128(!worker.as_u128());
         let compare = async {
             let created = era_of(&self.new, &scratch, worker).await?;
             let found = era_of(&self.old, &scratch, other).await?;
@@ -238,20 +254,25 @@ async fn era_of(
 
 impl<R: Registry, O: Registry> Registry for Moved<R, O> {
     async fn register(&self, request: Request<'_>) -> Result<Registered, RegistrationError> {
-        let (group, worker) = (request.group(), request.worker());
-        let progress = self.move_of(worker, group);
-        let waiting = match self.check(group, worker, &progress, &mut Check::registration()).await {
+        let group = request.group();
+        let worker = request.worker();
+        let migration = self.migration_of(worker, group);
+        let waiting = match self.check(group, worker, &migration, &mut Check::registration()).await
+        {
             Ok(_) => None,
             // A waiting worker counts as ready, so it must first show that the new registry works. To the other workers,
             // a registration whose reply is dropped looks like one of a crashed worker.
-            Err(error) if error.waits_for_other_workers() && !lock(&progress).has_registered => {
+            Err(error) if error.waits_for_other_workers() && !lock(&migration).has_registered => {
                 Some(error)
             }
             Err(error) => return Err(error),
         };
         let registered = self.new.register(request).await?;
-        lock(&progress).has_registered = true;
-        waiting.map_or(Ok(registered), Err)
+        lock(&migration).has_registered = true;
+        match waiting {
+            Some(error) => Err(error),
+            None => Ok(registered),
+        }
     }
 
     fn kind(&self) -> &'static str {
@@ -286,12 +307,12 @@ impl<R: Registry, O: Registry> Registry for Moved<R, O> {
         }
         group.migration.begin();
         let worker = request.worker;
-        let progress = self.move_of(worker, group);
+        let migration = self.migration_of(worker, group);
         let mut check = Check::lease(request);
-        let request = self.check(group, worker, &progress, &mut check).await?;
+        let request = self.check(group, worker, &migration, &mut check).await?;
         let request = request.expect("the check of a lease request ends with a lease request");
         let answer = self.new.lease(group, request).await?;
-        Ok(lock(&progress).guard.handle_new_answer(check, answer))
+        Ok(lock(&migration).guard.handle_new_answer(check, answer))
     }
 
     async fn view(
@@ -313,7 +334,9 @@ impl<R: Registry, O: Registry> Registry for Moved<R, O> {
     }
 
     fn may_own(&self, worker: WorkerId) -> bool {
-        let may_own = lock(&self.workers).get(&worker).is_some_and(|it| lock(it).guard.may_own());
+        let may_own = lock(&self.workers)
+            .get(&worker)
+            .is_some_and(|migration| lock(migration).guard.may_own());
         may_own && self.new.may_own(worker)
     }
 

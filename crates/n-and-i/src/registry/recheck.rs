@@ -18,11 +18,11 @@ const MAX_PAUSE: u32 = 8;
 #[derive(Debug, Default)]
 pub struct Recheck {
     /// The silent groups, by tag.
-    silent: Mutex<HashMap<String, Backoff>>,
+    silent: Mutex<HashMap<String, NextCheck>>,
 }
 
 #[derive(Debug, Default)]
-struct Backoff {
+struct NextCheck {
     next: Instant,
     /// In intervals.
     pause: u32,
@@ -78,7 +78,8 @@ mod tests {
 
     #[test]
     fn checks_back_off_until_the_group_is_active_again() {
-        let (recheck, interval) = (Recheck::default(), Duration::from_secs(1));
+        let recheck = Recheck::default();
+        let interval = Duration::from_secs(1);
         let config = Config::new("silent", interval).unwrap();
         let is_due = |second, reply: &ViewReply| {
             let now = Instant::from_elapsed(Duration::from_secs(second));

@@ -68,11 +68,13 @@ pub fn parse_answer(answer: &str) -> Result<Answer, RegistrationError> {
     if let Some(Answer::Renewed(renewed)) = &mut parsed {
         renewed.advice.plan = parse_stamped(plan);
     }
-    parsed.filter(|_| words.next().is_none()).ok_or_else(|| {
-        RegistrationError::Unknown(
-            format!("answer is {answer:?}, must be one of the script's").into(),
-        )
-    })
+    match parsed {
+        Some(parsed) if words.next().is_none() => Ok(parsed),
+        _ => {
+            let text = format!("answer is {answer:?}, must be one of the script's");
+            Err(RegistrationError::Unknown(text.into()))
+        }
+    }
 }
 
 /// Parses the reply to any view request but a read of the whole view.
@@ -142,7 +144,8 @@ pub(crate) fn next<'a, T: std::str::FromStr>(
 
 fn parse_same<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer> {
     let mut renewed = Renewed::default();
-    (renewed.number, renewed.revision) = (next(words)?, next(words)?);
+    renewed.number = next(words)?;
+    renewed.revision = next(words)?;
     renewed.members = next(words)?;
     parse_optional(words, &mut renewed)?;
     Some(Answer::Renewed(renewed))
@@ -150,13 +153,19 @@ fn parse_same<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer> {
 
 fn parse_renewed<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer> {
     let mut renewed = Renewed::default();
-    (renewed.number, renewed.revision) = (next(words)?, next(words)?);
-    (renewed.members, renewed.give) = (next(words)?, next(words)?);
-    (renewed.more, renewed.waits) = (words.next()? == "1", words.next()? == "1");
+    renewed.number = next(words)?;
+    renewed.revision = next(words)?;
+    renewed.members = next(words)?;
+    renewed.give = next(words)?;
+    renewed.more = words.next()? == "1";
+    renewed.waits = words.next()? == "1";
     renewed.is_filling = words.next()? == "1";
-    let (token, list) = (words.next()?, words.next()?);
+    let token = words.next()?;
+    let list = words.next()?;
+    // A dash for the token means that the assignment is unchanged. A dash only for the list means that it is empty.
     if token != "-" {
-        let partitions: PartitionSet = if list == "-" { "" } else { list }.parse().ok()?;
+        let list = if list == "-" { "" } else { list };
+        let partitions: PartitionSet = list.parse().ok()?;
         renewed.has = Some(Granted { partitions, token: token.parse().ok()? });
     }
     parse_optional(words, &mut renewed)?;
@@ -172,7 +181,9 @@ fn parse_optional<'a>(
         if word == "v" {
             renewed.version = Some(ViewVersion::of(words.next()?));
             let Receipt { note, part, command } = Receipt::parse(words.next().unwrap_or_default());
-            (renewed.note, renewed.advice.part, renewed.advice.command) = (note, part, command);
+            renewed.note = note;
+            renewed.advice.part = part;
+            renewed.advice.command = command;
         } else {
             let terms = Terms { interval_millis: next(words)?, partitions: next(words)? };
             renewed.refused = Some((word.parse().ok()?, terms));
@@ -182,8 +193,11 @@ fn parse_optional<'a>(
 }
 
 fn parse_era<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer> {
-    let (era, number): (Era, u64) = (next(words)?, next(words)?);
-    (era.at <= ServerTime::MAX).then_some(())?;
+    let era: Era = next(words)?;
+    let number = next(words)?;
+    if era.at > ServerTime::MAX {
+        return None;
+    }
     Some(Answer::NewEra { era, number, is_sure: words.next()? == "1" })
 }
 

@@ -25,12 +25,12 @@ impl<R: Registry, O: Registry> Moved<R, O> {
             None => self.ask_old_as_gateway(&old, &request).await,
         };
         let is_waiting = self.may_reader_own(group) == Some(false);
-        let place = lock(&self.locators).entry(group.tag().into()).or_default().locate(
-            group.terms().into(),
-            reply.as_ref().ok(),
-            is_waiting,
-        );
-        match place {
+        let location = {
+            let mut locators = lock(&self.locators);
+            let locator = locators.entry(group.tag().into()).or_default();
+            locator.locate(group.terms().into(), reply.as_ref().ok(), is_waiting)
+        };
+        match location {
             Location::Old => reply,
             Location::New => self.new.view(group, request).await,
         }
@@ -38,9 +38,13 @@ impl<R: Registry, O: Registry> Moved<R, O> {
 
     /// Returns whether the worker that reads has taken over, or `None` if the reader is no worker.
     fn may_reader_own(&self, group: &Group) -> Option<bool> {
-        lock(&self.workers).values().find_map(|progress| {
-            let progress = lock(progress);
-            progress.clock.is_same(&group.clock).then(|| progress.guard.may_own())
+        lock(&self.workers).values().find_map(|migration| {
+            let migration = lock(migration);
+            if migration.clock.is_same(&group.clock) {
+                Some(migration.guard.may_own())
+            } else {
+                None
+            }
         })
     }
 
