@@ -1,4 +1,8 @@
 //! A group's name, timing and way of sharing tasks.
+//!
+//! Each setter of [`Config`] checks its value, so that the rest of the crate never meets an invalid
+//! one. A configuration has two parts: the [`Group`], which goes to the registry with every
+//! request, and the [`Profile`], which only the worker itself reads.
 
 mod balancing;
 mod error;
@@ -44,17 +48,20 @@ pub use terms::{Refused, Terms};
 pub struct Config<S = Pairs> {
     pub(crate) group: Group,
     pub(crate) profile: Profile,
+    /// Only a marker. `fn() -> S` keeps the configuration `Send` and `Sync` for any `S`.
     sharing: PhantomData<fn() -> S>,
 }
 
 impl Config {
-    /// Configures the group `name` with `count` partitions and the [recommended interval](Config::RECOMMENDED_INTERVAL).
+    /// Configures the group `name` with `count` partitions and the [recommended
+    /// interval](Config::RECOMMENDED_INTERVAL).
     ///
-    /// All workers of the group must use the same count. 251 suits up to about 25 workers. For another interval, use
-    /// [`Config::new`] and [`with_partitions`](Config::with_partitions).
+    /// All workers of the group must use the same count. 251 suits up to about 25 workers. For
+    /// another interval, use [`Config::new`] and [`with_partitions`](Config::with_partitions).
     ///
     /// # Errors
-    /// If the name is empty or contains a brace, or the count is not from 1 to [`Config::MAX_PARTITIONS`].
+    /// If the name is empty or contains a brace, or the count is not from 1 to
+    /// [`Config::MAX_PARTITIONS`].
     pub fn partitioned(
         name: impl AsRef<str>,
         count: i32,
@@ -62,8 +69,9 @@ impl Config {
         Self::new(name, Self::RECOMMENDED_INTERVAL)?.with_partitions(count)
     }
 
-    /// Five seconds. With partitions, work then continues through an outage of 7 seconds, and a crashed worker's tasks
-    /// wait for 10 to 13 seconds. It never changes, because workers with another interval refuse each other.
+    /// Five seconds. With partitions, work then continues through an outage of 7 seconds, and a
+    /// crashed worker's tasks wait for 10 to 13 seconds. The constant never changes, because
+    /// workers with different intervals refuse each other.
     pub const RECOMMENDED_INTERVAL: Duration = Duration::from_secs(5);
 
     /// Configures the group `name`. It shares tasks by [`Pairs`] unless you add
@@ -72,8 +80,9 @@ impl Config {
     /// - `name`: not empty, without `{` and `}`, which would break the Redis hash tag that
     ///   keeps a group's keys together.
     /// - `interval`: from 1 ms to [`Timing::MAX_INTERVAL`] in whole milliseconds, the same for
-    ///   every worker of the group. With partitions, a worker renews its lease four times per interval, and a lease
-    ///   lasts two. With pairs, it registers once per interval, and a change of membership takes two to four.
+    ///   every worker of the group. With partitions, a worker renews its lease four times per
+    ///   interval, and a lease lasts two. With pairs, it registers once per interval, and a change
+    ///   of membership takes two to four.
     ///
     /// # Errors
     /// If the name or the interval is invalid.
@@ -102,8 +111,8 @@ impl Config {
     /// Divides the tasks into `count` partitions, numbered from 0. Each worker owns some of them.
     /// When the group changes, only the partitions that move pause.
     ///
-    /// All workers of the group must use the same count, from 1 to [`Config::MAX_PARTITIONS`]. Choose about
-    /// ten times the largest number of workers that you expect, such as 251.
+    /// All workers of the group must use the same count, from 1 to [`Config::MAX_PARTITIONS`].
+    /// Choose about ten times the largest number of workers that you expect, such as 251.
     ///
     /// # Errors
     /// If the value is out of range.
@@ -117,7 +126,8 @@ impl Config {
 
     /// Configures a group with one partition, for [`run_singleton`](crate::Peers::run_singleton).
     ///
-    /// Work that keeps failing moves to another worker, unless you [opt out](Config::without_load_balancing).
+    /// Work that keeps failing moves to another worker, unless you [opt
+    /// out](Config::without_load_balancing).
     ///
     /// # Errors
     /// As for [`Config::new`].
@@ -135,11 +145,12 @@ impl Config {
 }
 
 impl Config<Partitions> {
-    /// Sets the address that [lookups](crate::Handle::owner_of) in other processes return for this worker, such as
-    /// `10.0.0.7:8080` or a URL. The library publishes it, but never connects to it.
+    /// Sets the address that [lookups](crate::Handle::owner_of) in other processes return for this
+    /// worker, such as `10.0.0.7:8080` or a URL. The library publishes it, but never connects to
+    /// it.
     ///
-    /// The address must lead to this worker alone. The worker logs a warning if it is a wildcard such as `0.0.0.0`, or
-    /// if a lookup shows that another member has the same.
+    /// The address must lead to this worker alone. The worker logs a warning if it is a wildcard
+    /// such as `0.0.0.0`, or if a lookup shows that another member has the same.
     ///
     /// # Errors
     /// If the address is empty, is longer than 255 bytes, or contains control characters.
@@ -156,11 +167,13 @@ impl Config<Partitions> {
     /// Sets whether a graceful shutdown is announced. The default is `true` for a worker with an
     /// [address](Config::with_address), and `false` otherwise.
     ///
-    /// - `true`: the worker keeps working for a quarter of an interval, until the others expect its partitions. They are
-    ///   then without an owner for at most a sixteenth of an interval, and far less if the others have addresses. If a
-    ///   standby takes over, the worker waits half as long, and not at all without an address.
-    /// - `false`: the worker releases its partitions at once, and they stay reserved for half an interval. That suits
-    ///   a StatefulSet, whose next process gets the same partitions back, so that no others move.
+    /// - `true`: the worker keeps working for a quarter of an interval, until the others expect its
+    ///   partitions. They are then without an owner for at most a sixteenth of an interval, and far
+    ///   less if the others have addresses. If a standby takes over, the worker waits half as long,
+    ///   and not at all without an address.
+    /// - `false`: the worker releases its partitions at once, and they stay reserved for half an
+    ///   interval. That suits a StatefulSet, whose next process gets the same partitions back, so
+    ///   that no others move.
     #[must_use]
     #[doc(alias("departure", "notice", "vacancy"))]
     #[expect(clippy::doc_markdown, reason = "StatefulSet is no code")]
@@ -169,14 +182,15 @@ impl Config<Partitions> {
         self
     }
 
-    /// Sets the drain timeout: how long in-flight tasks may run after a rebalance or a shutdown revokes their
-    /// partition. The next owner waits for at most this long.
+    /// Sets the drain timeout: how long in-flight tasks may run after a rebalance or a shutdown
+    /// revokes their partition. The next owner waits for at most this long.
     ///
-    /// The default is 20 seconds. A loop that calls [`next`](crate::Peers::next) itself might never call
-    /// [`finished`](crate::Peers::finished), so its default in a rebalance is capped at one interval.
+    /// The default is 20 seconds. A loop that calls [`next`](crate::Peers::next) itself might never
+    /// call [`finished`](crate::Peers::finished), so its default in a rebalance is capped at one
+    /// interval.
     ///
-    /// Work that exceeds the timeout is dropped and logged. Make the process's termination grace period a
-    /// little longer.
+    /// Work that exceeds the timeout is dropped and logged. Make the process's termination grace
+    /// period a little longer.
     #[must_use]
     #[doc(alias("drain_timeout", "with_drain_timeout", "grace_period"))]
     pub fn with_time_to_finish(mut self, at_most: Duration) -> Self {
@@ -187,7 +201,8 @@ impl Config<Partitions> {
 
     /// Returns the partition of a key, for producers that store it in a `partition` column.
     ///
-    /// Some databases can fill the column themselves, here for 251 partitions and the key `url` in UTF-8:
+    /// Some databases can fill the column themselves, here for 251 partitions and the key `url` in
+    /// UTF-8:
     ///
     /// ```sql
     /// -- PostgreSQL
@@ -203,16 +218,17 @@ impl Config<Partitions> {
 }
 
 impl<S> Config<S> {
-    /// Sets the gap of a group that shares by [`Pairs`]. It does nothing with partitions, except in the deprecated
-    /// protocol of a registry that [keeps no leases](crate::Registry::keeps_leases).
+    /// Sets the gap of a group that shares by [`Pairs`]. It does nothing with partitions, except in
+    /// the deprecated protocol of a registry that [keeps no leases](crate::Registry::keeps_leases).
     ///
-    /// The gap is timing slack as a fraction of the interval, `0 < gap < 0.5`, kept to the nearest millionth. It is 0.15
-    /// unless set.
+    /// The gap is timing slack as a fraction of the interval, `0 < gap < 0.5`, kept to the nearest
+    /// millionth. It is 0.15 unless set.
     ///
-    /// Registrations stay this far from the interval's boundaries, so the gap bounds the latency and clock
-    /// drift that a group tolerates without losing leases. `gap · interval` should be well above the tail
-    /// latency of the registry. A gap above 0.125 leaves time to retry one registration that was not
-    /// executed. Different gaps within a group are safe, but can make two workers swap indices and pause.
+    /// Registrations stay this far from the interval's boundaries, so the gap bounds the latency
+    /// and clock drift that a group tolerates without losing leases. `gap · interval` should be
+    /// well above the tail latency of the registry. A gap above 0.125 leaves time to retry one
+    /// registration that was not executed. Different gaps within a group are safe, but can make two
+    /// workers swap indices and pause.
     ///
     /// # Errors
     /// If the value is out of range.
@@ -234,23 +250,24 @@ impl<S> Config<S> {
         Ok(self)
     }
 
-    /// Sets the standby period: how long a new worker waits to replace a leaving worker before it joins as an
-    /// additional member. The default is 1.5 intervals.
+    /// Sets the standby period: how long a new worker waits to replace a leaving worker before it
+    /// joins as an additional member. The default is 1.5 intervals.
     ///
-    /// Standby lets a rolling update that starts each new worker first avoid a rebalance, but delays a
-    /// scale-up by the same period. Use [`Duration::ZERO`] if your group scales up often and is rarely
-    /// redeployed.
+    /// Standby lets a rolling update that starts each new worker first avoid a rebalance, but
+    /// delays a scale-up by the same period. Use [`Duration::ZERO`] if your group scales up often
+    /// and is rarely redeployed.
     #[must_use]
     pub fn with_standby(mut self, standby: Duration) -> Self {
         self.group.standby = Some(standby);
         self
     }
 
-    /// Sets the worker's name in logs and in `n-and-i inspect`. The default is the host name and the process
-    /// id, such as `web-3/4711`.
+    /// Sets the worker's name in logs and in `n-and-i inspect`. The default is the host name and
+    /// the process id, such as `web-3/4711`.
     ///
     /// # Errors
-    /// If the name is empty, is longer than 100 bytes, or contains whitespace or control characters.
+    /// If the name is empty, is longer than 100 bytes, or contains whitespace or control
+    /// characters.
     pub fn with_worker_name(mut self, name: impl AsRef<str>) -> Result<Self, ConfigError> {
         let name = name.as_ref();
         let is_forbidden = |character: char| character.is_whitespace() || character.is_control();

@@ -1,4 +1,8 @@
 //! The interface between the driver and a shared store.
+//!
+//! The driver names no database. It sends each request through [`Registry`], which the adapter
+//! crates implement. All its requests have defaults, so that a registry implements only the
+//! protocols that it serves.
 
 mod error;
 mod idempotency_key;
@@ -34,10 +38,12 @@ pub(crate) use random::random;
 
 /// The shared store through which a group's workers coordinate.
 ///
-/// The adapter crates implement it for Redis and PostgreSQL, and [`MemoryRegistry`] for a single process.
+/// The adapter crates implement it for Redis and PostgreSQL, and [`MemoryRegistry`] for a single
+/// process.
 ///
-/// **To add a store, implement [`LeaseStore`]**, which provides this trait. Implement `Registry` directly
-/// only to serve pairs or to wrap another registry. The crate `n-and-i-contract` tests either kind.
+/// **To add a store, implement [`LeaseStore`]**, which provides this trait. Implement `Registry`
+/// directly only to serve pairs or to wrap another registry. The crate `n-and-i-contract` tests
+/// either kind.
 ///
 /// | protocol | capability flag | requests |
 /// |---|---|---|
@@ -47,31 +53,31 @@ pub(crate) use random::random;
 ///
 /// # The contract for pairs
 ///
-/// The registry keeps one counter per group and interval. Exclusivity depends on each registration doing
-/// these steps atomically:
+/// The registry keeps one counter per group and interval. Exclusivity depends on each registration
+/// doing these steps atomically:
 ///
 /// 1. It reads the registry's clock, `at`, and takes `N = floor(at / T)` with the interval `T`
 ///    of the [group](Request::group).
-/// 2. It refuses with [`RegistrationError::TooLate`] if `at` is later than
-///    [`Request::not_after`]. It refuses with [`RegistrationError::Mismatch`] if the group is in use on
-///    other [terms](Group::terms). It is in use for three of its intervals, counted from the first
+/// 2. It refuses with [`RegistrationError::TooLate`] if `at` is later than [`Request::not_after`].
+///    It refuses with [`RegistrationError::Mismatch`] if the group is in use on other
+///    [terms](Group::terms). It is in use for three of its intervals, counted from the first
 ///    registration in the last of them.
-/// 3. It returns the counter of `N` as `index` and increments it, so indices are unique within an interval.
-///    (In the [legacy protocol](Registry::keeps_places) they are unique per *worker*.)
-/// 4. It returns the final count of `N - 1` as `replicas`, and the stamps of `N` and `N - 1`. A stamp
-///    identifies one incarnation of a counter. A counter takes [`Request::stamp`] when it is created, is
-///    missing, was rolled back, or when the clock steps back into its interval. The reply includes the stamp
-///    of `N - 1` only if the first registration of `N` directly followed the last of `N - 1`, and that
-///    counter cannot have lost writes.
+/// 3. It returns the counter of `N` as `index` and increments it, so indices are unique within an
+///    interval. (In the [legacy protocol](Registry::keeps_places) they are unique per *worker*.)
+/// 4. It returns the final count of `N - 1` as `replicas`, and the stamps of `N` and `N - 1`. A
+///    stamp identifies one incarnation of a counter. A counter takes [`Request::stamp`] when it is
+///    created, is missing, was rolled back, or when the clock steps back into its interval. The
+///    reply includes the stamp of `N - 1` only if the first registration of `N` directly followed
+///    the last of `N - 1`, and that counter cannot have lost writes.
 ///
 /// Times are in microseconds since the Unix epoch. Do not cache replies, and disable retries in the
 /// transport. The worker retries when the [error](RegistrationError) allows it.
 ///
-/// The driver drops the future after at most one interval. `not_after` rejects a request that arrives after
-/// that.
+/// The driver drops the future after at most one interval. `not_after` rejects a request that
+/// arrives after that.
 pub trait Registry: Send + Sync + 'static {
-    /// Registers a worker in the current interval of the pairs protocol. The default returns a configuration
-    /// error.
+    /// Registers a worker in the current interval of the pairs protocol. The default returns a
+    /// configuration error.
     ///
     /// # Errors
     /// The variant tells whether the registration may have been counted. When in doubt it is
@@ -91,8 +97,8 @@ pub trait Registry: Send + Sync + 'static {
     /// Returns the registry's name for logs, such as `redis` or `memory`.
     fn kind(&self) -> &'static str;
 
-    /// Returns whether the registry supports the pairs protocol. If not, a worker with pairs stops at once,
-    /// with the cause in the log and in [`last_error`](crate::Handle::last_error).
+    /// Returns whether the registry supports the pairs protocol. If not, a worker with pairs stops
+    /// at once, with the cause in the log and in [`last_error`](crate::Handle::last_error).
     fn serves_pairs(&self) -> bool {
         true
     }
@@ -103,42 +109,45 @@ pub trait Registry: Send + Sync + 'static {
     ///
     /// The registry stores the index that it gave to a [request's key](Request::idempotency_key),
     /// atomically with counting it. While the interval and its stamp stay the same, the registry
-    /// answers that key with the same index and its *current* time, and counts nothing. Under another
-    /// stamp it counts the key again, because another worker may have got the index meanwhile.
+    /// answers that key with the same index and its *current* time, and counts nothing. Under
+    /// another stamp it counts the key again, because another worker may have got the index
+    /// meanwhile.
     ///
-    /// [`scripts::register`](crate::scripts::register) does all this. A wrapper that passes requests
-    /// on unchanged should forward this method.
+    /// [`scripts::register`](crate::scripts::register) does all this. A wrapper that passes
+    /// requests on unchanged should forward this method.
     #[doc(alias = "idempotent")]
     fn recognizes_repeats(&self) -> bool {
         false
     }
 
-    /// Returns whether the registry supports the legacy protocol, which derives partitions from sticky
-    /// indices.
+    /// Returns whether the registry supports the legacy protocol, which derives partitions from
+    /// sticky indices.
     ///
     /// **Deprecated:** implement [`LeaseStore`] instead. Existing implementations keep working.
     ///
-    /// A worker keeps its index across intervals while the index is below the group's size. Otherwise it gets
-    /// an index that was unused in the previous interval, and [`Reply::is_kept`](crate::Reply::is_kept) marks
-    /// the index as valid for that interval too. Registration is idempotent per worker and interval, so a
-    /// worker can retry immediately after any failure.
+    /// A worker keeps its index across intervals while the index is below the group's size.
+    /// Otherwise it gets an index that was unused in the previous interval, and
+    /// [`Reply::is_kept`](crate::Reply::is_kept) marks the index as valid for that interval too.
+    /// Registration is idempotent per worker and interval, so a worker can retry immediately after
+    /// any failure.
     fn keeps_places(&self) -> bool {
         false
     }
 
-    /// Returns whether the registry supports the partitions protocol. If so, workers with partitions send
-    /// only [`lease`](Registry::lease) requests.
+    /// Returns whether the registry supports the partitions protocol. If so, workers with
+    /// partitions send only [`lease`](Registry::lease) requests.
     fn keeps_leases(&self) -> bool {
         false
     }
 
-    /// Applies a request of the partitions protocol to the group's lease table. [`LeaseStore::execute`] has
-    /// the contract.
+    /// Applies a request of the partitions protocol to the group's lease table.
+    /// [`LeaseStore::execute`] has the contract.
     ///
     /// # Errors
-    /// The same as [`register`](Registry::register). [`RegistrationError::Configuration`] if the request carries
-    /// [other terms](partitions::Request::terms) than `group`. An implementation may instead apply it on its own terms,
-    /// as `Table::answer` and `Call::lease` do, but never on the group's.
+    /// The same as [`register`](Registry::register). [`RegistrationError::Configuration`] if the
+    /// request carries [other terms](partitions::Request::terms) than `group`. An implementation
+    /// may instead apply it on its own terms, as `Table::answer` and `Call::lease` do, but never on
+    /// the group's.
     fn lease(
         &self,
         _group: &Group,
@@ -147,8 +156,8 @@ pub trait Registry: Send + Sync + 'static {
         ready(Err(RegistrationError::NotExecuted("this registry keeps no leases".into())))
     }
 
-    /// Reads the group's [view](partitions::View), or publishes a worker's note. [`Notes`](partitions::Notes) is
-    /// the reference implementation.
+    /// Reads the group's [view](partitions::View), or publishes a worker's note.
+    /// [`Notes`](partitions::Notes) is the reference implementation.
     ///
     /// Any process may read: the group's terms are ignored, and a read writes nothing.
     ///
@@ -162,8 +171,8 @@ pub trait Registry: Send + Sync + 'static {
         ready(Err(RegistrationError::NoView { registry: self.kind() }))
     }
 
-    /// Returns the sorted names of the groups with this [prefix](crate::Config::with_prefix). A group that has
-    /// ended is listed until the store deletes its data.
+    /// Returns the sorted names of the groups with this [prefix](crate::Config::with_prefix). A
+    /// group that has ended is listed until the store deletes its data.
     ///
     /// # Errors
     /// The same as [`view`](Registry::view).
@@ -182,12 +191,13 @@ pub trait Registry: Send + Sync + 'static {
         true
     }
 
-    /// Migrates a group from another registry or name. Without this, old and new workers would own the same
-    /// tasks during the rollout.
+    /// Migrates a group from another registry or name. Without this, old and new workers would own
+    /// the same tasks during the rollout.
     ///
-    /// New workers own nothing while old workers remain, and take over within two intervals after the last
-    /// has gone. Keep both registries available until the rollout is complete, and then deploy again without
-    /// this call. Owner lookups through this registry name the old workers until the takeover.
+    /// New workers own nothing while old workers remain, and take over within two intervals after
+    /// the last has gone. Keep both registries available until the rollout is complete, and then
+    /// deploy again without this call. Owner lookups through this registry name the old workers
+    /// until the takeover.
     ///
     /// ```
     /// use n_and_i::{ConfigError, MemoryRegistry, Registry};
@@ -209,8 +219,8 @@ pub trait Registry: Send + Sync + 'static {
         Moved::new(self, old)
     }
 
-    /// Exchanges a [`HandOff`] message of the pairs protocol, by which a standby replaces a leaving worker.
-    /// The default returns an error, and workers then join and leave without hand-offs.
+    /// Exchanges a [`HandOff`] message of the pairs protocol, by which a standby replaces a leaving
+    /// worker. The default returns an error, and workers then join and leave without hand-offs.
     ///
     /// # Errors
     /// The same as [`register`](Registry::register). Hand-off messages are safe to retry.
@@ -225,7 +235,8 @@ pub trait Registry: Send + Sync + 'static {
 
     /// Offers a worker's slot to a successor after a graceful shutdown in the pairs protocol.
     ///
-    /// This is best effort: safety does not depend on it, and the driver cancels it after a short timeout.
+    /// This is best effort: safety does not depend on it, and the driver cancels it after a short
+    /// timeout.
     fn release(
         &self,
         _group: &Group,

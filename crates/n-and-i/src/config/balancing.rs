@@ -1,4 +1,5 @@
-//! The settings of placement by load.
+//! The settings of placement: load balancing, weights and limits. Also converts a whole
+//! configuration to the core's settings.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -7,17 +8,18 @@ use n_and_i_core::partitions::worker::Settings;
 
 use super::{Config, ConfigError, Partitions};
 
-/// What a worker publishes about itself.
+/// The settings that describe one worker, and may differ within a group.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Profile {
     pub(crate) address: Option<Arc<str>>,
     pub(crate) balancing: Option<Balancing>,
     pub(crate) max_partitions: Option<NonZeroU32>,
-    /// `None` leaves it to the core.
+    /// Whether a shutdown is announced. With `None`, it is if the worker has an address.
     pub(super) announces_stop: Option<bool>,
 }
 
 impl Profile {
+    /// Returns whether the user turned load balancing on, as opposed to a singleton's default.
     pub(crate) fn asks_for_balancing(&self) -> bool {
         self.balancing.is_some_and(|balancing| balancing.is_explicit)
     }
@@ -41,6 +43,7 @@ impl Config {
 }
 
 impl<S> Config<S> {
+    /// Converts the configuration to the settings of the core's worker.
     pub(crate) fn settings(&self) -> Settings {
         let group = &self.group;
         let profile = &self.profile;
@@ -67,17 +70,17 @@ impl<S> Config<S> {
 }
 
 impl Config<Partitions> {
-    /// Returns these settings for a sans-IO [`Worker`](crate::partitions::Worker), which you drive yourself. It can
-    /// share a group with workers from [`discover`](crate::discover).
+    /// Returns these settings for a sans-IO [`Worker`](crate::partitions::Worker), which you drive
+    /// yourself. It can share a group with workers from [`discover`](crate::discover).
     pub fn worker_settings(&self) -> Settings {
         self.settings()
     }
 
-    /// Balances partitions by their [load](crate::Partition::record_load) instead of their number, and moves them
-    /// off workers on which their work keeps failing.
+    /// Balances partitions by their [load](crate::Partition::record_load) instead of their number,
+    /// and moves them off workers on which their work keeps failing.
     ///
-    /// It takes effect once all members have it, so a rolling update turns it on or off. Until then, and on a
-    /// registry that cannot store plans, the group shares by count and logs why.
+    /// It takes effect once all members have it, so a rolling update turns it on or off. Until
+    /// then, and on a registry that cannot store plans, the group shares by count and logs why.
     ///
     /// ```
     /// let config = n_and_i::Config::partitioned("feeds", 251)?.with_load_balancing();
@@ -98,11 +101,13 @@ impl Config<Partitions> {
         self
     }
 
-    /// Sets this worker's relative capacity, and turns [load balancing](Config::with_load_balancing) on. A worker of
-    /// weight 2 gets twice the load of one with the default weight, 1.
+    /// Sets this worker's relative capacity, and turns [load
+    /// balancing](Config::with_load_balancing) on. A worker of weight 2 gets twice the load of one
+    /// with the default weight, 1.
     ///
     /// # Errors
-    /// If the weight is zero or above [`Config::MAX_WEIGHT`]. To give a worker nothing, [drain](crate::Handle::drain) it.
+    /// If the weight is zero or above [`Config::MAX_WEIGHT`]. To give a worker nothing,
+    /// [drain](crate::Handle::drain) it.
     #[doc(alias = "capacity")]
     pub fn with_weight(mut self, weight: u32) -> Result<Self, ConfigError> {
         let weight = match NonZeroU32::new(weight) {
@@ -113,11 +118,13 @@ impl Config<Partitions> {
         Ok(self)
     }
 
-    /// Limits how many partitions this worker holds at once, including those that still drain. Use it if a worker
-    /// would crash under more, so that the loss of some workers does not take down the others.
+    /// Limits how many partitions this worker holds at once, including those that still drain. Use
+    /// it if a worker would crash under more, so that the loss of some workers does not take down
+    /// the others.
     ///
-    /// Partitions that nobody has room for stay unowned until a worker joins, and the workers log a warning. Shares by
-    /// count stay even, so give all workers the same limit, or turn on [load balancing](Config::with_load_balancing).
+    /// Partitions that nobody has room for stay unowned until a worker joins, and the workers log a
+    /// warning. Shares by count stay even, so give all workers the same limit, or turn on [load
+    /// balancing](Config::with_load_balancing).
     ///
     /// ```
     /// // Three workers can serve everything, so run four.

@@ -11,7 +11,8 @@ use super::group::MAX_WORKER_NAME;
 
 /// An invalid configuration value. The message names the field, the value and the allowed range.
 ///
-/// `Debug` prints the same as `Display`, because a `main` that returns the error prints it with `Debug`.
+/// `Debug` prints the same as `Display`, because a `main` that returns the error prints it with
+/// `Debug`.
 #[derive(Clone, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {

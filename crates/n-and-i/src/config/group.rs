@@ -16,20 +16,28 @@ const DEFAULT_DRAIN_TIMEOUT_MILLIS: u32 = 20_000;
 /// A group's name, keys and parameters, as the driver passes them to a registry. Cheap to clone.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Group {
+    /// `<prefix>{<name>}:`. The name and the prefix are stored only here.
     pub(super) tag: Arc<str>,
     pub(super) timing: Timing,
+    /// The partition count, or `None` for pairs.
     pub(super) partitions: Option<i32>,
+    /// The standby period, or `None` for the default.
     pub(super) standby: Option<Duration>,
-    /// The drain timeout for revoked partitions.
+    /// The drain timeout, or `None` for the default.
     pub(super) drain_timeout_millis: Option<u32>,
+    /// The worker's name.
     pub(super) worker: Arc<str>,
+    /// The worker's clock, for a registry that has to measure time as the worker does.
     pub(crate) clock: WorkerClock,
     pub(crate) migration: super::Migration,
     pub(crate) purpose: Purpose,
 }
 
-/// Tells a [`Moved`](crate::Moved) which view requests are lookups. It travels with the group, so that every wrapper
-/// passes it on, and takes no part in comparisons.
+/// Tells a [`Moved`](crate::Moved) which view requests are owner lookups, because it may have to
+/// send those to the old registry.
+///
+/// It is a field of the group, so that every wrapper around the registry passes it on without
+/// knowing of it. All values are equal, so that it does not affect comparisons of groups.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Purpose {
     pub(crate) is_lookup: bool,
@@ -47,9 +55,10 @@ impl Hash for Purpose {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
-/// In bytes.
+/// The maximum length of a worker's name, in bytes.
 pub(super) const MAX_WORKER_NAME: usize = 100;
 
+/// Returns `<host name>/<process id>`, cut down so that it is always a valid worker name.
 pub(super) fn default_worker_name() -> String {
     #[cfg(unix)]
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
@@ -70,6 +79,7 @@ impl Group {
 
     /// The key prefix, which precedes the group's name.
     pub fn prefix(&self) -> &str {
+        // Split at the last brace, because a scratch group's prefix is a whole tag.
         self.tag.rsplit_once('{').map_or("", |(prefix, _)| prefix)
     }
 
@@ -106,7 +116,9 @@ impl Group {
         Duration::from_millis(millis.into())
     }
 
-    /// Returns a scratch group inside this group's key space, where the same permissions and the same hash slot apply.
+    /// Returns a scratch group: a throwaway group with which a migration tests whether two
+    /// registries are one store. Its keys are inside this group's key space, so that the same
+    /// permissions and the same hash slot apply.
     pub(crate) fn scratch(&self, id: u128) -> Self {
         let tag = format!("{}{{{id:032x}}}:", self.tag).into();
         Self { tag, partitions: Some(1), ..self.clone() }
@@ -118,6 +130,8 @@ impl Group {
         if name.contains(['{', '}']) { None } else { Some(name) }
     }
 
+    /// Returns whether this group came from [`scratch`](Self::scratch). No other prefix has a
+    /// brace.
     pub(crate) fn is_scratch(&self) -> bool {
         self.prefix().contains('{')
     }

@@ -22,11 +22,14 @@ use super::sharing::partition_of_key;
 /// }
 /// ```
 pub trait Key<Kind = ()> {
-    /// Returns the key's partition in a group of `count` partitions. All workers must compute the same result.
+    /// Returns the key's partition in a group of `count` partitions. All workers must compute the
+    /// same result.
     fn partition_among(&self, count: i32) -> i32;
 }
 
-// A separate kind, because the standard library could implement `AsRef<[u8]>` for integers.
+// This has a `Kind` of its own. Otherwise the compiler would reject it as overlapping with the
+// implementations for integers, because the standard library could one day implement `AsRef<[u8]>`
+// for them.
 impl<T: AsRef<[u8]> + ?Sized> Key<Box<[u8]>> for T {
     fn partition_among(&self, count: i32) -> i32 {
         partition_of_key(self.as_ref(), count.max(1))

@@ -1,4 +1,9 @@
 //! Tells a worker that its registry is a [`Moved`](crate::Moved), even through a wrapper.
+//!
+//! During a migration, workers in the old registry may have owned a partition without the new
+//! registry knowing. So the worker must not conclude from its answers that nobody else had the
+//! partition. A method of `Registry` could not tell it that, because a user's wrapper might not
+//! forward the method. Instead, `Moved` sets a flag in the group that each request carries.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;

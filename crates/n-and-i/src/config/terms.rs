@@ -14,8 +14,8 @@ pub struct Terms {
 }
 
 impl Terms {
-    /// Creates the parameters. The interval is truncated to milliseconds, and `partitions` is `None` for
-    /// pairs.
+    /// Creates the parameters. The interval is truncated to milliseconds, and `partitions` is
+    /// `None` for pairs.
     pub fn new(interval: Duration, partitions: Option<i32>) -> Self {
         let interval_millis = u32::try_from(interval.as_millis()).unwrap_or(u32::MAX);
         Self { interval_millis, partitions }

@@ -11,8 +11,8 @@ use crate::config::Terms;
 pub type BoxError = Box<dyn Error + Send + Sync + 'static>;
 
 /// A failed request to the registry. The worker logs it and retries, and
-/// [`Handle::last_error`](crate::Handle::last_error) returns the latest. `Display` includes the chain of
-/// causes.
+/// [`Handle::last_error`](crate::Handle::last_error) returns the latest. `Display` includes the
+/// chain of causes.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RegistrationError {
@@ -20,21 +20,23 @@ pub enum RegistrationError {
     #[error("registration was not made: {}", causes(.0))]
     NotExecuted(BoxError),
     /// The request may have been executed. A worker with pairs retries at once if the registry
-    /// [recognizes repeats](crate::Registry::recognizes_repeats), and otherwise in the next interval.
+    /// [recognizes repeats](crate::Registry::recognizes_repeats), and otherwise in the next
+    /// interval.
     #[error("registration may have been counted or not: {}", causes(.0))]
     Unknown(BoxError),
-    /// The request timed out: after half an interval with partitions, and after one with pairs. It may have been executed.
+    /// The request timed out: after half an interval with partitions, and after one with pairs. It
+    /// may have been executed.
     #[error(
         "registration was given up: no answer within the interval (with pairs) or half of it (with partitions)"
     )]
     #[doc(alias = "timeout")]
     NoAnswer,
-    /// An operator has to fix something, such as credentials, permissions or a key of the wrong type. Not
-    /// executed. Retried with backoff.
+    /// An operator has to fix something, such as credentials, permissions or a key of the wrong
+    /// type. Not executed. Retried with backoff.
     #[error("registration is not possible as things are configured: {}", causes(.0))]
     Configuration(BoxError),
-    /// The group has a different interval or partition count. Retried with backoff, so this worker takes over
-    /// once the current members are gone.
+    /// The group has a different interval or partition count. Retried with backoff, so this worker
+    /// takes over once the current members are gone.
     #[error("the group shares by {group}, this worker is configured for {own}")]
     Mismatch {
         /// This worker's parameters.
@@ -42,8 +44,8 @@ pub enum RegistrationError {
         /// The group's parameters.
         group: Terms,
     },
-    /// The group's current members use the incompatible legacy protocol. This worker takes over automatically
-    /// once they are gone.
+    /// The group's current members use the incompatible legacy protocol. This worker takes over
+    /// automatically once they are gone.
     #[error(
         "the group is run by workers of an older version of n-and-i, this one takes over when they are gone"
     )]
@@ -54,11 +56,12 @@ pub enum RegistrationError {
         /// The registry's time when it refused.
         at: ServerTime,
     },
-    /// The reply is inconsistent. The request was probably executed, so it is retried in the next interval.
+    /// The reply is inconsistent. The request was probably executed, so it is retried in the next
+    /// interval.
     #[error("registry gave an answer that makes no sense: {0}")]
     InvalidReply(InvalidReply),
-    /// The registry does not implement [`view`](crate::Registry::view) or [`groups`](crate::Registry::groups).
-    /// Leases are not affected, and a retry does not help.
+    /// The registry does not implement [`view`](crate::Registry::view) or
+    /// [`groups`](crate::Registry::groups). Leases are not affected, and a retry does not help.
     #[error("this {registry} registry offers no view of its groups")]
     NoView {
         /// The registry's [kind](crate::Registry::kind).
@@ -72,7 +75,8 @@ pub enum RegistrationError {
 #[error("{0}")]
 pub(crate) struct CountedWithoutRecord(pub(crate) String);
 
-/// Formats an error with its chain of sources, skipping a source that the message already ends with.
+/// Formats an error with its chain of sources, skipping a source that the message already ends
+/// with.
 fn causes(error: &BoxError) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
@@ -93,7 +97,8 @@ impl From<InvalidReply> for RegistrationError {
 }
 
 impl RegistrationError {
-    /// Returns whether a registry has answered, and refuses this worker only until other workers are gone.
+    /// Returns whether a registry has answered, and refuses this worker only until other workers
+    /// are gone: those with other parameters, or the old workers of a migration.
     pub(crate) fn waits_for_other_workers(&self) -> bool {
         match self {
             Self::Mismatch { .. } | Self::Older => true,

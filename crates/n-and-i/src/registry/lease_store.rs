@@ -8,11 +8,13 @@ use super::error::RegistrationError;
 use super::{Registry, wire};
 use crate::config::Group;
 
-/// A store that keeps one lease [`Table`](crate::partitions::Table) per group. Implement this to add a backend.
+/// A store that keeps one lease [`Table`](crate::partitions::Table) per group. Implement this to
+/// add a backend.
 ///
-/// Every `LeaseStore` is a [`Registry`] for groups that share by [partitions](crate::Partitions). The table makes all
-/// decisions, so the store only needs an atomic read-modify-write. Test your implementation with the
-/// crate `n-and-i-contract`. The example `file-registry` has a complete one for `SQLite`.
+/// Every `LeaseStore` is a [`Registry`] for groups that share by [partitions](crate::Partitions).
+/// The table makes all decisions, so the store only needs an atomic read-modify-write. Test your
+/// implementation with the crate `n-and-i-contract`. The example `file-registry` has a complete one
+/// for `SQLite`.
 ///
 /// ```
 /// use std::collections::HashMap;
@@ -46,16 +48,18 @@ pub trait LeaseStore: Send + Sync + 'static {
 
     /// Applies one request to the group's table, in one transaction:
     ///
-    /// 1. Load the table that is stored under [`Group::tag`], if any, and then read the store's clock. If the store
-    ///    has none, read the system clock. The workers' clocks need not agree.
+    /// 1. Load the table that is stored under [`Group::tag`], if any, and then read the store's
+    ///    clock. If the store has none, read the system clock. The workers' clocks need not agree.
     /// 2. Call [`Table::answer`](crate::partitions::Table::answer) with `group.terms().into()`.
     /// 3. Save the table, and commit before you return the answer.
     ///
-    /// The driver drops the future on a timeout. The request may still commit later: the table rejects stale requests.
+    /// The driver drops the future on a timeout. The request may still commit later: the table
+    /// rejects stale requests.
     ///
     /// # Errors
-    /// [`RegistrationError::NotExecuted`] if nothing was committed, [`RegistrationError::Configuration`] if an
-    /// operator has to intervene, and otherwise [`RegistrationError::Unknown`]. The worker retries with backoff.
+    /// [`RegistrationError::NotExecuted`] if nothing was committed,
+    /// [`RegistrationError::Configuration`] if an operator has to intervene, and otherwise
+    /// [`RegistrationError::Unknown`]. The worker retries with backoff.
     fn execute(
         &self,
         group: &Group,
@@ -65,11 +69,14 @@ pub trait LeaseStore: Send + Sync + 'static {
     /// Serves [`Registry::view`], which owner lookups need. To offer it, store the group's
     /// [`Notes`](crate::partitions::Notes) beside its table:
     ///
-    /// - Here, load both, call [`Notes::answer`](crate::partitions::Notes::answer), and save the notes.
-    /// - In [`execute`](LeaseStore::execute), pass the answer to [`Notes::annotate`](crate::partitions::Notes::annotate).
+    /// - Here, load both, call [`Notes::answer`](crate::partitions::Notes::answer), and save the
+    ///   notes.
+    /// - In [`execute`](LeaseStore::execute), pass the answer to
+    ///   [`Notes::annotate`](crate::partitions::Notes::annotate).
     ///
     /// # Errors
-    /// The same as [`execute`](LeaseStore::execute). The default returns [`RegistrationError::NoView`].
+    /// The same as [`execute`](LeaseStore::execute). The default returns
+    /// [`RegistrationError::NoView`].
     fn execute_view(
         &self,
         _group: &Group,

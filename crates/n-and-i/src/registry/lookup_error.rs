@@ -13,7 +13,8 @@ pub enum LookupError {
         "the group shares by pairs, must share by partitions to look up owners: add `with_partitions(251)`"
     )]
     Pairs,
-    /// The registry, or a wrapper around it, does not implement [`Registry::view`](crate::Registry::view).
+    /// The registry, or a wrapper around it, does not implement
+    /// [`Registry::view`](crate::Registry::view).
     #[error("the registry {registry:?} offers no view of the group, which owner lookups need")]
     NoView {
         /// The registry's [kind](crate::Registry::kind).

@@ -1,4 +1,5 @@
-//! A registry inside one process.
+//! A registry inside one process. It adds a clock and a lock to the [`Store`] of each group, which
+//! makes all decisions.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -14,11 +15,12 @@ use crate::registry::{Registered, RegistrationError, Registry, Request, wire};
 use crate::runtime::boot_time;
 use crate::store::{Refusal, Registration, Store};
 
-/// Constant, because process memory is never rolled back.
+/// The id by which a store detects a failover. It is constant, because process memory is never
+/// rolled back.
 const SERVER_ID: u64 = 0;
 
-/// An in-memory registry, for tests and for groups within one process. Supports every protocol. Clones share
-/// their data.
+/// An in-memory registry, for tests and for groups within one process. Supports every protocol.
+/// Clones share their data.
 ///
 /// Its clock starts at the system's time and then runs with [`boot_time`], so it never steps.
 /// [`MemoryRegistry::with_clock`] takes another.
@@ -27,9 +29,10 @@ pub struct MemoryRegistry {
     server: Arc<MemoryServer>,
 }
 
+/// The data that all clones of a registry share.
 struct MemoryServer {
     clock: Box<dyn Fn() -> ServerTime + Send + Sync>,
-    /// By tag: prefix and name together.
+    /// The store of each group, by the group's tag.
     groups: Mutex<HashMap<String, Store>>,
 }
 
@@ -55,6 +58,7 @@ impl MemoryRegistry {
         self.server.groups.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Runs `run` on the group's store with the current time, and creates the store if needed.
     fn with_store<T>(&self, group: &Group, run: impl FnOnce(&mut Store, ServerTime) -> T) -> T {
         let mut groups = self.lock();
         // Read the clock under the lock, so that requests execute in timestamp order.
@@ -62,10 +66,12 @@ impl MemoryRegistry {
         if let Some(store) = groups.get_mut(group.tag()) {
             return run(store, at);
         }
+        // Nothing runs in the background, so delete expired groups whenever one is added.
         groups.retain(|_, store| !store.is_expired(at));
         run(groups.entry(group.tag().to_owned()).or_insert(Store::new(group.terms())), at)
     }
 
+    /// Counts a registration of the pairs protocol or the legacy protocol.
     fn count(&self, request: Request<'_>) -> Result<Registered, RegistrationError> {
         let group = request.group();
         let registration = Registration {
@@ -83,6 +89,7 @@ impl MemoryRegistry {
     }
 }
 
+/// Converts a store's refusal to the error that Redis's reply would cause.
 fn refused(group: &Group, at: ServerTime, refusal: Refusal) -> RegistrationError {
     match refusal {
         Refusal::TooLate => RegistrationError::TooLate { at },

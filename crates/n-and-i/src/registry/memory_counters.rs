@@ -6,19 +6,23 @@ use super::IdempotencyKey;
 use crate::config::Terms;
 use crate::store::{Registration, Store};
 
-/// The counters of one group that shares by pairs, for testing your own driver of [`n_and_i_core::Machine`].
+/// The counters of one group that shares by pairs, for testing your own driver of
+/// [`n_and_i_core::Machine`].
 ///
-/// It answers registrations as Redis does, at the time that you pass in. Replace it with a new one to simulate data
-/// loss. It does not answer hand-off requests.
+/// It answers registrations as Redis does, at the time that you pass in. Replace it with a new one
+/// to simulate data loss. It does not answer hand-off requests.
 ///
 /// ```
 /// use std::time::Duration;
 /// use n_and_i::{MemoryCounters, ServerTime, Stamp, Timing};
 /// use n_and_i_core::Failure;
 ///
-/// let mut counters = MemoryCounters::new(Timing::new(Duration::from_secs(5), Timing::DEFAULT_GAP)?);
+/// let timing = Timing::new(Duration::from_secs(5), Timing::DEFAULT_GAP)?;
+/// let mut counters = MemoryCounters::new(timing);
 /// let [early, at] = [1_000_000_000, 1_001_000_000].map(ServerTime::from_micros);
-/// let mut index = |stamp, not_after| counters.register(at, Stamp::from_u128(stamp), not_after).map(|it| it.index);
+/// let mut index = |stamp, not_after| {
+///     counters.register(at, Stamp::from_u128(stamp), not_after).map(|reply| reply.index)
+/// };
 /// assert_eq!(index(1, None), Ok(0));
 /// assert_eq!(index(2, Some(early)), Err(Failure::TooLate { at }));
 /// assert_eq!(index(3, Some(at)), Ok(1));
@@ -37,8 +41,8 @@ impl MemoryCounters {
         Self { terms, store: Store::new(terms) }
     }
 
-    /// Answers an [`Output::Register`](n_and_i_core::Output::Register) that arrives at `at` on the store's clock. Use a
-    /// different `stamp` for each registration, also after data loss.
+    /// Answers an [`Output::Register`](n_and_i_core::Output::Register) that arrives at `at` on the
+    /// store's clock. Use a different `stamp` for each registration, also after data loss.
     ///
     /// # Errors
     /// [`Failure::TooLate`] if `at` is after `not_after`. The registration is not counted.
@@ -51,8 +55,9 @@ impl MemoryCounters {
         self.count(at, stamp, not_after, None)
     }
 
-    /// Answers like [`register`](Self::register), but counts `key` only once per interval. So you may
-    /// report a lost request or reply as [`Failure::Repeatable`]. A repeat needs a new `stamp` too.
+    /// Answers like [`register`](Self::register), but counts `key` only once per interval. So you
+    /// may report a lost request or reply as [`Failure::Repeatable`]. A repeat needs a new `stamp`
+    /// too.
     ///
     /// # Errors
     /// The same as `register`.

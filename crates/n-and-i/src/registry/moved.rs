@@ -1,4 +1,12 @@
 //! Migration of a group to another registry or name.
+//!
+//! During the rollout, old and new workers use different lease tables, so both could own the same
+//! tasks. To prevent that, each new worker also holds a *guard*: a membership under the old name in
+//! the old registry, with parameters that no service uses. That registry refuses the guards while
+//! old workers run, and old workers while guards run. A worker renews its guard before each of its
+//! own requests, so the guard outlasts the lease.
+//!
+//! The core's [`Guard`] decides what to ask whom. This module makes the requests.
 
 mod lookups;
 
@@ -19,18 +27,21 @@ const KEPT_INTERVALS: u32 = 10;
 
 /// A registry that migrates a group from another registry or name: see [`Registry::moved_from`].
 ///
-/// The new workers also join a guard group under the old name, with parameters that no service uses. The old
-/// registry admits either the guards or the old workers, never both, so their leases cannot overlap.
+/// The new workers also join a guard group under the old name, with parameters that no service
+/// uses. The old registry admits either the guards or the old workers, never both, so their leases
+/// cannot overlap.
 #[derive(Debug)]
 #[doc(alias = "migration")]
 pub struct Moved<R, O> {
     new: R,
     old: O,
-    /// `None` if unchanged.
+    /// The group's previous name, or `None` if it is unchanged.
     old_name: Option<String>,
+    /// The group's previous prefix, or `None` if it is unchanged.
     old_prefix: Option<String>,
+    /// The state of each worker that uses this registry.
     workers: Mutex<HashMap<WorkerId, Arc<Mutex<WorkerMigration>>>>,
-    /// By the group's tag.
+    /// Decides for each group, by its tag, which registry answers owner lookups.
     locators: Mutex<HashMap<String, Locator>>,
 }
 
@@ -63,6 +74,7 @@ impl<R, O> Moved<R, O> {
     /// If the name is invalid.
     pub fn with_old_name(mut self, name: impl Into<String>) -> Result<Self, ConfigError> {
         let name = name.into();
+        // Check the name by the rules of `Config`. The interval does not matter.
         Config::new(&name, Duration::from_secs(1))?;
         self.old_name = Some(name);
         Ok(self)
@@ -74,6 +86,7 @@ impl<R, O> Moved<R, O> {
     /// If the prefix is invalid.
     pub fn with_old_prefix(mut self, prefix: impl Into<String>) -> Result<Self, ConfigError> {
         let prefix = prefix.into();
+        // Check the prefix by the rules of `Config`. The name and the interval do not matter.
         Config::new("any", Duration::from_secs(1))?.with_prefix(&prefix)?;
         self.old_prefix = Some(prefix);
         Ok(self)
@@ -120,7 +133,8 @@ impl<R, O> Moved<R, O> {
             }))
         };
         let migration = workers.entry(worker).or_insert_with(start);
-        // Only hand-made requests use one id on several terms.
+        // A guard is valid only for the terms that it was created with. A driver never changes its
+        // terms, but a caller that builds its own requests can.
         if lock(migration).guard.terms() != group.terms().into() {
             *migration = start();
         }
@@ -134,8 +148,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl<R: Registry, O: Registry> Moved<R, O> {
-    /// Performs the steps of a check up to the last. Returns the lease request for the new registry, or `None` for a
-    /// registration.
+    /// Performs the steps that the guard demands before a request may go to the new registry.
+    /// Returns the lease request to send there, or `None` if the request is a registration.
     async fn check(
         &self,
         group: &Group,
@@ -152,6 +166,7 @@ impl<R: Registry, O: Registry> Moved<R, O> {
         }
         let old = self.old_group(group)?;
         loop {
+            // A statement of its own, so that the lock is released before the step awaits anything.
             let step = lock(migration).guard.poll_step(old.clock.now(), check);
             match step {
                 Step::Compare => {
@@ -186,6 +201,8 @@ impl<R: Registry, O: Registry> Moved<R, O> {
         }
     }
 
+    /// Returns whether the old and the new group are one group in one store. The guard must then be
+    /// left out, or it would occupy the very group that the worker wants to join.
     async fn is_same_place(
         &self,
         group: &Group,
@@ -205,7 +222,8 @@ impl<R: Registry, O: Registry> Moved<R, O> {
         Ok(true)
     }
 
-    /// Creates a scratch group through the new registry, and looks for it through the old one. It expires by itself.
+    /// Returns whether both registries lead to one store. It creates a scratch group through the
+    /// new registry, and looks for it through the old one. The scratch group expires by itself.
     ///
     /// Comparing existing data would not do, because a copy of the old server has the same.
     async fn is_same_store(
@@ -217,7 +235,8 @@ impl<R: Registry, O: Registry> Moved<R, O> {
             return Ok(false);
         }
         let scratch = group.scratch(random()?);
-        // An era names the worker that started it. Ask the old registry under another id, so that the era names `worker` only if the new registry's request created it.
+        // An era names the worker that started it. Ask the old registry under another id, so that
+        // the era names `worker` only if the new registry's request created it.
         let other = WorkerId::from_u128(!worker.as_u128());
         let compare = async {
             let created = era_of(&self.new, &scratch, worker).await?;
@@ -225,7 +244,8 @@ impl<R: Registry, O: Registry> Moved<R, O> {
             if found.is_some_and(|era| era == Era::new(worker, era.at)) {
                 return Ok(true);
             }
-            // One store that loses its data between the two requests looks like two stores.
+            // One store that lost its data between the two requests looks like two stores. Rule
+            // that out by checking that the scratch group is still the one that was created.
             if era_of(&self.new, &scratch, worker).await? != created {
                 let text = "the new registry lost its data while it was compared with the old one";
                 return Err(RegistrationError::NotExecuted(text.into()));
@@ -233,14 +253,16 @@ impl<R: Registry, O: Registry> Moved<R, O> {
             Ok(false)
         };
         match compare.await {
-            // The scratch key may be forbidden. To keep the guard is always safe.
+            // The store's permissions may forbid the scratch key. Assume two stores then: that
+            // keeps the guard, which is always safe.
             Err(RegistrationError::Configuration(_)) => Ok(false),
             result => result,
         }
     }
 }
 
-/// Returns the epoch of a scratch group, and creates the group if necessary.
+/// Returns the era (epoch) of a scratch group's lease table, and creates the table if necessary.
+/// The request names no era, so the table answers with its own.
 async fn era_of(
     registry: &impl Registry,
     scratch: &Group,
@@ -260,8 +282,10 @@ impl<R: Registry, O: Registry> Registry for Moved<R, O> {
         let waiting = match self.check(group, worker, &migration, &mut Check::registration()).await
         {
             Ok(_) => None,
-            // A waiting worker counts as ready, so it must first show that the new registry works. To the other workers,
-            // a registration whose reply is dropped looks like one of a crashed worker.
+            // A worker that waits for the old group counts as ready, and the rollout then stops the
+            // old workers. So it must first show that the new registry works: register once, and
+            // drop the reply. That is safe, because to the other workers it looks like the
+            // registration of a worker that has crashed.
             Err(error) if error.waits_for_other_workers() && !lock(&migration).has_registered => {
                 Some(error)
             }
@@ -300,8 +324,10 @@ impl<R: Registry, O: Registry> Registry for Moved<R, O> {
         group: &Group,
         request: partitions::Request,
     ) -> Result<Answer, RegistrationError> {
-        // The guard lasts as long as a lease on the group's terms.
+        // The guard lasts as long as a lease on the group's terms. A lease on other terms could
+        // outlast it.
         wire::check_terms(group, &request)?;
+        // An outer `Moved` is comparing its registries. A scratch group has no work to guard.
         if group.is_scratch() {
             return self.new.lease(group, request).await;
         }

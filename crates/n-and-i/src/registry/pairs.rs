@@ -18,7 +18,8 @@ pub struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    /// Creates a request with a fresh worker id, derived from `stamp`. Useful for testing a registry.
+    /// Creates a request with a fresh worker id, derived from `stamp`. Useful for testing a
+    /// registry.
     pub fn new(group: &'a Group, stamp: Stamp, not_after: Option<ServerTime>) -> Self {
         let worker = WorkerId::from_u128(stamp.as_u128());
         Self { group, worker, stamp, not_after, idempotency_key: None }
@@ -41,13 +42,14 @@ impl<'a> Request<'a> {
         self
     }
 
-    /// Returns the key by which the registry [recognizes a repeat](crate::Registry::recognizes_repeats).
-    /// A request without a key is always counted.
+    /// Returns the key by which the registry [recognizes a
+    /// repeat](crate::Registry::recognizes_repeats). A request without a key is always counted.
     pub fn idempotency_key(&self) -> Option<IdempotencyKey> {
         self.idempotency_key
     }
 
-    /// Returns the worker's id, which only the [legacy protocol](crate::Registry::keeps_places) needs.
+    /// Returns the worker's id, which only the [legacy protocol](crate::Registry::keeps_places)
+    /// needs.
     pub fn worker(&self) -> WorkerId {
         self.worker
     }
@@ -62,8 +64,8 @@ impl<'a> Request<'a> {
         self.stamp
     }
 
-    /// Returns the request's deadline on the registry's clock. The registry must reject a later arrival.
-    /// `None` until the worker has learned the registry's time.
+    /// Returns the request's deadline on the registry's clock. The registry must reject a later
+    /// arrival. `None` until the worker has learned the registry's time.
     #[doc(alias = "deadline")]
     pub fn not_after(&self) -> Option<ServerTime> {
         self.not_after
@@ -92,8 +94,8 @@ pub enum Warning {
         /// How long it takes until the clock has caught up.
         by: Duration,
     },
-    /// Split-brain protection is ineffective: the server is configured to reject writes without replicas, but
-    /// accepts them from scripts.
+    /// Split-brain protection is ineffective: the server is configured to reject writes without
+    /// replicas, but accepts them from scripts.
     #[doc(alias = "split_brain")]
     TwoPrimaries,
 }

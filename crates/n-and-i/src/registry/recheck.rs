@@ -1,4 +1,8 @@
 //! Decides when a reader checks that its connection still leads to the group's server.
+//!
+//! After a failover, a worker notices the former primary because its writes fail. A process that
+//! only reads gets no error, and would see the same outdated view forever. So when a group looks
+//! silent, the adapter repeats the read on a new connection.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -13,23 +17,25 @@ const MAX_PAUSE: u32 = 8;
 
 /// The schedule on which an adapter repeats a read on a new connection.
 ///
-/// A former primary refuses writes, but keeps answering reads. A reader sees only that the group has gone silent,
-/// which may also be true. So the checks back off while the group stays silent.
+/// A former primary refuses writes, but keeps answering reads. A reader sees only that the group
+/// has gone silent, which may also be true. So the checks back off while the group stays silent.
 #[derive(Debug, Default)]
 pub struct Recheck {
     /// The silent groups, by tag.
     silent: Mutex<HashMap<String, NextCheck>>,
 }
 
+/// When a silent group is checked again.
 #[derive(Debug, Default)]
 struct NextCheck {
     next: Instant,
-    /// In intervals.
+    /// The pause before `next`, in intervals. It doubles with each check.
     pause: u32,
 }
 
 impl Recheck {
-    /// Takes a reply from the current connection. Returns whether to repeat the request on a new connection.
+    /// Takes a reply from the current connection. Returns whether to repeat the request on a new
+    /// connection.
     pub fn is_due(
         &self,
         now: Instant,
@@ -37,7 +43,7 @@ impl Recheck {
         request: &ViewRequest,
         reply: &ViewReply,
     ) -> bool {
-        // An unchanged version proves neither silence nor activity.
+        // A reply with only the version has no times, so it shows neither silence nor activity.
         let is_read = matches!(request, ViewRequest::Read | ViewRequest::Version);
         if !is_read || matches!(reply, ViewReply::Version(_)) {
             return false;
@@ -56,7 +62,8 @@ impl Recheck {
         true
     }
 
-    /// Returns whether a reply shows that the group is missing, or has sent this server no request for an interval.
+    /// Returns whether a reply shows that the group is missing, or has sent this server no request
+    /// for an interval.
     pub fn is_silent(reply: &ViewReply) -> bool {
         match reply {
             ViewReply::View(view) => view.is_overdue(Phase::Member, view.last_request),

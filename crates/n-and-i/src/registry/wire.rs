@@ -1,5 +1,9 @@
-//! The text format of the partitions protocol's replies, which the Redis script and the PostgreSQL functions share.
-//! Not a stable interface.
+//! The text format of the partitions protocol's replies, which the Redis script and the PostgreSQL
+//! functions share. Not a stable interface.
+//!
+//! A reply is one line of words, of which the first names its kind. The private parsers take the
+//! words after it, and return `None` if a word is missing or malformed. `docs/internals/layouts.md`
+//! specifies the replies.
 
 use std::time::Duration;
 
@@ -33,6 +37,7 @@ pub fn check_terms(group: &Group, request: &Request) -> Result<(), RegistrationE
 }
 
 /// Returns whether a request only renews a lease, so that a store may serve it on its fast path.
+/// That path skips the steps that handle all the fields checked here.
 pub fn is_plain_renewal(request: &Request) -> bool {
     request.says == Says::Stays
         && request.revision != 0
@@ -54,7 +59,7 @@ pub fn outdated_schema() -> ViewVersion {
 /// # Errors
 /// [`RegistrationError::Unknown`] if the reply is malformed.
 pub fn parse_answer(answer: &str) -> Result<Answer, RegistrationError> {
-    // The plan's header comes last, because it may contain spaces.
+    // Split off the plan's header first. It comes last in the reply, and may contain spaces.
     let (start, plan) = answer.split_once(" p ").unwrap_or((answer, ""));
     let mut words = start.split_ascii_whitespace();
     let mut parsed = match words.next() {
@@ -108,10 +113,13 @@ pub(crate) fn parse_stamped(stored: &str) -> Stamped {
     stamp.parse().map(|stamp| Stamped { stamp, text: text.into() }).unwrap_or_default()
 }
 
-/// Identifies what the store holds for one worker.
+/// Tells a worker what the store holds for it, so that it can notice what to publish or read again.
 pub(crate) struct Receipt {
+    /// The number of the worker's stored note, which is the text that it has published.
     pub(crate) note: u64,
+    /// The stamp of the worker's part of the load-balancing plan.
     pub(crate) part: u64,
+    /// An operator's latest command to drain or resume.
     pub(crate) command: Option<Command>,
 }
 
@@ -127,7 +135,8 @@ impl Receipt {
     }
 }
 
-/// Returns the sorted names of the groups with this prefix, given the [tags](Group::tag) in a store.
+/// Returns the sorted names of the groups with this prefix, given the [tags](Group::tag) in a
+/// store.
 pub fn group_names(prefix: &str, tags: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<String> {
     let name = |tag: &str| Group::name_in_tag(prefix, tag).map(str::to_owned);
     let mut names: Vec<_> = tags.into_iter().filter_map(|tag| name(tag.as_ref())).collect();
@@ -136,12 +145,14 @@ pub fn group_names(prefix: &str, tags: impl IntoIterator<Item = impl AsRef<str>>
     names
 }
 
+/// Parses the next word. Returns `None` if it is missing or malformed.
 pub(crate) fn next<'a, T: std::str::FromStr>(
     words: &mut impl Iterator<Item = &'a str>,
 ) -> Option<T> {
     words.next()?.parse().ok()
 }
 
+/// Parses a renewal without a change: `<number> <revision> <members>`.
 fn parse_same<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer> {
     let mut renewed = Renewed::default();
     renewed.number = next(words)?;
@@ -151,6 +162,8 @@ fn parse_same<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer> {
     Some(Answer::Renewed(renewed))
 }
 
+/// Parses a full renewal: `<number> <revision> <members> <surplus> <more> <standby> <recovering>`
+/// and `<token> <partitions>`.
 fn parse_renewed<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer> {
     let mut renewed = Renewed::default();
     renewed.number = next(words)?;
@@ -162,7 +175,8 @@ fn parse_renewed<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer
     renewed.is_filling = words.next()? == "1";
     let token = words.next()?;
     let list = words.next()?;
-    // A dash for the token means that the assignment is unchanged. A dash only for the list means that it is empty.
+    // A dash for the token means that the assignment is unchanged. A dash only for the list means
+    // that it is empty.
     if token != "-" {
         let list = if list == "-" { "" } else { list };
         let partitions: PartitionSet = list.parse().ok()?;
@@ -185,6 +199,7 @@ fn parse_optional<'a>(
             renewed.advice.part = part;
             renewed.advice.command = command;
         } else {
+            // The word is the number of refused workers, and their terms follow.
             let terms = Terms { interval_millis: next(words)?, partitions: next(words)? };
             renewed.refused = Some((word.parse().ok()?, terms));
         }
@@ -192,6 +207,7 @@ fn parse_optional<'a>(
     Some(())
 }
 
+/// Parses the announcement of an era (epoch): `<era> <number> <detects data loss>`.
 fn parse_era<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer> {
     let era: Era = next(words)?;
     let number = next(words)?;
@@ -201,13 +217,16 @@ fn parse_era<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer> {
     Some(Answer::NewEra { era, number, is_sure: words.next()? == "1" })
 }
 
+/// Parses the refusal by a group with other terms: `<uses counters> <fingerprint> <terms>`.
 fn parse_other<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer> {
     let is_older = words.next()? == "1";
     let seen = Seen(u128::from_str_radix(words.next()?, 16).ok()?);
     let interval_millis = next(words)?;
     let partitions = match words.next() {
+        // The terms of a group with pairs end after the interval.
         None => 0,
         Some(count) => {
+            // Skip the protocol's version.
             words.next()?;
             count.parse().ok()?
         }

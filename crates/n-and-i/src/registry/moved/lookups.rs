@@ -1,4 +1,8 @@
-//! Owner lookups during a move. The core's `Locator` decides which registry answers.
+//! Owner lookups during a move.
+//!
+//! Until the new workers take over, the owners are in the old registry, and afterwards in the new
+//! one. So each lookup first asks the old registry, and the core's `Locator` decides from the reply
+//! whether to return it or to ask the new registry.
 
 use std::future::pending;
 use std::pin::pin;
@@ -37,6 +41,7 @@ impl<R: Registry, O: Registry> Moved<R, O> {
     }
 
     /// Returns whether the worker that reads has taken over, or `None` if the reader is no worker.
+    /// A view request names no worker, so the reader is recognized by its clock.
     fn may_reader_own(&self, group: &Group) -> Option<bool> {
         lock(&self.workers).values().find_map(|migration| {
             let migration = lock(migration);
@@ -48,8 +53,12 @@ impl<R: Registry, O: Registry> Moved<R, O> {
         })
     }
 
-    /// A gateway may outlive the old server, so a silent one must leave time to ask the new registry. The limit applies
-    /// only to the version, because a large view may take longer.
+    /// Reads from the old registry for a gateway, a reader that is no member of the group.
+    ///
+    /// A gateway may still run after the old server was shut down. A request that hangs there would
+    /// use up the lookup's time, and the new registry would never be asked. So this first asks for
+    /// the version with a short timeout. The view itself has none, because a large one may take
+    /// longer.
     async fn ask_old_as_gateway(
         &self,
         old: &Group,
