@@ -26,11 +26,11 @@ pub fn partitions_of(share: Share, count: i32) -> Vec<i32> {
 }
 
 fn partitions_of_pair(pair: Pair, count: i32) -> Vec<i32> {
-    table(pair.n(), count).owned.get(position(pair.i())).cloned().unwrap_or_default()
+    table(pair.n(), count).owned.get(to_usize(pair.i())).cloned().unwrap_or_default()
 }
 
 /// The assignment for one group size.
-struct Table {
+struct FixedAssignment {
     workers: u32,
     count: i32,
     /// By index, then in ascending order.
@@ -38,15 +38,15 @@ struct Table {
 }
 
 /// Returns the assignment from a small cache, because all workers in a process need it at the same time.
-fn table(workers: u32, count: i32) -> Arc<Table> {
+fn table(workers: u32, count: i32) -> Arc<FixedAssignment> {
     const KEPT: usize = 4;
-    static LATEST: Mutex<VecDeque<Arc<Table>>> = Mutex::new(VecDeque::new());
+    static LATEST: Mutex<VecDeque<Arc<FixedAssignment>>> = Mutex::new(VecDeque::new());
     let mut latest = LATEST.lock().unwrap_or_else(PoisonError::into_inner);
-    let is_right = |table: &&Arc<Table>| (table.workers, table.count) == (workers, count);
+    let is_right = |table: &&Arc<FixedAssignment>| (table.workers, table.count) == (workers, count);
     if let Some(table) = latest.iter().find(is_right) {
         return Arc::clone(table);
     }
-    let table = Arc::new(Table { workers, count, owned: assign(workers, count) });
+    let table = Arc::new(FixedAssignment { workers, count, owned: assign(workers, count) });
     latest.truncate(KEPT - 1);
     latest.push_front(Arc::clone(&table));
     table
@@ -58,16 +58,16 @@ fn assign(workers: u32, count: i32) -> Vec<Vec<i32>> {
     let mut owned: Vec<Vec<i32>> = vec![(0..count).collect()];
     let mut most_loaded = BinaryHeap::from([(owned[0].len(), Reverse(0))]);
     // Workers beyond the partition count get nothing.
-    for workers in 2..=workers.min(count.unsigned_abs()) {
-        let part = position(count.unsigned_abs() / workers);
-        let taken: Vec<i32> = (0..part)
-            .filter_map(|_| {
-                let mut most = most_loaded.peek_mut()?;
-                most.0 -= 1;
-                owned[most.1.0].pop()
-            })
-            .collect();
-        most_loaded.push((part, Reverse(owned.len())));
+    for group_size in 2..=workers.min(count.unsigned_abs()) {
+        let share = to_usize(count.unsigned_abs() / group_size);
+        let mut taken = Vec::with_capacity(share);
+        for _ in 0..share {
+            let Some(mut donor) = most_loaded.peek_mut() else { break };
+            let (partition_count, Reverse(index)) = &mut *donor;
+            *partition_count -= 1;
+            taken.extend(owned[*index].pop());
+        }
+        most_loaded.push((share, Reverse(owned.len())));
         owned.push(taken);
     }
     for owned in &mut owned {
@@ -76,7 +76,7 @@ fn assign(workers: u32, count: i32) -> Vec<Vec<i32>> {
     owned
 }
 
-fn position(index: u32) -> usize {
+fn to_usize(index: u32) -> usize {
     usize::try_from(index).unwrap_or(usize::MAX)
 }
 

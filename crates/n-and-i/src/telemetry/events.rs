@@ -9,8 +9,7 @@ use n_and_i_core::{Diagnostic, Pair};
 
 use crate::config::{Group, Refused};
 use crate::log_target::TARGET;
-use crate::ownership::StopReason;
-use crate::ownership::{Lease, Reason};
+use crate::ownership::{Lease, Reason, StopReason};
 use crate::registry::{RegistrationError, Warning};
 use crate::telemetry::plain::{PlainDuration, optional_duration};
 
@@ -53,17 +52,30 @@ impl Reporter<'_> {
 
     /// Explains the delay before the first grant.
     pub(crate) fn waits(self) {
-        let (group, about) = (self.0.name(), 2 * self.0.interval());
+        let group = self.0.name();
+        let about = 2 * self.0.interval();
         let until = "no other worker can still own them";
-        tracing::info!(target: TARGET, group, about = %PlainDuration(about), until, "waits for tasks");
+        tracing::info!(
+            target: TARGET,
+            group,
+            about = %PlainDuration(about),
+            until,
+            "waits for tasks"
+        );
     }
 
     pub(crate) fn cannot_start(self, error: &RegistrationError) {
-        tracing::error!(target: TARGET, group = self.0.name(), error = %printable(error), "worker cannot start");
+        tracing::error!(
+            target: TARGET,
+            group = self.0.name(),
+            error = %printable(error),
+            "worker cannot start"
+        );
     }
 
     pub(crate) fn address_not_published(self, error: &RegistrationError, attempt: u32) {
-        let (group, error) = (self.0.name(), printable(error));
+        let group = self.0.name();
+        let error = printable(error);
         tracing::warn!(target: TARGET, group, %error, attempt, "address not published");
     }
 
@@ -72,42 +84,78 @@ impl Reporter<'_> {
     }
 
     pub(crate) fn address_shared(self, address: &str, workers: usize) {
-        tracing::warn!(target: TARGET, group = self.0.name(), address, workers, "address is shared");
+        tracing::warn!(
+            target: TARGET,
+            group = self.0.name(),
+            address,
+            workers,
+            "address is shared"
+        );
     }
 
     pub(crate) fn peer_unreachable(self, peer: &Peer) {
-        let (group, address) = (self.0.name(), peer.address());
+        let group = self.0.name();
+        let address = peer.address();
         tracing::warn!(target: TARGET, group, address, peer = %peer.id(), "peer is unreachable");
     }
 
     pub(crate) fn peer_no_longer_unreachable(self, peer: &Peer) {
-        let (group, address) = (self.0.name(), peer.address());
-        tracing::info!(target: TARGET, group, address, peer = %peer.id(), "peer is no longer unreachable");
+        let group = self.0.name();
+        let address = peer.address();
+        tracing::info!(
+            target: TARGET,
+            group,
+            address,
+            peer = %peer.id(),
+            "peer is no longer unreachable"
+        );
     }
 
     pub(crate) fn owners_not_refreshed(self, error: &impl ToString, attempt: u32) {
-        let (group, error) = (self.0.name(), printable(error));
+        let group = self.0.name();
+        let error = printable(error);
         tracing::warn!(target: TARGET, group, %error, attempt, "owners not refreshed");
     }
 
     pub(crate) fn placement_failed(self, error: &RegistrationError, attempt: u32) {
-        let (group, error) = (self.0.name(), printable(error));
+        let group = self.0.name();
+        let error = printable(error);
         tracing::warn!(target: TARGET, group, %error, attempt, "placement request failed");
     }
 
     pub(crate) fn placement(self, diagnostic: &placement::Diagnostic) {
         use placement::Diagnostic as Placed;
-        let (group, worker) = (self.0.name(), self.0.worker_name());
+        let group = self.0.name();
+        let worker = self.0.worker_name();
         match diagnostic {
             Placed::FollowsPlan => tracing::info!(target: TARGET, group, "shares by load"),
             Placed::SharesByCount(why @ (ByCount::NoView | ByCount::TooLarge)) => {
-                tracing::warn!(target: TARGET, group, reason = why.as_str(), %why, "shares by count");
+                tracing::warn!(
+                    target: TARGET,
+                    group,
+                    reason = why.as_str(),
+                    %why,
+                    "shares by count"
+                );
             }
             Placed::SharesByCount(why) => {
-                tracing::info!(target: TARGET, group, reason = why.as_str(), %why, "shares by count");
+                tracing::info!(
+                    target: TARGET,
+                    group,
+                    reason = why.as_str(),
+                    %why,
+                    "shares by count"
+                );
             }
             Placed::Assigned { partitions, cause } => {
-                tracing::info!(target: TARGET, group, worker, %partitions, reason = cause.as_str(), "partitions move here");
+                tracing::info!(
+                    target: TARGET,
+                    group,
+                    worker,
+                    %partitions,
+                    reason = cause.as_str(),
+                    "partitions move here"
+                );
             }
             Placed::TooHot { partitions } => {
                 tracing::warn!(target: TARGET, group, %partitions, "partitions are too hot");
@@ -148,7 +196,13 @@ impl Reporter<'_> {
     }
 
     pub(crate) fn drain(self, step: &str) {
-        tracing::info!(target: TARGET, group = self.0.name(), worker = self.0.worker_name(), step, "worker drain");
+        tracing::info!(
+            target: TARGET,
+            group = self.0.name(),
+            worker = self.0.worker_name(),
+            step,
+            "worker drain"
+        );
     }
 
     /// Only `info`, because the loops warn of the work that they drop. For a permit that was never
@@ -158,7 +212,13 @@ impl Reporter<'_> {
     }
 
     pub(crate) fn falls_silent(self, delay: Duration) {
-        tracing::info!(target: TARGET, group = self.0.name(), worker = self.0.worker_name(), delay = %PlainDuration(delay), "drained worker steps aside");
+        tracing::info!(
+            target: TARGET,
+            group = self.0.name(),
+            worker = self.0.worker_name(),
+            delay = %PlainDuration(delay),
+            "drained worker steps aside"
+        );
     }
 
     pub(crate) fn drain_cancelled(self) {
@@ -166,7 +226,8 @@ impl Reporter<'_> {
     }
 
     pub(crate) fn stopped(self, end: StopReason) {
-        let (group, reason) = (self.0.name(), end.as_str());
+        let group = self.0.name();
+        let reason = end.as_str();
         if end == StopReason::Panicked {
             tracing::error!(target: TARGET, group, reason, "discover stopped");
         } else {
@@ -176,18 +237,32 @@ impl Reporter<'_> {
 
     /// Logs a failed hand-off. The worker falls back to a normal join or leave.
     pub(crate) fn hand_off_failed(self, error: &RegistrationError) {
-        tracing::warn!(target: TARGET, group = self.0.name(), error = %printable(error), "hand-off failed");
+        tracing::warn!(
+            target: TARGET,
+            group = self.0.name(),
+            error = %printable(error),
+            "hand-off failed"
+        );
     }
 
     pub(crate) fn handed_off(self, part: HandOffRole) {
-        let (group, part) = (self.0.name(), part.as_str());
+        let group = self.0.name();
+        let part = part.as_str();
         tracing::info!(target: TARGET, group, part, "hand-off");
     }
 
     pub(crate) fn refuses(self, refused: &Refused) {
-        let (group, shares_by) = (self.0.name(), self.0.terms());
+        let group = self.0.name();
+        let shares_by = self.0.terms();
         let Refused { workers, terms } = refused;
-        tracing::warn!(target: TARGET, group, %shares_by, workers, configured = %terms, "workers refused");
+        tracing::warn!(
+            target: TARGET,
+            group,
+            %shares_by,
+            workers,
+            configured = %terms,
+            "workers refused"
+        );
     }
 
     /// Logs a warning from the registry.
@@ -195,7 +270,12 @@ impl Reporter<'_> {
         let group = self.0.name();
         match warning {
             Warning::ClockSetBack { by } => {
-                tracing::warn!(target: TARGET, group, by = %PlainDuration(by), "fencing tokens are behind");
+                tracing::warn!(
+                    target: TARGET,
+                    group,
+                    by = %PlainDuration(by),
+                    "fencing tokens are behind"
+                );
             }
             Warning::TwoPrimaries => {
                 tracing::warn!(target: TARGET, group, "server does not prevent two primaries");
@@ -211,22 +291,40 @@ impl Reporter<'_> {
         let reason = owned.err().map_or("granted", Reason::as_str);
         // `discover started` already covers this case.
         if reason != Reason::Starting.as_str() {
-            let (group, worker) = (self.0.name(), self.0.worker_name());
-            let (before, owned) = (describe(before), describe(owned.ok()));
+            let group = self.0.name();
+            let worker = self.0.worker_name();
+            let before = describe(before);
+            let owned = describe(owned.ok());
             tracing::info!(target: TARGET, group, worker, before, owned, reason, "tasks changed");
         }
     }
 
     pub(crate) fn granted(self, lease: &Lease<()>) {
         let token = lease.token();
-        let (i, n) = numbers(self.pair_of(lease));
-        tracing::trace!(target: TARGET, group = self.0.name(), owned = %lease, token, i, n, "lease granted");
+        let (i, n) = pair_fields(self.pair_of(lease));
+        tracing::trace!(
+            target: TARGET,
+            group = self.0.name(),
+            owned = %lease,
+            token,
+            i,
+            n,
+            "lease granted"
+        );
     }
 
     pub(crate) fn released(self, lease: &Lease<()>) {
         let token = lease.token();
-        let (i, n) = numbers(self.pair_of(lease));
-        tracing::trace!(target: TARGET, group = self.0.name(), owned = %lease, token, i, n, "lease released");
+        let (i, n) = pair_fields(self.pair_of(lease));
+        tracing::trace!(
+            target: TARGET,
+            group = self.0.name(),
+            owned = %lease,
+            token,
+            i,
+            n,
+            "lease released"
+        );
     }
 
     /// Logs that the consumer has taken a change. Without a lease, a worker with pairs has the idle pair.
@@ -236,19 +334,26 @@ impl Reporter<'_> {
             tracing::trace!(target: TARGET, group, owned = %lease, "lease handed to the loop");
         }
         if self.0.partitions().is_none() {
-            let (i, n) = numbers(lease.map(|lease| lease.tasks().pair));
+            let (i, n) = pair_fields(lease.map(|lease| lease.tasks().pair));
             tracing::trace!(target: TARGET, group, i, n, "pair handed to the loop");
         }
     }
 
     /// Returns the lease's pair, unless the group has partitions.
     fn pair_of(self, lease: &Lease<()>) -> Option<Pair> {
-        self.0.partitions().is_none().then(|| lease.tasks().pair)
+        if self.0.partitions().is_none() { Some(lease.tasks().pair) } else { None }
     }
 
     pub(crate) fn failed(self, error: &RegistrationError, attempt: u32, delay: Duration) {
         let group = self.0.name();
-        tracing::error!(target: TARGET, group, error = %printable(error), attempt, delay = %PlainDuration(delay), "registration failed");
+        tracing::error!(
+            target: TARGET,
+            group,
+            error = %printable(error),
+            attempt,
+            delay = %PlainDuration(delay),
+            "registration failed"
+        );
     }
 
     /// Logs a successful renewal.
@@ -257,7 +362,12 @@ impl Reporter<'_> {
     }
 
     pub(crate) fn lease_expired(self, after: Duration) {
-        tracing::warn!(target: TARGET, group = self.0.name(), after = %PlainDuration(after), "lease expired");
+        tracing::warn!(
+            target: TARGET,
+            group = self.0.name(),
+            after = %PlainDuration(after),
+            "lease expired"
+        );
     }
 
     /// Logs a new epoch, in which the workers reclaim their partitions.
@@ -269,27 +379,55 @@ impl Reporter<'_> {
         let group = self.0.name();
         match diagnostic {
             Diagnostic::LeaseExpired { interval, after } => {
-                tracing::warn!(target: TARGET, group, interval, after = %PlainDuration(after), "lease expired");
+                tracing::warn!(
+                    target: TARGET,
+                    group,
+                    interval,
+                    after = %PlainDuration(after),
+                    "lease expired"
+                );
             }
             Diagnostic::ClockStepped { by } => {
                 tracing::warn!(target: TARGET, group, by, "server clock stepped");
             }
             Diagnostic::RegistrationCompleted { interval, index, replicas, skew } => {
-                tracing::trace!(target: TARGET, group, interval, index, replicas, skew, "registration completed");
+                tracing::trace!(
+                    target: TARGET,
+                    group,
+                    interval,
+                    index,
+                    replicas,
+                    skew,
+                    "registration completed"
+                );
             }
             Diagnostic::PairAgreed(pair) => {
                 tracing::trace!(target: TARGET, group, i = pair.i(), n = pair.n(), "pair agreed");
             }
             Diagnostic::PairDisagreed { pair, previous } => {
-                let (pi, pn) = numbers(previous);
-                tracing::debug!(target: TARGET, group, i = pair.i(), n = pair.n(), pi, pn, "pair disagreed");
+                let (pi, pn) = pair_fields(previous);
+                tracing::debug!(
+                    target: TARGET,
+                    group,
+                    i = pair.i(),
+                    n = pair.n(),
+                    pi,
+                    pn,
+                    "pair disagreed"
+                );
             }
             Diagnostic::NoPairImplied { previous } => {
-                let (pi, pn) = numbers(previous);
+                let (pi, pn) = pair_fields(previous);
                 tracing::trace!(target: TARGET, group, pi, pn, "no pair implied");
             }
             Diagnostic::RegistrationScheduled { delay, expires } => {
-                tracing::trace!(target: TARGET, group, delay = %PlainDuration(delay), expires = optional_duration(expires), "next registration scheduled");
+                tracing::trace!(
+                    target: TARGET,
+                    group,
+                    delay = %PlainDuration(delay),
+                    expires = optional_duration(expires),
+                    "next registration scheduled"
+                );
             }
             _ => {}
         }
@@ -297,12 +435,19 @@ impl Reporter<'_> {
 }
 
 /// Splits a pair into optional event fields.
-fn numbers(pair: Option<Pair>) -> (Option<u32>, Option<u32>) {
+fn pair_fields(pair: Option<Pair>) -> (Option<u32>, Option<u32>) {
     (pair.map(Pair::i), pair.map(Pair::n))
 }
 
 /// Escapes control characters, because an error can quote text from the store.
 pub(crate) fn printable(error: &impl ToString) -> String {
-    let escape = |c: char| if c.is_control() { c.escape_default().to_string() } else { c.into() };
-    error.to_string().chars().map(escape).collect()
+    let mut text = String::new();
+    for character in error.to_string().chars() {
+        if character.is_control() {
+            text.extend(character.escape_default());
+        } else {
+            text.push(character);
+        }
+    }
+    text
 }

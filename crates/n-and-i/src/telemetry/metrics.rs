@@ -14,8 +14,7 @@ use n_and_i_core::Instant;
 
 use crate::config::{Group, Refused};
 use crate::log_target::TARGET;
-use crate::ownership::StopReason;
-use crate::ownership::{Lease, Reason};
+use crate::ownership::{Lease, Reason, StopReason};
 use crate::registry::RegistrationError;
 use crate::runtime::Time;
 use crate::telemetry::events::HandOffRole;
@@ -91,7 +90,8 @@ fn describe() {
     describe_gauge!(GAP, Unit::Seconds, "The gap of the configuration as a time, g * T.");
 }
 
-const ENDS: &[StopReason] = &[StopReason::Stopped, StopReason::Dropped, StopReason::Panicked];
+const STOP_REASONS: &[StopReason] =
+    &[StopReason::Stopped, StopReason::Dropped, StopReason::Panicked];
 const ROLES: &[HandOffRole] =
     &[HandOffRole::StandingBy, HandOffRole::TookOver, HandOffRole::HandedOver];
 
@@ -123,12 +123,12 @@ fn outcome(error: &RegistrationError) -> &'static str {
 }
 
 /// One counter for each value of a label.
-struct Counters<K: 'static, const N: usize> {
+struct LabeledCounters<K: 'static, const N: usize> {
     values: &'static [K],
     counters: [Counter; N],
 }
 
-impl<K: Copy + PartialEq, const N: usize> Counters<K, N> {
+impl<K: Copy + PartialEq, const N: usize> LabeledCounters<K, N> {
     fn new(values: &'static [K], register: impl Fn(K) -> Counter) -> Self {
         Self { values, counters: std::array::from_fn(|index| register(values[index])) }
     }
@@ -142,17 +142,17 @@ impl<K: Copy + PartialEq, const N: usize> Counters<K, N> {
 }
 
 /// Records one worker's metrics. Dropping it removes the worker's contribution from every gauge.
-pub(crate) struct Meter(Box<State>);
+pub(crate) struct Meter(Box<Instruments>);
 
-struct State {
-    registrations: Counters<&'static str, { OUTCOMES.len() }>,
+struct Instruments {
+    registrations: LabeledCounters<&'static str, { OUTCOMES.len() }>,
     round_trip: Histogram,
     lease_remaining: Histogram,
     granted: Counter,
-    idle: Counters<Reason, { Reason::ALL.len() }>,
+    idle: LabeledCounters<Reason, { Reason::ALL.len() }>,
     clock_steps: Counter,
-    stops: Counters<StopReason, { ENDS.len() }>,
-    hand_offs: Counters<HandOffRole, { ROLES.len() }>,
+    stops: LabeledCounters<StopReason, { STOP_REASONS.len() }>,
+    hand_offs: LabeledCounters<HandOffRole, { ROLES.len() }>,
     refused: Counter,
     workers: Gauge,
     owning: Gauge,
@@ -176,40 +176,36 @@ struct State {
 
 impl Meter {
     /// Registers everything with the recorder that is installed at this moment.
-    pub(crate) fn new(config: &Group) -> Self {
+    pub(crate) fn new(settings: &Group) -> Self {
         describe();
-        let group = config.name();
+        let group = settings.name();
         let labels = || [("group", group.to_owned())];
-        let timing = config.timing();
+        let timing = settings.timing();
         gauge!(target: TARGET, INTERVAL, &labels()).set(timing.interval());
         gauge!(target: TARGET, GAP, &labels()).set(timing.gap_length());
         // Create these series at zero. The run loops look them up on demand.
         counter!(target: TARGET, WORK_DROPPED, &labels()).increment(0);
         counter!(target: TARGET, WORK_FAILED, &labels()).increment(0);
         counter!(target: TARGET, NOT_SAVED, &labels()).increment(0);
-        StorageMeter::new(config);
-        let stops = |reason| counter!(target: TARGET, STOPS, "group" => group.to_owned(), "reason" => reason);
-        let changes = |reason| counter!(target: TARGET, CHANGES, "group" => group.to_owned(), "reason" => reason);
+        StorageMeter::new(settings);
+        let counter_with = |name: &'static str, label: &'static str, value: &'static str| counter!(target: TARGET, name, "group" => group.to_owned(), label => value);
+        let changes = |reason| counter_with(CHANGES, "reason", reason);
         let index = gauge!(target: TARGET, INDEX, &labels());
         index.set(f64::NAN);
-        Self(Box::new(State {
-            registrations: Counters::new(OUTCOMES, |outcome| {
-                counter!(
-                    target: TARGET,
-                    REGISTRATIONS,
-                    "group" => group.to_owned(),
-                    "outcome" => outcome
-                )
+        Self(Box::new(Instruments {
+            registrations: LabeledCounters::new(OUTCOMES, |outcome| {
+                counter_with(REGISTRATIONS, "outcome", outcome)
             }),
             round_trip: histogram!(target: TARGET, ROUND_TRIP, &labels()),
             lease_remaining: histogram!(target: TARGET, LEASE_REMAINING, &labels()),
             granted: changes("granted"),
-            idle: Counters::new(Reason::ALL, |reason| changes(reason.as_str())),
+            idle: LabeledCounters::new(Reason::ALL, |reason| changes(reason.as_str())),
             clock_steps: counter!(target: TARGET, CLOCK_STEPS, &labels()),
-            stops: Counters::new(ENDS, |end| stops(end.as_str())),
-            hand_offs: Counters::new(ROLES, |part| {
-                let part = part.as_str();
-                counter!(target: TARGET, HAND_OFFS, "group" => group.to_owned(), "part" => part)
+            stops: LabeledCounters::new(STOP_REASONS, |reason| {
+                counter_with(STOPS, "reason", reason.as_str())
+            }),
+            hand_offs: LabeledCounters::new(ROLES, |role| {
+                counter_with(HAND_OFFS, "part", role.as_str())
             }),
             refused: counter!(target: TARGET, REFUSED, &labels()),
             workers: gauge!(target: TARGET, WORKERS, &labels()),
@@ -305,7 +301,7 @@ impl Meter {
     }
 }
 
-impl State {
+impl Instruments {
     fn own(&mut self, lease: Option<&Lease<()>>) {
         let had_any = self.ends.is_some();
         self.ends = lease.map(Lease::ends);
@@ -315,7 +311,9 @@ impl State {
             _ => {}
         }
         let part = lease.map_or(0.0, |lease| exact(lease.tasks().fraction()));
-        self.owned.increment(part - std::mem::replace(&mut self.part, part));
+        self.owned.increment(part - self.part);
+        self.part = part;
+        // A worker that had nothing and still has nothing must not erase another worker's index.
         if had_any || lease.is_some() {
             self.owned_index =
                 lease.and_then(|lease| lease.tasks().index()).map_or(f64::NAN, f64::from);
@@ -327,6 +325,7 @@ impl State {
 /// Rounds to a multiple of 2^-40, so that gauge increments and decrements cancel without floating-point
 /// error.
 fn exact(fraction: f64) -> f64 {
+    /// Two to the power of 40.
     const UNIT: f64 = 1_099_511_627_776.0;
     (fraction * UNIT).round() / UNIT
 }
@@ -346,24 +345,24 @@ impl Drop for Meter {
 }
 
 /// Counts work that was cancelled at its drain deadline.
-pub(crate) fn work_dropped(config: &Group) {
-    counter!(target: TARGET, WORK_DROPPED, "group" => config.name().to_owned()).increment(1);
+pub(crate) fn work_dropped(group: &Group) {
+    counter!(target: TARGET, WORK_DROPPED, "group" => group.name().to_owned()).increment(1);
 }
 
 /// Counts a partition task that failed or panicked.
-pub(crate) fn work_failed(config: &Group) {
-    counter!(target: TARGET, WORK_FAILED, "group" => config.name().to_owned()).increment(1);
+pub(crate) fn work_failed(group: &Group) {
+    counter!(target: TARGET, WORK_FAILED, "group" => group.name().to_owned()).increment(1);
 }
 
 /// Counts a partition whose state was dropped without a final save.
-pub(crate) fn state_not_saved(config: &Group) {
-    counter!(target: TARGET, NOT_SAVED, "group" => config.name().to_owned()).increment(1);
+pub(crate) fn state_not_saved(group: &Group) {
+    counter!(target: TARGET, NOT_SAVED, "group" => group.name().to_owned()).increment(1);
 }
 
 /// Records how many partitions of the whole group stay unowned because of limits.
-pub(crate) fn without_room(config: &Group, partitions: u32) {
+pub(crate) fn without_room(group: &Group, partitions: u32) {
     describe_gauge!(WITHOUT_ROOM, Unit::Count, "Partitions that stay unowned because of limits.");
-    gauge!(target: TARGET, WITHOUT_ROOM, "group" => config.name().to_owned()).set(partitions);
+    gauge!(target: TARGET, WITHOUT_ROOM, "group" => group.name().to_owned()).set(partitions);
 }
 
 /// One worker's or gateway's share of the gauge of unreachable peers. Dropping it removes the share.
@@ -373,9 +372,9 @@ pub(crate) struct UnreachablePeers {
 }
 
 impl UnreachablePeers {
-    pub(crate) fn new(config: &Group) -> Self {
+    pub(crate) fn new(group: &Group) -> Self {
         describe_gauge!(UNREACHABLE_PEERS, Unit::Count, "Peers that renew, but cannot be reached.");
-        let gauge = gauge!(target: TARGET, UNREACHABLE_PEERS, "group" => config.name().to_owned());
+        let gauge = gauge!(target: TARGET, UNREACHABLE_PEERS, "group" => group.name().to_owned());
         Self { gauge, count: 0 }
     }
 
@@ -404,10 +403,10 @@ pub(crate) struct StorageMeter {
 }
 
 impl StorageMeter {
-    pub(crate) fn new(config: &Group) -> Self {
+    pub(crate) fn new(group: &Group) -> Self {
         describe_counter!(STORAGE_FAILURES, Unit::Count, "Loads and saves of a key that failed.");
         let register = |operation| {
-            let group = config.name().to_owned();
+            let group = group.name().to_owned();
             counter!(target: TARGET, STORAGE_FAILURES, "group" => group, "operation" => operation)
         };
         let meter = Self { loads: register("load"), saves: register("save") };

@@ -8,8 +8,7 @@ use n_and_i_core::partitions::PartitionSet;
 use n_and_i_core::placement::{Cause, Placer};
 
 use crate::config::{Group, Refused};
-use crate::ownership::StopReason;
-use crate::ownership::{Lease, Reason};
+use crate::ownership::{Lease, Reason, StopReason};
 use crate::registry::RegistrationError;
 use crate::runtime::Time;
 use crate::telemetry::events::HandOffRole;

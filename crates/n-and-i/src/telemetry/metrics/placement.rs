@@ -1,7 +1,5 @@
 //! The metrics of a worker that balances by load. Partition numbers are values, never labels, which bounds the series.
 
-use std::mem::replace;
-
 use ::metrics::{Counter, Gauge, Unit, counter, describe_counter, describe_gauge, gauge};
 use n_and_i_core::partitions::PartitionSet;
 use n_and_i_core::placement::{Cause, Placer};
@@ -78,7 +76,8 @@ impl PlacementMeter {
     pub(crate) fn read(placer: &Placer) -> Readings {
         let mut hottest: Vec<(u16, f64)> = Vec::new();
         for (partition, load) in placer.loads().filter(|&(_, load)| load > 0.0) {
-            hottest.insert(hottest.partition_point(|&(_, other)| other >= load), (partition, load));
+            let rank = hottest.partition_point(|&(_, other)| other >= load);
+            hottest.insert(rank, (partition, load));
             hottest.truncate(RANKS.len());
         }
         Readings {
@@ -126,7 +125,8 @@ struct Contribution {
 
 impl Contribution {
     fn set(&mut self, value: f64) {
-        self.gauge.increment(value - replace(&mut self.value, value));
+        self.gauge.increment(value - self.value);
+        self.value = value;
     }
 }
 
