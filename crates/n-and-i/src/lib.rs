@@ -1,7 +1,8 @@
 //! Exclusive leases for workers that share tasks, in groups whose membership changes.
 //!
-//! Tasks are divided into partitions, and a shared [`Registry`], such as Redis or PostgreSQL, leases each partition
-//! to one worker. There is no coordinator. When the group rebalances, only the partitions that move pause.
+//! Tasks are divided into partitions, and a shared [`Registry`], such as Redis or PostgreSQL,
+//! leases each partition to one worker. There is no coordinator. When the group rebalances, only
+//! the partitions that move pause.
 //!
 //! ```
 //! use std::time::Duration;
@@ -31,16 +32,18 @@
 //! # }
 //! ```
 //!
-//! A worker renews its lease in the background and checks expiry on its own clock, so it stops in time even when
-//! the registry is unreachable. Without [`Config::with_partitions`], a group shares by [`Pairs`]: `task_id % n == i`.
+//! A worker renews its lease in the background and checks expiry on its own clock, so it stops in
+//! time even when the registry is unreachable. Without [`Config::with_partitions`], a group shares
+//! by [`Pairs`]: `task_id % n == i`.
 //!
 //! To serve requests from memory, [`KeyedState`] keeps a value for each key on the key's owner.
 //!
-//! Invalid configuration returns a [`ConfigError`]. A failed request is logged through `tracing` and retried
-//! with backoff; [`Handle::last_error`] returns the latest error. The feature `metrics` adds metrics.
+//! Invalid configuration returns a [`ConfigError`]. A failed request is logged through `tracing`
+//! and retried with backoff; [`Handle::last_error`] returns the latest error. The feature `metrics`
+//! adds metrics.
 //!
-//! You can replace the runtime (implement [`Runtime`]), the store (implement [`LeaseStore`], and test it with
-//! `n-and-i-contract`), or the whole driver (use the sans-IO crate `n-and-i-core`).
+//! You can replace the runtime (implement [`Runtime`]), the store (implement [`LeaseStore`], and
+//! test it with `n-and-i-contract`), or the whole driver (use the sans-IO crate `n-and-i-core`).
 
 mod config;
 mod keyed;

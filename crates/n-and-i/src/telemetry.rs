@@ -1,4 +1,7 @@
 //! `tracing` events and metrics. `docs/reference/events-and-metrics.md` lists both.
+//!
+//! Without the feature `metrics`, a module with the same items and empty bodies takes the place of
+//! `metrics`, so that callers need no `cfg`.
 
 pub(crate) mod events;
 #[cfg(feature = "metrics")]

@@ -1,4 +1,9 @@
 //! The fixed mapping from a worker's index to its partitions.
+//!
+//! The legacy protocol stores no assignment. Each worker computes it from its index and the group's
+//! size, so all must get the same result. With `partition % n`, nearly every partition would move
+//! when `n` changes. This mapping instead adds one worker at a time, and moves only the partitions
+//! that the new worker needs.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -6,13 +11,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use n_and_i_core::{Pair, Share};
 
-/// Returns the partitions that the legacy protocol assigns to both pairs of a share, in ascending order.
+/// Returns the partitions that the legacy protocol assigns to both pairs of a share, in ascending
+/// order.
 ///
-/// **Deprecated:** only registries that [keep places](crate::Registry::keeps_places) but no leases use this
-/// mapping. Read [`Lease::partitions`](crate::Lease::partitions) instead.
+/// **Deprecated:** only registries that [keep places](crate::Registry::keeps_places) but no leases
+/// use this mapping. Read [`Lease::partitions`](crate::Lease::partitions) instead.
 ///
-/// The mapping must never change, because workers of different versions share a group. [Layouts][layouts]
-/// specifies it.
+/// The mapping must never change, because workers of different versions share a group.
+/// [Layouts][layouts] specifies it.
 ///
 #[doc = concat!("[layouts]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/HEAD/docs/internals/layouts.md")]
 pub fn partitions_of(share: Share, count: i32) -> Vec<i32> {
@@ -25,6 +31,7 @@ pub fn partitions_of(share: Share, count: i32) -> Vec<i32> {
     owned
 }
 
+/// Returns the partitions of worker `i` in a group of `n`, in ascending order.
 fn partitions_of_pair(pair: Pair, count: i32) -> Vec<i32> {
     table(pair.n(), count).owned.get(to_usize(pair.i())).cloned().unwrap_or_default()
 }
@@ -33,11 +40,12 @@ fn partitions_of_pair(pair: Pair, count: i32) -> Vec<i32> {
 struct FixedAssignment {
     workers: u32,
     count: i32,
-    /// By index, then in ascending order.
+    /// The partitions of each worker's index, in ascending order.
     owned: Vec<Vec<i32>>,
 }
 
-/// Returns the assignment from a small cache, because all workers in a process need it at the same time.
+/// Returns the assignment from a small cache, because all workers in a process need it at the same
+/// time.
 fn table(workers: u32, count: i32) -> Arc<FixedAssignment> {
     const KEPT: usize = 4;
     static LATEST: Mutex<VecDeque<Arc<FixedAssignment>>> = Mutex::new(VecDeque::new());
@@ -52,10 +60,12 @@ fn table(workers: u32, count: i32) -> Arc<FixedAssignment> {
     table
 }
 
-/// Computes the assignment. Worker 0 starts with all partitions. Each further worker repeatedly takes the
-/// most recently acquired partition of the most loaded worker; ties go to the lowest index.
+/// Computes the assignment. Worker 0 starts with all partitions. Each further worker repeatedly
+/// takes the most recently acquired partition of the most loaded worker; ties go to the lowest
+/// index.
 fn assign(workers: u32, count: i32) -> Vec<Vec<i32>> {
     let mut owned: Vec<Vec<i32>> = vec![(0..count).collect()];
+    // Each worker's partition count and index. `Reverse` makes the lowest index win a tie.
     let mut most_loaded = BinaryHeap::from([(owned[0].len(), Reverse(0))]);
     // Workers beyond the partition count get nothing.
     for group_size in 2..=workers.min(count.unsigned_abs()) {

@@ -1,4 +1,7 @@
-//! Diagnostics as `tracing` events: constant messages, values as fields.
+//! A worker's `tracing` events.
+//!
+//! Users filter and alert on these, so each message is constant and all values are fields.
+//! `docs/reference/events-and-metrics.md` lists the events.
 
 use std::time::Duration;
 
@@ -123,6 +126,7 @@ impl Reporter<'_> {
         tracing::warn!(target: TARGET, group, %error, attempt, "placement request failed");
     }
 
+    /// Logs a diagnostic of load balancing.
     pub(crate) fn placement(self, diagnostic: &placement::Diagnostic) {
         use placement::Diagnostic as Placed;
         let group = self.0.name();
@@ -176,6 +180,7 @@ impl Reporter<'_> {
         }
     }
 
+    /// Logs how many partitions stay unowned because of the workers' limits, or that none do.
     pub(crate) fn no_room(self, partitions: u32, max: Option<u32>) {
         let group = self.0.name();
         if partitions > 0 {
@@ -185,7 +190,8 @@ impl Reporter<'_> {
         }
     }
 
-    /// Only `info`, because each failed save has its own warning.
+    /// Logs how many partitions stay here until their state is saved, or that none do. The level is
+    /// only `info`, because each failed save has its own warning.
     pub(crate) fn moves_postponed(self, partitions: u32) {
         let group = self.0.name();
         if partitions > 0 {
@@ -195,6 +201,7 @@ impl Reporter<'_> {
         }
     }
 
+    /// Logs a step in taking this worker out of service.
     pub(crate) fn drain(self, step: &str) {
         tracing::info!(
             target: TARGET,
@@ -205,8 +212,9 @@ impl Reporter<'_> {
         );
     }
 
-    /// Only `info`, because the loops warn of the work that they drop. For a permit that was never
-    /// dropped, this is the only trace of why its partition moved late.
+    /// Logs that partitions were released at their drain deadline. The level is only `info`,
+    /// because the loops warn of the work that they drop. For a permit that was never dropped, this
+    /// is the only trace of why its partition moved late.
     pub(crate) fn drain_timed_out(self, partitions: &PartitionSet) {
         tracing::info!(target: TARGET, group = self.0.name(), %partitions, "drain timed out");
     }
@@ -251,6 +259,7 @@ impl Reporter<'_> {
         tracing::info!(target: TARGET, group, part, "hand-off");
     }
 
+    /// Logs that the group refuses other workers, because their parameters differ.
     pub(crate) fn refuses(self, refused: &Refused) {
         let group = self.0.name();
         let shares_by = self.0.terms();
@@ -289,7 +298,7 @@ impl Reporter<'_> {
             lease.map_or_else(|| "nothing".to_owned(), ToString::to_string)
         };
         let reason = owned.err().map_or("granted", Reason::as_str);
-        // `discover started` already covers this case.
+        // A worker that is starting has nothing to add to the event `discover started`.
         if reason != Reason::Starting.as_str() {
             let group = self.0.name();
             let worker = self.0.worker_name();
@@ -327,7 +336,8 @@ impl Reporter<'_> {
         );
     }
 
-    /// Logs that the consumer has taken a change. Without a lease, a worker with pairs has the idle pair.
+    /// Logs that the consumer has taken a change. A worker with pairs logs even a change to no
+    /// lease, without `i` and `n`.
     pub(crate) fn handed_to_loop(self, lease: Option<&Lease<()>>) {
         let group = self.0.name();
         if let Some(lease) = lease {
@@ -344,6 +354,7 @@ impl Reporter<'_> {
         if self.0.partitions().is_none() { Some(lease.tasks().pair) } else { None }
     }
 
+    /// Logs a failed request, and the delay before its retry.
     pub(crate) fn failed(self, error: &RegistrationError, attempt: u32, delay: Duration) {
         let group = self.0.name();
         tracing::error!(
@@ -375,6 +386,7 @@ impl Reporter<'_> {
         tracing::info!(target: TARGET, group = self.0.name(), "registry has lost data");
     }
 
+    /// Logs a diagnostic of the pairs machine.
     pub(crate) fn report(self, diagnostic: Diagnostic) {
         let group = self.0.name();
         match diagnostic {

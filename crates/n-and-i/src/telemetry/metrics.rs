@@ -1,8 +1,9 @@
-//! A worker's metrics, recorded through the `metrics` facade. `docs/reference/events-and-metrics.md` defines them.
+//! A worker's metrics, recorded through the `metrics` facade.
+//! `docs/reference/events-and-metrics.md` defines them.
 //!
-//! All handles are registered when the worker is created, so every series starts at zero and recording does
-//! not allocate. Workers of one group in one process share their series, so gauges that count workers are
-//! incremented and decremented, never set.
+//! All handles are registered when the worker is created, so every series starts at zero and
+//! recording does not allocate. Workers of one group in one process share their series, so gauges
+//! that count workers are incremented and decremented, never set.
 
 mod placement;
 
@@ -110,6 +111,7 @@ const OUTCOMES: &[&str] = &[
 const COUNTED: &str = "counted";
 const ABANDONED: &str = "abandoned";
 
+/// Returns the label `outcome` of a failed request.
 fn outcome(error: &RegistrationError) -> &'static str {
     match error {
         RegistrationError::NotExecuted(_) => "not-executed",
@@ -144,11 +146,14 @@ impl<K: Copy + PartialEq, const N: usize> LabeledCounters<K, N> {
 /// Records one worker's metrics. Dropping it removes the worker's contribution from every gauge.
 pub(crate) struct Meter(Box<Instruments>);
 
+/// The handles of a worker's series, and what the worker has contributed to them.
 struct Instruments {
     registrations: LabeledCounters<&'static str, { OUTCOMES.len() }>,
     round_trip: Histogram,
     lease_remaining: Histogram,
+    /// Counts the changes to a lease.
     granted: Counter,
+    /// Counts the changes to no lease, by their reason.
     idle: LabeledCounters<Reason, { Reason::ALL.len() }>,
     clock_steps: Counter,
     stops: LabeledCounters<StopReason, { STOP_REASONS.len() }>,
@@ -247,6 +252,7 @@ impl Meter {
         state.group_size.set(group_size.unwrap_or(0));
     }
 
+    /// Resets the group's size to unknown, because the worker has lost contact.
     pub(crate) fn lease_expired(&mut self) {
         self.0.group_size.set(0);
     }
@@ -283,7 +289,8 @@ impl Meter {
         {
             state.lease_remaining.record(ends.saturating_duration_since(state.answered));
             *ends = until;
-            // Another worker of this process may have set it meanwhile.
+            // The workers of a process share this gauge, and one that lost its lease has set it to
+            // NaN. Restore it with each renewal.
             state.index.set(state.owned_index);
         }
     }
@@ -302,6 +309,7 @@ impl Meter {
 }
 
 impl Instruments {
+    /// Updates the gauges of ownership for a new lease, or for none.
     fn own(&mut self, lease: Option<&Lease<()>>) {
         let had_any = self.ends.is_some();
         self.ends = lease.map(Lease::ends);
@@ -322,8 +330,8 @@ impl Instruments {
     }
 }
 
-/// Rounds to a multiple of 2^-40, so that gauge increments and decrements cancel without floating-point
-/// error.
+/// Rounds to a multiple of 2^-40, so that gauge increments and decrements cancel without
+/// floating-point error.
 fn exact(fraction: f64) -> f64 {
     /// Two to the power of 40.
     const UNIT: f64 = 1_099_511_627_776.0;
@@ -365,7 +373,8 @@ pub(crate) fn without_room(group: &Group, partitions: u32) {
     gauge!(target: TARGET, WITHOUT_ROOM, "group" => group.name().to_owned()).set(partitions);
 }
 
-/// One worker's or gateway's share of the gauge of unreachable peers. Dropping it removes the share.
+/// One worker's or gateway's share of the gauge of unreachable peers. Dropping it removes the
+/// share.
 pub(crate) struct UnreachablePeers {
     gauge: Gauge,
     count: u32,
@@ -410,6 +419,7 @@ impl StorageMeter {
             counter!(target: TARGET, STORAGE_FAILURES, "group" => group, "operation" => operation)
         };
         let meter = Self { loads: register("load"), saves: register("save") };
+        // Create both series at zero.
         meter.loads.increment(0);
         meter.saves.increment(0);
         meter

@@ -15,7 +15,8 @@ use crate::config::Group;
 use crate::log_target::TARGET;
 use crate::runtime::Time;
 
-/// In an outage every key fails, so the limit is for the whole worker.
+/// The minimum time between two events for one operation. It applies to the whole worker, not to
+/// each key, because in an outage every key fails.
 const LOG_PAUSE: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy)]
@@ -24,6 +25,7 @@ pub(crate) enum Operation {
     Save,
 }
 
+/// Reports the storage failures of one worker.
 pub(crate) struct StorageFailures {
     group: Group,
     time: Time,
@@ -32,9 +34,11 @@ pub(crate) struct StorageFailures {
     saves: Mutex<Throttle>,
 }
 
+/// Limits the events for one operation.
 #[derive(Default)]
 struct Throttle {
     quiet_until: Instant,
+    /// The failures since the previous event.
     unlogged: u64,
 }
 
@@ -49,6 +53,7 @@ impl StorageFailures {
         }
     }
 
+    /// Counts a failure, and logs it unless another was logged recently.
     pub(crate) fn record(&self, operation: Operation, partition: i32, error: &impl Display) {
         self.meter.failed(operation);
         let Some(failures) = self.count_for_log(operation) else { return };

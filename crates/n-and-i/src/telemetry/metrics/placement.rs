@@ -1,4 +1,5 @@
-//! The metrics of a worker that balances by load. Partition numbers are values, never labels, which bounds the series.
+//! The metrics of a worker that balances by load. Partition numbers are values, never labels, which
+//! bounds the series.
 
 use ::metrics::{Counter, Gauge, Unit, counter, describe_counter, describe_gauge, gauge};
 use n_and_i_core::partitions::PartitionSet;
@@ -31,6 +32,7 @@ fn describe() {
     describe_counter!(MOVES, Unit::Count, "Partitions that a plan moved here, by reason.");
 }
 
+/// Records one worker's placement. Dropping it removes the worker's part from every gauge.
 pub(crate) struct PlacementMeter {
     load: Contribution,
     too_hot: Contribution,
@@ -41,11 +43,13 @@ pub(crate) struct PlacementMeter {
     moves: [(Cause, Counter); CAUSES.len()],
 }
 
+/// The values of the gauges at one moment.
 pub(crate) struct Readings {
     load: f64,
     too_hot: u32,
     is_planned: bool,
     is_slow: bool,
+    /// The partitions with the highest loads, and those loads, in descending order.
     hottest: Vec<(u16, f64)>,
 }
 
@@ -97,6 +101,7 @@ impl PlacementMeter {
         self.set_hottest(&readings.hottest);
     }
 
+    /// Counts the partitions that a plan has moved to this worker.
     pub(crate) fn assigned(&self, partitions: &PartitionSet, cause: Cause) {
         if let Some((_, moves)) = self.moves.iter().find(|(known, _)| *known == cause) {
             moves.increment(partitions.iter().count() as u64);
