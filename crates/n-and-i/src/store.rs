@@ -73,10 +73,12 @@ impl Store {
         request: &Request,
     ) -> Answer {
         let own = request.terms.unwrap_or_else(|| terms.into());
-        // A clock step may have expired the guard. A new era outwaits its leases only if they are no longer than ours.
+        // Ask at time 0, at which nothing has expired, to get the terms of an expired group too.
         let stored = self.counted_terms(ServerTime::default());
+        // A step of the clock may have expired that group while its leases are still live. A new table waits before it grants anything, but only for as long as our own leases last. So an expired group with a longer interval still counts as present.
         let longer = stored.filter(|theirs| theirs.interval_millis() > own.interval_millis.into());
         if let Some(theirs) = self.counted_terms(at).or(longer) {
+            // Refuse the worker with a fingerprint of the group's state. The worker sends it back once it has stayed the same for longer than the group's leases last, and may then take over.
             let mut state = DefaultHasher::new();
             // A failover can restore a state that the worker saw earlier.
             (&self.counted, server).hash(&mut state);
@@ -165,7 +167,10 @@ impl Store {
         message: HandOff,
     ) -> Result<HandOffReply, Refusal> {
         let group = self.terms(at);
-        if let (Some(group), HandOff::StandBy) = (group.filter(|group| *group != terms), message) {
+        if let Some(group) = group
+            && group != terms
+            && matches!(message, HandOff::StandBy)
+        {
             self.hand_offs.refuse(at, worker, group, terms);
             return Err(Refusal::Mismatch(group));
         }

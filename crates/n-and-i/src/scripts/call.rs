@@ -74,7 +74,12 @@ pub(super) async fn run(
             let answer = client.run("EVAL", call.script.text, call).await?;
             // After an error, the server may not have cached the script.
             if matches!(answer, Answer::Text(_)) {
-                tracing::debug!(target: TARGET, group = call.group_name(), sha = call.script.sha1, "script loaded");
+                tracing::debug!(
+                    target: TARGET,
+                    group = call.group_name(),
+                    sha = call.script.sha1,
+                    "script loaded"
+                );
             }
             Ok(answer)
         }

@@ -26,10 +26,10 @@ pub fn server_error(message: String) -> RegistrationError {
         "ERR AUTH",
     ];
     let raised = strip_wrapper(&message);
-    let is = |code: &str| raised.starts_with(code);
-    if is("COUNTED") {
+    let has_code = |code: &str| raised.starts_with(code);
+    if has_code("COUNTED") {
         RegistrationError::Unknown(CountedWithoutRecord(message).into())
-    } else if CONFIGURATION.iter().any(|code| is(code)) || lacks_permission(&message) {
+    } else if CONFIGURATION.into_iter().any(has_code) || lacks_permission(&message) {
         RegistrationError::Configuration(message.into())
     } else {
         RegistrationError::NotExecuted(message.into())
@@ -42,9 +42,11 @@ pub fn server_error(message: String) -> RegistrationError {
 /// @user_script:9: -`. Any other line is returned as it is.
 fn strip_wrapper(message: &str) -> &str {
     let wrapped = message.strip_prefix("ERR Error running script");
-    // An error that the script has caught and returned has only the source location.
-    let (_, mut raised) =
-        wrapped.and_then(|wrapped| wrapped.split_once(": ")).unwrap_or(("", message));
+    let mut raised = match wrapped.and_then(|wrapped| wrapped.split_once(": ")) {
+        Some((_script_name, raised)) => raised,
+        // An error that the script has caught and returned starts with the source location.
+        None => message,
+    };
     // The location can appear twice.
     while let Some(place) = raised.strip_prefix("@user_script:") {
         raised = place.trim_start().split_once(": ").map_or(place, |(_, raised)| raised);

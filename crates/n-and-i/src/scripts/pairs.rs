@@ -61,7 +61,8 @@ impl Call {
     /// Builds the call that releases a worker's index to a successor.
     pub fn release(group: &Group, worker: WorkerId, left: Left) -> Self {
         let mut call = Self::hand_off_command(group, worker, "leave");
-        let (place, [from, to]) = (left.place, left.between);
+        let place = left.place;
+        let [from, to] = left.between;
         let [pair, previous] = place.share.pairs().map(|pair| format!("{} {}", pair.i(), pair.n()));
         call.arguments.extend([left.announced, from, to].map(|time| time.as_micros().to_string()));
         call.arguments.push(format!(

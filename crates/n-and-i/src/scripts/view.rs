@@ -127,7 +127,8 @@ fn arguments(request: &ViewRequest) -> Option<Vec<String>> {
         ViewRequest::Publish { worker, note } => store_note("publish", worker, note),
         ViewRequest::Report { worker, note } => store_note("report", worker, note),
         ViewRequest::Propose(proposal) => {
-            let (expected, body) = (proposal.expected().to_string(), proposal.body());
+            let expected = proposal.expected().to_string();
+            let body = proposal.body();
             let mut arguments = vec!["propose".into(), expected, proposal.header().into()];
             arguments.extend([body.is_some().to_string(), body.unwrap_or_default().into()]);
             for (worker, part) in proposal.parts() {
@@ -161,7 +162,8 @@ fn add_page(mut pages: Pages, page: &str) -> Result<Pages, RegistrationError> {
 }
 
 fn malformed(reply: &str) -> RegistrationError {
-    let start: String = reply.chars().take(200).collect();
+    const QUOTED_CHARACTERS: usize = 200;
+    let start: String = reply.chars().take(QUOTED_CHARACTERS).collect();
     RegistrationError::Unknown(
         format!("view starts with {start:?}, must be a reply of the script").into(),
     )

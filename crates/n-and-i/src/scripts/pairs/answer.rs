@@ -19,7 +19,10 @@ pub fn parse(group: &Group, answer: &str) -> Result<Registered, RegistrationErro
         Some("terms") => parse_terms(&mut words).map(|theirs| Err(mismatch(group, theirs))),
         _ => None,
     };
-    parsed.filter(|_| words.next().is_none()).unwrap_or_else(|| Err(malformed(answer)))
+    match parsed {
+        Some(result) if words.next().is_none() => result,
+        _ => Err(malformed(answer)),
+    }
 }
 
 /// Parses the reply to a hand-off message.
@@ -34,7 +37,10 @@ pub fn parse_hand_off(group: &Group, answer: &str) -> Result<HandOffReply, Regis
     } else {
         parse_news(&mut words).map(Ok)
     };
-    parsed.filter(|_| words.next().is_none()).unwrap_or_else(|| Err(malformed(answer)))
+    match parsed {
+        Some(result) if words.next().is_none() => result,
+        _ => Err(malformed(answer)),
+    }
 }
 
 fn parse_news<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<HandOffReply> {
@@ -42,8 +48,10 @@ fn parse_news<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<HandOffRe
     let at = parse_time(words)?;
     let news = match kind {
         "none" => {
-            let counts = [words.next()?, words.next()?].map(|word| word.parse().ok());
-            let counts = counts[0].zip(counts[1]).map(|(now, before)| [now, before]);
+            // The registrations of this interval and the one before. They are dashes if the worker should not stand by.
+            let count = words.next()?.parse().ok();
+            let previous_count = words.next()?.parse().ok();
+            let counts = count.zip(previous_count).map(|(now, before)| [now, before]);
             News::NoPlace { counts, is_for_others: words.next()? == "1" }
         }
         "place" => News::Place {
@@ -57,11 +65,16 @@ fn parse_news<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<HandOffRe
 }
 
 fn parse_place<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Place> {
-    let (interval, stamp) = (parse_number(words)?, parse_stamp(words.next()?)?);
+    let interval = parse_number(words)?;
+    let stamp = parse_stamp(words.next()?)?;
     let mut next = || words.next()?.parse().ok();
-    let (index, replicas) = (next()?, next()?);
-    let share = Share::new(Pair::new(next()?, next()?)?, Pair::new(next()?, next()?)?);
-    Some(Place { interval, stamp, index, replicas, share, stage: parse_number(words)? })
+    let index = next()?;
+    let replicas = next()?;
+    let pair = Pair::new(next()?, next()?)?;
+    let previous_pair = Pair::new(next()?, next()?)?;
+    let share = Share::new(pair, previous_pair);
+    let stage = parse_number(words)?;
+    Some(Place { interval, stamp, index, replicas, share, stage })
 }
 
 fn malformed(answer: &str) -> RegistrationError {
@@ -115,8 +128,9 @@ fn parse_terms<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Terms> {
     Some(Terms::new(Duration::from_millis(millis), partitions))
 }
 
+/// Parses `<index + 1> <time> <replicas> <stamp> <previous stamp> <interval>`.
 fn parse_reply<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Reply> {
-    let place = parse_number(words)?;
+    let count = parse_number(words)?;
     let at = parse_time(words)?;
     let replicas = match words.next()? {
         "-1" => None,
@@ -128,9 +142,11 @@ fn parse_reply<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Reply> {
         stamp => Some(parse_stamp(stamp)?),
     };
     let interval = parse_number(words)?;
-    let index = u32::try_from(place.checked_sub(1)?).ok()?;
+    // The script returns the counter after its increment, but indices start at 0.
+    let index = u32::try_from(count.checked_sub(1)?).ok()?;
     let mut reply = Reply::new(interval, index, at, stamp);
-    (reply.replicas, reply.previous_stamp) = (replicas, previous_stamp);
+    reply.replicas = replicas;
+    reply.previous_stamp = previous_stamp;
     Some(reply)
 }
 

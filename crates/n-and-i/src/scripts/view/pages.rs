@@ -11,6 +11,11 @@ use n_and_i_core::{ServerTime, WorkerId};
 
 use crate::registry::wire::{Receipt, next, parse_stamped, parse_worker};
 
+/// The most requests per interval from a member that has its share, and renews four times in one.
+const STABLE_REQUEST_RATE: u64 = 5;
+/// The most requests per interval from a worker that waits for something, and so asks more often.
+const WAITING_REQUEST_RATE: u64 = 18;
+
 /// A partly read view. Its parsers return `None` for a malformed page.
 #[derive(Debug)]
 pub(super) struct Pages {
@@ -20,11 +25,11 @@ pub(super) struct Pages {
     /// The table's answer count, or the time of its latest answer if the server cannot detect data loss.
     answers: u64,
     /// In the order of reading, from the last slot down.
-    records: Vec<Record>,
+    records: Vec<WorkerLine>,
 }
 
 #[derive(Debug)]
-struct Record {
+struct WorkerLine {
     worker: WorkerView,
     /// The number of the latest answer to the worker.
     answer: u64,
@@ -37,9 +42,11 @@ impl Pages {
         let (era, remaining, mut lines) = split_page(page)?;
         let texts = &mut lines.next()?.split('\t');
         let (mut view, answers) = parse_group(texts.next()?)?;
-        (view.era, view.command_stamp) = (era, next(texts)?);
-        (view.plan, view.plan_body) = (parse_stamped(texts.next()?), next(texts)?);
-        let records = lines.map(Record::parse).collect::<Option<_>>()?;
+        view.era = era;
+        view.command_stamp = next(texts)?;
+        view.plan = parse_stamped(texts.next()?);
+        view.plan_body = next(texts)?;
+        let records = lines.map(WorkerLine::parse).collect::<Option<_>>()?;
         Some(Self { era, remaining, view, answers, records })
     }
 
@@ -54,9 +61,13 @@ impl Pages {
 
     pub(super) fn add(&mut self, page: &str) -> Option<()> {
         let (_, remaining, lines) = split_page(page)?;
-        self.remaining = (remaining < self.remaining).then_some(remaining)?;
+        // Each page must make progress, or the read would never end.
+        if remaining >= self.remaining {
+            return None;
+        }
+        self.remaining = remaining;
         for line in lines {
-            self.records.push(Record::parse(line)?);
+            self.records.push(WorkerLine::parse(line)?);
         }
         Some(())
     }
@@ -67,7 +78,7 @@ impl Pages {
         let mut listed = HashSet::new();
         records.reverse();
         records.retain(|record| listed.insert(record.worker.id));
-        let group_rate = records.iter().map(Record::request_rate).sum();
+        let group_rate = records.iter().map(WorkerLine::request_rate).sum();
         for mut record in records {
             record.worker.is_silent = self.is_silent(&record, group_rate);
             self.view.workers.push(record.worker);
@@ -79,48 +90,57 @@ impl Pages {
         self.view
     }
 
-    /// A member is silent once the table has given more answers than the other workers can get in one interval.
-    fn is_silent(&self, record: &Record, group_rate: u64) -> bool {
-        let (view, phase) = (&self.view, record.worker.phase);
+    /// Returns whether a worker has stopped sending requests. `group_rate` is the most requests that all workers together send in an interval.
+    ///
+    /// The table has no current time for a member's latest request, only the number of its latest answer. So the answers serve as a clock: a member is silent once the table has given more answers since then than the other workers can get in one interval.
+    fn is_silent(&self, record: &WorkerLine, group_rate: u64) -> bool {
+        let view = &self.view;
+        let phase = record.worker.phase;
         if phase == Phase::Standby {
             return view.is_overdue(phase, record.last_request);
         }
-        let most = if view.detects_data_loss {
+        let answers_per_interval = if view.detects_data_loss {
             group_rate - record.request_rate()
         } else {
+            // Such a server numbers its answers by its clock, in microseconds.
             u64::from(view.terms.interval_millis) * 1_000
         };
+        // If the whole group is silent, the answers stand still, and only the time shows it.
         view.is_overdue(phase, view.last_request)
-            || self.answers.saturating_sub(record.answer) > most
+            || self.answers.saturating_sub(record.answer) > answers_per_interval
     }
 }
 
-impl Record {
+impl WorkerLine {
     fn parse(line: &str) -> Option<Self> {
         let texts = &mut line.split('\t');
         let words = &mut texts.next()?.split(' ');
         let mut worker = parse_worker(words)?;
-        let (answer, last_request) = (next(words)?, ServerTime::from_micros(next(words)?));
-        (worker.token, worker.target, worker.partitions) =
-            (next(words)?, next(words), next(words)?);
+        let answer = next(words)?;
+        let last_request = ServerTime::from_micros(next(words)?);
+        worker.token = next(words)?;
+        worker.target = next(words);
+        worker.partitions = next(words)?;
         worker.name = next(words);
         let Receipt { note, part, command } = Receipt::parse(words.next()?);
         worker.note = Note::new(note, texts.next()?).ok();
-        (worker.part, worker.command) = (Stamped { stamp: part, text: next(texts)? }, command);
+        worker.part = Stamped { stamp: part, text: next(texts)? };
+        worker.command = command;
         Some(Self { worker, answer, last_request })
     }
 
     /// Returns the maximum number of requests per interval, which is higher while the worker is waiting.
     fn request_rate(&self) -> u64 {
         let WorkerView { phase, target, partitions, .. } = &self.worker;
-        if *phase == Phase::Member && *target == Some(partitions.len()) { 5 } else { 18 }
+        let is_stable = *phase == Phase::Member && *target == Some(partitions.len());
+        if is_stable { STABLE_REQUEST_RATE } else { WAITING_REQUEST_RATE }
     }
 }
 
 /// Returns the number of the latest answer to each worker on a page. `inspect` compares these
 /// numbers over time, which shows silence sooner than one view can.
 pub fn answer_numbers(page: &str) -> impl Iterator<Item = (WorkerId, u64)> {
-    page.lines().filter_map(Record::parse).map(|record| (record.worker.id, record.answer))
+    page.lines().filter_map(WorkerLine::parse).map(|record| (record.worker.id, record.answer))
 }
 
 /// Returns a page's era, the number of unread slots, and its other lines.
@@ -133,19 +153,22 @@ fn split_page(page: &str) -> Option<(Era, u32, Lines<'_>)> {
 /// Returns the view without its workers, and the table's answer count.
 fn parse_group(line: &str) -> Option<(View, u64)> {
     let words = &mut line.split(' ');
-    let (version, terms) = (ViewVersion::of(words.next()?), parse_terms(words)?);
+    let version = ViewVersion::of(words.next()?);
+    let terms = parse_terms(words)?;
     let mut view = View::new(version, terms, ServerTime::from_micros(next(words)?));
     view.last_request = ServerTime::from_micros(next(words)?);
     let answers = next(words)?;
-    (view.vacancies, view.detects_data_loss) = (next(words)?, words.next()? == "1");
-    (view.free, view.unknown) = (parse_lists(words.next()?)?, parse_lists(words.next()?)?);
+    view.vacancies = next(words)?;
+    view.detects_data_loss = words.next()? == "1";
+    view.free = parse_lists(words.next()?)?;
+    view.unknown = parse_lists(words.next()?)?;
     view.refused = std::iter::from_fn(|| parse_terms(words)).collect();
     Some((view, answers))
 }
 
 fn parse_terms<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Terms> {
     let terms = Terms { interval_millis: next(words)?, partitions: next(words)? };
-    (terms.interval_millis > 0).then_some(terms)
+    if terms.interval_millis > 0 { Some(terms) } else { None }
 }
 
 /// Parses sets that are separated by semicolons, and returns their union.

@@ -6,20 +6,20 @@ use n_and_i_core::{Reply, ServerTime, Stamp, WorkerId};
 
 use crate::config::Terms;
 use crate::store::pairs::expiry::{interval_at, kept_until};
-use crate::store::pairs::hand_offs::Snapshot;
+use crate::store::pairs::hand_offs::LatestIntervals;
 
 /// A model of the legacy script's Redis hash, which can be lost only as a whole. Deprecated with that
 /// protocol.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Places {
-    group: Option<Group>,
-    workers: BTreeMap<WorkerId, Place>,
+    group: Option<OpenInterval>,
+    workers: BTreeMap<WorkerId, HeldIndex>,
     /// The latest holder of each index.
     holders: Vec<Option<WorkerId>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-struct Group {
+struct OpenInterval {
     terms: Terms,
     interval: u64,
     /// A sequence number that advances by one for a consecutive interval, and by two otherwise.
@@ -38,7 +38,7 @@ struct Group {
 
 /// A worker's latest registration.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-struct Place {
+struct HeldIndex {
     position: u64,
     index: u32,
 }
@@ -63,11 +63,15 @@ impl Places {
             Some(place) if place.position == group.position => place.index,
             place => {
                 group.count = group.count.saturating_add(1);
-                let kept = place.filter(|place| {
-                    place.position + 1 == group.position
+                let can_keep = |place: &HeldIndex| {
+                    let is_of_previous_interval = place.position + 1 == group.position;
+                    is_of_previous_interval
                         && group.closing.is_some_and(|closing| place.index < closing)
-                });
-                kept.map_or_else(|| self.next_free(&mut group), |place| place.index)
+                };
+                match place.filter(can_keep) {
+                    Some(kept) => kept.index,
+                    None => self.next_free(&mut group),
+                }
             }
         };
         group.top = group.top.max(index + 1);
@@ -82,9 +86,9 @@ impl Places {
     }
 
     /// Returns the group's state, advanced to the interval that contains `at`.
-    fn opened(&self, at: ServerTime, server: u64, terms: Terms, stamp: Stamp) -> Group {
+    fn opened(&self, at: ServerTime, server: u64, terms: Terms, stamp: Stamp) -> OpenInterval {
         let interval = interval_at(at, terms);
-        let mut opened = Group {
+        let mut opened = OpenInterval {
             terms,
             interval,
             position: 1,
@@ -104,8 +108,10 @@ impl Places {
         if group.interval.checked_add(1) == Some(interval) {
             opened.position = group.position + 1;
             opened.closing = Some(group.count);
-            // A failover or restart may have lost the latest registrations.
-            opened.previous = (group.server == server).then_some(group.stamp);
+            // Another server may have lost the latest registrations in a failover or restart, so it does not vouch for the count with a stamp.
+            if group.server == server {
+                opened.previous = Some(group.stamp);
+            }
             // If the indices are contiguous, the first free index follows them.
             if group.top == group.count {
                 opened.free = group.count;
@@ -118,7 +124,7 @@ impl Places {
 
     /// The lowest index that was free in the closed interval and is not taken in the open one; if
     /// there is none, the next one above.
-    fn next_free(&self, group: &mut Group) -> u32 {
+    fn next_free(&self, group: &mut OpenInterval) -> u32 {
         let closing = group.closing.unwrap_or(0);
         let is_taken = |index: u32| {
             self.taken_at(index).is_some_and(|position| {
@@ -136,14 +142,14 @@ impl Places {
     /// Returns the sequence number at which this index was last used, unless its holder has changed index
     /// since.
     fn taken_at(&self, index: u32) -> Option<u64> {
-        let worker = self.holders.get(position_of(index)).copied().flatten()?;
+        let worker = self.holders.get(to_usize(index)).copied().flatten()?;
         let place = self.workers.get(&worker).filter(|place| place.index == index);
         place.map(|place| place.position)
     }
 
     /// Records the index's new holder.
-    fn take(&mut self, index: u32, worker: WorkerId, group: &Group) {
-        let place = position_of(index);
+    fn take(&mut self, index: u32, worker: WorkerId, group: &OpenInterval) {
+        let place = to_usize(index);
         if self.holders.len() <= place {
             self.holders.resize(place + 1, None);
         }
@@ -151,12 +157,12 @@ impl Places {
         if let Some(before) = before.filter(|before| *before != worker) {
             self.forget_worker(before, index);
         }
-        self.workers.insert(worker, Place { position: group.position, index });
+        self.workers.insert(worker, HeldIndex { position: group.position, index });
     }
 
     /// Removes up to two unused trailing indices, which bounds the cost per request.
-    fn prune_indices(&mut self, group: &Group) {
-        let lowest = position_of(group.top.max(group.closing.unwrap_or(0)));
+    fn prune_indices(&mut self, group: &OpenInterval) {
+        let lowest = to_usize(group.top.max(group.closing.unwrap_or(0)));
         for _ in 0..2 {
             if self.holders.len() > lowest
                 && let Some(holder) = self.holders.pop().flatten()
@@ -175,11 +181,15 @@ impl Places {
     }
 
     /// Returns a snapshot of the group, or `None` after a failover or restart.
-    pub(crate) fn snapshot(&self, server: u64) -> Option<Snapshot> {
+    pub(crate) fn snapshot(&self, server: u64) -> Option<LatestIntervals> {
         let group = self.group.filter(|group| group.server == server)?;
         let counts = [group.count, group.closing.unwrap_or(0)];
-        let (interval, stamp, previous) = (group.interval, group.stamp, group.previous);
-        Some(Snapshot { interval, stamp, previous, counts })
+        Some(LatestIntervals {
+            interval: group.interval,
+            stamp: group.stamp,
+            previous: group.previous,
+            counts,
+        })
     }
 
     /// The terms of the group, unless the key has expired.
@@ -193,6 +203,6 @@ impl Places {
     }
 }
 
-fn position_of(index: u32) -> usize {
+fn to_usize(index: u32) -> usize {
     usize::try_from(index).unwrap_or(usize::MAX)
 }

@@ -3,7 +3,7 @@
 use n_and_i_core::{Reply, ServerTime, Stamp};
 
 use super::expiry::{interval_at, kept_until};
-use super::hand_offs::Snapshot;
+use super::hand_offs::LatestIntervals;
 use crate::config::Terms;
 use crate::registry::IdempotencyKey;
 
@@ -12,7 +12,7 @@ use crate::registry::IdempotencyKey;
 pub struct Counters {
     /// In the order in which they were created; few, since they expire.
     by_interval: Vec<Counter>,
-    guard: Option<Guard>,
+    guard: Option<GuardKey>,
     /// The index that each key got under the guard's stamp, sorted by key.
     receipts: Vec<(IdempotencyKey, u32)>,
 }
@@ -25,7 +25,7 @@ struct Counter {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-struct Guard {
+struct GuardKey {
     terms: Terms,
     interval: u64,
     count: u32,
@@ -36,7 +36,7 @@ struct Guard {
     expires: ServerTime,
 }
 
-impl Guard {
+impl GuardKey {
     fn reply(&self, index: u32, at: ServerTime) -> Reply {
         let mut reply = Reply::new(self.interval, index, at, self.stamp);
         reply.replicas = self.replicas;
@@ -57,24 +57,26 @@ impl Counters {
     ) -> Reply {
         let interval = interval_at(at, terms);
         let guard = self.guard.filter(|guard| guard.expires >= at);
-        let same = guard.filter(|guard| guard.interval == interval);
-        if let Some(guard) = same
+        let current = guard.filter(|guard| guard.interval == interval);
+        // A repeat gets the same index again, and is not counted.
+        if let Some(guard) = current
             && let Some(key) = key
             && let Ok(position) = self.find_receipt(key)
         {
             let (_, index) = self.receipts[position];
             return guard.reply(index, at);
         }
-        let mut next = match same {
+        let mut next = match current {
             Some(guard) => guard,
             None => self.opened(guard, interval, at, server, terms),
         };
         let value = self.increment(at, terms, false);
-        if same.is_none_or(|guard| value <= guard.count) {
+        // A new interval needs a new stamp. So does a counter that has not risen above the guard's copy: it has lost writes, and hands out indices for the second time. The receipts go too, because another worker may now get their indices.
+        if current.is_none_or(|guard| value <= guard.count) {
             next.stamp = stamp;
             self.receipts.clear();
             next.expires = kept_until(at, terms);
-            self.touch(interval, next.expires);
+            self.set_expiry(interval, next.expires);
         }
         next.count = value;
         self.guard = Some(next);
@@ -95,19 +97,19 @@ impl Counters {
     /// The guard of an interval that begins with this registration.
     fn opened(
         &self,
-        guard: Option<Guard>,
+        guard: Option<GuardKey>,
         interval: u64,
         at: ServerTime,
         server: u64,
         terms: Terms,
-    ) -> Guard {
+    ) -> GuardKey {
         let replicas = interval.checked_sub(1).and_then(|before| self.value(before, at));
         let previous = guard.filter(|guard| {
             guard.interval.checked_add(1) == Some(interval)
                 && guard.server == server
                 && replicas.is_some_and(|replicas| replicas >= guard.count)
         });
-        Guard {
+        GuardKey {
             terms,
             interval,
             count: 0,
@@ -142,7 +144,7 @@ impl Counters {
     /// The value of an interval's counter.
     pub fn value(&self, interval: u64, at: ServerTime) -> Option<u32> {
         let counter = self.by_interval.iter().rev().find(|counter| counter.interval == interval)?;
-        (counter.expires >= at).then_some(counter.value)
+        if counter.expires >= at { Some(counter.value) } else { None }
     }
 
     /// The terms that the guard names, unless it has expired.
@@ -151,11 +153,15 @@ impl Counters {
     }
 
     /// Returns a snapshot of the guard, or `None` after a failover or restart.
-    pub(crate) fn snapshot(&self, server: u64) -> Option<Snapshot> {
+    pub(crate) fn snapshot(&self, server: u64) -> Option<LatestIntervals> {
         let guard = self.guard.filter(|guard| guard.server == server)?;
         let counts = [guard.count, guard.replicas.unwrap_or(0)];
-        let (interval, stamp, previous) = (guard.interval, guard.stamp, guard.previous);
-        Some(Snapshot { interval, stamp, previous, counts })
+        Some(LatestIntervals {
+            interval: guard.interval,
+            stamp: guard.stamp,
+            previous: guard.previous,
+            counts,
+        })
     }
 
     /// Whether every key has expired.
@@ -172,7 +178,8 @@ impl Counters {
         self.guard = None;
     }
 
-    fn touch(&mut self, interval: u64, expires: ServerTime) {
+    /// Sets when an interval's counter expires, as `PEXPIRE` does.
+    fn set_expiry(&mut self, interval: u64, expires: ServerTime) {
         for counter in &mut self.by_interval {
             if counter.interval == interval {
                 counter.expires = expires;

@@ -8,16 +8,18 @@ use crate::config::{Refused, Terms};
 
 /// The part of the group's state that decides whether an offered slot is still valid.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Snapshot {
-    /// The latest interval in which a worker registered, its stamp and that of the one before.
+pub(crate) struct LatestIntervals {
+    /// The latest interval in which a worker registered.
     pub(crate) interval: u64,
+    /// The stamp of that interval's counter.
     pub(crate) stamp: Stamp,
+    /// The stamp of the counter before, unless it may have lost writes.
     pub(crate) previous: Option<Stamp>,
     /// The registration counts of that interval and of the previous one.
     pub(crate) counts: [u32; 2],
 }
 
-impl Snapshot {
+impl LatestIntervals {
     fn is_valid(&self, place: &Place) -> bool {
         let stamp = match self.interval.checked_sub(place.interval) {
             Some(0) => Some(self.stamp),
@@ -41,7 +43,7 @@ impl Snapshot {
 /// The state of the hand-off script.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(crate) struct HandOffs {
-    places: BTreeMap<WorkerId, Entry>,
+    places: BTreeMap<WorkerId, Departure>,
     /// The FIFO queue of standbys, each with the time of its latest request. `None` is a tombstone.
     waiting: VecDeque<Option<(WorkerId, ServerTime)>>,
     /// Rejected workers, with the time and the parameters of their latest request.
@@ -50,30 +52,40 @@ pub(crate) struct HandOffs {
 
 /// A leaving worker's latest message, and its time.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-struct Entry {
+struct Departure {
     at: ServerTime,
-    intent: Intent,
+    step: DepartureStep,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-enum Intent {
+enum DepartureStep {
     /// The worker has announced its shutdown.
     Leaves,
     /// The worker has released its slot, which a successor may have claimed.
     Left { timing: Timing, place: Place, successor: Option<WorkerId> },
 }
 
+/// A place that a standby might get.
+struct Offer {
+    /// False if the standby has already claimed the place, and is retrying.
+    is_free: bool,
+    since: ServerTime,
+    worker: WorkerId,
+    place: Place,
+}
+
+/// Returns the microseconds between two times. Their order is ignored, because the clock may step back.
 fn age(at: ServerTime, since: ServerTime) -> u64 {
     at.as_micros().abs_diff(since.as_micros())
 }
 
-/// Returns whether a worker that was rejected at `asked` may still be retrying.
+/// Returns whether a worker that was rejected at `asked` may still be retrying. It counts for two of the group's intervals plus two of its own.
 fn is_recent(at: ServerTime, asked: ServerTime, terms: [Terms; 2]) -> bool {
-    let window = 2_000 * terms.iter().map(|terms| terms.interval_millis()).sum::<u64>();
-    at.as_micros().saturating_sub(asked.as_micros()) < window
+    let window_millis = 2 * terms.iter().map(|terms| terms.interval_millis()).sum::<u64>();
+    at.as_micros().saturating_sub(asked.as_micros()) < window_millis * 1_000
 }
 
-fn micros(timing: Timing) -> u64 {
+fn interval_micros(timing: Timing) -> u64 {
     u64::try_from(timing.interval().as_micros()).unwrap_or(u64::MAX)
 }
 
@@ -82,19 +94,19 @@ impl HandOffs {
         &mut self,
         at: ServerTime,
         timing: Timing,
-        snapshot: Option<Snapshot>,
+        snapshot: Option<LatestIntervals>,
         worker: WorkerId,
         message: HandOff,
     ) -> HandOffReply {
         // Evict standbys that have been silent for a quarter of an interval.
         while let Some(first) = self.waiting.front()
-            && first.is_none_or(|(_, asked)| 4 * age(at, asked) >= micros(timing))
+            && first.is_none_or(|(_, asked)| 4 * age(at, asked) >= interval_micros(timing))
         {
             self.waiting.pop_front();
         }
         let news = match (message, snapshot) {
             (HandOff::Announce, _) => {
-                self.places.insert(worker, Entry { at, intent: Intent::Leaves });
+                self.places.insert(worker, Departure { at, step: DepartureStep::Leaves });
                 News::Announced { is_awaited: !self.waiting.is_empty() }
             }
             (HandOff::StandBy, None) => News::NoPlace { counts: None, is_for_others: false },
@@ -109,41 +121,49 @@ impl HandOffs {
         &mut self,
         at: ServerTime,
         own: Timing,
-        snapshot: &Snapshot,
+        snapshot: &LatestIntervals,
         successor: WorkerId,
     ) -> News {
-        self.places.retain(|_, entry| match &entry.intent {
-            Intent::Leaves => age(at, entry.at) <= 4 * micros(own),
+        self.places.retain(|_, entry| match &entry.step {
+            DepartureStep::Leaves => age(at, entry.at) <= 4 * interval_micros(own),
             // Do not expire these by time, because the clock may step back.
-            Intent::Left { place, .. } => snapshot.is_valid(place),
+            DepartureStep::Left { place, .. } => snapshot.is_valid(place),
         });
         let interval = own.interval_at(at);
         let mut is_for_others = false;
-        let mut found = Vec::new();
-        for (worker, entry) in &self.places {
-            let Intent::Left { timing, place, successor: taken } = entry.intent else { continue };
-            let is_left = taken.is_none() && timing == own;
-            is_for_others |= is_left;
-            let is_free = is_left && interval <= place.interval + 1;
-            if is_free || taken == Some(successor) {
-                found.push((is_free, entry.at, *worker, place));
+        let mut offers = Vec::new();
+        for (&worker, entry) in &self.places {
+            let DepartureStep::Left { timing, place, successor: claimant } = entry.step else {
+                continue;
+            };
+            // Only a worker with the same interval and gap can continue a place.
+            let is_unclaimed = claimant.is_none() && timing == own;
+            is_for_others |= is_unclaimed;
+            // A successor has to register in time for the interval after the place's.
+            let is_free = is_unclaimed && interval <= place.interval + 1;
+            if is_free || claimant == Some(successor) {
+                offers.push(Offer { is_free, since: entry.at, worker, place });
             }
         }
-        let is_successor =
-            |one: &Option<(WorkerId, _)>| one.is_some_and(|(worker, _)| worker == successor);
+        let is_successor = |standby: &Option<(WorkerId, _)>| {
+            standby.is_some_and(|(worker, _)| worker == successor)
+        };
         let position = self.waiting.iter().position(is_successor).unwrap_or(self.waiting.len());
-        let free = found.iter().filter(|&(is_free, ..)| *is_free).count();
-        let found = found.into_iter().min_by_key(|&(is_free, at, ..)| (is_free, at));
-        let Some((.., worker, place)) = found.filter(|found| !found.0 || free > position) else {
-            // Allow at most one standby per member.
+        let free_places = offers.iter().filter(|offer| offer.is_free).count();
+        // Prefer the place that this standby has already claimed, and then the oldest. It gets a free one only if there are enough for all standbys ahead of it too.
+        let best = offers.into_iter().min_by_key(|offer| (offer.is_free, offer.since));
+        let granted = best.filter(|offer| !offer.is_free || free_places > position);
+        let Some(Offer { worker, place, .. }) = granted else {
+            // Allow at most one standby per member. A reply without counts tells the worker not to stand by.
             let counts = snapshot.counts(interval).filter(|[_, before]| {
                 usize::try_from(*before).is_ok_and(|workers| position < workers)
             });
-            self.wait(position, counts.map(|_| (successor, at)));
+            let standby = if counts.is_some() { Some((successor, at)) } else { None };
+            self.wait(position, standby);
             return News::NoPlace { counts, is_for_others };
         };
-        let intent = Intent::Left { timing: own, place, successor: Some(successor) };
-        self.places.insert(worker, Entry { at, intent });
+        let step = DepartureStep::Left { timing: own, place, successor: Some(successor) };
+        self.places.insert(worker, Departure { at, step });
         self.wait(position, None);
         News::Place { worker, place }
     }
@@ -178,13 +198,14 @@ impl HandOffs {
     /// Stores a released slot. Ignores late and duplicate releases.
     pub(crate) fn keep(&mut self, at: ServerTime, timing: Timing, worker: WorkerId, left: Left) {
         let [from, to] = left.between;
-        let announced = Entry { at: left.announced, intent: Intent::Leaves };
+        let announced = Departure { at: left.announced, step: DepartureStep::Leaves };
+        let since_announcement = at.as_micros().saturating_sub(left.announced.as_micros());
         let is_late =
-            at.as_micros().saturating_sub(left.announced.as_micros()) > 3 * micros(timing);
-        let is_late = is_late || !(from..=to).contains(&at);
+            since_announcement > 3 * interval_micros(timing) || !(from..=to).contains(&at);
+        // Accept a release only in place of its own announcement. Otherwise a duplicate would offer a place again that a successor has already claimed.
         if !is_late && self.places.get(&worker) == Some(&announced) {
-            let intent = Intent::Left { timing, place: left.place, successor: None };
-            self.places.insert(worker, Entry { at, intent });
+            let step = DepartureStep::Left { timing, place: left.place, successor: None };
+            self.places.insert(worker, Departure { at, step });
         }
     }
 }
