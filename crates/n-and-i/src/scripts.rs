@@ -1,7 +1,8 @@
 //! The Lua scripts for Redis, for authors of client adapters.
 //!
-//! An adapter for an async client implements [`Client`]. It calls [`lease`] and [`view()`] for partitions, and [`register`],
-//! [`hand_off`] and [`release`] for pairs. Registering a group that has partitions uses the deprecated legacy protocol.
+//! An adapter for an async client implements [`Client`]. It calls [`lease`] and [`view()`] for
+//! partitions, and [`register`], [`hand_off`] and [`release`] for pairs. Registering a group that
+//! has partitions uses the deprecated legacy protocol.
 //!
 //! Every request can also be built and parsed without async code:
 //!
@@ -14,11 +15,12 @@
 //! | the release of an index | [`Call::release`] | nothing: ignore the reply |
 //! | the list of groups | `SCAN` with [`guard_pattern`], on each primary | [`group_names`] |
 //!
-//! Run a [`Call`]'s script with `EVALSHA`, or with `EVAL` after `NOSCRIPT`. Pass an error *reply* to [`server_error`]. Any
-//! other error after sending is [`RegistrationError::Unknown`](crate::RegistrationError::Unknown).
+//! Run a [`Call`]'s script with `EVALSHA`, or with `EVAL` after `NOSCRIPT`. Pass an error *reply*
+//! to [`server_error`]. Any other error after sending is
+//! [`RegistrationError::Unknown`](crate::RegistrationError::Unknown).
 //!
-//! Give the registrations of a worker with pairs an [`IdempotencyKey`](crate::IdempotencyKey), so that
-//! a broken connection does not pause the group. An adapter asks for that with
+//! Give the registrations of a worker with pairs an [`IdempotencyKey`](crate::IdempotencyKey), so
+//! that a broken connection does not pause the group. An adapter asks for that with
 //! [`recognizes_repeats`](crate::Registry::recognizes_repeats).
 
 mod call;

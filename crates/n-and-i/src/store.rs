@@ -1,5 +1,10 @@
-//! An in-memory model of the Redis [scripts](crate::scripts), for `MemoryRegistry` and for simulations that
-//! inject data loss, clock steps and failovers. Not a stable interface.
+//! An in-memory model of the Redis [scripts](crate::scripts), for `MemoryRegistry` and for
+//! simulations that inject data loss, clock steps and failovers. Not a stable interface.
+//!
+//! In Redis, all protocols keep a group's terms under one key, the *guard key*, so only one
+//! protocol can have the group at a time. [`Store`] models that: it passes each request to its
+//! protocol's data, and refuses it while another protocol's data is live. It has no clock. Each
+//! call gets the server's time as `at`, and expiry is a comparison with that.
 
 mod legacy;
 mod pairs;
@@ -22,7 +27,7 @@ pub use pairs::counters::Counters;
 /// A group's data.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Store {
-    /// The state of the counter-based protocols.
+    /// The state of the counter-based protocols: pairs, or the legacy protocol.
     pub counted: Counted,
     hand_offs: HandOffs,
     /// The leases of a group that shares by partitions.
@@ -75,12 +80,17 @@ impl Store {
         let own = request.terms.unwrap_or_else(|| terms.into());
         // Ask at time 0, at which nothing has expired, to get the terms of an expired group too.
         let stored = self.counted_terms(ServerTime::default());
-        // A step of the clock may have expired that group while its leases are still live. A new table waits before it grants anything, but only for as long as our own leases last. So an expired group with a longer interval still counts as present.
+        // A step of the clock may have expired that group while its leases are still live. A new
+        // table waits before it grants anything, but only for as long as our own leases last. So an
+        // expired group with a longer interval still counts as present.
         let longer = stored.filter(|theirs| theirs.interval_millis() > own.interval_millis.into());
         if let Some(theirs) = self.counted_terms(at).or(longer) {
-            // Refuse the worker with a fingerprint of the group's state. The worker sends it back once it has stayed the same for longer than the group's leases last, and may then take over.
+            // Refuse the worker with a fingerprint of the group's state. The worker sends it back
+            // once it has stayed the same for longer than the group's leases last, and may then
+            // take over.
             let mut state = DefaultHasher::new();
-            // A failover can restore a state that the worker saw earlier.
+            // Include the server's id, because a failover can restore a state that the worker saw
+            // earlier, although the group was active in between.
             (&self.counted, server).hash(&mut state);
             let seen = Seen(state.finish().into());
             if request.silent != Some(seen) {
@@ -89,6 +99,7 @@ impl Store {
             }
             self.table = Some(Table::vacant(own, request, at, server));
         }
+        // The table replaces the counters, as it does under Redis's one key.
         if let Some(theirs) = stored {
             self.counted = Counted::new(theirs);
         }
@@ -138,9 +149,10 @@ impl Store {
             let group = self.terms(at).unwrap_or(terms);
             return Err(Refusal::Mismatch(group));
         }
-        // An expired table knows nothing of the leases that follow, so it must not be consulted again.
+        // Delete an expired table. It knows nothing of the leases that the counters grant from now
+        // on, so a later lease request must not take it up again.
         self.table = None;
-        // Counters may outlive their guard.
+        // In Redis each counter is a key of its own, and may outlive the guard key.
         let keeps_counters =
             matches!(self.counted, Counted::Counters(_)) && terms.partitions().is_none();
         match self.terms(at) {
@@ -203,6 +215,7 @@ impl Store {
         leased.or_else(|| self.counted_terms(at))
     }
 
+    /// Returns the terms of the counter-based group, unless it has expired at `at`.
     fn counted_terms(&self, at: ServerTime) -> Option<Terms> {
         match &self.counted {
             Counted::Counters(counters) => counters.terms(at),

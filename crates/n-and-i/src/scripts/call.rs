@@ -27,7 +27,8 @@ pub struct Call {
 }
 
 impl Call {
-    /// Returns the hash tag of the key. Neither a prefix nor a name contains braces.
+    /// Returns the group's name, which is the part of the key in braces. Neither a prefix nor a
+    /// name contains braces.
     fn group_name(&self) -> &str {
         self.key.split(['{', '}']).nth(1).unwrap_or_default()
     }
@@ -41,8 +42,8 @@ pub fn guard_key(group: &Group) -> String {
 
 /// A connection to Redis, borrowed for one request.
 pub trait Client: Send {
-    /// Sends `command script 1 key arguments…`, with the [key](Call::key) and the [arguments](Call::arguments) of `call`.
-    /// `command` is `EVALSHA` or `EVAL`.
+    /// Sends `command script 1 key arguments…`, with the [key](Call::key) and the
+    /// [arguments](Call::arguments) of `call`. `command` is `EVALSHA` or `EVAL`.
     ///
     /// # Errors
     /// If the *client* failed. An error reply from the server is an [`Answer`].
@@ -72,7 +73,8 @@ pub(super) async fn run(
     match client.run("EVALSHA", call.script.sha1, call).await? {
         Answer::Error(line) if line.starts_with("NOSCRIPT") => {
             let answer = client.run("EVAL", call.script.text, call).await?;
-            // After an error, the server may not have cached the script.
+            // Log only on success, because after an error the server may not have cached the
+            // script.
             if matches!(answer, Answer::Text(_)) {
                 tracing::debug!(
                     target: TARGET,

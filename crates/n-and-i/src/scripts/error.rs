@@ -1,11 +1,15 @@
 //! Classifies Redis error replies.
+//!
+//! A worker reacts differently to an error that may have counted its registration, to one that
+//! needs an operator, and to one that calls for a new connection. Redis tells them apart only by
+//! their text, which differs between versions, and between errors inside and outside a script.
 
 use crate::registry::{CountedWithoutRecord, RegistrationError};
 
 /// Classifies an error reply. `message` is the whole line, starting with the error code.
 ///
-/// An error means that the registration was not counted, except for the code `COUNTED`, which the script returns when
-/// a later command fails.
+/// An error means that the registration was not counted, except for the code `COUNTED`, which the
+/// script returns when a later command fails.
 pub fn server_error(message: String) -> RegistrationError {
     /// Permanent errors, which need an operator.
     const CONFIGURATION: [&str; 14] = [
@@ -36,7 +40,8 @@ pub fn server_error(message: String) -> RegistrationError {
     }
 }
 
-/// Extracts the error that a command inside a script raised. The result starts with its code, but `ERR` may be missing.
+/// Extracts the error that a command inside a script raised. The result starts with its code, but
+/// `ERR` may be missing.
 ///
 /// Before version 7 Redis adds a prefix, such as `ERR Error running script (call to f_…):
 /// @user_script:9: -`. Any other line is returned as it is.
@@ -47,15 +52,15 @@ fn strip_wrapper(message: &str) -> &str {
         // An error that the script has caught and returned starts with the source location.
         None => message,
     };
-    // The location can appear twice.
+    // Strip the source location, which can appear twice.
     while let Some(place) = raised.strip_prefix("@user_script:") {
         raised = place.trim_start().split_once(": ").map_or(place, |(_, raised)| raised);
     }
     raised.strip_prefix('-').unwrap_or(raised)
 }
 
-/// Whether the client should reconnect after this error: the server is not a writable primary, or rejects the
-/// credentials. After a failover, the same address may lead to another server.
+/// Whether the client should reconnect after this error: the server is not a writable primary, or
+/// rejects the credentials. After a failover, the same address may lead to another server.
 #[doc(alias = "should_reconnect")]
 pub fn is_of_another_server(message: &str) -> bool {
     const CODES: [&str; 10] = [

@@ -1,5 +1,6 @@
-//! Deprecated: the legacy protocol, which derives partitions from counters. It remains only for registries that do not
-//! implement leases. New code uses `partitions`. The replies and the hand-offs are those of pairs.
+//! Deprecated: the legacy protocol, which derives partitions from counters. It remains only for
+//! registries that do not implement leases. New code uses `partitions`. The replies and the
+//! hand-offs are those of pairs.
 
 use super::call::Script;
 

@@ -1,10 +1,12 @@
-//! Finds a server's groups by their keys. The adapter sends `SCAN` itself, because a script reaches only one cluster node.
+//! Finds a server's groups by their keys. The adapter sends `SCAN` itself, because a script reaches
+//! only one cluster node.
 
 use crate::registry::wire;
 
 /// Returns the pattern for `SCAN … MATCH` that finds one key of each group with this prefix.
 pub fn guard_pattern(prefix: &str) -> String {
     let mut pattern = String::new();
+    // Escape the characters that have a meaning in a pattern.
     for character in prefix.chars() {
         if matches!(character, '*' | '?' | '[' | ']' | '\\') {
             pattern.push('\\');

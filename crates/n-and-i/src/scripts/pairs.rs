@@ -1,4 +1,5 @@
-//! Registrations and hand-offs of groups that share by pairs.
+//! Registrations and hand-offs of groups that share by pairs. This file writes the arguments that
+//! `pairs/register.lua` and `pairs/hand-off.lua` read.
 
 mod answer;
 
@@ -12,7 +13,8 @@ use crate::registry::{Registered, RegistrationError, Request};
 
 pub use answer::{parse, parse_hand_off};
 
-/// Registers a worker. Uses TIME, GET, SET, SETRANGE, INCR, PEXPIRE and INFO, and hash commands for warnings.
+/// Registers a worker. Uses TIME, GET, SET, SETRANGE, INCR, PEXPIRE and INFO, and hash commands for
+/// warnings.
 pub(super) const REGISTER: Script = Script {
     text: concat!(include_str!("pairs/server.lua"), include_str!("pairs/register.lua")),
     sha1: "9a3caabf4f221e4d02bebb2930a64e2141b759fc",
@@ -25,8 +27,8 @@ pub(super) const HAND_OFF: Script = Script {
 };
 
 impl Call {
-    /// Builds the call that registers a worker in the current interval. The call is safe to repeat if
-    /// the request has an [idempotency key](Request::with_idempotency_key).
+    /// Builds the call that registers a worker in the current interval. The call is safe to repeat
+    /// if the request has an [idempotency key](Request::with_idempotency_key).
     pub fn register(request: &Request<'_>) -> Self {
         let group = request.group();
         let mut arguments = vec![
@@ -34,11 +36,13 @@ impl Call {
             request.not_after().map_or_else(String::new, |limit| limit.as_micros().to_string()),
             request.stamp().to_string(),
         ];
+        // Only the legacy protocol registers a group that has partitions.
         let script = if group.partitions().is_some() {
             arguments.extend([request.worker().to_string(), group.worker_name().to_owned()]);
             legacy::REGISTER
         } else {
             if let Some(key) = request.idempotency_key() {
+                // The script stores its answer under this key, and returns it to a repeat.
                 arguments.push(format!("{}receipt:{key}", group.tag()));
             }
             REGISTER
@@ -72,6 +76,7 @@ impl Call {
         call
     }
 
+    /// Builds a call of the hand-off script with the arguments that all its commands share.
     fn hand_off_command(group: &Group, worker: WorkerId, command: &str) -> Self {
         let gap = group.timing().gap().to_string();
         let arguments = vec![terms(group), gap, worker.to_string(), command.to_owned()];
@@ -79,7 +84,8 @@ impl Call {
     }
 }
 
-/// Encodes the group's terms: the interval in milliseconds and, for a legacy group, the partition count and the version.
+/// Encodes the group's terms: the interval in milliseconds and, for a legacy group, the partition
+/// count and the version.
 fn terms(group: &Group) -> String {
     let millis = group.terms().interval_millis();
     match group.partitions() {

@@ -7,7 +7,8 @@ use super::error::server_error;
 use crate::config::Group;
 use crate::registry::{RegistrationError, wire};
 
-/// The lease table. Uses TIME, HMGET, HGET, HSET, HDEL, PEXPIRE, GET and INFO, and UNLINK if the ACL allows it.
+/// The lease table. Uses TIME, HMGET, HGET, HSET, HDEL, PEXPIRE, GET and INFO, and UNLINK if the
+/// ACL allows it.
 pub(super) const LEASE: Script = Script {
     text: concat!(
         include_str!("partitions/request.lua"),
@@ -28,17 +29,20 @@ pub(super) const LEASE: Script = Script {
 impl Call {
     /// Builds the call that renews a worker's lease and returns its assignment.
     ///
-    /// The call has the [request's terms](Request::terms) if they differ from those of `group`. Workers that run on the
-    /// group's terms then refuse the sender.
+    /// The call has the [request's terms](Request::terms) if they differ from those of `group`.
+    /// Workers that run on the group's terms then refuse the sender.
     pub fn lease(group: &Group, request: &Request) -> Self {
         let is_plain = wire::is_plain_renewal(request) && request.latest == 0;
         let intent = match request.says {
             Says::StandsBy => "stands by",
+            // A plain renewal omits the plan, so this intent says that the worker has one, and
+            // lacks nothing of it.
             Says::Stays if is_plain && request.planned.is_some() => "keeps",
             Says::Stays => "stays",
             Says::Claims => "claims",
             Says::Leaves => "leaves",
         };
+        // Numbers have a fixed width, so that the script can compare them as text.
         let mut arguments = vec![
             encode_terms(request.terms.unwrap_or_else(|| group.terms().into())),
             request.worker.to_string(),
@@ -49,6 +53,7 @@ impl Call {
             intent.to_owned(),
         ];
         let silent = request.silent.map_or_else(String::new, |Seen(state)| format!("{state:032x}"));
+        // Most requests are plain renewals, for which the script needs none of these.
         if !is_plain {
             arguments.extend([
                 request.latest.to_string(),
@@ -69,6 +74,7 @@ impl Call {
 /// The protocol version in the stored terms. Version 1 is the legacy protocol.
 const VERSION: &str = "2";
 
+/// Encodes terms as the table stores them, so that the script can compare them as text.
 fn encode_terms(terms: Terms) -> String {
     format!("{:010} {:05} {VERSION}", terms.interval_millis, terms.partitions)
 }

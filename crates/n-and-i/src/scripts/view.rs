@@ -29,8 +29,8 @@ pub(super) const VIEW: Script = Script {
 
 /// One [`ViewRequest`] without I/O. A large view is read in pages, so that renewals run in between.
 ///
-/// Send [`call`](Self::call) and pass the reply to [`handle_reply`](Self::handle_reply), until that returns the result.
-/// If a call fails, drop the exchange.
+/// Send [`call`](Self::call) and pass the reply to [`handle_reply`](Self::handle_reply), until that
+/// returns the result. If a call fails, drop the exchange.
 ///
 /// ```
 /// use n_and_i::partitions::{ViewReply, ViewRequest};
@@ -73,7 +73,8 @@ impl ViewExchange {
         self.reading.as_ref().map_or(&self.first_call, |(call, _)| call)
     }
 
-    /// Parses the reply to [`call`](Self::call). Returns the result, or `None` if another call must follow.
+    /// Parses the reply to [`call`](Self::call). Returns the result, or `None` if another call must
+    /// follow.
     ///
     /// After the result or an error, the exchange is back at its first call.
     ///
@@ -82,6 +83,7 @@ impl ViewExchange {
     pub fn handle_reply(&mut self, reply: &str) -> Result<Option<ViewReply>, RegistrationError> {
         let pages = if let Some((_, pages)) = self.reading.take() {
             add_page(pages, reply)?
+        // The reply is complete in itself. Only the first page of a view does not parse here.
         } else if let Some(result) = wire::parse_view_reply(reply) {
             return Ok(Some(result));
         } else {
@@ -118,7 +120,7 @@ pub async fn view(
     }
 }
 
-/// Returns `None` for an unknown kind of request.
+/// Encodes a request as the script's arguments. Returns `None` for an unknown kind of request.
 fn arguments(request: &ViewRequest) -> Option<Vec<String>> {
     let store_note = |verb: &str, worker: &WorkerId, note: &Note| {
         vec![verb.into(), worker.to_string(), format!("{:015}", note.number()), note.text().into()]
@@ -152,6 +154,7 @@ fn arguments(request: &ViewRequest) -> Option<Vec<String>> {
     })
 }
 
+/// Adds a further page. It must be of the same era (epoch), or the view would mix two tables.
 fn add_page(mut pages: Pages, page: &str) -> Result<Pages, RegistrationError> {
     if !pages.is_of_same_era(page) {
         let text = "the group's lease table was replaced while its view was read";

@@ -1,4 +1,8 @@
 //! Parses the replies to registrations and hand-offs.
+//!
+//! A reply is one line of words, of which the first names its kind. The private parsers take the
+//! words after it, and return `None` if a word is missing or malformed. `docs/internals/layouts.md`
+//! specifies the replies.
 
 use std::time::Duration;
 
@@ -43,12 +47,14 @@ pub fn parse_hand_off(group: &Group, answer: &str) -> Result<HandOffReply, Regis
     }
 }
 
+/// Parses a whole reply of the hand-off script: its kind, the server's time, and the details.
 fn parse_news<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<HandOffReply> {
     let kind = words.next()?;
     let at = parse_time(words)?;
     let news = match kind {
         "none" => {
-            // The registrations of this interval and the one before. They are dashes if the worker should not stand by.
+            // The registrations of this interval and the one before. They are dashes if the worker
+            // should not stand by.
             let count = words.next()?.parse().ok();
             let previous_count = words.next()?.parse().ok();
             let counts = count.zip(previous_count).map(|(now, before)| [now, before]);
@@ -64,6 +70,7 @@ fn parse_news<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<HandOffRe
     Some(HandOffReply { at, news })
 }
 
+/// Parses the slot that a leaving worker has released, as `Call::release` wrote it.
 fn parse_place<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Place> {
     let interval = parse_number(words)?;
     let stamp = parse_stamp(words.next()?)?;
@@ -81,8 +88,10 @@ fn malformed(answer: &str) -> RegistrationError {
     RegistrationError::Unknown(format!("answer is {answer:?}, must be one of the script's").into())
 }
 
+/// Returns the error for a refusal by a group with the terms `theirs`.
 fn mismatch(group: &Group, theirs: Terms) -> RegistrationError {
     let own = group.terms();
+    // The script also compares the protocol's version, so that must be what differs.
     if own == theirs {
         let reason = "the group hands out partitions by another table: use one version of n-and-i";
         return RegistrationError::Configuration(reason.into());
@@ -90,12 +99,14 @@ fn mismatch(group: &Group, theirs: Terms) -> RegistrationError {
     RegistrationError::Mismatch { own, group: theirs }
 }
 
+/// Parses a counted registration, and the warnings that may follow it.
 fn parse_registered<'a>(
     group: &Group,
     words: &mut impl Iterator<Item = &'a str>,
 ) -> Option<Registered> {
     let mut registered = Registered::from(parse_reply(words)?);
-    // A worker keeps its index, or gets one that no worker had in the interval before.
+    // In the legacy protocol, a worker keeps its index, or gets one that no worker had in the
+    // interval before. Either way, the index is valid for that interval too.
     registered.reply.is_kept = group.partitions().is_some();
     while let Some(note) = words.next() {
         match note {
@@ -104,7 +115,7 @@ fn parse_registered<'a>(
                 registered.warning = Some(Warning::ClockSetBack { by: ahead });
             }
             "unprotected" => registered.warning = Some(Warning::TwoPrimaries),
-            // Always the last note, because terms vary in length.
+            // This always comes last, because terms have one word or three.
             "refused" => {
                 let workers = words.next()?.parse().ok()?;
                 registered.refused = Some(Refused { workers, terms: parse_terms(words)? });
@@ -115,7 +126,7 @@ fn parse_registered<'a>(
     Some(registered)
 }
 
-/// Skips the protocol version. `mismatch` infers a version conflict when all else is equal.
+/// Parses `<interval>` for pairs, or `<interval> <partitions> <version>`. It skips the version.
 fn parse_terms<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Terms> {
     let millis = words.next()?.parse().ok()?;
     let partitions = match words.next() {

@@ -1,4 +1,9 @@
 //! Assembles a view from the pages that `read.lua` returns.
+//!
+//! A script blocks the server, so a large group is read in several calls. The table keeps its
+//! workers in numbered *slots*, and the pages run from the last slot down. The group can change
+//! between two pages, so a worker or a partition may appear twice. This module keeps the later
+//! appearance. It also works out which workers have gone silent, which the table does not store.
 
 use std::collections::HashSet;
 use std::mem;
@@ -22,22 +27,26 @@ pub(super) struct Pages {
     era: Era,
     remaining: u32,
     view: View,
-    /// The table's answer count, or the time of its latest answer if the server cannot detect data loss.
+    /// The table's answer count, or the time of its latest answer if the server cannot detect data
+    /// loss.
     answers: u64,
     /// In the order of reading, from the last slot down.
     records: Vec<WorkerLine>,
 }
 
+/// One worker's line in a page.
 #[derive(Debug)]
 struct WorkerLine {
     worker: WorkerView,
     /// The number of the latest answer to the worker.
     answer: u64,
-    /// Plain renewals do not update this, so it is current only for a standby.
+    /// The time of the worker's latest request. Plain renewals do not update this, so it is current
+    /// only for a standby.
     last_request: ServerTime,
 }
 
 impl Pages {
+    /// Parses the first page, which has a line for the group before those for the workers.
     pub(super) fn start(page: &str) -> Option<Self> {
         let (era, remaining, mut lines) = split_page(page)?;
         let texts = &mut lines.next()?.split('\t');
@@ -59,6 +68,7 @@ impl Pages {
         split_page(page).is_some_and(|(era, ..)| era == self.era)
     }
 
+    /// Adds the workers of a further page.
     pub(super) fn add(&mut self, page: &str) -> Option<()> {
         let (_, remaining, lines) = split_page(page)?;
         // Each page must make progress, or the read would never end.
@@ -76,6 +86,7 @@ impl Pages {
     pub(super) fn finish(mut self) -> View {
         let mut records = mem::take(&mut self.records);
         let mut listed = HashSet::new();
+        // Put the later pages first, because both steps below keep the first appearance.
         records.reverse();
         records.retain(|record| listed.insert(record.worker.id));
         let group_rate = records.iter().map(WorkerLine::request_rate).sum();
@@ -90,9 +101,12 @@ impl Pages {
         self.view
     }
 
-    /// Returns whether a worker has stopped sending requests. `group_rate` is the most requests that all workers together send in an interval.
+    /// Returns whether a worker has stopped sending requests. `group_rate` is the most requests
+    /// that all workers together send in an interval.
     ///
-    /// The table has no current time for a member's latest request, only the number of its latest answer. So the answers serve as a clock: a member is silent once the table has given more answers since then than the other workers can get in one interval.
+    /// The table has no current time for a member's latest request, only the number of its latest
+    /// answer. So the answers serve as a clock: a member is silent once the table has given more
+    /// answers since then than the other workers can get in one interval.
     fn is_silent(&self, record: &WorkerLine, group_rate: u64) -> bool {
         let view = &self.view;
         let phase = record.worker.phase;
@@ -129,7 +143,8 @@ impl WorkerLine {
         Some(Self { worker, answer, last_request })
     }
 
-    /// Returns the maximum number of requests per interval, which is higher while the worker is waiting.
+    /// Returns the maximum number of requests per interval, which is higher while the worker is
+    /// waiting.
     fn request_rate(&self) -> u64 {
         let WorkerView { phase, target, partitions, .. } = &self.worker;
         let is_stable = *phase == Phase::Member && *target == Some(partitions.len());

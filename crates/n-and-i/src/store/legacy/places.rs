@@ -1,4 +1,9 @@
 //! Sticky worker indices (places) for the legacy protocol.
+//!
+//! That protocol derives a worker's partitions from its index, so the index must not depend on the
+//! order in which workers register. A worker therefore keeps its index from one interval to the
+//! next, as long as the index is below the previous interval's count. Any other worker gets the
+//! lowest index that nobody has or may still keep.
 
 use std::collections::BTreeMap;
 
@@ -8,29 +13,35 @@ use crate::config::Terms;
 use crate::store::pairs::expiry::{interval_at, kept_until};
 use crate::store::pairs::hand_offs::LatestIntervals;
 
-/// A model of the legacy script's Redis hash, which can be lost only as a whole. Deprecated with that
-/// protocol.
+/// A model of the legacy script's Redis hash, which can be lost only as a whole. Deprecated with
+/// that protocol.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Places {
     group: Option<OpenInterval>,
+    /// Each worker's latest registration.
     workers: BTreeMap<WorkerId, HeldIndex>,
     /// The latest holder of each index.
     holders: Vec<Option<WorkerId>>,
 }
 
+/// The latest interval in which a worker has registered.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct OpenInterval {
     terms: Terms,
     interval: u64,
-    /// A sequence number that advances by one for a consecutive interval, and by two otherwise.
+    /// A sequence number that advances by one for a consecutive interval, and by two otherwise. So
+    /// a registration with the position just before is from the interval just before.
     position: u64,
+    /// The number of workers that have registered in this interval.
     count: u32,
     /// One more than the highest index taken.
     top: u32,
     /// No lower index is free for a new worker.
     free: u32,
     stamp: Stamp,
+    /// The final count of the interval before.
     closing: Option<u32>,
+    /// The stamp of the interval before, unless its count may have lost writes.
     previous: Option<Stamp>,
     server: u64,
     expires: ServerTime,
@@ -108,7 +119,8 @@ impl Places {
         if group.interval.checked_add(1) == Some(interval) {
             opened.position = group.position + 1;
             opened.closing = Some(group.count);
-            // Another server may have lost the latest registrations in a failover or restart, so it does not vouch for the count with a stamp.
+            // Another server may have lost the latest registrations in a failover or restart, so it
+            // does not vouch for the count with a stamp.
             if group.server == server {
                 opened.previous = Some(group.stamp);
             }
@@ -122,8 +134,8 @@ impl Places {
         opened
     }
 
-    /// The lowest index that was free in the closed interval and is not taken in the open one; if
-    /// there is none, the next one above.
+    /// Returns the lowest index that is not taken in this interval, and that no worker of the
+    /// interval before may still keep.
     fn next_free(&self, group: &mut OpenInterval) -> u32 {
         let closing = group.closing.unwrap_or(0);
         let is_taken = |index: u32| {
@@ -139,8 +151,8 @@ impl Places {
         index
     }
 
-    /// Returns the sequence number at which this index was last used, unless its holder has changed index
-    /// since.
+    /// Returns the sequence number at which this index was last used, unless its holder has changed
+    /// index since.
     fn taken_at(&self, index: u32) -> Option<u64> {
         let worker = self.holders.get(to_usize(index)).copied().flatten()?;
         let place = self.workers.get(&worker).filter(|place| place.index == index);

@@ -1,4 +1,10 @@
 //! The data of a group that shares by pairs.
+//!
+//! Each registration increments its interval's counter, and takes the old value as its index. If
+//! the counter is lost or rolled back, two workers get the same index. The *guard key* detects
+//! that: it keeps a copy of the count, and a *stamp* that names this incarnation of the counter. A
+//! counter that falls behind the copy gets a new stamp, by which the workers learn that earlier
+//! indices are void.
 
 use n_and_i_core::{Reply, ServerTime, Stamp};
 
@@ -10,10 +16,10 @@ use crate::registry::IdempotencyKey;
 /// One counter per interval, and the guard key that detects lost writes.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Counters {
-    /// In the order in which they were created; few, since they expire.
+    /// The counters, in the order of their creation. There are few, because they expire.
     by_interval: Vec<Counter>,
     guard: Option<GuardKey>,
-    /// The index that each key got under the guard's stamp, sorted by key.
+    /// The index that each idempotency key got under the guard's stamp, sorted by key.
     receipts: Vec<(IdempotencyKey, u32)>,
 }
 
@@ -24,13 +30,17 @@ struct Counter {
     expires: ServerTime,
 }
 
+/// What the guard key holds: the latest interval in which a worker has registered.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct GuardKey {
     terms: Terms,
     interval: u64,
+    /// The counter's value after the latest registration.
     count: u32,
     stamp: Stamp,
+    /// The final count of the interval before.
     replicas: Option<u32>,
+    /// The stamp of the interval before, unless its counter may have lost writes.
     previous: Option<Stamp>,
     server: u64,
     expires: ServerTime,
@@ -71,7 +81,9 @@ impl Counters {
             None => self.opened(guard, interval, at, server, terms),
         };
         let value = self.increment(at, terms, false);
-        // A new interval needs a new stamp. So does a counter that has not risen above the guard's copy: it has lost writes, and hands out indices for the second time. The receipts go too, because another worker may now get their indices.
+        // A new interval needs a new stamp. So does a counter that has not risen above the guard's
+        // copy: it has lost writes, and hands out indices for the second time. The receipts go too,
+        // because another worker may now get their indices.
         if current.is_none_or(|guard| value <= guard.count) {
             next.stamp = stamp;
             self.receipts.clear();
@@ -94,7 +106,8 @@ impl Counters {
         self.receipts.binary_search_by_key(&key, |(key, _)| *key)
     }
 
-    /// The guard of an interval that begins with this registration.
+    /// Returns the guard of an interval that begins with this registration. The caller sets its
+    /// count, stamp and expiry.
     fn opened(
         &self,
         guard: Option<GuardKey>,
@@ -104,6 +117,8 @@ impl Counters {
         terms: Terms,
     ) -> GuardKey {
         let replicas = interval.checked_sub(1).and_then(|before| self.value(before, at));
+        // Pass the old stamp on only if `replicas` is certainly complete: the old guard is of the
+        // interval just before, there was no failover, and the counter is not behind its copy.
         let previous = guard.filter(|guard| {
             guard.interval.checked_add(1) == Some(interval)
                 && guard.server == server
@@ -121,8 +136,8 @@ impl Counters {
         }
     }
 
-    /// Registers like an implementation without the guard: `INCR`, plus `PEXPIRE` if the counter is new or
-    /// `expire` is set. Returns the new value.
+    /// Registers like an implementation without the guard: `INCR`, plus `PEXPIRE` if the counter is
+    /// new or `expire` is set. Returns the new value.
     pub fn increment(&mut self, at: ServerTime, terms: Terms, expire: bool) -> u32 {
         let interval = interval_at(at, terms);
         self.by_interval.retain(|counter| counter.expires >= at);

@@ -1,4 +1,9 @@
 //! Hand-offs: leaving workers offer their slots (places) to standbys.
+//!
+//! With pairs, a change of the group's size pauses every worker. A rolling update avoids that if
+//! each new worker takes over the index of an old one. So a new worker first *stands by* in a
+//! queue. A leaving worker announces its stop, finishes its work, and releases its place. The first
+//! standby then gets the place, and registers under the old worker's id.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,6 +25,8 @@ pub(crate) struct LatestIntervals {
 }
 
 impl LatestIntervals {
+    /// Returns whether a place is from one of the two latest intervals, and its counter still has
+    /// the same stamp. Under another stamp, its index may belong to another worker.
     fn is_valid(&self, place: &Place) -> bool {
         let stamp = match self.interval.checked_sub(place.interval) {
             Some(0) => Some(self.stamp),
@@ -34,6 +41,7 @@ impl LatestIntervals {
         self.previous?;
         match interval.checked_sub(self.interval) {
             Some(0) => Some(self.counts),
+            // Nobody has registered in `interval` yet.
             Some(1) => Some([0, self.counts[0]]),
             _ => None,
         }
@@ -43,8 +51,10 @@ impl LatestIntervals {
 /// The state of the hand-off script.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(crate) struct HandOffs {
+    /// The workers that are leaving or have left.
     places: BTreeMap<WorkerId, Departure>,
-    /// The FIFO queue of standbys, each with the time of its latest request. `None` is a tombstone.
+    /// The FIFO queue of standbys, each with the time of its latest request. A standby that has
+    /// left the queue becomes `None`, and is removed when it reaches the front.
     waiting: VecDeque<Option<(WorkerId, ServerTime)>>,
     /// Rejected workers, with the time and the parameters of their latest request.
     refused: BTreeMap<WorkerId, (ServerTime, Terms)>,
@@ -74,12 +84,14 @@ struct Offer {
     place: Place,
 }
 
-/// Returns the microseconds between two times. Their order is ignored, because the clock may step back.
+/// Returns the microseconds between two times. Their order is ignored, because the clock may step
+/// back.
 fn age(at: ServerTime, since: ServerTime) -> u64 {
     at.as_micros().abs_diff(since.as_micros())
 }
 
-/// Returns whether a worker that was rejected at `asked` may still be retrying. It counts for two of the group's intervals plus two of its own.
+/// Returns whether a worker that was rejected at `asked` may still be retrying. It counts for two
+/// of the group's intervals plus two of its own.
 fn is_recent(at: ServerTime, asked: ServerTime, terms: [Terms; 2]) -> bool {
     let window_millis = 2 * terms.iter().map(|terms| terms.interval_millis()).sum::<u64>();
     at.as_micros().saturating_sub(asked.as_micros()) < window_millis * 1_000
@@ -90,6 +102,7 @@ fn interval_micros(timing: Timing) -> u64 {
 }
 
 impl HandOffs {
+    /// Applies a hand-off message. `snapshot` is `None` if there is no group to take a place in.
     pub(crate) fn answer(
         &mut self,
         at: ServerTime,
@@ -115,8 +128,8 @@ impl HandOffs {
         HandOffReply { at, news }
     }
 
-    /// Assigns the oldest free slot, giving priority to the longest-waiting standbys. A retry gets the same
-    /// slot.
+    /// Assigns the oldest free slot, giving priority to the longest-waiting standbys. A retry gets
+    /// the same slot.
     fn take(
         &mut self,
         at: ServerTime,
@@ -125,8 +138,10 @@ impl HandOffs {
         successor: WorkerId,
     ) -> News {
         self.places.retain(|_, entry| match &entry.step {
+            // Forget an announcement that no release has followed for four intervals.
             DepartureStep::Leaves => age(at, entry.at) <= 4 * interval_micros(own),
-            // Do not expire these by time, because the clock may step back.
+            // A released place expires with its stamp, not by time, because the clock may step
+            // back.
             DepartureStep::Left { place, .. } => snapshot.is_valid(place),
         });
         let interval = own.interval_at(at);
@@ -150,11 +165,13 @@ impl HandOffs {
         };
         let position = self.waiting.iter().position(is_successor).unwrap_or(self.waiting.len());
         let free_places = offers.iter().filter(|offer| offer.is_free).count();
-        // Prefer the place that this standby has already claimed, and then the oldest. It gets a free one only if there are enough for all standbys ahead of it too.
+        // Prefer the place that this standby has already claimed, and then the oldest. It gets a
+        // free one only if there are enough for all standbys ahead of it too.
         let best = offers.into_iter().min_by_key(|offer| (offer.is_free, offer.since));
         let granted = best.filter(|offer| !offer.is_free || free_places > position);
         let Some(Offer { worker, place, .. }) = granted else {
-            // Allow at most one standby per member. A reply without counts tells the worker not to stand by.
+            // Allow at most one standby per member. A reply without counts tells the worker not to
+            // stand by.
             let counts = snapshot.counts(interval).filter(|[_, before]| {
                 usize::try_from(*before).is_ok_and(|workers| position < workers)
             });
@@ -202,7 +219,8 @@ impl HandOffs {
         let since_announcement = at.as_micros().saturating_sub(left.announced.as_micros());
         let is_late =
             since_announcement > 3 * interval_micros(timing) || !(from..=to).contains(&at);
-        // Accept a release only in place of its own announcement. Otherwise a duplicate would offer a place again that a successor has already claimed.
+        // Accept a release only in place of its own announcement. Otherwise a duplicate would offer
+        // a place again that a successor has already claimed.
         if !is_late && self.places.get(&worker) == Some(&announced) {
             let step = DepartureStep::Left { timing, place: left.place, successor: None };
             self.places.insert(worker, Departure { at, step });
