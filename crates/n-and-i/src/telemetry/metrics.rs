@@ -181,19 +181,19 @@ struct Instruments {
 
 impl Meter {
     /// Registers everything with the recorder that is installed at this moment.
-    pub(crate) fn new(settings: &Group) -> Self {
+    pub(crate) fn new(group: &Group) -> Self {
         describe();
-        let group = settings.name();
-        let labels = || [("group", group.to_owned())];
-        let timing = settings.timing();
+        let group_name = group.name();
+        let labels = || [("group", group_name.to_owned())];
+        let timing = group.timing();
         gauge!(target: TARGET, INTERVAL, &labels()).set(timing.interval());
         gauge!(target: TARGET, GAP, &labels()).set(timing.gap_length());
         // Create these series at zero. The run loops look them up on demand.
         counter!(target: TARGET, WORK_DROPPED, &labels()).increment(0);
         counter!(target: TARGET, WORK_FAILED, &labels()).increment(0);
         counter!(target: TARGET, NOT_SAVED, &labels()).increment(0);
-        StorageMeter::new(settings);
-        let counter_with = |name: &'static str, label: &'static str, value: &'static str| counter!(target: TARGET, name, "group" => group.to_owned(), label => value);
+        StorageMeter::new(group);
+        let counter_with = |name: &'static str, label: &'static str, value: &'static str| counter!(target: TARGET, name, "group" => group_name.to_owned(), label => value);
         let changes = |reason| counter_with(CHANGES, "reason", reason);
         let index = gauge!(target: TARGET, INDEX, &labels());
         index.set(f64::NAN);

@@ -162,7 +162,7 @@ impl<K: Ord + Clone, V: PartialEq> Roster<K, V> {
                 None => self.start(now, Arc::new((key, value)), Backoff::default()),
                 // The new value starts when the old run has ended, or when its turn comes.
                 Some(entry) if entry.listed.is_none() => {
-                    entry.listed = Some(Arc::new((key, value)))
+                    entry.listed = Some(Arc::new((key, value)));
                 }
                 Some(_unchanged) => {}
             }
