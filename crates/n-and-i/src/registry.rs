@@ -88,8 +88,8 @@ pub trait Registry: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Registered, RegistrationError>> + Send {
         let kind = self.kind();
         let text = format!(
-            "the group shares by pairs, which a {kind} registry does not serve: configure it with partitions, \
-             such as `with_partitions(251)`"
+            "the group shares by pairs, which a {kind} registry does not serve: configure it \
+             with partitions, such as `with_partitions(251)`"
         );
         ready(Err(RegistrationError::Configuration(text.into())))
     }

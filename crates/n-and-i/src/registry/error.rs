@@ -27,7 +27,8 @@ pub enum RegistrationError {
     /// The request timed out: after half an interval with partitions, and after one with pairs. It
     /// may have been executed.
     #[error(
-        "registration was given up: no answer within the interval (with pairs) or half of it (with partitions)"
+        "registration was given up: no answer within the interval (with pairs) or half \
+         of it (with partitions)"
     )]
     #[doc(alias = "timeout")]
     NoAnswer,
@@ -47,7 +48,8 @@ pub enum RegistrationError {
     /// The group's current members use the incompatible legacy protocol. This worker takes over
     /// automatically once they are gone.
     #[error(
-        "the group is run by workers of an older version of n-and-i, this one takes over when they are gone"
+        "the group is run by workers of an older version of n-and-i, this one takes \
+         over when they are gone"
     )]
     Older,
     /// The request arrived after its deadline, and the registry rejected it.

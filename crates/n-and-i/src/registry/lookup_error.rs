@@ -10,7 +10,8 @@ use super::error::RegistrationError;
 pub enum LookupError {
     /// The group shares by pairs, for which the registry records no owners.
     #[error(
-        "the group shares by pairs, must share by partitions to look up owners: add `with_partitions(251)`"
+        "the group shares by pairs, must share by partitions to look up owners: \
+         add `with_partitions(251)`"
     )]
     Pairs,
     /// The registry, or a wrapper around it, does not implement

@@ -213,7 +213,8 @@ impl<R: Registry, O: Registry> Moved<R, O> {
             return Ok(false);
         }
         if !self.old.may_own(worker) {
-            let text = "moved_from names the group's own place, which is itself moving: remove the outer moved_from";
+            let text = "moved_from names the group's own place, which is itself moving: \
+                        remove the outer moved_from";
             return Err(RegistrationError::Configuration(text.into()));
         }
         let name = group.name();

@@ -28,8 +28,8 @@ pub fn check_terms(group: &Group, request: &Request) -> Result<(), RegistrationE
     };
     let interval = Duration::from_millis(terms.interval_millis.into());
     let text = format!(
-        "the request is for {} partitions at an interval of {interval:?}, must be for the group's {}: create the \
-         machine with `group.terms().into()`",
+        "the request is for {} partitions at an interval of {interval:?}, must be for the \
+         group's {}: create the machine with `group.terms().into()`",
         terms.partitions,
         group.terms()
     );

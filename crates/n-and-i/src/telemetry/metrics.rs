@@ -193,7 +193,10 @@ impl Meter {
         counter!(target: TARGET, WORK_FAILED, &labels()).increment(0);
         counter!(target: TARGET, NOT_SAVED, &labels()).increment(0);
         StorageMeter::new(group);
-        let counter_with = |name: &'static str, label: &'static str, value: &'static str| counter!(target: TARGET, name, "group" => group_name.to_owned(), label => value);
+        let counter_with = |name: &'static str, label: &'static str, value: &'static str| {
+            let group = group_name.to_owned();
+            counter!(target: TARGET, name, "group" => group, label => value)
+        };
         let changes = |reason| counter_with(CHANGES, "reason", reason);
         let index = gauge!(target: TARGET, INDEX, &labels());
         index.set(f64::NAN);
