@@ -12,9 +12,9 @@ use std::sync::{Arc, Mutex};
 use event_listener::Event;
 
 use super::error::ShardError;
+use super::guard::Shard;
 use super::nesting::lock;
 use super::tenure::Tenure;
-use super::guard::Shard;
 use crate::ownership::Claim;
 use crate::worker::Hub;
 
