@@ -2,9 +2,12 @@
 //!
 //! A drain helps if the program is gone or slow to restart. But if one of its partitions crashes
 //! it, the drain hands that partition to the next worker, whose program crashes in turn. A drain
-//! also ends the worker's probation. So a program that ends twice within ten minutes while it has
-//! partitions keeps them through its backoff and its start. What moves then is up to failover,
+//! also ends the worker's probation. So a program that crashes twice within ten minutes while it
+//! has partitions keeps them through its backoff and its start. What moves then is up to failover,
 //! which tries a partition on another worker before it moves the rest.
+//!
+//! An exit with code 0 is no crash. Some programs exit regularly, for example to free memory, and
+//! other workers should serve their partitions during a slow start.
 
 use std::time::Duration;
 
@@ -12,30 +15,30 @@ use n_and_i::Instant;
 
 use crate::exec::backoff::MAX_BACKOFF;
 
-/// How long the end of a program that had partitions is remembered.
+/// How long the crash of a program that had partitions is remembered.
 const MEMORY: Duration = Duration::from_mins(10);
 /// How long a program that keeps crashing may take to connect, before it counts as gone.
 const LONGEST_START: Duration = Duration::from_mins(1);
 
 pub(super) struct Patience {
     interval: Duration,
-    /// When the program last ended while it had partitions.
-    ended_on_work_at: Option<Instant>,
-    /// Whether its latest end repeated such an end.
+    /// When the program last crashed while it had partitions.
+    crashed_on_work_at: Option<Instant>,
+    /// Whether its latest end repeated such a crash.
     has_relapsed: bool,
 }
 
 impl Patience {
     pub(super) fn new(interval: Duration) -> Self {
-        Self { interval, ended_on_work_at: None, has_relapsed: false }
+        Self { interval, crashed_on_work_at: None, has_relapsed: false }
     }
 
-    /// Notes the end of a run that had connected.
-    pub(super) fn handle_end(&mut self, now: Instant, had_partitions: bool) {
+    /// Notes the end of a run that had connected, and whether it was a crash with partitions.
+    pub(super) fn handle_end(&mut self, now: Instant, is_crash_on_work: bool) {
         let is_recent = |then| now.saturating_duration_since(then) < MEMORY;
-        self.has_relapsed = had_partitions && self.ended_on_work_at.is_some_and(is_recent);
-        if had_partitions {
-            self.ended_on_work_at = Some(now);
+        self.has_relapsed = is_crash_on_work && self.crashed_on_work_at.is_some_and(is_recent);
+        if is_crash_on_work {
+            self.crashed_on_work_at = Some(now);
         }
     }
 
@@ -58,12 +61,13 @@ impl Patience {
 mod tests {
     use super::*;
 
-    /// Returns the grace period in seconds after each end, given as its second and whether it had work.
+    /// Returns the grace period in seconds after each end, given as its second and whether it was a
+    /// crash on work.
     fn graces<const N: usize>(ends: [(u64, bool); N]) -> [u64; N] {
         let mut patience = Patience::new(Duration::from_secs(5));
-        ends.map(|(second, had_partitions)| {
+        ends.map(|(second, is_crash_on_work)| {
             let now = Instant::ORIGIN.saturating_add(Duration::from_secs(second));
-            patience.handle_end(now, had_partitions);
+            patience.handle_end(now, is_crash_on_work);
             patience.grace().as_secs()
         })
     }

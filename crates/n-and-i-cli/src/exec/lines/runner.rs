@@ -108,7 +108,9 @@ impl<'a> Runner<'a> {
         let partition = self.shared.machine().first_unacknowledged();
         self.processes.kill_all().await;
         self.processes.group = None;
+        let exit = self.processes.status.expect("the program was a child of this process");
         self.shared.machine().handle_death();
+        self.shared.record_end(!exit.success());
         self.set_connected(false);
         self.report_deadline();
         if is_overdue {
@@ -116,7 +118,7 @@ impl<'a> Runner<'a> {
         }
         self.unfinished.retain(|output| !output.has_ended());
         self.unfinished.extend(streams.output.finish().await.then_some(streams.output));
-        Ok(self.processes.status.expect("the program was a child of this process"))
+        Ok(exit)
     }
 
     /// Returns the worker's streams, and the program's standard input and output.

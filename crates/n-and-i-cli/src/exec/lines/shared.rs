@@ -79,12 +79,16 @@ impl Shared {
         self.report_connection();
     }
 
-    pub(super) fn set_connected(&self, is_connected: bool) {
-        if self.stage.borrow().is_connected && !is_connected {
+    /// Notes the end of a run. Call it before the disconnection, which starts the grace period.
+    pub(super) fn record_end(&self, is_crash: bool) {
+        if self.stage.borrow().is_connected {
             self.with_crashes(|crashes| {
-                self.patience().handle_end(boot_time(), crashes.has_partitions());
+                self.patience().handle_end(boot_time(), is_crash && crashes.has_partitions());
             });
         }
+    }
+
+    pub(super) fn set_connected(&self, is_connected: bool) {
         self.stage.send_modify(|stage| stage.is_connected = is_connected);
         self.report_connection();
     }

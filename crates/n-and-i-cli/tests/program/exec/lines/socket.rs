@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use n_and_i_test_support::{PostgresServer, RedisServer, eventually, retry_after_stall};
 use rustix::process::Signal;
@@ -161,6 +161,28 @@ fn other_workers_serve_the_partitions_until_a_crashed_program_has_connected_agai
     second.signal(Signal::TERM);
     second.end();
     pollers.wait_for_polls();
+}
+
+#[test]
+fn a_program_that_exits_with_code_0_twice_hands_its_partitions_over_as_after_one_exit() {
+    let (server, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());
+    // Two runs exit at their first partition, and the third never connects.
+    let script = format!(
+        "cd {:?}; echo >>runs; run=$(wc -l <runs); echo run $run; [ $run -le 2 ] || exec sleep 600
+        exec python3 -S -c 'import os, socket; s = socket.socket(socket.AF_UNIX); \
+        s.connect(os.environ[\"N_AND_I_SOCKET\"]); s.recv(1); os._exit(0)'",
+        directory.path()
+    );
+    let first = start_shell(&server, "1s", &SOCKET, &script);
+    first.wait_for("run 3");
+    let away_since = Instant::now();
+    let second = start_shell(&server, "1s", &SOCKET, &format!("exec {PYTHON}"));
+    first.wait_for_error("worker drains until its program has connected again");
+    // After two crashes, the worker would have waited for 90 seconds.
+    assert!(away_since.elapsed() < Duration::from_mins(1), "{:?}", first.stderr());
+    for partition in 0..4 {
+        second.wait_for(&format!("start partition {partition}"));
+    }
 }
 
 #[test]
