@@ -31,7 +31,8 @@ struct App {
 async fn main() -> Result<(), BoxError> {
     tracing_subscriber::fmt::init();
     let var = |name| env::var(name).map_err(|error| format!("{name}: {error}"));
-    let (address, db) = (var("ADDRESS")?, sqlx::PgPool::connect_lazy(&var("POSTGRES_URL")?)?);
+    let address = var("ADDRESS")?;
+    let db = sqlx::PgPool::connect_lazy(&var("POSTGRES_URL")?)?;
     let listener = TcpListener::bind(&address).await?;
     let redis = n_and_i_redis::RedisRegistry::connect(var("REDIS_URL")?).await?;
     let config = Config::partitioned("uptime-monitor", 251)?;
@@ -51,7 +52,7 @@ async fn main() -> Result<(), BoxError> {
     let router = Router::new()
         .route("/monitors/{id}", get(serve).put(serve).delete(serve))
         .route("/health", get(async move || worker.status().to_string()))
-        .layer(forward.with_timeout(TIMEOUT).with_retry_if(|it| it.method.is_idempotent()))
+        .layer(forward.with_timeout(TIMEOUT).with_retry_if(|head| head.method.is_idempotent()))
         .with_state(app.clone());
     // The server stops last: it forwards requests until the load balancer has noticed the stop.
     let stopped = peers.handle().after_stop(Duration::from_secs(5));

@@ -73,7 +73,8 @@ impl LeaseStore for SqliteRegistry {
     const KIND: &'static str = "sqlite";
 
     async fn execute(&self, group: &Group, request: Request) -> Result<Answer, RegistrationError> {
-        let (tag, terms) = (group.tag().to_owned(), group.terms().into());
+        let tag = group.tag().to_owned();
+        let terms = group.terms().into();
         self.transact(TransactionBehavior::Immediate, move |database| {
             let (mut table, mut notes) = load(database, &tag)?;
             // Read the clock under the lock, so that requests execute in timestamp order.
@@ -92,7 +93,8 @@ impl LeaseStore for SqliteRegistry {
         group: &Group,
         request: ViewRequest,
     ) -> Result<ViewReply, RegistrationError> {
-        let (tag, is_write) = (group.tag().to_owned(), request.is_write());
+        let tag = group.tag().to_owned();
+        let is_write = request.is_write();
         let behavior =
             if is_write { TransactionBehavior::Immediate } else { TransactionBehavior::Deferred };
         self.transact(behavior, move |database| {

@@ -160,7 +160,8 @@ async fn run_script(board: &Board, start: impl Fn(usize) -> Process) -> Vec<Proc
     );
     workers.push(start(board.add("E")));
     sleep(INTERVAL / 5).await;
-    let (a, b) = (0, 1);
+    let a = 0;
+    let b = 1;
     let Process { task, stop } = workers.remove(a);
     board.leaves(a);
     drop(stop);

@@ -68,7 +68,8 @@ impl Order {
             return self.report_no_group();
         };
         let worker = select::find(&view, &self.worker).map_err(io::Error::other)?;
-        let (name, mut progress) = (select::name(worker), Progress::new(worker.id, self.action));
+        let name = select::name(worker);
+        let mut progress = Progress::new(worker.id, self.action);
         loop {
             let state = match self.advance(registry, &mut progress).await {
                 Ok(Step::Done(outcome)) => {

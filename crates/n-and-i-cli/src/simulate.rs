@@ -28,7 +28,8 @@ pub(crate) type Fields = Vec<(&'static str, Value)>;
 /// Runs the simulation. Exits with 1 if any run had a violation.
 pub(crate) fn run(simulation: &Simulation) -> io::Result<ExitCode> {
     let mut output = io::stdout().lock();
-    let (mut rows, mut broken) = (Vec::new(), 0);
+    let mut rows = Vec::new();
+    let mut broken = 0;
     for run in &simulation.runs {
         let outcome = run.scenario.run(run.seed);
         broken += usize::from(outcome.violation.is_some());
@@ -90,7 +91,8 @@ pub(crate) fn to_f64(count: u64) -> f64 {
 /// Formats the common settings on one line, then one row per run. The first `settings` fields of a row are
 /// settings, and the rest are results.
 pub(crate) fn table(rows: &[Fields], settings: usize) -> String {
-    let (mut common, mut columns) = (Vec::new(), Vec::new());
+    let mut common = Vec::new();
+    let mut columns = Vec::new();
     for (place, (name, _)) in rows[0].iter().enumerate() {
         let cells: Vec<_> = rows.iter().map(|fields| cell(&fields[place].1)).collect();
         if cells.iter().all(|cell| cell == NONE) {

@@ -27,7 +27,9 @@ type Running<'a> = LocalBoxFuture<'a, Result<Passed, Breach>>;
 pub(crate) async fn stages<R: Registry, T: Runtime>(
     subject: &Subject<R, T>,
 ) -> [Vec<Running<'_>>; 3] {
-    let (mut clock, mut single, mut workers) = (Vec::new(), Vec::new(), Vec::new());
+    let mut clock = Vec::new();
+    let mut single = Vec::new();
+    let mut workers = Vec::new();
     for partitions in [None, Some(PARTITIONS)] {
         macro_rules! add {
             ($stage:ident: $($check:ident, $focus:ident, $run:path;)+) => {

@@ -78,7 +78,8 @@ pub(crate) async fn attempts<'a, R: Registry, T: Runtime>(
 ) -> Result<Passed, Breach> {
     let is_partitioned = partitions.is_some();
     let mut interval = subject.interval;
-    let (mut failure, mut outages) = (String::new(), 0);
+    let mut failure = String::new();
+    let mut outages = 0;
     for attempt in 0..ATTEMPTS {
         if attempt > 0 && attempt % 3 == 0 {
             interval *= 2;

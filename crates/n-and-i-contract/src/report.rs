@@ -190,8 +190,10 @@ pub struct Breaches {
 
 impl fmt::Display for Breaches {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (failed, passed) = (self.breaches.len(), self.report.passed.len());
-        let (kind, all) = (self.report.kind, failed + passed);
+        let failed = self.breaches.len();
+        let passed = self.report.passed.len();
+        let kind = self.report.kind;
+        let all = failed + passed;
         write!(f, "the registry {kind:?} breaks the contract in {failed} of {all} checks:")?;
         self.breaches.iter().try_for_each(|breach| write!(f, "\n{breach}"))
     }

@@ -112,7 +112,7 @@ impl Connection {
 
     /// Begins or ends an interruption. A request can fail before fred reports the broken connection.
     pub(crate) fn set_interrupted(&self, is_interrupted: bool) {
-        self.events().interrupted_at = is_interrupted.then(Instant::now);
+        self.events().interrupted_at = if is_interrupted { Some(Instant::now()) } else { None };
     }
 
     /// Returns the connection's state, with all pending events applied.

@@ -18,7 +18,8 @@ pub(crate) async fn groups(
     connection: &Connection,
     prefix: &str,
 ) -> Result<Vec<String>, RegistrationError> {
-    let (pattern, mut keys) = (scripts::guard_pattern(prefix), Vec::new());
+    let pattern = scripts::guard_pattern(prefix);
+    let mut keys = Vec::new();
     for slot in slot_of_each_primary(connection).await? {
         let mut cursor = "0".to_owned();
         loop {
@@ -39,7 +40,8 @@ async fn slot_of_each_primary(connection: &Connection) -> Result<Vec<u16>, Regis
     if !connection.client().is_clustered() {
         return Ok(vec![0]);
     }
-    let (mut primaries, mut slots) = (Vec::new(), Vec::new());
+    let mut primaries = Vec::new();
+    let mut slots = Vec::new();
     for range in send(connection, "CLUSTER", 0, vec!["SLOTS"]).await? {
         let range = range.into_array();
         let [Value::Integer(slot), _, primary, ..] = &range[..] else {

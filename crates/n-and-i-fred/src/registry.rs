@@ -79,7 +79,8 @@ impl FredRegistry {
 
 impl Registry for FredRegistry {
     async fn register(&self, request: Request<'_>) -> Result<Registered, RegistrationError> {
-        let (group, connection) = (request.group(), self.connections.next());
+        let group = request.group();
+        let connection = self.connections.next();
         if request.idempotency_key().is_some() && connection.is_interrupted(group.interval()) {
             // Boxing keeps the rare case out of every worker's future.
             return Box::pin(register_while_interrupted(connection, &request)).await;

@@ -128,7 +128,11 @@ impl Account {
     /// How long a worker waited for its first lease, in intervals, on average.
     pub(crate) fn first_lease_wait(&self) -> Option<f64> {
         let count = to_f64(self.first_leases);
-        (count > 0.0).then(|| to_f64(self.first_lease_waits) / count / to_f64(self.interval))
+        if count > 0.0 {
+            Some(to_f64(self.first_lease_waits) / count / to_f64(self.interval))
+        } else {
+            None
+        }
     }
 
     /// Worker-intervals spent idle, by reason; only reasons that occurred.
@@ -151,8 +155,13 @@ mod tests {
     fn claim(from: u64, until: u64) -> Claim {
         let interval = Duration::from_nanos(100);
         let pair = Pair::new(0, 2).unwrap();
-        let (share, tasks) = (Share::new(pair, pair), Tasks::Pair(pair));
-        let (worker, life, stage, token, drain_until) = (0, 1, 1, None, 0);
+        let share = Share::new(pair, pair);
+        let tasks = Tasks::Pair(pair);
+        let worker = 0;
+        let life = 1;
+        let stage = 1;
+        let token = None;
+        let drain_until = 0;
         Claim { worker, life, share, tasks, stage, token, interval, from, until, drain_until }
     }
 

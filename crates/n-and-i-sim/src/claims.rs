@@ -223,7 +223,7 @@ impl Claims {
     /// What this worker owns at `now`.
     pub(crate) fn of(&self, worker: usize, now: u64) -> Option<&Tasks> {
         let claim = self.present.get(worker)?.as_ref()?;
-        (claim.until > now).then_some(&claim.tasks)
+        if claim.until > now { Some(&claim.tasks) } else { None }
     }
 
     /// What is owned at `now`.
@@ -251,10 +251,13 @@ mod tests {
         stage: u64,
         from: u64,
     ) -> Claim {
-        let (interval, until) = (Duration::from_secs(5), from + 100);
+        let interval = Duration::from_secs(5);
+        let until = from + 100;
         let share = Share::new(pairs[0], pairs[1]);
         let tasks = Sharing::new(partitions).tasks(share).unwrap();
-        let (life, token, drain_until) = (1, None, 0);
+        let life = 1;
+        let token = None;
+        let drain_until = 0;
         Claim { worker, life, share, tasks, stage, token, interval, from, until, drain_until }
     }
 

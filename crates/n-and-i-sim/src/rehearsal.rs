@@ -110,13 +110,16 @@ impl Scenario {
         C: Future<Output = ()> + 'static,
     {
         let group = config.group();
-        let (timing, partitions) = (group.timing(), group.partitions());
+        let timing = group.timing();
+        let partitions = group.partitions();
         let mut scenario = Self { timing, partitions, ..self.clone() };
         if scenario.leased().is_some() {
             scenario.to_finish = group.time_to_finish();
         }
-        let (true_time, random) = (TrueTime::default(), Random::new(!seed));
-        let (config, keeps_leases) = (config.clone(), self.keeps_leases);
+        let true_time = TrueTime::default();
+        let random = Random::new(!seed);
+        let config = config.clone();
+        let keeps_leases = self.keeps_leases;
         let consumers = Consumers { consumer, config, keeps_leases, true_time, random };
         let outcome = World::new(consumers, &scenario, seed, true).run();
         Rehearsal {

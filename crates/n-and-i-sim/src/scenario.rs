@@ -79,7 +79,8 @@ impl Scenario {
     #[doc(alias = "recovery")]
     #[must_use]
     pub fn with_weather(mut self, storm: u64, peace: u64) -> Self {
-        (self.storm, self.peace) = (storm.max(1), peace.max(1));
+        self.storm = storm.max(1);
+        self.peace = peace.max(1);
         self
     }
 
@@ -194,7 +195,7 @@ impl Scenario {
 
     /// Returns the partition count if the group uses the lease table.
     pub(crate) fn leased(&self) -> Option<i32> {
-        self.partitions.filter(|_| self.keeps_leases)
+        if self.keeps_leases { self.partitions } else { None }
     }
 
     /// Returns the group parameters for a worker with this timing.

@@ -167,7 +167,8 @@ impl Server {
             };
         }
         self.keep_snapshot(now);
-        let (at, server) = (self.time(now), self.identity);
+        let at = self.time(now);
+        let server = self.identity;
         let failed = |refusal: Refusal| Answer::Failed(refusal.failure(at));
         match request {
             Request::Register { attempt, not_after, key } => {
@@ -235,7 +236,7 @@ impl Server {
     ) -> partitions::Answer {
         let members = |store: &Store| store.table.as_ref().map_or(0, Table::members);
         let before = members(&self.store);
-        let server = (!self.hides_data_loss).then_some(self.identity.into());
+        let server = if self.hides_data_loss { None } else { Some(self.identity.into()) };
         let answer = self.store.lease(self.time(now), server, terms, request);
         match &answer {
             partitions::Answer::Renewed(renewed) => {
@@ -257,7 +258,7 @@ impl Server {
     /// Returns when the server lost its highest token, if its clock is far enough behind to issue lower ones.
     pub(crate) fn forgot_tokens(&self, now: u64) -> Option<u64> {
         let is_behind = self.time(now) <= self.latest;
-        self.era.filter(|_| is_behind).map(|(_, since)| since)
+        if is_behind { self.era.map(|(_, since)| since) } else { None }
     }
 
     fn keep_snapshot(&mut self, now: u64) {

@@ -123,7 +123,7 @@ impl<P: Program> World<P> {
             violation: None,
             happened: vec![0; Fault::ALL.len()],
             account: Account::new(interval_of(scenario)),
-            trace: trace.then(String::new),
+            trace: if trace { Some(String::new()) } else { None },
             recorder: None,
         };
         world.recorder = scenario
@@ -167,10 +167,11 @@ impl<P: Program> World<P> {
         let skipped = self.scenario.schedule.map_or(SETTLING, |_| begin);
         let (served_mean, served_min) = self.account.share(self.now, skipped);
         let happened = self.happened.iter().zip(Fault::ALL).filter(|(count, _)| **count > 0);
-        let done = self.scenario.schedule.is_some_and(|it| it.change(self.changes).is_none());
+        let done =
+            self.scenario.schedule.is_some_and(|schedule| schedule.change(self.changes).is_none());
         // The last change of a finite plan is measured until the end of the run.
-        let rest = (done && self.violation.is_none()).then_some(self.now);
-        let timeline = self.recorder.map(|it| it.finish(self.now));
+        let rest = if done && self.violation.is_none() { Some(self.now) } else { None };
+        let timeline = self.recorder.map(|recorder| recorder.finish(self.now));
         Outcome {
             seed: self.seed,
             violation: self.violation,
@@ -298,7 +299,8 @@ impl<P: Program> World<P> {
                 pair.is_some_and(|pair| (pair.i(), pair.n() as usize) == (i, workers))
             })
         };
-        let (owned, served) = (parts.len(), parts.iter().sum::<f64>());
+        let owned = parts.len();
+        let served = parts.iter().sum::<f64>();
         if !agreed || (served - 1.0).abs() > 1e-9 {
             self.unsettled += 1;
             self.note(|| format!("not settled: {owned} of {workers} workers own {served} of 1"));
@@ -334,7 +336,8 @@ impl<P: Program> World<P> {
 
     /// Returns the end of the initial recovery period, or the start of the plan.
     fn first_peace(&self) -> u64 {
-        let (peace, interval) = (self.scenario.peace, self.interval());
+        let peace = self.scenario.peace;
+        let interval = self.interval();
         match self.scenario.schedule {
             Some(schedule) => from_f64(schedule.begin(to_f64(peace)) * to_f64(interval)),
             None => peace.saturating_mul(interval),
@@ -350,7 +353,8 @@ impl<P: Program> World<P> {
 
     pub(super) fn note(&mut self, text: impl FnOnce() -> String) {
         if let Some(trace) = &mut self.trace {
-            let (seconds, micros) = (self.now / 1_000_000_000, self.now / 1_000 % 1_000_000);
+            let seconds = self.now / 1_000_000_000;
+            let micros = self.now / 1_000 % 1_000_000;
             // Writing to a string cannot fail.
             let _ = writeln!(trace, "{seconds:>7}.{micros:06} {}", text());
         }

@@ -152,7 +152,8 @@ where
 {
     move |partition| {
         let mut task = JoinSet::new();
-        let (supervisor, work) = (partition.supervisor(), work(partition));
+        let supervisor = partition.supervisor();
+        let work = work(partition);
         task.spawn(async move { supervisor.run(pin!(work)).await });
         Box::pin(async move {
             match task.join_next().await {

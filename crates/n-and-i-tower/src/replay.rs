@@ -54,7 +54,8 @@ impl Replay {
         let mut shared = lock(state);
         shared.backlog = shared.copy.clone()?;
         shared.reader += 1;
-        let (number, earlier) = (shared.reader, shared.waker.take());
+        let number = shared.reader;
+        let earlier = shared.waker.take();
         drop(shared);
         earlier.into_iter().for_each(Waker::wake);
         Some(Body::new(Reader { shared: Arc::clone(state), number }))

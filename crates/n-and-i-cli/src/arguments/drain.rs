@@ -89,7 +89,8 @@ impl TargetArguments {
         let Self { worker, name, store, keys, timeout } = self;
         let config =
             trial_config(&keys.prefix, &name).map_err(|error| config_error(command, &error))?;
-        let (group, store) = (config.group().clone(), store.store(command)?);
+        let group = config.group().clone();
+        let store = store.store(command)?;
         Ok(Task::Drain(Box::new(Order { action, worker, group, store, timeout })))
     }
 }

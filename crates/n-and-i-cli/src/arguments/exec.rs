@@ -183,7 +183,8 @@ impl ExecArguments {
         check_sharing("exec", Some(&store), self.sharing.partitions, "--partitions 251")?;
         let old = self.moved.check(&store, group.group())?;
         let place = Place { store, old };
-        let ((_, stop), restart) = (self.stop_signal, self.restart);
+        let (_, stop) = self.stop_signal;
+        let restart = self.restart;
         let readiness = Readiness::new(self.ready_file);
         Ok(Exec { group, balances_load, place, readiness, stop, restart, words: self.program })
     }

@@ -174,7 +174,7 @@ impl SimulateArguments {
             partitions,
             seed,
         };
-        (*rest == 0).then_some(settings)
+        if *rest == 0 { Some(settings) } else { None }
     }
 }
 
@@ -208,7 +208,9 @@ impl Settings {
     }
 
     fn scenario(&self) -> Result<Scenario, String> {
-        let (intervals, delay, faults) = (self.intervals, self.delay, &self.faults.faults);
+        let intervals = self.intervals;
+        let delay = self.delay;
+        let faults = &self.faults.faults;
         let scenario = Scenario::new(self.workers.into(), faults.clone())
             .with_timing(self.interval, self.gap)
             .map_err(|error| error.to_string())?;
@@ -228,7 +230,9 @@ impl Settings {
                  faults, must be at most {MOST_YEARS}"
             ));
         }
-        if let Some(lead) = self.lead.filter(|_| self.plan != Some(Plan::RollingRestart)) {
+        if let Some(lead) = self.lead
+            && self.plan != Some(Plan::RollingRestart)
+        {
             return Err(format!("lead is {lead}, must come with --scenario rolling-restart"));
         }
         let scenario = match (self.plan, self.every) {

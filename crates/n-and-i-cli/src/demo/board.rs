@@ -199,7 +199,8 @@ mod tests {
     #[test]
     fn a_task_that_two_workers_did_is_counted() {
         let board = Board::new();
-        let (a, b) = (board.add("A"), board.add("B"));
+        let a = board.add("A");
+        let b = board.add("B");
         while board.snapshot().waiting() < 3 {
             std::thread::yield_now();
         }

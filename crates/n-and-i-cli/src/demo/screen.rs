@@ -102,8 +102,10 @@ fn row(tasks: &Tasks, number: usize) -> Line<'static> {
         None if worker.leaves => "has left".dim(),
         None => "none at the moment".dim(),
     };
-    let task = worker.task.filter(|_| !worker.has_crashed);
-    let task = task.map(|task| format!("task {task}")).unwrap_or_default();
+    let task = match worker.task {
+        Some(task) if !worker.has_crashed => format!("task {task}"),
+        _ => String::new(),
+    };
     let mut line = columns(worker.name, owned, &task, &tasks.done_by(number).to_string());
     line.spans[0].style = colour(number).into();
     line

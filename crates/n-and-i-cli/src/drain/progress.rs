@@ -59,7 +59,8 @@ impl Progress {
     /// Records that the request of [`Step::Send`] was accepted.
     pub(super) const fn accepted(&mut self, stamp: u64) {
         // After data loss, a drained worker is a member again while it claims its partitions.
-        (self.sent, self.has_obeyed) = (Some(stamp), false);
+        self.sent = Some(stamp);
+        self.has_obeyed = false;
     }
 
     pub(super) fn next(&mut self, view: &View) -> Step {
@@ -81,7 +82,8 @@ impl Progress {
             {
                 return Step::Fail(NO_ROOM);
             }
-            let (era, expected) = (view.era, view.command_stamp);
+            let era = view.era;
+            let expected = view.command_stamp;
             return Step::Send(ViewRequest::Command { era, expected, worker: worker.id, drain });
         };
         let obeys = is_in_service(worker) != drain;
@@ -153,8 +155,8 @@ impl Progress {
     /// Returns whether the limits of the other workers would leave partitions unowned.
     fn lacks_room(&self, view: &View) -> bool {
         let summary = Summary::of(view);
-        let limit = |id| summary.workers.iter().find(|it| it.id == id)?.max_partitions;
-        let limits = self.candidates(view).map(|it| limit(it.id).map_or(u64::MAX, u64::from));
+        let limit = |id| summary.workers.iter().find(|worker| worker.id == id)?.max_partitions;
+        let limits = self.candidates(view).map(|other| limit(other.id).map_or(u64::MAX, u64::from));
         let limits: Vec<_> = limits.collect();
         let capacity = match limits.iter().min() {
             None => return false,
@@ -169,7 +171,8 @@ impl Progress {
     /// of two concurrent drains, the later one sees the earlier one here.
     fn candidates<'a>(&self, view: &'a View) -> impl Iterator<Item = &'a WorkerView> {
         view.workers.iter().filter(move |other| {
-            let will_drain = other.command.is_some_and(|it| it.drain && !is_overdue(view, it));
+            let will_drain =
+                other.command.is_some_and(|command| command.drain && !is_overdue(view, command));
             other.id != self.worker && is_in_service(other) && !will_drain
         })
     }

@@ -19,7 +19,8 @@ pub(super) fn find<'a>(view: &'a View, wanted: &str) -> Result<&'a WorkerView, S
     };
     let mut found: Vec<_> = view.workers.iter().filter(is_named).collect();
     if found.is_empty() && wanted.len() >= MIN_ID_DIGITS {
-        found.extend(view.workers.iter().filter(|it| it.id.to_string().starts_with(wanted)));
+        found
+            .extend(view.workers.iter().filter(|worker| worker.id.to_string().starts_with(wanted)));
     }
     match found[..] {
         [worker] => Ok(worker),
@@ -48,9 +49,10 @@ fn address(worker: &WorkerView) -> Option<String> {
 fn list<'a>(workers: impl ExactSizeIterator<Item = &'a WorkerView>) -> String {
     let omitted = workers.len().saturating_sub(MAX_LISTED);
     let lines = workers.take(MAX_LISTED).map(|worker| {
-        let address = address(worker).map(|it| format!(" at {}", escape::line(it)));
+        let address = address(worker).map(|address| format!(" at {}", escape::line(address)));
         let silent = if worker.is_silent { " (silent)" } else { "" };
         format!("\n  {}  {}{}{silent}", worker.id, name(worker), address.unwrap_or_default())
     });
-    lines.chain((omitted > 0).then(|| format!("\n  and {omitted} more"))).collect()
+    let rest = if omitted > 0 { format!("\n  and {omitted} more") } else { String::new() };
+    lines.chain([rest]).collect()
 }

@@ -66,7 +66,9 @@ impl Crashes {
     pub(super) fn add(&mut self, partition: i32) {
         self.tell_health(Input::Gained(partition));
         let report = self.partitions.entry(partition).or_default();
-        if let Some(error) = self.error.as_ref().filter(|_| report.is_none()) {
+        if let Some(error) = &self.error
+            && report.is_none()
+        {
             let report = report.insert(self.handle.record_failure(partition, error));
             (1..self.count.min(MAX_INHERITED)).for_each(|_| report.failed_again(error));
         }

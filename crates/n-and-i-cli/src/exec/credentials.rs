@@ -72,7 +72,7 @@ async fn authenticate(info: &ConnectionInfo) -> RedisResult<()> {
     // A worker does not need `PING`, which may be forbidden or renamed.
     let is_unavailable = |error: &RedisError| {
         error.code() == Some("NOPERM")
-            || error.detail().is_some_and(|it| it.starts_with("unknown command"))
+            || error.detail().is_some_and(|detail| detail.starts_with("unknown command"))
     };
     result.or_else(|error| if is_unavailable(&error) { Ok(()) } else { Err(error) })
 }

@@ -33,8 +33,8 @@ pub(super) async fn run(exec: &Exec, config: Config<Partitions>) -> io::Result<E
     let mut socket = parent_socket()?;
     let (mut orders, notices) = socket.split();
     let processes = RefCell::new(Processes::adopt()?);
-    let (poll_interval, time_to_finish) =
-        (config.group().interval() / 16, config.group().time_to_finish());
+    let poll_interval = config.group().interval() / 16;
+    let time_to_finish = config.group().time_to_finish();
     let Some(peers) = exec.place.join(config, &exec.readiness, &mut orders).await? else {
         return Ok(ExitCode::SUCCESS);
     };
@@ -134,7 +134,9 @@ impl Keepers<'_> {
         let end =
             if is_wanted { self.run(&partition).await.map_err(explain_keeper) } else { Ok(None) };
         self.clear_orphans().await;
-        if let Some(end) = end?.filter(|_| !self.is_stopping.get()) {
+        if let Some(end) = end?
+            && !self.is_stopping.get()
+        {
             self.cause.replace(Some(end));
             self.stop();
         }
@@ -281,7 +283,9 @@ impl Drop for Keeper<'_, '_> {
             self.keepers.may_have_orphans.set(true);
         }
         self.keepers.left.notify_one();
-        if let Some(end) = self.end.as_ref().filter(|_| self.keepers.is_stopping.get()) {
+        if let Some(end) = &self.end
+            && self.keepers.is_stopping.get()
+        {
             self.keepers.code.set(self.keepers.code.get().max(end.code));
         }
         self.keepers.deadlines.borrow_mut().remove(&(self.deadline, self.number));

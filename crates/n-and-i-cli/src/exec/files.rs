@@ -32,13 +32,13 @@ impl Files {
                 ))
             })?;
         }
-        let socket = has_socket(exec).then(create_socket_directory).transpose()?;
+        let socket = if has_socket(exec) { Some(create_socket_directory()?) } else { None };
         Ok(Self { ready, socket })
     }
 
     /// Returns the files that the supervisor has prepared. For the worker.
     pub(super) fn inherit(exec: &Exec) -> Self {
-        let socket = env::var_os(SOCKET).filter(|_| has_socket(exec)).map(PathBuf::from);
+        let socket = if has_socket(exec) { env::var_os(SOCKET).map(PathBuf::from) } else { None };
         Self { ready: exec.readiness.file.clone(), socket }
     }
 }

@@ -26,8 +26,9 @@ pub(super) struct LoadFile {
 impl LoadFile {
     /// Without load balancing, the path discards the reports, so that the same program runs in any group.
     pub(super) fn open(exec: &Exec, handle: Handle) -> io::Result<Self> {
-        let Some(count) = exec.group.group().partitions().filter(|_| exec.balances_load) else {
-            return Ok(Self { path: "/dev/null".into(), _pipe: None });
+        let count = match exec.group.group().partitions() {
+            Some(count) if exec.balances_load => count,
+            _ => return Ok(Self { path: "/dev/null".into(), _pipe: None }),
         };
         let (reader, writer) = io::pipe()?;
         let mut reports = LoadReports::new(handle, count);

@@ -49,7 +49,8 @@ impl Place {
     }
 
     fn explain_the_wait(&self, group: &Group) {
-        let (name, about) = (group.name(), 2 * group.interval());
+        let name = group.name();
+        let about = 2 * group.interval();
         if self.old.is_some() {
             tracing::info!(target: NOTICE, group = name, "program starts when the old group has ended");
         } else {

@@ -56,7 +56,8 @@ impl Processes {
 
     pub(super) fn start(&mut self, command: CommandWrap) -> io::Result<Pid> {
         let child = spawn(command)?;
-        (self.child, self.status) = (Some(child), None);
+        self.child = Some(child);
+        self.status = None;
         Ok(child)
     }
 
@@ -159,7 +160,9 @@ impl Processes {
 
     /// Signals the processes that [`below`](Self::below) returned.
     pub(super) fn signal(&self, found: &[Pid], signal: Signal) {
-        if let Some(group) = self.group.filter(|_| !ADOPTS) {
+        if let Some(group) = self.group
+            && !ADOPTS
+        {
             send(kill_process_group(group, signal));
         }
         for &pid in found {

@@ -197,7 +197,8 @@ impl<'a> Program<'a> {
             }
             if !has_exited && self.processes.status.is_some() {
                 // Renewals do not extend the time of orphans.
-                (has_exited, latest) = (true, deadline);
+                has_exited = true;
+                latest = deadline;
                 self.processes.signal_program(self.exec.stop);
             }
             tokio::select! {

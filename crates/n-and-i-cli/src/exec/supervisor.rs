@@ -54,7 +54,8 @@ async fn supervise(
     let (notices, orders) = socket.into_split();
     let mut notices = BufReader::new(notices).lines();
     let worker = processes.start(command)?;
-    let (mut deadline, mut kill_at) = (NEVER, NEVER);
+    let mut deadline = NEVER;
+    let mut kill_at = NEVER;
     // Inherited children may have exited before the SIGCHLD handler was installed.
     let _ = processes.reap();
     loop {
@@ -64,7 +65,8 @@ async fn supervise(
                 // EOF means that the worker has exited.
                 let Ok(Some(notice)) = notice else { break };
                 let (nanos, group): Notice = serde_json::from_str(&notice)?;
-                (deadline, processes.group) = (Instant::from_nanos(nanos), Pid::from_raw(group));
+                deadline = Instant::from_nanos(nanos);
+                processes.group = Pid::from_raw(group);
                 kill_at = deadline;
             }
             () = signals.wait() => {

@@ -89,7 +89,7 @@ pub(super) struct Mean {
 
 impl Mean {
     pub(super) fn value(&self) -> Option<f64> {
-        (self.count > 0.0).then(|| self.sum / self.count)
+        if self.count > 0.0 { Some(self.sum / self.count) } else { None }
     }
 
     fn add(&mut self, value: f64) {

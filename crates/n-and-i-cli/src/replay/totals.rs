@@ -7,7 +7,8 @@ const TOLERANCE: f64 = 0.01;
 
 /// Returns a warning for each row and each column that is the sum of the others.
 pub(super) fn find(trace: &Trace) -> Vec<String> {
-    let (keys, minutes) = (trace.keys.len(), trace.minutes);
+    let keys = trace.keys.len();
+    let minutes = trace.minutes;
     let rows = sums(keys, minutes, |key, minute| trace.keys[key].loads[minute]).map(|key| {
         let name = &trace.keys[key].name;
         format!("the row \"{name:.40}\" is the sum of the others, but counts as a key: remove it if it is a total")

@@ -37,9 +37,8 @@ impl Trace {
             );
         };
         let mut cells = rows.iter().flat_map(|row| row.cells.iter().skip(1));
-        let mark = cells
-            .find_map(|cell| number::decimal_mark(cell.trim()))
-            .or((delimiter == b',').then_some('.'));
+        let default_mark = if delimiter == b',' { Some('.') } else { None };
+        let mark = cells.find_map(|cell| number::decimal_mark(cell.trim())).or(default_mark);
         let width = header.width();
         let keys = rows.iter().map(|row| row.key(width, mark)).collect::<Result<_, _>>()?;
         Ok(Self { keys, minutes: width - 1 })

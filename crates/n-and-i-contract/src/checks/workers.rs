@@ -116,11 +116,14 @@ impl<S: Clone + 'static> Worker<S> {
         owns: fn(&Lease<S>, i32) -> bool,
         handle: usize,
     ) -> Self {
-        let (registry, runtime) = (group.subject.handle(handle), &group.subject.runtime);
+        let registry = group.subject.handle(handle);
+        let runtime = &group.subject.runtime;
         let (mut peers, driver) =
             n_and_i::discover(Arc::clone(registry), Arc::clone(runtime), config.clone());
-        let (handle, record) = (peers.handle(), Record::default());
-        let (told, clock) = (Rc::clone(&record), Arc::clone(runtime));
+        let handle = peers.handle();
+        let record = Record::default();
+        let told = Rc::clone(&record);
+        let clock = Arc::clone(runtime);
         let consumer = async move {
             while let Some(change) = peers.next().await {
                 told.borrow_mut().push((clock.now(), change));

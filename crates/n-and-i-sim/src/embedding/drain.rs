@@ -89,7 +89,8 @@ impl Drain {
             seconds(self.timeout)
         );
         let task = usize::from(self.kept);
-        ledger.fail(Problem::SlowMove, (task < ledger.tasks().len()).then_some(task), description);
+        let task = if task < ledger.tasks().len() { Some(task) } else { None };
+        ledger.fail(Problem::SlowMove, task, description);
     }
 }
 

@@ -166,7 +166,8 @@ impl Ledger {
         let Some(previous) = previous else { return };
 
         let name = self.name(task);
-        let (process, other) = (write.process, previous.process);
+        let process = write.process;
+        let other = previous.process;
         let is_fenced = write.token > previous.token || self.may_lower_token(&previous);
         if self.now < previous.until {
             let description = format!(

@@ -43,7 +43,8 @@ impl Program for PairWorkers {
     type Process = Peer;
 
     fn start(&mut self, who: Incarnation, timing: Timing, clock: WorkerClock, now: u64) -> Peer {
-        let (now, standby) = (clock.at(now), timing.interval().mul_f64(self.standby));
+        let now = clock.at(now);
+        let standby = timing.interval().mul_f64(self.standby);
         let drain = self.random.exponential(DRAIN.0).min(DRAIN.1);
         Peer {
             machine: Machine::standing_by(timing, now, standby),

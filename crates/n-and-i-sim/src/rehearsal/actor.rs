@@ -33,7 +33,8 @@ impl Actor {
         time: Time,
         random: Random,
     ) -> Self {
-        let (tasks, handles) = (Vec::new(), Vec::new());
+        let tasks = Vec::new();
+        let handles = Vec::new();
         Self { who, tasks, handles, registry, time, spins: false, panicked: false, random }
     }
 

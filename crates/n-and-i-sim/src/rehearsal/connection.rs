@@ -95,7 +95,7 @@ impl SimulatedRegistry {
             server: self.server,
             is_table_only: self.is_table_only,
             terms: Some((group.terms(), group.timing())),
-            other_group: (group.tag() != &*self.tag).then(|| group.tag().into()),
+            other_group: if group.tag() == &*self.tag { None } else { Some(group.tag().into()) },
         }
     }
 

@@ -23,7 +23,8 @@ pub(super) async fn run_tasks(peers: Peers<Partitions>, worker: Arc<Worker>) -> 
     let interval = worker.release.interval;
     let catalog = Arc::new(Catalog { worker, versions: Mutex::default(), runs: Mutex::default() });
     catalog.list_all();
-    let (loading, serving) = (Arc::clone(&catalog), Arc::clone(&catalog));
+    let loading = Arc::clone(&catalog);
+    let serving = Arc::clone(&catalog);
     let source = TaskSource::new(move |_| loading.load());
     let source = source.with_period(2 * interval).unwrap().with_timeout(interval).unwrap();
     or(catalog.edit(source.reloader()), peers.run_tasks(source, move |task| serving.serve(task)))
@@ -32,7 +33,8 @@ pub(super) async fn run_tasks(peers: Peers<Partitions>, worker: Arc<Worker>) -> 
 
 impl Catalog {
     async fn load(self: Arc<Self>) -> Outcome<BTreeMap<u8, u32>> {
-        let (worker, versions) = (&self.worker, self.versions.lock().unwrap().clone());
+        let worker = &self.worker;
+        let versions = self.versions.lock().unwrap().clone();
         if worker.chance_in_storm(0.3) {
             worker.time.sleep(worker.up_to(worker.release.interval)).await;
         }
@@ -63,7 +65,8 @@ impl Catalog {
 
     /// Edits the catalog during storms, and checks that a reload ends the outdated run. Never returns.
     async fn edit(&self, reloader: Reloader<u8>) -> Outcome {
-        let (worker, mut version) = (&self.worker, 0);
+        let worker = &self.worker;
+        let mut version = 0;
         loop {
             worker.time.sleep(worker.up_to(2 * worker.release.interval)).await;
             if !worker.chance_in_storm(0.9) {

@@ -133,7 +133,8 @@ async fn serve_partition(partition: Partition, worker: Arc<Worker>) -> Outcome {
             FanOut::MixedArc | FanOut::MixedClones => worker.random().pick(Gate::CHOICES),
             _ => gate,
         };
-        let (worker, refused) = (Arc::clone(&worker), Arc::clone(&refused));
+        let worker = Arc::clone(&worker);
+        let refused = Arc::clone(&refused);
         children.push(async move { worker.serve(task, &handle, gate, &refused).await });
     }
     if !worker.release.consumer.spawns_tasks() {

@@ -167,7 +167,7 @@ impl Program for Deployment {
             .find(|&who| ledger.history.pod(who).release.version != self.current.version);
         let wanted = self.current.replicas + outdated.map_or(0, |_| self.surge);
         let start = replicas.len() < wanted;
-        let stop = outdated.or(replicas.get(wanted).copied()).filter(|_| !start);
+        let stop = if start { None } else { outdated.or(replicas.get(wanted).copied()) };
         let is_rolling = start || stop.is_some();
         if is_rolling {
             ledger.history.disturb(Duration::ZERO);

@@ -118,7 +118,8 @@ impl History {
     }
 
     pub(super) fn step_clock(&mut self, server: usize, micros: i64) {
-        let (now, server) = (self.now(), &mut self.servers[server]);
+        let now = self.now();
+        let server = &mut self.servers[server];
         if micros > 0 {
             server.stepped_forward = Some(now);
         } else {
@@ -167,7 +168,8 @@ impl History {
             self.releases_since(since).filter(|other| other.uses(index)).any(|other| {
                 let has_pairs = owner.partitions.is_none() || other.partitions.is_none();
                 // A step forward expires the keys on which pairs rely.
-                let lost = server.lost_data.max(server.stepped_forward.filter(|_| has_pairs));
+                let expired = if has_pairs { server.stepped_forward } else { None };
+                let lost = server.lost_data.max(expired);
                 // In an empty registry, partitions are granted after two intervals, and pairs after little more than one.
                 let to_pairs = owner.partitions.is_some() && other.partitions.is_none();
                 let is_sooner = other.interval < owner.interval * if to_pairs { 2 } else { 1 };

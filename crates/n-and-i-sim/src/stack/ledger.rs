@@ -79,7 +79,8 @@ pub(super) struct Job<'a> {
 
 impl<'a> Job<'a> {
     pub(super) fn begin(shared: &'a SharedLedger, task: u8, owner: Owner, token: i64) -> Self {
-        let (mut ledger, task) = (shared.lock(), usize::from(task));
+        let mut ledger = shared.lock();
+        let task = usize::from(task);
         ledger.check_exclusive(task, owner);
         ledger.record_turn(task, owner);
         ledger.check_token(task, owner, token);
@@ -169,8 +170,12 @@ impl Ledger {
     /// Returns the worker that runs a task in a recovered group, if it has owned the task for `at_least`.
     pub(super) fn settled_owner(&self, task: u8, at_least: Duration) -> Option<Owner> {
         let record = &self.tasks[usize::from(task)];
-        let (owner, _, since) = record.fence.filter(|_| !record.running.is_empty())?;
-        (self.history.now() > since + at_least && self.history.is_recovery_due()).then_some(owner)
+        if record.running.is_empty() {
+            return None;
+        }
+        let (owner, _, since) = record.fence?;
+        let is_settled = self.history.now() > since + at_least && self.history.is_recovery_due();
+        if is_settled { Some(owner) } else { None }
     }
 
     fn check_exclusive(&mut self, task: usize, owner: Owner) {
@@ -181,7 +186,8 @@ impl Ledger {
             } else if self.history.pods[job.owner.pod].stalled_until >= self.history.now() {
                 job.is_superseded = true;
             } else {
-                let (old, new) = (self.describe(job.owner), self.describe(owner));
+                let old = self.describe(job.owner);
+                let new = self.describe(owner);
                 self.fail(&format!("two owners: task {task}, {old} and {new}"));
             }
         }
@@ -228,7 +234,8 @@ impl Ledger {
                 if self.history.may_lower_token(old, used, new) || self.may_overlap(last, owner) {
                     self.count("exempt tokens", 1);
                 } else {
-                    let (old, new) = (self.describe(last), self.describe(owner));
+                    let old = self.describe(last);
+                    let new = self.describe(owner);
                     self.fail(&format!(
                         "token falls: task {task}, by {} from {old} to {new}",
                         last_token - token

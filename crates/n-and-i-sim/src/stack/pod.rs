@@ -59,12 +59,13 @@ impl Pod {
         let config = Config::new("service", release.interval).unwrap().with_gap(gap).unwrap();
         let mut line = SimulatedRegistry::new(who.id(), config.group(), true);
         line.is_table_only = release.is_released();
-        let (new, old) = (line.on(release.server), release.moved_from.map(|old| line.on(old)));
+        let new = line.on(release.server);
+        let old = release.moved_from.map(|old| line.on(old));
         let needs_tokio = release.consumer.main_loop == Loop::Spawned || network.is_some();
         let mut pod = Self {
             actor: Actor::new(who, line, time.clone(), random.fork()),
-            tokio: needs_tokio.then(|| Scheduler::new(time.true_time())),
-            watchdog: random.chance(0.15).then(Arc::default),
+            tokio: if needs_tokio { Some(Scheduler::new(time.true_time())) } else { None },
+            watchdog: if random.chance(0.15) { Some(Arc::default()) } else { None },
             index: ledger.lock().history.start(who, release),
             time,
             ledger: ledger.clone(),
@@ -97,7 +98,8 @@ impl Pod {
                 trace: self.trace,
             });
             let time = self.time.for_worker(self.id(), worker.owner.worker);
-            let (registry, config) = (Arc::clone(&registry), config.clone());
+            let registry = Arc::clone(&registry);
+            let config = config.clone();
             let Some(count) = release.partitions else {
                 let (peers, driver) = discover(registry, time, config);
                 self.actor.add_worker(peers.handle(), driver, consumer::by_lease(peers, worker));
@@ -131,7 +133,8 @@ impl Pod {
                 let service = requests::beside(consumer, handle.clone(), Arc::clone(&worker));
                 let service = or(report_and_drain(&handle, &worker), service);
                 let Some(network) = network else { return service.await };
-                let (handle, worker) = (handle.clone(), Arc::clone(&worker));
+                let handle = handle.clone();
+                let worker = Arc::clone(&worker);
                 Box::pin(forwarding::beside(service, handle, worker, network)).await;
             });
         }

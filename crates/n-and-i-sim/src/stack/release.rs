@@ -88,8 +88,10 @@ impl Release {
     /// worker per process, because a process goes on after an error has ended one of its two workers.
     pub(super) fn max_partitions(&self) -> Option<u32> {
         let replicas = u32::try_from(self.replicas).expect("a group is small");
-        let partitions = self.partitions.filter(|_| self.is_limited && !self.is_released())?;
-        Some(partitions.unsigned_abs().div_ceil(replicas))
+        if !self.is_limited || self.is_released() {
+            return None;
+        }
+        Some(self.partitions?.unsigned_abs().div_ceil(replicas))
     }
 
     pub(super) fn uses(&self, server: usize) -> bool {
@@ -102,7 +104,8 @@ impl Release {
     }
 
     fn switch_server(&mut self) {
-        (self.server, self.moved_from) = (1 - self.server, Some(self.server));
+        self.moved_from = Some(self.server);
+        self.server = 1 - self.server;
     }
 }
 

@@ -81,7 +81,9 @@ fn check_hint(answer: &Result<Owner, LookupError>, task: u8, worker: &Worker) {
     let is_right = match answer {
         // Only its own lookups would show that worker the damage, and it may have none.
         Ok(Owner::Remote(peer)) if is_shadowed(peer.id()) => true,
-        Ok(Owner::Remote(peer)) => peer.address().map_or(may_lack_view, |it| it == address(owner)),
+        Ok(Owner::Remote(peer)) => {
+            peer.address().map_or(may_lack_view, |hint| hint == address(owner))
+        }
         // A late rebalance may just have revoked the partition.
         Ok(Owner::Local(_) | Owner::Unassigned) => owner == worker.owner,
         Err(error) => may_lack_view && matches!(error, LookupError::NoView { .. }),

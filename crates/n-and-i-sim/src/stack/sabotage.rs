@@ -75,7 +75,8 @@ impl Saboteur {
 
     fn count_plan(&self, store: &mut Store, at: ServerTime) {
         let Some(view) = read(store, at) else { return };
-        let (summary, mut ledger) = (Summary::of(&view), self.ledger.lock());
+        let summary = Summary::of(&view);
+        let mut ledger = self.ledger.lock();
         let has_moved = |cause| summary.moves.first().is_some_and(|latest| latest.cause == cause);
         let has_weights = summary.workers.iter().any(|worker| worker.weight > Some(1));
         let has_released = ledger.history.running().any(|pod| pod.release.is_released());
@@ -117,7 +118,8 @@ fn damage(text: &str, random: &mut Random) -> String {
 }
 
 fn garbage_plan(view: &View, random: &mut Random) -> ViewRequest {
-    let (header, body) = (damage(&view.plan.text, random), damage(&view.plan_body, random));
+    let header = damage(&view.plan.text, random);
+    let body = damage(&view.plan_body, random);
     let parts = view.workers.iter().map(|worker| (worker.id, damage(&worker.part.text, random)));
     ViewRequest::Propose(
         Proposal::new(view.plan.stamp, header, Some(body), parts.collect()).unwrap(),

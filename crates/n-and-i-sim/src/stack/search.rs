@@ -30,7 +30,8 @@ pub(super) fn search(usual_length: u64, simulate: impl Fn(u64, bool) -> Run) -> 
     } else {
         usual_length
     });
-    let (mut coverage, mut failures) = (Coverage::new(), Vec::new());
+    let mut coverage = Coverage::new();
+    let mut failures = Vec::new();
     let first = variable("FIRST_SEED").unwrap_or(1);
     let mut seed = first;
     while coverage.get(WORKER_INTERVALS) < Some(&length) && failures.len() < MAX_FAILURES {
@@ -43,7 +44,7 @@ pub(super) fn search(usual_length: u64, simulate: impl Fn(u64, bool) -> Run) -> 
     }
     println!("seeds {first}..{seed}: {coverage:?}");
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    (!is_quick).then_some(coverage)
+    if is_quick { None } else { Some(coverage) }
 }
 
 #[test]

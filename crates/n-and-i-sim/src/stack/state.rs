@@ -101,9 +101,11 @@ async fn serve_partition(partition: Partition, service: Arc<Service>) -> Result<
             .ledger
             .lock()
             .count(if result.is_ok() { "served states" } else { "unsaved states" }, 1);
-        for (&task, &write) in written.lock().unwrap().iter().filter(|_| result.is_ok()) {
-            let is_stored = worker.ledger.lock().writes(task).stored >= write;
-            worker.check(is_stored, &format!("lost write: task {task}"));
+        if result.is_ok() {
+            for (&task, &write) in written.lock().unwrap().iter() {
+                let is_stored = worker.ledger.lock().writes(task).stored >= write;
+                worker.check(is_stored, &format!("lost write: task {task}"));
+            }
         }
         result
     };
@@ -211,7 +213,8 @@ async fn handle_requests(service: &Service) {
 /// Writes before and after a wait, which is short, hangs, or streams until the revocation.
 async fn handle(shard: &Shard<State>, task: u8, service: &Service) {
     let worker = &service.worker;
-    let (token, longest) = (shard.token(), worker.random().pick(&[1, 1, 5, 25]));
+    let token = shard.token();
+    let longest = worker.random().pick(&[1, 1, 5, 25]);
     let duration = worker.up_to(Duration::from_secs(longest));
     worker.disturb(duration);
     write(shard, task, service);

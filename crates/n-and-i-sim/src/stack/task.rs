@@ -87,7 +87,8 @@ impl Worker {
             self.check(ownership.may_finish(), "a job began after the drain deadline");
             let _job = Job::begin(&self.ledger, task, self.owner, ownership.token());
             let at_most = interval * self.random().pick(&[0, 1, 2, 4]);
-            let (began, mut pause) = (self.time.now(), pin!(self.pause(ownership, at_most)));
+            let began = self.time.now();
+            let mut pause = pin!(self.pause(ownership, at_most));
             if poll_once(pause.as_mut()).await.is_some() {
                 return self.check(false, &format!("pause({at_most:?}) did not yield"));
             }

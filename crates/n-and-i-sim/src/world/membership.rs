@@ -89,7 +89,10 @@ impl<P: Program> World<P> {
 
     fn any(&mut self) -> Option<usize> {
         let count = self.leavers().count();
-        let chosen = (count > 0).then(|| self.random.index(count))?;
+        if count == 0 {
+            return None;
+        }
+        let chosen = self.random.index(count);
         self.leavers().nth(chosen)
     }
 
@@ -109,6 +112,6 @@ impl<P: Program> World<P> {
     fn leavers(&self) -> impl Iterator<Item = usize> {
         let now = self.now;
         let workers = self.workers.iter().enumerate();
-        workers.filter_map(move |(number, worker)| worker.can_leave(now).then_some(number))
+        workers.filter(move |(_, worker)| worker.can_leave(now)).map(|(number, _)| number)
     }
 }

@@ -13,7 +13,8 @@ impl<P: Program> World<P> {
     /// Sends a request for a worker, which may already have exited.
     pub(super) fn send(&mut self, number: usize, envelope: Envelope, request: Request) {
         let worker = &self.workers[number];
-        let (from, unheard) = (worker.who, worker.unheard_until > self.now);
+        let from = worker.who;
+        let unheard = worker.unheard_until > self.now;
         if unheard {
             return;
         }
@@ -37,7 +38,8 @@ impl<P: Program> World<P> {
 
     /// Executes a request at the server and schedules the reply.
     pub(super) fn arrive(&mut self, from: Incarnation, envelope: Envelope, request: Request) {
-        let (server, is_of_group) = (envelope.server, envelope.other_group.is_none());
+        let server = envelope.server;
+        let is_of_group = envelope.other_group.is_none();
         if self.now < self.servers[server].stopped_until {
             self.servers[server].unread.push((from, envelope, request));
             return;

@@ -104,7 +104,7 @@ impl<P: Process> Worker<P> {
     /// Its index and the size of the group, if the last two intervals agree on them.
     pub(super) fn pair(&self, now: u64) -> Option<Pair> {
         let Grant::Share(lease) = self.process.as_ref()?.lease()? else { return None };
-        lease.share.pair().filter(|_| self.clock.when(lease.ends) > now)
+        if self.clock.when(lease.ends) > now { lease.share.pair() } else { None }
     }
 
     pub(super) fn deliver(&mut self, now: u64, attempt: AttemptId, answer: Answer) {
@@ -131,7 +131,8 @@ impl<P: Program> World<P> {
             - from_f64(fastest).cast_signed();
         let origin = self.random.between(0, 1 << 50);
         let now = self.now;
-        let (timing, clock) = (self.workers[number].timing, WorkerClock::new(now, origin, fast));
+        let timing = self.workers[number].timing;
+        let clock = WorkerClock::new(now, origin, fast);
         let who = self.workers[number].who;
         let who = Incarnation { life: who.life + 1, ..who };
         let process = self.program.start(who, timing, clock, now);
@@ -244,7 +245,8 @@ impl<P: Program> World<P> {
             return;
         }
         let clock = worker.clock;
-        let (lease, deadline) = (process.lease(), process.deadline());
+        let lease = process.lease();
+        let deadline = process.deadline();
         if let Some(lease) = lease {
             worker.drain_until = lease.drain_until();
             let violation = self.claims.extend(number, self.now, clock.when(lease.ends()));

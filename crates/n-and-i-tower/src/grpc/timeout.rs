@@ -21,7 +21,7 @@ pub(crate) fn read(headers: &HeaderMap) -> Option<Duration> {
     let (digits, unit) =
         UNITS.iter().find_map(|&(letter, unit)| Some((text.strip_suffix(letter)?, unit)))?;
     let number: u32 = digits.parse().ok()?;
-    (number <= MAX_NUMBER).then(|| unit * number)
+    if number <= MAX_NUMBER { Some(unit * number) } else { None }
 }
 
 /// Sets the timeout in the finest unit that fits. It is rounded up, so that the receiver does not
@@ -29,7 +29,7 @@ pub(crate) fn read(headers: &HeaderMap) -> Option<Duration> {
 pub(crate) fn write(headers: &mut HeaderMap, timeout: Duration) {
     let text = UNITS.iter().find_map(|(letter, unit)| {
         let number = timeout.as_nanos().div_ceil(unit.as_nanos()).max(1);
-        (number <= MAX_NUMBER.into()).then(|| format!("{number}{letter}"))
+        if number <= MAX_NUMBER.into() { Some(format!("{number}{letter}")) } else { None }
     });
     if let Some(value) = text.and_then(|text| text.try_into().ok()) {
         headers.insert(HEADER, value);

@@ -115,7 +115,8 @@ impl<G> Run<G> {
 
 impl<G: Grant> Machine<G> {
     pub(super) fn new(time_to_finish: Duration) -> Self {
-        let (waiting, run) = (BTreeMap::new(), Run::new());
+        let waiting = BTreeMap::new();
+        let run = Run::new();
         Self { time_to_finish, waiting, run, last_id: 0, is_stopping: false }
     }
 
@@ -236,7 +237,8 @@ impl<G: Grant> Machine<G> {
         let (partition, grant) =
             std::iter::from_fn(|| self.waiting.pop_first()).find(|(_, grant)| grant.is_live())?;
         self.last_id += 1;
-        let (id, token) = (self.last_id, grant.token());
+        let id = self.last_id;
+        let token = grant.token();
         self.run.by_age.insert(id, partition);
         self.run.held.insert(partition, Held { grant, id, due: None });
         Some(Event::Gained { partition, token })

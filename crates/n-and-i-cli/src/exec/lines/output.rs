@@ -13,7 +13,8 @@ pub(super) fn split_output(
     mut print: impl FnMut(&[u8]),
     mut deliver: impl FnMut(Result<Message, Malformed>),
 ) -> io::Result<()> {
-    let (mut chunk, mut starts_line) = (Vec::new(), true);
+    let mut chunk = Vec::new();
+    let mut starts_line = true;
     while output.by_ref().take(MESSAGE_BYTES).read_until(b'\n', &mut chunk)? > 0 {
         if starts_line && trim_start(&chunk).starts_with(b"{") {
             split_line(&chunk, &mut print, &mut deliver);
@@ -63,7 +64,8 @@ fn split_line(
 /// next to other text may be a quotation in a log line, and must not release a partition.
 fn objects(line: &[u8]) -> Option<Vec<(Value, &[u8])>> {
     let mut stream = Deserializer::from_slice(line.strip_suffix(b"\n")?).into_iter::<Value>();
-    let (mut objects, mut start) = (Vec::new(), 0);
+    let mut objects = Vec::new();
+    let mut start = 0;
     while let Some(value) = stream.next() {
         objects.push((value.ok().filter(Value::is_object)?, &line[start..stream.byte_offset()]));
         start = stream.byte_offset();
@@ -79,7 +81,8 @@ mod tests {
     const RELEASED: Result<Message, Malformed> = Ok(Message::Released { partition: 3, id: 17 });
 
     fn split(output: &[u8]) -> (Vec<u8>, Vec<Result<Message, Malformed>>) {
-        let (mut prints, mut messages) = (Vec::new(), Vec::new());
+        let mut prints = Vec::new();
+        let mut messages = Vec::new();
         let print = |bytes: &[u8]| prints.extend_from_slice(bytes);
         split_output(output, print, |message| messages.push(message)).unwrap();
         (prints, messages)

@@ -117,7 +117,10 @@ impl<'a> Runner<'a> {
             tracing::warn!(partition, "program killed, it did not acknowledge or exit in time");
         }
         self.unfinished.retain(|output| !output.has_ended());
-        self.unfinished.extend(streams.output.finish().await.then_some(streams.output));
+        let has_waiting_prints = streams.output.finish().await;
+        if has_waiting_prints {
+            self.unfinished.push(streams.output);
+        }
         Ok(exit)
     }
 

@@ -147,7 +147,8 @@ impl Shared {
 
     /// The partition task. Returns when the machine releases the partition.
     pub(super) async fn hold(&self, partition: Partition) -> Result<(), Infallible> {
-        let (number, ended) = (partition.number(), partition.ended());
+        let number = partition.number();
+        let ended = partition.ended();
         let (release, released) = oneshot::channel();
         let grant = Leased { partition, kill_margin: self.kill_margin, _release: release };
         let _guard = ExpiryGuard { shared: self, number };

@@ -63,8 +63,9 @@ impl Input {
 
     /// Writes some of the batch. Never completes if there is nothing to write. Cancel safe.
     pub(super) async fn write(&mut self) -> io::Result<()> {
-        let Some(stream) = self.stream.as_mut().filter(|_| !self.unwritten.is_empty()) else {
-            return pending().await;
+        let stream = match &mut self.stream {
+            Some(stream) if !self.unwritten.is_empty() => stream,
+            _ => return pending().await,
         };
         let written = stream.write(&self.unwritten).await?;
         self.unwritten.drain(..written);

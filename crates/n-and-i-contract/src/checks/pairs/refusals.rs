@@ -42,7 +42,8 @@ async fn refused_late<R: Registry, T: Runtime>(
 }
 
 pub(crate) async fn other_terms<R: Registry, T: Runtime>(group: &mut Group<'_, R, T>) -> Checked {
-    let (length, partitions) = (group.config.interval(), group.config.partitions());
+    let length = group.config.interval();
+    let partitions = group.config.partitions();
     // Use the smallest possible difference.
     let longer = group.on_terms(length + Duration::from_millis(1), partitions);
     let mut others = vec![longer.clone()];
@@ -89,7 +90,8 @@ fn names_both<R: Registry, T: Runtime>(
     ask: Ask,
     answer: &Answer,
 ) -> Result<(), Stop> {
-    let (terms, wrong) = (group.config.terms(), other.terms());
+    let terms = group.config.terms();
+    let wrong = other.terms();
     match answer {
         Err(RegistrationError::Mismatch { own, group: named })
             if (*own, *named) == (wrong, terms) =>

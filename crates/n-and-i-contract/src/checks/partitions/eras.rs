@@ -42,7 +42,8 @@ pub(crate) async fn eras<R: Registry, T: Runtime>(group: &mut Group<'_, R, T>) -
     let mut second = ScriptedWorker::through(1, Says::Stays);
     let stranger = Era { by: 1, at: ServerTime::from_micros(1) };
     for known in [None, Some(stranger)] {
-        (second.request.era, second.request.returns) = (known, first.has.clone());
+        second.request.era = known;
+        second.request.returns = first.has.clone();
         let answer = all.ask(&mut second).await?;
         if !matches!(answer, Answer::NewEra { era, .. } if Some(era) == first.request.era) {
             let right = format!("the era of the other worker, {:?}", first.request.era);
@@ -108,13 +109,15 @@ pub(crate) async fn claims<R: Registry, T: Runtime>(group: &mut Group<'_, R, T>)
 
 /// Checks that workers with other parameters are refused until the group is inactive.
 pub(crate) async fn other_terms<R: Registry, T: Runtime>(group: &mut Group<'_, R, T>) -> Checked {
-    let (length, partitions) = (group.config.interval(), group.config.partitions());
+    let length = group.config.interval();
+    let partitions = group.config.partitions();
     let mut members = ScriptedGroup::of(group);
     let mut member = members.found().await?;
     let longer = group.on_terms(length + Duration::from_millis(1), partitions);
     let finer = group.on_terms(length, partitions.map(|count| count + 1));
 
-    let (own, ask) = (group.config.terms(), Ask::through(1));
+    let own = group.config.terms();
+    let ask = Ask::through(1);
     let serves_pairs = group.subject.handle(0).serves_pairs();
     if serves_pairs {
         let pairs = group.on_terms(length, None);
@@ -197,7 +200,8 @@ impl<R: Registry, T: Runtime> ScriptedGroup<'_, '_, R, T> {
             let right = "an era of its own, since nothing has happened there for long enough";
             return Err(self.wrong(stranger, &answer, right));
         };
-        (stranger.request.era, stranger.request.silent) = (Some(era), None);
+        stranger.request.era = Some(era);
+        stranger.request.silent = None;
         let renewed = self.renew(stranger).await?;
         if stranger.has.len() == partitions(self.group) {
             return Ok(());

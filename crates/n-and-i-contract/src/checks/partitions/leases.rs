@@ -288,8 +288,8 @@ pub(crate) async fn groups<R: Registry, T: Runtime>(group: &mut Group<'_, R, T>)
     ];
     for (prefix, name) in similar(group) {
         let sibling = group.sibling(group.named(&prefix, &name));
-        let (mut all, mut scripted) =
-            (ScriptedGroup::of(&sibling), ScriptedWorker::through(1, Says::Stays));
+        let mut all = ScriptedGroup::of(&sibling);
+        let mut scripted = ScriptedWorker::through(1, Says::Stays);
         let answer = all.ask(&mut scripted).await?;
         match &answer {
             Answer::NewEra { era, .. } if !eras.contains(era) => eras.push(*era),

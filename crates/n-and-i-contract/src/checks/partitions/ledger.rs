@@ -51,7 +51,9 @@ impl Ledger {
         let granted = renewed.has.as_ref().map(|granted| granted.partitions.clone());
         let partitions = granted.or(previous).unwrap_or_default();
         // The check of claims covers leases of an earlier era.
-        for other in self.holders.iter().filter(|it| it.era == era && received < it.expires) {
+        for other in
+            self.holders.iter().filter(|other| other.era == era && received < other.expires)
+        {
             let both = partitions.intersection(&other.partitions);
             if !both.is_empty() {
                 return Err(format!("none of {both}, which worker {} has", other.worker));

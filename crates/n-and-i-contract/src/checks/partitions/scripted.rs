@@ -37,8 +37,11 @@ impl ScriptedWorker {
 
     /// Prepares a request that reclaims `had` in a new era.
     pub(crate) fn claims(&mut self, era: Era, had: PartitionSet) {
-        (self.request.says, self.request.era, self.request.had) = (Says::Claims, Some(era), had);
-        (self.request.revision, self.request.over) = (0, 0);
+        self.request.says = Says::Claims;
+        self.request.era = Some(era);
+        self.request.had = had;
+        self.request.revision = 0;
+        self.request.over = 0;
     }
 }
 
@@ -110,7 +113,8 @@ impl<'g, 'a, R: Registry, T: Runtime> ScriptedGroup<'g, 'a, R, T> {
     pub(crate) async fn announce(&mut self, scripted: &mut ScriptedWorker) -> Result<Era, Stop> {
         match self.ask(scripted).await? {
             Answer::NewEra { era, number, .. } => {
-                (scripted.request.era, scripted.answer) = (Some(era), number);
+                scripted.request.era = Some(era);
+                scripted.answer = number;
                 Ok(era)
             }
             answer => Err(self.wrong(scripted, &answer, "the present era, which it does not know")),
@@ -183,9 +187,11 @@ impl<'g, 'a, R: Registry, T: Runtime> ScriptedGroup<'g, 'a, R, T> {
 
 impl ScriptedWorker {
     pub(crate) fn apply(&mut self, renewed: &Renewed) {
-        (self.answer, self.request.revision) = (renewed.number, renewed.revision);
+        self.answer = renewed.number;
+        self.request.revision = renewed.revision;
         if let Some(granted) = &renewed.has {
-            (self.has, self.token) = (granted.partitions.clone(), granted.token);
+            self.has = granted.partitions.clone();
+            self.token = granted.token;
         }
         self.request.returns = self.has.highest(renewed.give);
     }

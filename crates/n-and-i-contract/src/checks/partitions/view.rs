@@ -41,7 +41,8 @@ pub(crate) async fn view<R: Registry, T: Runtime>(group: &mut Group<'_, R, T>) -
     all.publish(&second, 10, "repeated", 10).await?;
     all.expect_workers(&[(&first, None), (&second, Some(TEXT))]).await?;
 
-    (second.request.says, second.request.returns) = (Says::Leaves, second.has.clone());
+    second.request.says = Says::Leaves;
+    second.request.returns = second.has.clone();
     all.renew(&mut second).await?;
     all.publish(&second, 11, "departed", 0).await?;
     all.expect_workers(&[(&first, None)]).await?;
@@ -104,7 +105,8 @@ impl<R: Registry, T: Runtime> ScriptedGroup<'_, '_, R, T> {
 
     /// Sends a request as a process that does not know the group's terms.
     async fn view(&self, request: ViewRequest) -> Result<ViewReply, Stop> {
-        let (group, asked) = (self.group, format!("{request:?} in {}", self.group.config.tag()));
+        let group = self.group;
+        let asked = format!("{request:?} in {}", self.group.config.tag());
         let named = group.on_terms(group.config.interval(), None);
         let reply = group.subject.handle(1).view(&named, request);
         group.subject.answer(&named, reply).await?.map_err(|error| group.failure(asked, &error))

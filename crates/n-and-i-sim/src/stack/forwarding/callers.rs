@@ -101,9 +101,13 @@ pub(super) async fn call(server: &Server, worker: &Worker, network: &SharedNetwo
 async fn request(server: &Server, worker: &Worker, network: &SharedNetwork) {
     let task = u8::try_from(worker.random().index(TASKS.into())).expect("less than TASKS");
     let length = worker.random().pick(&[0, 30, 30, 3_000, 300_000]);
-    let declared = worker.random().chance(0.7).then_some(length as u64);
+    let declared = if worker.random().chance(0.7) { Some(length as u64) } else { None };
     let id = network.lock().calls.begin(length);
-    let calm = must_succeed(task, worker).then(|| Arc::clone(&network.lock().calls.calm));
+    let calm = if must_succeed(task, worker) {
+        Some(Arc::clone(&network.lock().calls.calm))
+    } else {
+        None
+    };
 
     let (uploader, body) = upload(declared);
     let mut request = Request::post(format!("/{task}/{id}"));

@@ -42,11 +42,13 @@ impl Server {
         let timeout = 6 * worker.release.interval + Duration::from_secs(2);
         let replay_limit = worker.random().pick(&[1 << 20, 1 << 20, 1 << 10]);
         let client = service_fn({
-            let (worker, network) = (Arc::clone(worker), network.clone());
+            let worker = Arc::clone(worker);
+            let network = network.clone();
             move |request| network.clone().send(Arc::clone(&worker), request)
         });
         let handler = service_fn({
-            let (worker, network) = (Arc::clone(worker), network.clone());
+            let worker = Arc::clone(worker);
+            let network = network.clone();
             move |request| respond(request, Arc::clone(&worker), network.clone())
         });
         let layer = ForwardLayer::new(handle, task_of)
@@ -85,7 +87,8 @@ async fn respond(
     network: SharedNetwork,
 ) -> Result<Response<Body>, Infallible> {
     let (head, body) = request.into_parts();
-    let (id, task) = (id_of(&head), task_of(&head).expect("every request has a key"));
+    let id = id_of(&head);
+    let task = task_of(&head).expect("every request has a key");
     worker.note(format_args!("runs request {id} on task {task}"));
     let expected = network.lock().calls.run(id, &worker);
     let permit = head.extensions.get::<Arc<Permit>>().expect("the layer adds a permit");

@@ -136,7 +136,9 @@ impl<'a> Call<'a> {
         let update = AssertUnwindSafe(state.update(&self.key, change)).catch_unwind();
         let outcome = self.wait_for(update).await;
 
-        if let Some(log) = changed.get().filter(|_| ending == Ending::Accept) {
+        if let Some(log) = changed.get()
+            && ending == Ending::Accept
+        {
             let is_confirmed = database.lock().row(self.key).confirmed.starts_with(log);
             let has_failed = matches!(outcome, Some(Ok(Err(_))));
             let is_too_late = has_failed && is_confirmed && !is_live(&self.partition);

@@ -97,7 +97,7 @@ impl Row {
     /// Returns the worker that has read the row last, if it did so while `write` was under way.
     fn loader_during(&self, write: &Write) -> Option<Owner> {
         let (loader, at) = self.last_load?;
-        (at > write.sent_at).then_some(loader)
+        if at > write.sent_at { Some(loader) } else { None }
     }
 
     fn is_known_to(&self, owner: Owner) -> bool {

@@ -55,7 +55,7 @@ fn each_broken_variant_is_caught() {
         let caught = (1..=400).find_map(|seed| {
             let violation = simulate(seed, false, Some(defect)).violation?;
             println!("{defect:?}, seed {seed}: {violation}");
-            violation.contains(expected).then_some(seed)
+            if violation.contains(expected) { Some(seed) } else { None }
         });
         assert!(caught.is_some(), "{defect:?} is not caught as {expected:?}");
     }

@@ -185,10 +185,12 @@ impl World {
 #[test]
 fn partitions_stay_exclusive_in_random_histories() {
     let chosen = std::env::var("SEED").ok().map(|seed| seed.parse().expect("SEED is a number"));
-    let (mut kills, mut acknowledgements) = (0, 0);
+    let mut kills = 0;
+    let mut acknowledgements = 0;
     for seed in chosen.map_or(1..=200, |seed| seed..=seed) {
         println!("SEED={seed}");
-        let (mut world, mut random) = (World::new(), Xoshiro256PlusPlus::seed_from_u64(seed));
+        let mut world = World::new();
+        let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         (0..1_000).for_each(|_| world.step(&mut random));
         kills += world.kills;
         acknowledgements += world.written.len();

@@ -12,7 +12,8 @@ const TEXT: &str = " 'a' \"b\" \\n %s; ";
 impl<R: Registry, T: Runtime> ScriptedGroup<'_, '_, R, T> {
     /// Stores a plan, a command and a report for a worker without a note. Checks its renewal, its part and the view.
     pub(super) async fn check_advice(&mut self, member: &mut ScriptedWorker) -> Result<(), Stop> {
-        let (worker, View { era, version, .. }) = (member.request.worker, self.read().await?);
+        let worker = member.request.worker;
+        let View { era, version, .. } = self.read().await?;
         let propose = |expected, body, parts| {
             let proposal = Proposal::new(expected, TEXT.into(), body, parts);
             ViewRequest::Propose(proposal.expect("the check's plans are valid"))
@@ -34,7 +35,8 @@ impl<R: Registry, T: Runtime> ScriptedGroup<'_, '_, R, T> {
             &version,
         )?;
         let listed = view.workers.iter().find(|listed| listed.id == worker);
-        let found = (&view.plan, &*view.plan_body, listed.map(|it| (&it.part, it.command)));
+        let found =
+            (&view.plan, &*view.plan_body, listed.map(|worker| (&worker.part, worker.command)));
         self.expect(
             "for the view's plan, part and command",
             &found,
