@@ -1,12 +1,13 @@
-//! Keeps a connection to each of 20,000 simulated devices, and polls it every ten seconds. A connection
-//! closes only when its device moves to another process. It survives other rebalances and Redis outages.
+//! Keeps a connection to each of 20,000 simulated devices, and polls it every ten seconds. A
+//! connection closes only when its device moves to another process. It survives other rebalances
+//! and Redis outages.
 //!
 //! ```sh
 //! cargo run --example connections
 //! ```
 //!
-//! An optional argument sets the interval in seconds. Times in the output are nanoseconds since boot, so the output of
-//! several processes on one host can be merged.
+//! An optional argument sets the interval in seconds. Times in the output are nanoseconds since
+//! boot, so the output of several processes on one host can be merged.
 
 use std::{env, error::Error, time::Duration};
 

@@ -1,4 +1,5 @@
-//! Reads the feeds of a PostgreSQL table, which also keeps the leases. Start it in several terminals.
+//! Reads the feeds of a PostgreSQL table, which also keeps the leases. Start it in several
+//! terminals.
 //!
 //! ```sh
 //! POSTGRES_URL=postgres://postgres@127.0.0.1/postgres cargo run --example feed-reader-postgres

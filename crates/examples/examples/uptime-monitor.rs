@@ -1,4 +1,5 @@
-//! An uptime monitor whose replicas share the checks. `docs/guides/example-services.md` explains it.
+//! An uptime monitor whose replicas share the checks. `docs/guides/example-services.md` explains
+//! it.
 
 use std::{collections::HashMap, env, sync::Arc, sync::Mutex, time::Duration};
 

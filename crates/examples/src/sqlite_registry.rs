@@ -31,7 +31,8 @@ impl SqliteRegistry {
     pub fn open(file: impl AsRef<Path>) -> rusqlite::Result<Self> {
         let connection = Connection::open(file)?;
         connection.busy_timeout(LOCK_TIMEOUT)?;
-        // WAL mode avoids an fsync per commit. Switching to it ignores the busy timeout, so retry here.
+        // WAL mode avoids an fsync per commit. Switching to it ignores the busy timeout, so retry
+        // here.
         let began = Instant::now();
         while let Err(error) = connection.pragma_update(None, "journal_mode", "WAL") {
             let is_busy = error.sqlite_error_code() == Some(ErrorCode::DatabaseBusy);
@@ -48,8 +49,8 @@ impl SqliteRegistry {
         Ok(Self { connection: Arc::new(Mutex::new(connection)) })
     }
 
-    /// Runs one transaction on the thread pool, because `SQLite` blocks. A cancelled request may still commit later,
-    /// which is safe because the table rejects stale requests.
+    /// Runs one transaction on the thread pool, because `SQLite` blocks. A cancelled request may
+    /// still commit later, which is safe because the table rejects stale requests.
     async fn transact<T: Send + 'static>(
         &self,
         behavior: TransactionBehavior,
@@ -87,7 +88,8 @@ impl LeaseStore for SqliteRegistry {
         .await
     }
 
-    // The remaining methods and the notes are optional. They serve owner lookups and the list of groups.
+    // The remaining methods and the notes are optional. They serve owner lookups and the list of
+    // groups.
     async fn execute_view(
         &self,
         group: &Group,
@@ -118,7 +120,8 @@ impl LeaseStore for SqliteRegistry {
     }
 }
 
-/// Loads a group. Corrupt data counts as lost: the workers then reclaim their partitions and publish their notes again.
+/// Loads a group. Corrupt data counts as lost: the workers then reclaim their partitions and
+/// publish their notes again.
 fn load(database: &Connection, tag: &str) -> Result<(Option<Table>, Notes), BoxError> {
     let select = |sql| database.query_row(sql, [tag], |row| row.get::<_, String>(0)).optional();
     let table = match select("SELECT leases FROM leases WHERE tag = ?1")?.map(|text| text.parse()) {

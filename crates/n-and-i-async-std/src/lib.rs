@@ -1,7 +1,8 @@
-//! Runs [`n_and_i`] workers on async-std. That runtime is discontinued, so new programs should use n-and-i-smol.
+//! Runs [`n_and_i`] workers on async-std. That runtime is discontinued, so new programs should use
+//! n-and-i-smol.
 //!
-//! async-std is unmaintained ([RUSTSEC-2025-0052]), and `cargo audit` and `cargo deny` flag everything that depends
-//! on it. This crate is for programs that cannot migrate yet.
+//! async-std is unmaintained ([RUSTSEC-2025-0052]), and `cargo audit` and `cargo deny` flag
+//! everything that depends on it. This crate is for programs that cannot migrate yet.
 //!
 //! ```
 //! use std::time::Duration;
@@ -28,17 +29,18 @@
 //! # }
 //! ```
 //!
-//! Workers run on async-std's global executor, which has one thread per CPU unless `ASYNC_STD_THREAD_COUNT` is set.
-//! Move blocking work to `async_std::task::spawn_blocking` or a dedicated thread.
+//! Workers run on async-std's global executor, which has one thread per CPU unless
+//! `ASYNC_STD_THREAD_COUNT` is set. Move blocking work to `async_std::task::spawn_blocking` or a
+//! dedicated thread.
 //!
-//! async-std's timers stop during a system suspend, so a change may be delivered late after a resume. `is_live` is
-//! correct immediately.
+//! async-std's timers stop during a system suspend, so a change may be delivered late after a
+//! resume. `is_live` is correct immediately.
 //!
-//! To test your own code, use short intervals with a [`MemoryRegistry`]. `Scenario::rehearse` of n-and-i-sim
-//! runs it under faults, in virtual time.
+//! To test your own code, use short intervals with a [`MemoryRegistry`]. `Scenario::rehearse` of
+//! n-and-i-sim runs it under faults, in virtual time.
 //!
-//! For Redis, use n-and-i-redis with the `smol` feature and no default features: async-std and smol share a
-//! reactor. The note on Tokio in n-and-i-smol applies here too.
+//! For Redis, use n-and-i-redis with the `smol` feature and no default features: async-std and smol
+//! share a reactor. The note on Tokio in n-and-i-smol applies here too.
 //!
 //! [RUSTSEC-2025-0052]: https://rustsec.org/advisories/RUSTSEC-2025-0052.html
 

@@ -74,7 +74,8 @@ fn redact(mut error: clap::Error) -> clap::Error {
 pub(crate) fn complete(shell: Shell) -> io::Result<()> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut CommandLine::command(), "n-and-i", &mut script);
-    // Work around clap issue 6421: the bash script defines and looks up subcommands under different names.
+    // Work around clap issue 6421: the bash script defines and looks up subcommands under different
+    // names.
     let script = String::from_utf8_lossy(&script);
     let script = script.replace("n__subcmd__and__subcmd__i", "n__and__i");
     io::stdout().write_all(script.as_bytes())

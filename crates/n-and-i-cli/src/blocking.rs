@@ -8,7 +8,8 @@ use rustix::io::retry_on_intr;
 
 /// Waits instead of failing with `EAGAIN`.
 ///
-/// All processes that share a descriptor share its `O_NONBLOCK` flag, and Node sets it on its standard streams.
+/// All processes that share a descriptor share its `O_NONBLOCK` flag, and Node sets it on its
+/// standard streams.
 pub(crate) struct Blocking<T>(pub(crate) T);
 
 impl<T: AsFd> Blocking<T> {

@@ -1,4 +1,5 @@
-//! Workers that share a stream of tasks. One joins, one is replaced, one crashes, and every task is done once.
+//! Workers that share a stream of tasks. One joins, one is replaced, one crashes, and every task is
+//! done once.
 
 mod board;
 mod hot_spot;
@@ -148,7 +149,7 @@ async fn run_script(board: &Board, start: impl Fn(usize) -> Process) -> Vec<Proc
     let mut workers = Vec::new();
     for name in ["A", "B", "C"] {
         workers.push(start(board.add(name)));
-        // They register in the order of their names.
+        // Pause after each start, so that the workers register in the order of their names.
         sleep(PAUSE).await;
     }
     board.wait(JOIN, Tasks::all_own).await;

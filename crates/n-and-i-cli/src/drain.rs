@@ -38,7 +38,8 @@ pub(crate) struct Order {
 pub(crate) async fn run(order: Order) -> io::Result<ExitCode> {
     match &order.store {
         Store::Redis(locator) => order.run_on(&RedisRegistry::from_locator(locator.clone())).await,
-        // Creating a registry would install the schema in a mistyped database.
+        // Look for the group first. Creating a registry installs the schema, which must not happen
+        // in a database whose name was mistyped.
         Store::Postgres(database) if !has_group(database, &order.group).await? => {
             order.report_no_group()
         }

@@ -1,4 +1,5 @@
-//! Escaping text from stores and users, so that it can neither control a terminal nor forge a line of output.
+//! Escaping text from stores and users, so that it can neither control a terminal nor forge a line
+//! of output.
 
 use std::fmt::Display;
 

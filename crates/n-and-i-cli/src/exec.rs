@@ -1,14 +1,16 @@
 //! The `exec` command: runs an external program while the worker holds a lease.
 //!
-//! The user starts the [supervisor]. The supervisor starts the [worker], which holds the lease and runs the
-//! program. Both know the drain deadline and can kill all their descendants, so either may be suspended, be killed
-//! or hang. If both are killed at once, the kernel kills the program but not its children, because the parent-death
-//! signal is not inherited.
+//! The user starts the [supervisor]. The supervisor starts the [worker], which holds the lease and
+//! runs the program. Both know the drain deadline and can kill all their descendants, so either may
+//! be suspended, be killed or hang. If both are killed at once, the kernel kills the program but
+//! not its children, because the parent-death signal is not inherited.
 //!
-//! With a program for each partition, the worker starts a [keeper] for each, which runs the program. Then the keeper and
-//! the worker know the program's deadline, and the supervisor knows the latest of all deadlines.
+//! With a program for each partition, the worker starts a [keeper] for each, which runs the
+//! program. Then the keeper and the worker know the program's deadline, and the supervisor knows
+//! the latest of all deadlines.
 //!
-//! With [JSON lines](lines), the program outlives its partitions, and the supervisor knows the earliest deadline.
+//! With [JSON lines](lines), the program outlives its partitions, and the supervisor knows the
+//! earliest deadline.
 
 mod alarm;
 mod backoff;
@@ -53,11 +55,12 @@ pub(crate) use crate::exec::readiness::Readiness;
 const WORKER: &str = "worker";
 const KEEPER: &str = "keeper";
 
-/// The environment variable for `--moved-from`. The program does not inherit it, because it may hold a password.
+/// The environment variable for `--moved-from`. The program does not inherit it, because it may
+/// hold a password.
 pub(crate) const MOVED_FROM_URL: &str = "N_AND_I_MOVED_FROM_URL";
 
-/// How long the worker may keep revoked partitions beyond the time to finish, so that it releases them after the
-/// program is dead instead of while it is being killed.
+/// How long the worker may keep revoked partitions beyond the drain timeout, so that it releases
+/// them after the program is dead instead of while it is being killed.
 const TIME_TO_KILL: Duration = Duration::from_secs(5);
 
 /// The validated options of `exec`.

@@ -31,7 +31,8 @@ pub(crate) struct Replay {
     pub(crate) json: bool,
 }
 
-/// Replays the file for each combination of the options. Exits with 2 if the file is unreadable or invalid.
+/// Replays the file for each combination of the options. Exits with 2 if the file is unreadable or
+/// invalid.
 pub(crate) fn run(replay: &Replay) -> io::Result<ExitCode> {
     let bytes = fs::read(&replay.file).map_err(|error| error.to_string());
     let trace = match bytes.and_then(|bytes| Trace::parse(&bytes)) {

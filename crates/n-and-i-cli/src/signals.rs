@@ -2,8 +2,8 @@
 
 use std::io;
 
-/// Listens for SIGINT and SIGTERM, replacing their default action on creation. On other platforms, listens for
-/// Ctrl-C from the first wait.
+/// Listens for SIGINT and SIGTERM, replacing their default action on creation. On other platforms,
+/// listens for Ctrl-C from the first wait.
 #[derive(Debug)]
 pub(crate) struct Signals {
     #[cfg(unix)]

@@ -88,8 +88,8 @@ pub(crate) fn to_f64(count: u64) -> f64 {
     count as f64
 }
 
-/// Formats the common settings on one line, then one row per run. The first `settings` fields of a row are
-/// settings, and the rest are results.
+/// Formats the common settings on one line, then one row per run. The first `settings` fields of a
+/// row are settings, and the rest are results.
 pub(crate) fn table(rows: &[Fields], settings: usize) -> String {
     let mut common = Vec::new();
     let mut columns = Vec::new();

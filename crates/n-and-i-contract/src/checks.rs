@@ -23,7 +23,8 @@ pub(crate) const PARTITIONS: i32 = 60;
 /// A check that runs.
 type Running<'a> = LocalBoxFuture<'a, Result<Passed, Breach>>;
 
-/// Returns the checks in stages. A failure in one stage would only recur, less clearly, in the next.
+/// Returns the checks in stages. A failure in one stage would only recur, less clearly, in the
+/// next.
 pub(crate) async fn stages<R: Registry, T: Runtime>(
     subject: &Subject<R, T>,
 ) -> [Vec<Running<'_>>; 3] {

@@ -29,8 +29,8 @@ impl Contract {
         Self { interval: Self::DEFAULT_INTERVAL, prefix: String::new() }
     }
 
-    /// Sets the interval of the test groups. A shorter interval speeds up the suite. A check that overruns an
-    /// interval is retried, eventually with twice the interval.
+    /// Sets the interval of the test groups. A shorter interval speeds up the suite. A check that
+    /// overruns an interval is retried, eventually with twice the interval.
     ///
     /// # Errors
     /// If [`Config`] rejects the interval.
@@ -52,8 +52,9 @@ impl Contract {
 
     /// Checks a registry.
     ///
-    /// `registry` is called [`HANDLES`](Self::HANDLES) times. The handles should share only what separate processes
-    /// would share. `runtime` provides timers, and must run in real time like the registry's clock.
+    /// `registry` is called [`HANDLES`](Self::HANDLES) times. The handles should share only what
+    /// separate processes would share. `runtime` provides timers, and must run in real time like
+    /// the registry's clock.
     ///
     /// # Errors
     /// If the registry violates the contract. The error lists every failed check.

@@ -14,7 +14,8 @@ use crate::subject::{
 };
 use crate::verdict::Stop;
 
-/// The most attempts of one check. The interval doubles after every third, and after [`Stop::Unavailable`].
+/// The most attempts of one check. The interval doubles after every third, and after
+/// [`Stop::Unavailable`].
 const ATTEMPTS: u32 = 12;
 /// How often a check is retried after [`Stop::Unavailable`].
 const OUTAGES: u32 = 2;
@@ -26,7 +27,8 @@ const LONGEST_WAIT: u32 = 10;
 /// The model's server ID. It is constant, because the model never loses data.
 const SERVER: u64 = 0;
 
-/// The reply fields that a check compares. Ignoring the others attributes each violation to the right check.
+/// The reply fields that a check compares. Ignoring the others attributes each violation to the
+/// right check.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Focus {
     /// The index.
@@ -258,8 +260,8 @@ impl<R: Registry, T: Runtime> Group<'_, R, T> {
         }
     }
 
-    /// Ensures that the group cannot have expired. `since` is the first registration of its latest interval. A
-    /// registry may count three intervals from then, or from the end of that interval.
+    /// Ensures that the group cannot have expired. `since` is the first registration of its latest
+    /// interval. A registry may count three intervals from then, or from the end of that interval.
     pub(crate) async fn is_in_use(&self, since: ServerTime) -> Result<(), Stop> {
         let now = self.time().await?.as_micros();
         let passed = Duration::from_micros(now.saturating_sub(since.as_micros()));

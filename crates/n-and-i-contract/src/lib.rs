@@ -14,25 +14,30 @@
 //!
 //! The `file-registry` example is a complete custom registry.
 //!
-//! The closure creates independent handles, as separate processes would: for example, one connection each. The
-//! first argument is the [`Runtime`] that provides timers: `n_and_i_tokio::Tokio` under Tokio, or [`Threads`]
-//! without an async runtime.
+//! The closure creates independent handles, as separate processes would: for example, one
+//! connection each. The first argument is the [`Runtime`] that provides timers:
+//! `n_and_i_tokio::Tokio` under Tokio, or [`Threads`] without an async runtime.
 //!
-//! Replies are verified at the time that the registry reports, so results do not depend on the machine's speed. The
-//! suite takes 10 to 20 seconds of real time, and leaves behind groups whose names start with `contract-`.
+//! Replies are verified at the time that the registry reports, so results do not depend on the
+//! machine's speed. The suite takes 10 to 20 seconds of real time, and leaves behind groups whose
+//! names start with `contract-`.
 //!
-//! A check is retried if answers were too slow to judge, or if a request failed with a transient error. A safety
-//! violation, such as a second owner or a repeated index, is reported even if it happens only once.
+//! A check is retried if answers were too slow to judge, or if a request failed with a transient
+//! error. A safety violation, such as a second owner or a repeated index, is reported even if it
+//! happens only once.
 //!
-//! [`Check`] lists the checks. Partitions are checked if the registry [keeps leases](Registry::keeps_leases), or
-//! else through the legacy protocol if it [keeps places](Registry::keeps_places). Pairs are checked if it [serves
-//! them](Registry::serves_pairs). A black-box test cannot verify these requirements:
+//! [`Check`] lists the checks. Partitions are checked if the registry
+//! [keeps leases](Registry::keeps_leases), or else through the legacy protocol if it
+//! [keeps places](Registry::keeps_places). Pairs are checked if it
+//! [serves them](Registry::serves_pairs). A black-box test cannot verify these requirements:
 //!
-//! - After data loss, such as a failover or a restart without persistence, pass a new server ID to the
-//!   [`Table`](n_and_i::partitions::Table). With pairs, stamps must be lost together with their counts.
+//! - After data loss, such as a failover or a restart without persistence, pass a new server ID to
+//!   the [`Table`](n_and_i::partitions::Table). With pairs, stamps must be lost together with their
+//!   counts.
 //! - No client or proxy may retry a registration.
-//! - Requests must be serialized or transactional. A registry that blocks its thread runs sequentially in this
-//!   suite, which hides a missing lock. Move blocking calls to `spawn_blocking` or a thread to expose it.
+//! - Requests must be serialized or transactional. A registry that blocks its thread runs
+//!   sequentially in this suite, which hides a missing lock. Move blocking calls to
+//!   `spawn_blocking` or a thread to expose it.
 
 mod checks;
 mod contract;

@@ -7,26 +7,31 @@ use std::fmt;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[non_exhaustive]
 pub enum Check {
-    /// Times are microseconds since the Unix epoch, within ten years of the local clock. They are monotonic across
-    /// handles and advance at the local rate, and `interval` is `floor(at / T)`. With leases, this applies to the
-    /// times of eras. A failure skips all other checks.
+    /// Times are microseconds since the Unix epoch, within ten years of the local clock. They are
+    /// monotonic across handles and advance at the local rate, and `interval` is `floor(at / T)`.
+    /// With leases, this applies to the times of eras. A failure skips all other checks.
     Clock,
     /// Indices count up from 0 in each interval, across all handles.
     Indices,
-    /// Concurrent registrations get consecutive indices in timestamp order, because clock and counter are read
-    /// atomically. Leases: each reply has a unique number, and each partition has one owner.
+    /// Concurrent registrations get consecutive indices in timestamp order, because clock and
+    /// counter are read atomically. Leases: each reply has a unique number, and each partition has
+    /// one owner.
     Concurrent,
-    /// `replicas` is the previous interval's final count, or `None` if unknown. Zero is treated as `None`.
+    /// `replicas` is the previous interval's final count, or `None` if unknown. Zero is treated as
+    /// `None`.
     Replicas,
-    /// Every reply carries the first stamp proposed in its interval, and the previous interval's stamp.
+    /// Every reply carries the first stamp proposed in its interval, and the previous interval's
+    /// stamp.
     Stamps,
-    /// After an interval without registrations, counting restarts without `replicas` or a previous stamp.
+    /// After an interval without registrations, counting restarts without `replicas` or a previous
+    /// stamp.
     Skipped,
-    /// A request past its deadline fails with `TooLate` and has no effect. A timely request is counted.
+    /// A request past its deadline fails with `TooLate` and has no effect. A timely request is
+    /// counted.
     TooLate,
-    /// A request with other group parameters fails with a `Mismatch` that names both, and has no effect. It
-    /// succeeds after three intervals without registrations. Leases: the reply describes the existing group, and
-    /// the worker can take over once that group is inactive.
+    /// A request with other group parameters fails with a `Mismatch` that names both, and has no
+    /// effect. It succeeds after three intervals without registrations. Leases: the reply describes
+    /// the existing group, and the worker can take over once that group is inactive.
     OtherTerms,
     /// Groups are isolated by their exact name and prefix.
     Groups,
@@ -35,38 +40,42 @@ pub enum Check {
     /// Registration is idempotent within an interval: with legacy partitions, and with pairs if the
     /// registry [recognizes repeats](n_and_i::Registry::recognizes_repeats).
     AskedAgain,
-    /// Legacy partitions: indices are stable across intervals regardless of request order, and new workers are
-    /// appended.
+    /// Legacy partitions: indices are stable across intervals regardless of request order, and new
+    /// workers are appended.
     Places,
     /// Leases: each partition has one owner while workers join, leave and crash.
     Owners,
-    /// Leases: released partitions are reassigned immediately, until the counts differ by at most one.
+    /// Leases: released partitions are reassigned immediately, until the counts differ by at most
+    /// one.
     #[doc(alias = "released")]
     Returned,
-    /// Leases: a dead worker's partitions are reassigned when its latest lease has expired, and no earlier.
+    /// Leases: a dead worker's partitions are reassigned when its latest lease has expired, and no
+    /// earlier.
     #[doc(alias = "expiry")]
     Over,
     /// Leases: a stale or duplicate request is refused and has no effect.
     OldRequests,
-    /// Leases: each grant's fencing token exceeds all earlier tokens, including those that workers report.
+    /// Leases: each grant's fencing token exceeds all earlier tokens, including those that workers
+    /// report.
     Tokens,
-    /// Leases: all workers share one era (epoch). A request that reveals data loss starts a new era.
+    /// Leases: all workers share one era (epoch). A request that reveals data loss starts a new
+    /// era.
     #[doc(alias = "epochs")]
     Eras,
-    /// Leases: workers reclaim their partitions in a new era. Unclaimed partitions are granted only after all
-    /// leases of the previous era have expired.
+    /// Leases: workers reclaim their partitions in a new era. Unclaimed partitions are granted only
+    /// after all leases of the previous era have expired.
     Claims,
-    /// Exactly one standby succeeds a departing worker. With counters, a registry may refuse hand-offs instead, and
-    /// this check runs only if the earlier ones pass.
+    /// Exactly one standby succeeds a departing worker. With counters, a registry may refuse
+    /// hand-offs instead, and this check runs only if the earlier ones pass.
     HandOff,
-    /// Real workers cover all tasks without overlap through a join, a leave and a crash. Runs only if the earlier
-    /// checks pass.
+    /// Real workers cover all tasks without overlap through a join, a leave and a crash. Runs only
+    /// if the earlier checks pass.
     Workers,
-    /// Leases: the view shows each worker's partitions and latest note, and its version changes with them. Skipped if
-    /// the registry offers no view.
+    /// Leases: the view shows each worker's partitions and latest note, and its version changes
+    /// with them. Skipped if the registry offers no view.
     View,
-    /// Leases: the registry lists exactly the groups with a given prefix, or refuses to list any. Skipped if it offers
-    /// no view.
+    /// Leases: the registry lists exactly the groups with a given prefix, or refuses to list any.
+    /// Skipped if it offers no view.
     Listing,
 }
 

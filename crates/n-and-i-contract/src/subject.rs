@@ -139,8 +139,8 @@ impl<R: Registry, T: Runtime> Subject<R, T> {
         Ok(answer.map(|registered| registered.reply))
     }
 
-    /// Awaits a reply for up to [`REQUEST_TIMEOUT`]. If the registry itself times out, as it may on a busy machine,
-    /// the check is retried.
+    /// Awaits a reply for up to [`REQUEST_TIMEOUT`]. If the registry itself times out, as it may on
+    /// a busy machine, the check is retried.
     pub(crate) async fn answer<A>(
         &self,
         group: &Group,

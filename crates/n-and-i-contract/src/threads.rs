@@ -6,7 +6,8 @@ use std::time::Duration;
 use event_listener::Event;
 use n_and_i::Runtime;
 
-/// A runtime that spawns one thread per sleep. It works on any executor, but is too costly outside tests.
+/// A runtime that spawns one thread per sleep. It works on any executor, but is too costly outside
+/// tests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Threads;
 

@@ -11,7 +11,8 @@ pub(crate) type Checked = Result<Option<&'static str>, Stop>;
 pub(crate) enum Stop {
     /// The registry gave a wrong answer. Never retried.
     Breach(Breach),
-    /// A transient error or a busy machine prevented progress, and nothing unsafe happened. Reported if it persists.
+    /// A transient error or a busy machine prevented progress, and nothing unsafe happened.
+    /// Reported if it persists.
     Unavailable(Breach),
     /// An interval ended before the check had made its requests.
     Missed,

@@ -72,7 +72,8 @@ struct Events {
     connects: Receiver<Server>,
     /// The last error since it connected.
     disconnected: Option<Error>,
-    /// When the registry noticed that the connection broke, unless the client has reconnected since.
+    /// When the registry noticed that the connection broke, unless the client has reconnected
+    /// since.
     interrupted_at: Option<Instant>,
 }
 
@@ -110,7 +111,8 @@ impl Connection {
         is_recent && matches!(self.client.state(), ClientState::Connected | ClientState::Connecting)
     }
 
-    /// Begins or ends an interruption. A request can fail before fred reports the broken connection.
+    /// Begins or ends an interruption. A request can fail before fred reports the broken
+    /// connection.
     pub(crate) fn set_interrupted(&self, is_interrupted: bool) {
         self.events().interrupted_at = if is_interrupted { Some(Instant::now()) } else { None };
     }
@@ -142,7 +144,7 @@ impl Connection {
         }
         let connection = Arc::clone(self);
         tokio::spawn(async move {
-            // It fails only if the client is told to quit.
+            // Ignore the error, which occurs only if the client has been told to quit.
             let _ = connection.client.force_reconnection().await;
             connection.reconnects.fetch_add(1, Ordering::SeqCst);
             connection.renewing.store(false, Ordering::SeqCst);

@@ -5,7 +5,8 @@ use std::io;
 use fred::error::{Error, ErrorKind};
 use n_and_i::{RegistrationError, scripts};
 
-/// The errors that prove a command was not and will not be executed. After any other error, the outcome is unknown.
+/// The errors that prove a command was not and will not be executed. After any other error, the
+/// outcome is unknown.
 const NOT_EXECUTED: [(ErrorKind, &str); 6] = [
     (ErrorKind::Canceled, "Connection closed unexpectedly."),
     (ErrorKind::Unknown, "Failed to route command."),
@@ -17,8 +18,8 @@ const NOT_EXECUTED: [(ErrorKind, &str); 6] = [
 
 /// Classifies a client-side error. `disconnected` is the reported cause of a disconnect.
 ///
-/// A server error arrives here only if it made fred drop the connection. It may belong to another command, so it
-/// proves nothing about this one.
+/// A server error arrives here only if it made fred drop the connection. It may belong to another
+/// command, so it proves nothing about this one.
 pub(crate) fn from_client(error: Error, disconnected: Option<Error>) -> RegistrationError {
     let error = in_plain_words(error);
     let disconnected = disconnected.map(in_plain_words);

@@ -28,9 +28,9 @@
 //! # }
 //! ```
 //!
-//! [`FredRegistry::new`] rejects a client that might never reconnect, with a [`ClientError`] that names the setting
-//! to change. Each request has a timeout and no retries, so it never runs twice. [`FredRegistry`] lists recovery
-//! times.
+//! [`FredRegistry::new`] rejects a client that might never reconnect, with a [`ClientError`] that
+//! names the setting to change. Each request has a timeout and no retries, so it never runs twice.
+//! [`FredRegistry`] lists recovery times.
 //!
 //! A request is one round trip. [Running Redis][redis] lists the required ACL permissions.
 //!
@@ -38,8 +38,8 @@
 //!
 //! # Features
 //!
-//! `rustls` and `rustls-ring` add TLS with the crypto provider aws-lc-rs or ring. For anything else that
-//! fred offers, such as native TLS or Unix sockets, turn on features of the `fred` crate.
+//! `rustls` and `rustls-ring` add TLS with the crypto provider aws-lc-rs or ring. For anything else
+//! that fred offers, such as native TLS or Unix sockets, turn on features of the `fred` crate.
 
 mod connections;
 mod error;

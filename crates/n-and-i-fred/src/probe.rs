@@ -19,8 +19,8 @@ pub(crate) struct Probe {
 }
 
 impl Probe {
-    /// Connects with the configuration of `client`. Returns `None` if that fails, or takes longer than a
-    /// quarter of the group's interval.
+    /// Connects with the configuration of `client`. Returns `None` if that fails, or takes longer
+    /// than a quarter of the group's interval.
     pub(crate) async fn connect(client: &Client, interval: Duration) -> Option<Self> {
         let limit = (interval / 4).max(MIN_CONNECT_TIMEOUT);
         let copy = client.clone_new();

@@ -24,25 +24,29 @@ use crate::{error, listing};
 
 /// A [`Registry`] backed by a fred client for a single server, Redis Cluster or Sentinel.
 ///
-/// Clones share the client. Your service may use the client too, except for blocking commands such as BLPOP, which
-/// would delay renewals. With a pool, requests rotate through the connected clients.
+/// Clones share the client. Your service may use the client too, except for blocking commands such
+/// as BLPOP, which would delay renewals. With a pool, requests rotate through the connected
+/// clients.
 ///
-/// A request is sent at most once, and never after its timeout of seven eighths of the interval. While the client
-/// is known to be disconnected, requests fail immediately with the cause. During the first reconnect delay, the
-/// disconnect is not yet known, so requests wait. Only a worker with pairs does not wait: it
-/// registers through a temporary copy of the client, so that it keeps its turn.
+/// A request is sent at most once, and never after its timeout of seven eighths of the interval.
+/// While the client is known to be disconnected, requests fail immediately with the cause. During
+/// the first reconnect delay, the disconnect is not yet known, so requests wait. Only a worker with
+/// pairs does not wait: it registers through a temporary copy of the client, so that it keeps its
+/// turn.
 ///
-/// After a timeout, or a reply that indicates a failover, the registry forces a reconnect. Other commands in flight
-/// on that connection are retried or fail, depending on the client's configuration. If a lookup finds its group
-/// silent, the registry asks again on a temporary copy of the client, and reconnects only if the group is active there.
+/// After a timeout, or a reply that indicates a failover, the registry forces a reconnect. Other
+/// commands in flight on that connection are retried or fail, depending on the client's
+/// configuration. If a lookup finds its group silent, the registry asks again on a temporary copy
+/// of the client, and reconnects only if the group is active there.
 ///
-/// In a cluster, `unresponsive.max_timeout` detects a silent node only if the client sends it nothing else for that
-/// long, so give the registry a dedicated client. After a slot migration, one request fails and is retried.
+/// In a cluster, `unresponsive.max_timeout` detects a silent node only if the client sends it
+/// nothing else for that long, so give the registry a dedicated client. After a slot migration, one
+/// request fails and is retried.
 ///
 /// # What it recovers from
 ///
-/// Measured on one machine, with a reconnect policy of a constant delay of one second, which is fred's
-/// `ReconnectPolicy::default()`, and with `new_exponential(0, 100, 5_000, 2)`:
+/// Measured on one machine, with a reconnect policy of a constant delay of one second, which is
+/// fred's `ReconnectPolicy::default()`, and with `new_exponential(0, 100, 5_000, 2)`:
 ///
 /// | fault | request outcome | constant | exponential |
 /// |---|---|---|---|
@@ -52,11 +56,13 @@ use crate::{error, listing};
 /// | server suspended for 25 s | unknown after 7/8 of the interval, then not executed | 0 to 1.1 s | 0 to 5 s |
 /// | half-open connection | unknown after 7/8 of the interval | 1.1 s more | 0.1 s more |
 ///
-/// Times are from the end of the fault to a registration that succeeds. They are the policy's delays. If an
-/// address does not answer at all, add up to `connection_timeout`. If a server accepts connections but is
-/// silent, add up to `internal_command_timeout`. Both are ten seconds unless you set them.
+/// Times are from the end of the fault to a registration that succeeds. They are the policy's
+/// delays. If an address does not answer at all, add up to `connection_timeout`. If a server
+/// accepts connections but is silent, add up to `internal_command_timeout`. Both are ten seconds
+/// unless you set them.
 ///
-/// After `quit`, or an error that fred treats as fatal, requests fail until you call `connect` again.
+/// After `quit`, or an error that fred treats as fatal, requests fail until you call `connect`
+/// again.
 #[derive(Clone)]
 pub struct FredRegistry {
     connections: Arc<Connections>,
@@ -66,12 +72,13 @@ impl FredRegistry {
     /// Registers through this [`Client`](fred::clients::Client) or
     /// [`Pool`](fred::clients::Pool). Nothing is sent yet.
     ///
-    /// You must connect the client, before or after this call. With fred's default `fail_fast`, `init` fails after
-    /// the first attempt. To start while the server is down, disable it and call `connect`.
+    /// You must connect the client, before or after this call. With fred's default `fail_fast`,
+    /// `init` fails after the first attempt. To start while the server is down, disable it and call
+    /// `connect`.
     ///
     /// # Errors
-    /// If the client's configuration could leave it disconnected or hanging. The error names the setting, its value
-    /// and the fix.
+    /// If the client's configuration could leave it disconnected or hanging. The error names the
+    /// setting, its value and the fix.
     pub fn new(clients: impl Into<Clients>) -> Result<Self, ClientError> {
         Ok(Self { connections: Arc::new(Connections::new(clients.into())?) })
     }
@@ -110,7 +117,8 @@ impl Registry for FredRegistry {
         request: partitions::Request,
     ) -> Result<partitions::Answer, RegistrationError> {
         let mut run = Run::new(group, self.connections.next());
-        // The worker times out after half an interval.
+        // The worker cancels a lease request after half an interval instead of a whole one. fred's
+        // timeout must expire before that, so halve it too.
         run.deadline -= time_limit(group.interval()) / 2;
         scripts::lease(&mut run, group, &request).await
     }
@@ -167,7 +175,8 @@ async fn register_while_interrupted(
     scripts::register(&mut run, request).await
 }
 
-/// Repeats a read on a temporary client. If the group is active there, reconnects and returns that reply.
+/// Repeats a read on a temporary client. If the group is active there, reconnects and returns that
+/// reply.
 async fn follow_group(
     stale: &Arc<Connection>,
     group: &Group,
@@ -184,8 +193,8 @@ async fn follow_group(
     Some(reply)
 }
 
-/// Returns the command timeout. It must expire before the worker cancels the request after one interval, because
-/// fred still sends cancelled commands that have not timed out.
+/// Returns the command timeout. It must expire before the worker cancels the request after one
+/// interval, because fred still sends cancelled commands that have not timed out.
 fn time_limit(interval: Duration) -> Duration {
     interval * 7 / 8
 }
@@ -225,12 +234,13 @@ impl Client for Run<'_> {
         let mut words = Vec::with_capacity(3 + call.arguments.len());
         words.extend([Value::from_static_str(script), 1.into(), key.into()]);
         words.extend(call.arguments.iter().map(|argument| argument.as_str().into()));
-        // fred's EVALSHA ignores the options, and custom commands honour only an explicit hash slot.
+        // fred's EVALSHA ignores the options, and custom commands honour only an explicit hash
+        // slot.
         let slot = ClusterHash::Custom(redis_keyslot(key.as_bytes()));
         let command = CustomCommand::new_static(command, slot, false);
         let client = self.connection.client().with_options(&options);
-        // A frame, including an error frame, is the server's reply. An `Err` comes from the client. Boxing keeps 5
-        // KiB out of every worker's future.
+        // A frame, including an error frame, is the server's reply. An `Err` comes from the client.
+        // Boxing keeps 5 KiB out of every worker's future.
         match Box::pin(client.custom_raw(command, words)).await {
             Ok(frame) => {
                 let answer = read(frame);
@@ -254,7 +264,8 @@ impl Client for Run<'_> {
     }
 }
 
-/// Gives each page of a view its own timeout, because a timeout closes the connection that renewals share.
+/// Gives each page of a view its own timeout, because a timeout closes the connection that renewals
+/// share.
 struct Paged<'a> {
     group: &'a Group,
     connection: &'a Arc<Connection>,

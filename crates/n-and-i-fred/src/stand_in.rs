@@ -22,7 +22,8 @@ pub(crate) struct StandIn {
 }
 
 impl StandIn {
-    /// Returns a connected copy of the client, or `None` if the request should use the client itself.
+    /// Returns a connected copy of the client, or `None` if the request should use the client
+    /// itself.
     pub(crate) async fn get(&self, of: &Connection, interval: Duration) -> Option<Arc<Probe>> {
         let mut current = self.current.lock().await;
         if !of.is_interrupted(interval) {

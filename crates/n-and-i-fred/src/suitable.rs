@@ -7,7 +7,8 @@ use fred::interfaces::ClientLike;
 
 /// Why a client's configuration was rejected. Nothing was sent, and the client is unchanged.
 ///
-/// Set the reconnect policy with `set_policy` of fred's `Builder`, and the rest with `with_connection_config`.
+/// Set the reconnect policy with `set_policy` of fred's `Builder`, and the rest with
+/// `with_connection_config`.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClientError {
@@ -20,21 +21,22 @@ pub enum ClientError {
         /// How many attempts in a row the policy allows.
         max_attempts: u32,
     },
-    /// If the connection drops while the command buffer is full, the client cannot queue a reconnect and stops.
+    /// If the connection drops while the command buffer is full, the client cannot queue a
+    /// reconnect and stops.
     #[error("max_command_buffer_len is {length}, must be 0 (unlimited)")]
     BoundedCommandBuffer {
         /// The buffer's capacity.
         length: usize,
     },
-    /// Following a redirect needs a second attempt, which requests do not have. An `ASK` during a slot migration
-    /// would then stop the client.
+    /// Following a redirect needs a second attempt, which requests do not have. An `ASK` during a
+    /// slot migration would then stop the client.
     #[error("max_redirections of a cluster's client is {max_redirections}, must be 0")]
     ClusterRedirections {
         /// How many redirections the client follows.
         max_redirections: u32,
     },
-    /// A cluster client would keep using an unresponsive node, because it reconnects only to nodes that it knows
-    /// are down.
+    /// A cluster client would keep using an unresponsive node, because it reconnects only to nodes
+    /// that it knows are down.
     #[error(
         "unresponsive.max_timeout of a cluster's client is not set, must be a time well below the \
          interval of the group"

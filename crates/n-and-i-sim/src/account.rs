@@ -77,8 +77,8 @@ impl Account {
         self.changes.push(Change { at, what, served: 0.0 });
     }
 
-    /// Returns the mean work lost per change of this kind, in intervals. The last change counts only if `end` is
-    /// given.
+    /// Returns the mean work lost per change of this kind, in intervals. The last change counts
+    /// only if `end` is given.
     pub(crate) fn lost_per(&self, what: Planned, end: Option<u64>) -> Option<f64> {
         let nexts = self.changes.iter().skip(1).map(|next| next.at).chain(end);
         let followed = self.changes.iter().zip(nexts);

@@ -21,7 +21,8 @@ pub struct Claim {
     pub worker: usize,
     /// The incarnation number, which distinguishes successive workers in one slot.
     pub life: u32,
-    /// The pairs behind the grant. For a partitioned group, use [`partitions`](Claim::partitions) instead.
+    /// The pairs behind the grant. For a partitioned group, use [`partitions`](Claim::partitions)
+    /// instead.
     pub share: Share,
     pub(crate) tasks: Tasks,
     /// The stage at which it was granted; 0 in a group that shares by partitions.
@@ -215,7 +216,8 @@ impl Claims {
         }
     }
 
-    /// Exempts tokens until `time` from the ordering check, because the server's clock has stepped back.
+    /// Exempts tokens until `time` from the ordering check, because the server's clock has stepped
+    /// back.
     pub(crate) fn ignore_tokens_until(&mut self, time: u64) {
         self.tokens_from = self.tokens_from.max(time);
     }

@@ -180,7 +180,7 @@ impl<S> LoopTest<S> {
     }
 
     /// Sets how long a healthy group may take to complete a job on every task. The default is 60
-    /// intervals or three times the [time to finish](Config::with_time_to_finish), whichever is
+    /// intervals or three times the [drain timeout](Config::with_time_to_finish), whichever is
     /// longer.
     pub fn with_work_timeout(mut self, timeout: Duration) -> Self {
         self.expected.work_timeout = timeout;

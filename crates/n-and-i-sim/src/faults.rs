@@ -30,8 +30,9 @@ macro_rules! faults {
                 }
             }
 
-            /// Returns the default rate, which leaves a group of ten time to recover. It is a probability per
-            /// message for message faults, and the expected count per interval for the others.
+            /// Returns the default rate, which leaves a group of ten time to recover. It is a
+            /// probability per message for message faults, and the expected count per interval for
+            /// the others.
             pub const fn usual_rate(self) -> f64 {
                 match self {
                     $(Self::$kind => $usual,)+
@@ -74,8 +75,8 @@ faults! {
     ClockStep "clock-step" 0.02,
     /// The server's clock steps by too little for workers to detect reliably.
     SmallStep "small-step" 0.05,
-    /// Just after a registration, the server's clock jumps ahead and a worker joins. Many workers may join and
-    /// crash just before, and some requests may be dropped afterwards.
+    /// Just after a registration, the server's clock jumps ahead and a worker joins. Many workers
+    /// may join and crash just before, and some requests may be dropped afterwards.
     LeapAndJoin "leap-and-join" 0.02,
     /// The current interval's counter is lost.
     LoseOpen "lose-open" 0.05,
@@ -97,14 +98,14 @@ impl Fault {
         matches!(self, Self::SlowMessage | Self::LostRequest | Self::LostReply | Self::Duplicate)
     }
 
-    /// Returns whether the fault introduces a second interval length. Exclusivity then holds only if no data is
-    /// lost, or if it is lost just after a refusal.
+    /// Returns whether the fault introduces a second interval length. Exclusivity then holds only
+    /// if no data is lost, or if it is lost just after a refusal.
     pub const fn is_of_other_intervals(self) -> bool {
         matches!(self, Self::OtherInterval | Self::LostAfterRefusal)
     }
 
-    /// Returns the maximum rate, in the unit of [`usual_rate`](Fault::usual_rate): 1 per message or 100 per
-    /// interval.
+    /// Returns the maximum rate, in the unit of [`usual_rate`](Fault::usual_rate): 1 per message or
+    /// 100 per interval.
     pub const fn greatest_rate(self) -> f64 {
         if self.is_of_messages() { 1.0 } else { 100.0 }
     }
@@ -174,8 +175,8 @@ impl Faults {
 
     /// Enables the faults at their default rates, with up to 0.1 % clock drift.
     ///
-    /// This excludes a [second interval length](Fault::is_of_other_intervals), whose leases can overlap with the
-    /// group's if the guard key is lost.
+    /// This excludes a [second interval length](Fault::is_of_other_intervals), whose leases can
+    /// overlap with the group's if the guard key is lost.
     pub fn all() -> Self {
         let mut faults = Self::none();
         for &fault in Fault::ALL {

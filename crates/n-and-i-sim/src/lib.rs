@@ -1,9 +1,9 @@
-//! Deterministic simulation of [`n_and_i`] workers, with faults injected into the network, processes, clocks and
-//! store.
+//! Deterministic simulation of [`n_and_i`] workers, with faults injected into the network,
+//! processes, clocks and store.
 //!
-//! The simulator runs the real state machines in virtual time. At every event it checks that no task has two
-//! owners, and that no task is reassigned during its previous owner's drain window. Thousands of intervals take a
-//! second, and the same seed gives the same run.
+//! The simulator runs the real state machines in virtual time. At every event it checks that no
+//! task has two owners, and that no task is reassigned during its previous owner's drain window.
+//! Thousands of intervals take a second, and the same seed gives the same run.
 //!
 //! ```
 //! use n_and_i_sim::{Faults, Scenario};
@@ -15,21 +15,23 @@
 //!
 //! # Test your own service
 //!
-//! [`Scenario::rehearse`] runs your own code in each simulated worker, to test that it drains in time and does no
-//! work twice. The code must use the simulated clock and no other source of randomness. A failed run comes with a
-//! trace. The `proptest` feature adds strategies that shrink a failure to a few faults.
+//! [`Scenario::rehearse`] runs your own code in each simulated worker, to test that it drains in
+//! time and does no work twice. The code must use the simulated clock and no other source of
+//! randomness. A failed run comes with a trace. The `proptest` feature adds strategies that shrink
+//! a failure to a few faults.
 //!
 //! Rehearsals use the driver of `n-and-i`. To test your own loop around a
-//! [`Worker`](n_and_i::partitions::Worker) or a pairs [`Machine`](n_and_i_core::Machine), without async code, use
-//! the test kit in [`embedding`].
+//! [`Worker`](n_and_i::partitions::Worker) or a pairs [`Machine`](n_and_i_core::Machine), without
+//! async code, use the test kit in [`embedding`].
 //!
-//! For a test without faults, let several workers share a `MemoryRegistry`. With a 100 ms interval, the test takes
-//! a second. With a paused runtime and `Tokio::with_tokio_clock`, it finishes immediately.
+//! For a test without faults, let several workers share a `MemoryRegistry`. With a 100 ms interval,
+//! the test takes a second. With a paused runtime and `Tokio::with_tokio_clock`, it finishes
+//! immediately.
 //!
 //! # Draw a group
 //!
-//! `cargo run -p n-and-i-sim --example timeline -- group.svg` draws what each worker does over time. Change
-//! the scenario at the top of the example to see another group.
+//! `cargo run -p n-and-i-sim --example timeline -- group.svg` draws what each worker does over
+//! time. Change the scenario at the top of the example to see another group.
 
 mod account;
 mod claims;

@@ -13,7 +13,8 @@ pub enum Plan {
     JoinAndLeave,
     /// One more worker joins, one is replaced, one in the middle crashes, and nothing else happens.
     ///
-    /// The first change comes after one period of the plan. Six intervals are enough for a group to settle.
+    /// The first change comes after one period of the plan. Six intervals are enough for a group to
+    /// settle.
     OneOfEach,
 }
 
@@ -76,8 +77,8 @@ pub(crate) struct Schedule {
     pub(crate) plan: Plan,
     /// In intervals.
     pub(crate) every: f64,
-    /// By how many intervals a new worker starts before the old one is asked to stop; if negative, after the
-    /// old one is gone.
+    /// By how many intervals a new worker starts before the old one is asked to stop; if negative,
+    /// after the old one is gone.
     pub(crate) lead: f64,
 }
 

@@ -169,7 +169,8 @@ pub(crate) trait Program {
         false
     }
 
-    /// Lets the program tamper with a store that has just answered. Returns whether the caller crashes.
+    /// Lets the program tamper with a store that has just answered. Returns whether the caller
+    /// crashes.
     fn on_answer(&mut self, _answer: &Answer, _store: &mut Store, _at: ServerTime) -> bool {
         false
     }

@@ -42,7 +42,8 @@ pub struct Member<S = Pairs> {
 pub struct Rehearsal {
     /// The seed of the run.
     pub seed: u64,
-    /// Set if a consumer panicked, deadlocked or busy-looped, which ends the run. The trace has details.
+    /// Set if a consumer panicked, deadlocked or busy-looped, which ends the run. The trace has
+    /// details.
     pub violation: Option<Violation>,
     /// How long the run was, in intervals.
     pub intervals: f64,
@@ -55,19 +56,21 @@ pub struct Rehearsal {
 }
 
 impl Scenario {
-    /// Simulates a group with real drivers and your consumers, in virtual time on this thread. `config` sets the
-    /// interval, gap and partitions. With deterministic consumers, the same seed gives the same run.
+    /// Simulates a group with real drivers and your consumers, in virtual time on this thread.
+    /// `config` sets the interval, gap and partitions. With deterministic consumers, the same seed
+    /// gives the same run.
     ///
-    /// `consumer` is called with a [`Member`] for each new worker, and can use [`next`](Peers::next),
-    /// [`run`](Peers::run) or [`run_each`](Peers::run_each). It may await only the member's changes, the member's
-    /// timers and other consumers. The worker exits when the consumer returns. On shutdown, the consumer gets a
-    /// final change and must return within two intervals, plus the [time to finish](Config::with_time_to_finish)
-    /// with partitions.
+    /// `consumer` is called with a [`Member`] for each new worker, and can use
+    /// [`next`](Peers::next), [`run`](Peers::run) or [`run_each`](Peers::run_each). It may await
+    /// only the member's changes, the member's timers and other consumers. The worker exits when
+    /// the consumer returns. On shutdown, the consumer gets a final change and must return within
+    /// two intervals, plus the [drain timeout](Config::with_time_to_finish) with partitions.
     ///
-    /// A crash drops the consumer. A stall stops polling it, so stalls happen only at await points. To test a stall
-    /// between a lease check and its side effect, sleep there.
+    /// A crash drops the consumer. A stall stops polling it, so stalls happen only at await points.
+    /// To test a stall between a lease check and its side effect, sleep there.
     ///
-    /// Assert your own invariants. This example checks that no worker writes to a task after its successor has:
+    /// Assert your own invariants. This example checks that no worker writes to a task after its
+    /// successor has:
     ///
     /// ```
     /// use std::cell::RefCell;

@@ -13,8 +13,9 @@ use crate::timeline::Timeline;
 
 /// A group, its faults and how long it is simulated.
 ///
-/// By default, a run alternates between storms (periods with faults) and peace (recovery periods, after which every
-/// task must have an owner). Alternatively, membership follows a [plan](Scenario::with_plan).
+/// By default, a run alternates between storms (periods with faults) and peace (recovery periods,
+/// after which every task must have an owner). Alternatively, membership follows a
+/// [plan](Scenario::with_plan).
 #[derive(Clone, Debug)]
 pub struct Scenario {
     pub(crate) workers: usize,
@@ -35,7 +36,8 @@ pub struct Scenario {
 }
 
 impl Scenario {
-    /// Creates a scenario of 1000 intervals of 5 s, with a gap of 0.15 and a mean one-way latency of 0.5 ms.
+    /// Creates a scenario of 1000 intervals of 5 s, with a gap of 0.15 and a mean one-way latency
+    /// of 0.5 ms.
     ///
     /// # Panics
     /// Never, because the defaults are valid.
@@ -75,7 +77,8 @@ impl Scenario {
         self
     }
 
-    /// Sets the lengths of the fault periods (`storm`) and recovery periods (`peace`), each at least one interval.
+    /// Sets the lengths of the fault periods (`storm`) and recovery periods (`peace`), each at
+    /// least one interval.
     #[doc(alias = "recovery")]
     #[must_use]
     pub fn with_weather(mut self, storm: u64, peace: u64) -> Self {
@@ -92,8 +95,8 @@ impl Scenario {
         self
     }
 
-    /// Sets the partition count, from 1 to [`Config::MAX_PARTITIONS`]. The default, `None`, uses pairs. Partitioned
-    /// groups have no [foreign](Faults::foreign) workers.
+    /// Sets the partition count, from 1 to [`Config::MAX_PARTITIONS`]. The default, `None`, uses
+    /// pairs. Partitioned groups have no [foreign](Faults::foreign) workers.
     #[must_use]
     pub fn with_partitions(mut self, count: impl Into<Option<i32>>) -> Self {
         self.partitions = count.into().map(|count| count.clamp(1, Config::MAX_PARTITIONS));
@@ -109,11 +112,11 @@ impl Scenario {
         self
     }
 
-    /// Replaces storms with one planned membership change per `every` intervals, at a random point within an
-    /// interval.
+    /// Replaces storms with one planned membership change per `every` intervals, at a random point
+    /// within an interval.
     ///
-    /// The group first gets one recovery period to settle, unless the [`Plan`] sets another time. Every task must
-    /// then have an owner. After that, the plan and any faults run until the end.
+    /// The group first gets one recovery period to settle, unless the [`Plan`] sets another time.
+    /// Every task must then have an owner. After that, the plan and any faults run until the end.
     ///
     /// ```
     /// use n_and_i_sim::{Faults, Plan, Scenario};
@@ -132,8 +135,8 @@ impl Scenario {
     }
 
     /// Sets how many intervals a replacement starts before the old worker is stopped in a
-    /// [`RollingRestart`](Plan::RollingRestart), as in a Kubernetes Deployment. If negative, it starts after the
-    /// old worker has exited, as with systemd or a `StatefulSet`.
+    /// [`RollingRestart`](Plan::RollingRestart), as in a Kubernetes Deployment. If negative, it
+    /// starts after the old worker has exited, as with systemd or a `StatefulSet`.
     #[must_use]
     pub fn with_lead(mut self, lead: f64) -> Self {
         if let Some(schedule) = &mut self.schedule {
@@ -149,16 +152,16 @@ impl Scenario {
         self
     }
 
-    /// Counts failures to recover in [`Outcome::unsettled`] instead of ending the run. Use this to explore extreme
-    /// settings, such as delays longer than the gap.
+    /// Counts failures to recover in [`Outcome::unsettled`] instead of ending the run. Use this to
+    /// explore extreme settings, such as delays longer than the gap.
     #[must_use]
     pub fn allow_unsettled(mut self) -> Self {
         self.may_stay_unsettled = true;
         self
     }
 
-    /// Records a [`Timeline`] of these intervals, counted from 0. Recording does not affect the run.
-    /// [Rehearsals](Self::rehearse) have no timeline.
+    /// Records a [`Timeline`] of these intervals, counted from 0. Recording does not affect the
+    /// run. [Rehearsals](Self::rehearse) have no timeline.
     ///
     /// ```
     /// use n_and_i::Reason;
@@ -221,7 +224,8 @@ pub struct Outcome {
     pub intervals: f64,
     /// The number of completed recovery periods, including the initial one.
     pub peaces: u64,
-    /// The number of recovery periods that ended with unowned tasks. See [`Scenario::allow_unsettled`].
+    /// The number of recovery periods that ended with unowned tasks. See
+    /// [`Scenario::allow_unsettled`].
     pub unsettled: u64,
     /// How many intervals were simulated, summed over the live workers.
     pub worker_intervals: u64,
@@ -229,7 +233,8 @@ pub struct Outcome {
     pub registrations: u64,
     /// How often each kind of fault happened.
     pub faults: Vec<(Fault, u64)>,
-    /// The mean fraction of tasks with an owner, after the first five intervals or from the start of the plan.
+    /// The mean fraction of tasks with an owner, after the first five intervals or from the start
+    /// of the plan.
     pub served_mean: f64,
     /// The lowest such fraction in any single interval.
     pub served_min: f64,
@@ -237,8 +242,9 @@ pub struct Outcome {
     pub changes: u64,
     /// The number of hand-offs from a departing worker to a standby.
     pub hand_offs: u64,
-    /// What a planned restart cost on average, where 1 is the work of the whole group in one interval. It counts
-    /// the tasks without an owner until the next restart. None if there was no restart.
+    /// What a planned restart cost on average, where 1 is the work of the whole group in one
+    /// interval. It counts the tasks without an owner until the next restart. None if there was no
+    /// restart.
     pub lost_per_restart: Option<f64>,
     /// The same for a worker that joined by plan.
     pub lost_per_join: Option<f64>,

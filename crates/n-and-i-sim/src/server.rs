@@ -15,7 +15,8 @@ const EPOCH_MICROS: i64 = 1_800_000_000_000_000;
 const NANOS_PER_MICRO: u64 = 1_000;
 /// How many past states a rollback may return to.
 const SNAPSHOTS: usize = 64;
-/// How many nanoseconds of writes a hidden rollback may lose: a tenth of the shortest simulated interval.
+/// How many nanoseconds of writes a hidden rollback may lose: a tenth of the shortest simulated
+/// interval.
 const HIDDEN_LOSS: u64 = 25_000_000;
 
 /// One process in a worker slot.
@@ -105,7 +106,8 @@ pub(crate) struct Server {
     pub(crate) stopped_until: u64,
     /// Requests queued during a stall.
     pub(crate) unread: Vec<(Incarnation, Envelope, Request)>,
-    /// How many registrations got an index, and how many requests have renewed leases on partitions.
+    /// How many registrations got an index, and how many requests have renewed leases on
+    /// partitions.
     pub(crate) counted: u64,
     /// The number of completed hand-offs.
     pub(crate) hand_offs: u64,
@@ -147,7 +149,8 @@ impl Server {
         ServerTime::from_micros(u64::try_from(micros).unwrap_or(0))
     }
 
-    /// Executes a request of this worker, or refuses it. Returns the answer, if the worker waits for one.
+    /// Executes a request of this worker, or refuses it. Returns the answer, if the worker waits
+    /// for one.
     pub(crate) fn execute(
         &mut self,
         now: u64,
@@ -255,7 +258,8 @@ impl Server {
         answer
     }
 
-    /// Returns when the server lost its highest token, if its clock is far enough behind to issue lower ones.
+    /// Returns when the server lost its highest token, if its clock is far enough behind to issue
+    /// lower ones.
     pub(crate) fn forgot_tokens(&self, now: u64) -> Option<u64> {
         let is_behind = self.time(now) <= self.latest;
         if is_behind { self.era.map(|(_, since)| since) } else { None }

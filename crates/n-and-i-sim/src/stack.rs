@@ -1,6 +1,8 @@
-//! The stack simulation: rehearsals with generated consumers, operations and faults, checked from the outside.
+//! The stack simulation: rehearsals with generated consumers, operations and faults, checked from
+//! the outside.
 //!
-//! Each seed enables a random subset of the faults and operations, so that no feature masks another in every run.
+//! Each seed enables a random subset of the faults and operations, so that no feature masks another
+//! in every run.
 //!
 //! | to add | extend |
 //! |---|---|
@@ -88,7 +90,8 @@ fn simulate_on(
     let mut scenario = Scenario::new(size, faults)
         .with_intervals(intervals)
         .with_weather(random.pick(&[3, 8, 24]), 1);
-    // Later than any shutdown may take, so that the world does not hide one that hangs.
+    // The world ends a stopping process after this time. Make it longer than any shutdown may take,
+    // or the world would hide a shutdown that hangs.
     scenario.to_finish = Duration::from_secs(120);
     // A server that hides a failover must not also set its clock back.
     let occurs = |fault| scenario.faults.rate(fault) > 0.0;

@@ -38,7 +38,9 @@ impl Tasks {
             (Self::Partitions(own, _), Self::Partitions(others, _)) => {
                 own.iter().zip(&**others).any(|(own, others)| own & others != 0)
             }
-            // The Chinese remainder theorem.
+            // Two pairs share a task if some number is `i` modulo `n` for both. By the Chinese
+            // remainder theorem, such a number exists exactly if the two `i` are equal modulo the
+            // greatest common divisor of the two `n`.
             (Self::Pair(own), Self::Pair(other)) => {
                 let divisor = greatest_common_divisor(own.n(), other.n());
                 own.i() % divisor == other.i() % divisor

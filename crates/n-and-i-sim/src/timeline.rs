@@ -21,19 +21,21 @@ pub struct Timeline {
     pub from: u64,
     /// When the timeline ends, at the latest with the run.
     pub until: u64,
-    /// The workers' states, sorted by slot and time. One worker's spans are contiguous and clipped to the timeline.
+    /// The workers' states, sorted by slot and time. One worker's spans are contiguous and clipped
+    /// to the timeline.
     pub spans: Vec<Span>,
-    /// The partitions that the worker owned during each of the [`spans`](Self::spans), in ascending order. Empty if it
-    /// owned none, or if the group shares by pairs.
+    /// The partitions that the worker owned during each of the [`spans`](Self::spans), in ascending
+    /// order. Empty if it owned none, or if the group shares by pairs.
     pub partitions: Vec<Vec<i32>>,
-    /// The accepted registrations, or renewals with partitions, including those whose reply was lost.
+    /// The accepted registrations, or renewals with partitions, including those whose reply was
+    /// lost.
     pub registrations: Vec<Registration>,
     /// The start of each injected fault.
     pub incidents: Vec<Incident>,
     /// The planned changes of membership.
     pub changes: Vec<MembershipChange>,
-    /// The fraction of tasks with an owner, as a step function that starts at [`from`](Self::from). Empty for a
-    /// timeline of zero length.
+    /// The fraction of tasks with an owner, as a step function that starts at [`from`](Self::from).
+    /// Empty for a timeline of zero length.
     pub served: Vec<(u64, f64)>,
     /// When an interval began by the server's clock, which may step.
     pub boundaries: Vec<u64>,
@@ -58,12 +60,13 @@ pub struct Span {
 /// A worker's assignment, or the reason why it is idle.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum State {
-    /// The worker owned nothing. A stalled worker counts as [expired](Reason::Expired) from the end of its lease,
-    /// before it notices.
+    /// The worker owned nothing. A stalled worker counts as [expired](Reason::Expired) from the end
+    /// of its lease, before it notices.
     Idle(Reason),
     /// It owned some tasks of this share.
     Owns {
-        /// The pairs behind the grant. For a partitioned group, use [`Timeline::partitions`] instead.
+        /// The pairs behind the grant. For a partitioned group, use [`Timeline::partitions`]
+        /// instead.
         share: Share,
         /// The owned fraction of all tasks, from 0 to 1.
         part: f64,
@@ -227,7 +230,8 @@ fn served(spans: &[Span], window: Range<u64>) -> Vec<(u64, f64)> {
     }
     for span in spans {
         let State::Owns { part, .. } = span.state else { continue };
-        // A worker's spans are sorted, so the start of a span overrides the end of the previous one.
+        // A worker's spans are sorted, so the start of a span overrides the end of the previous
+        // one.
         moments.entry(span.from).or_default().push((span.worker, Some(part)));
         moments.entry(span.until).or_default().push((span.worker, None));
     }

@@ -162,7 +162,7 @@ impl<P: Program> World<P> {
         for worker in 0..self.workers.len() {
             self.settle_account(worker);
         }
-        // Whole intervals; a plan may begin within one.
+        // The account counts whole intervals, and a plan may begin within one, so round up.
         let begin = self.first_peace().div_ceil(self.interval());
         let skipped = self.scenario.schedule.map_or(SETTLING, |_| begin);
         let (served_mean, served_min) = self.account.share(self.now, skipped);

@@ -25,21 +25,22 @@
 //! # }
 //! ```
 //!
-//! Workers run on smol's global executor, or on your own with [`discover_on`]. The global executor has one thread
-//! unless you set `SMOL_THREADS`. A blocking task stalls all its workers, and their leases expire. Move blocking
-//! work to `smol::unblock`.
+//! Workers run on smol's global executor, or on your own with [`discover_on`]. The global executor
+//! has one thread unless you set `SMOL_THREADS`. A blocking task stalls all its workers, and their
+//! leases expire. Move blocking work to `smol::unblock`.
 //!
-//! smol's timers stop during a system suspend, so a change may be delivered late after a resume. `is_live` is
-//! correct immediately.
+//! smol's timers stop during a system suspend, so a change may be delivered late after a resume.
+//! `is_live` is correct immediately.
 //!
-//! To test your own code, use short intervals with a [`MemoryRegistry`]. `Scenario::rehearse` of n-and-i-sim
-//! runs it under faults, in virtual time.
+//! To test your own code, use short intervals with a [`MemoryRegistry`]. `Scenario::rehearse` of
+//! n-and-i-sim runs it under faults, in virtual time.
 //!
 //! # Redis
 //!
-//! Use n-and-i-redis with the `smol` feature and no default features. If another dependency enables `tokio` in
-//! redis-rs, call `redis::aio::prefer_smol()` at the start of `main`. Otherwise redis-rs may connect through Tokio,
-//! and requests hang or the worker stops (`discover stopped`, `panicked`).
+//! Use n-and-i-redis with the `smol` feature and no default features. If another dependency enables
+//! `tokio` in redis-rs, call `redis::aio::prefer_smol()` at the start of `main`. Otherwise redis-rs
+//! may connect through Tokio, and requests hang or the worker stops (`discover stopped`,
+//! `panicked`).
 
 use std::time::Duration;
 
@@ -68,9 +69,9 @@ pub fn discover<R: Registry, S>(registry: R, config: Config<S>) -> Peers<S> {
 
 /// [`discover`] on an executor of your own.
 ///
-/// The worker runs while you run the executor. If you stop running it, leases still end on time, but changes
-/// come only when you run it again. The worker stops when the [`Peers`] are dropped or told to stop, or when
-/// the executor is dropped.
+/// The worker runs while you run the executor. If you stop running it, leases still end on time,
+/// but changes come only when you run it again. The worker stops when the [`Peers`] are dropped or
+/// told to stop, or when the executor is dropped.
 ///
 /// ```
 /// use std::sync::Arc;

@@ -43,13 +43,14 @@
 //! Workers run on current-thread and multi-thread
 //! runtimes. Enable the runtime's time driver, and its I/O driver for Redis.
 //!
-//! Tokio's timers stop during a system suspend, so a change may be delivered late after a resume. `is_live` is
-//! correct immediately. In a test that pauses Tokio's clock, use [`TestRegistry`].
+//! Tokio's timers stop during a system suspend, so a change may be delivered late after a resume.
+//! `is_live` is correct immediately. In a test that pauses Tokio's clock, use [`TestRegistry`].
 //!
 //! # Hundreds of workers in one process
 //!
-//! With pairs, a worker's index depends on the order of registration. A multi-thread runtime may reorder hundreds
-//! of workers in every interval, so that they lose their leases. Use partitions or a current-thread runtime.
+//! With pairs, a worker's index depends on the order of registration. A multi-thread runtime may
+//! reorder hundreds of workers in every interval, so that they lose their leases. Use partitions or
+//! a current-thread runtime.
 
 mod test_registry;
 
@@ -119,7 +120,8 @@ pub fn gateway<R: Registry>(registry: R, config: Config<Partitions>) -> Result<G
     Ok(gateway)
 }
 
-/// Makes [`run_each`](Peers::run_each) spawn a Tokio task per partition, so that the work uses all runtime threads.
+/// Makes [`run_each`](Peers::run_each) spawn a Tokio task per partition, so that the work uses all
+/// runtime threads.
 ///
 /// Cancelling a partition's work aborts its task at the next await point.
 ///
@@ -159,15 +161,17 @@ where
             match task.join_next().await {
                 Some(Ok(Some(output))) => output,
                 Some(Err(error)) if error.is_panic() => resume_unwind(error.into_panic()),
-                // The runtime shuts down, or `run_each` is about to drop this future.
+                // The task was cancelled: either the runtime shuts down, or `run_each` is about to
+                // drop this future. There is no result to return.
                 _ => pending().await,
             }
         })
     }
 }
 
-/// Completes on SIGTERM or SIGINT, or on Ctrl-C on other platforms. Pass it to [`Peers::with_graceful_shutdown`]. A
-/// second signal exits the process immediately with code 130, unless it arrives within 100 ms of the first.
+/// Completes on SIGTERM or SIGINT, or on Ctrl-C on other platforms. Pass it to
+/// [`Peers::with_graceful_shutdown`]. A second signal exits the process immediately with code 130,
+/// unless it arrives within 100 ms of the first.
 pub async fn shutdown_signal() {
     #[cfg(unix)]
     {
@@ -209,7 +213,8 @@ pub async fn shutdown_signal() {
     }
 }
 
-/// Signals within this window count as one. GNU `timeout`, for example, signals both the process and its group.
+/// Signals within this window count as one. GNU `timeout`, for example, signals both the process
+/// and its group.
 #[cfg(unix)]
 const DEBOUNCE: Duration = Duration::from_millis(100);
 /// The conventional exit code after SIGINT.
@@ -235,7 +240,8 @@ impl Tokio {
         Self::default()
     }
 
-    /// Uses Tokio's clock, which a test can pause and advance. It starts at zero and stops during a system suspend.
+    /// Uses Tokio's clock, which a test can pause and advance. It starts at zero and stops during a
+    /// system suspend.
     ///
     /// The registry must follow the same clock, as [`TestRegistry`] does.
     pub fn with_tokio_clock() -> Self {

@@ -4,11 +4,12 @@ use n_and_i::{Config, MemoryRegistry, Peers, Runtime, ServerTime};
 
 use crate::{NoRuntime, Tokio, discover_on};
 
-/// The registry's time at its creation, in microseconds. Fencing tokens derive from it, so they look like real ones.
+/// The registry's time at its creation, in microseconds. Fencing tokens derive from it, so they
+/// look like real ones.
 const EPOCH: u64 = 1_800_000_000_000_000;
 
-/// An in-memory registry that runs itself and its workers on Tokio's clock, which a test can pause. Clones share their
-/// groups.
+/// An in-memory registry that runs itself and its workers on Tokio's clock, which a test can pause.
+/// Clones share their groups.
 ///
 /// ```
 /// use std::time::Duration;
@@ -51,8 +52,8 @@ impl TestRegistry {
         discover_on(self.runtime.clone(), self.memory.clone(), config)
     }
 
-    /// Returns the underlying registry, for a wrapper that injects faults. Start the wrapper's workers with
-    /// [`discover_on`] and [`Tokio::with_tokio_clock`].
+    /// Returns the underlying registry, for a wrapper that injects faults. Start the wrapper's
+    /// workers with [`discover_on`] and [`Tokio::with_tokio_clock`].
     pub fn memory(&self) -> MemoryRegistry {
         self.memory.clone()
     }

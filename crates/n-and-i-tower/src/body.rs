@@ -13,8 +13,8 @@ use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::Incoming;
 use tower::BoxError;
 
-/// A streaming HTTP body. The inner service and a [custom client](crate::ForwardLayer::with_client) receive requests
-/// with it, and the layer returns responses with it. The default is empty.
+/// A streaming HTTP body. The inner service and a [custom client](crate::ForwardLayer::with_client)
+/// receive requests with it, and the layer returns responses with it. The default is empty.
 #[derive(Debug, Default)]
 pub struct Body(Kind);
 
@@ -33,7 +33,8 @@ impl Body {
     where
         B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
     {
-        // The option lets a downcast move the body out.
+        // A downcast yields only a reference. Wrapped in an `Option`, the body can be moved out
+        // through it.
         let mut body = Some(body);
         let any: &mut dyn Any = &mut body;
         if let Some(body) = any.downcast_mut::<Option<Self>>().and_then(Option::take) {

@@ -11,8 +11,8 @@ use n_and_i::LookupError;
 
 use crate::body::Body;
 
-/// Why the layer gave a request up. The response has its [status](ForwardError::status) and its text, and carries the
-/// error as an extension, so that an outer layer can log or replace it.
+/// Why the layer gave a request up. The response has its [status](ForwardError::status) and its
+/// text, and carries the error as an extension, so that an outer layer can log or replace it.
 ///
 /// A gRPC call gets a `grpc-status` instead: `UNAVAILABLE` if it did not run, `DEADLINE_EXCEEDED`
 /// for [`TimedOut`](Self::TimedOut), `UNKNOWN` for [`Broken`](Self::Broken), `INTERNAL` for
@@ -29,7 +29,8 @@ pub enum ForwardError {
         #[source]
         last: Miss,
     },
-    /// The request reached a former owner, and its body was too large to keep for a retry. It did not run. 503.
+    /// The request reached a former owner, and its body was too large to keep for a retry. It did
+    /// not run. 503.
     #[error("the owner changed, and the body is over the {limit} bytes that are kept for a retry")]
     NotReplayable {
         /// The layer's replay limit.
@@ -55,8 +56,8 @@ pub enum ForwardError {
         /// What would be right.
         expected: &'static str,
     },
-    /// The lookup can never succeed. The request did not run. 400 for a negative id, 503 if the worker has stopped,
-    /// and 500 if the group or its registry has no lookups.
+    /// The lookup can never succeed. The request did not run. 400 for a negative id, 503 if the
+    /// worker has stopped, and 500 if the group or its registry has no lookups.
     #[error(transparent)]
     Lookup(LookupError),
     /// The request would have to wait for an owner, but too many already do. It did not run. 503.
@@ -77,7 +78,8 @@ pub enum ForwardError {
     },
 }
 
-/// Why an attempt reached no owner. The request did not run, so the layer retries it until the deadline.
+/// Why an attempt reached no owner. The request did not run, so the layer retries it until the
+/// deadline.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Miss {

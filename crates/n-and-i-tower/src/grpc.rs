@@ -48,7 +48,8 @@ pub(crate) fn error_response(error: ForwardError) -> Response<Body> {
         ForwardError::Broken(_) => Code::Unknown,
         ForwardError::RequestBody => Code::Internal,
         ForwardError::Lookup(LookupError::NoPartition { .. }) => Code::InvalidArgument,
-        // Listed one by one, because clients retry this code: none of these calls has run.
+        // Clients retry this code, so it is only for calls that have not run. The errors are listed
+        // one by one, so that a new one cannot get it by accident.
         ForwardError::NoOwner { .. }
         | ForwardError::NotReplayable { .. }
         | ForwardError::TooManyWaiting { .. }

@@ -1,4 +1,5 @@
-//! Removes the hop-by-hop headers of RFC 9110, section 7.6.1, and sets those that the next hop needs.
+//! Removes the hop-by-hop headers of RFC 9110, section 7.6.1, and sets those that the next hop
+//! needs.
 
 use http::header::{CONNECTION, TE, TRANSFER_ENCODING, UPGRADE};
 use http::{HeaderMap, HeaderName, HeaderValue};

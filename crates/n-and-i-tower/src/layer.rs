@@ -18,9 +18,11 @@ use crate::settings::Settings;
 use crate::source::{AnyKey, Source};
 use crate::{read_ahead, stacking};
 
-/// Serves each request on the worker that owns its key. Cheap to clone, and clones share their connections.
+/// Serves each request on the worker that owns its key. Cheap to clone, and clones share their
+/// connections.
 ///
-/// It forwards the URI that it sees. With axum, add it to the outermost router, because `nest` strips a prefix.
+/// It forwards the URI that it sees. With axum, add it to the outermost router, because `nest`
+/// strips a prefix.
 #[derive(Clone)]
 #[must_use]
 #[doc(alias("proxy", "middleware", "router"))]
@@ -29,20 +31,21 @@ pub struct ForwardLayer {
 }
 
 impl ForwardLayer {
-    /// Creates a layer that routes by the key that `key_of` returns. A request without a key goes to the inner service
-    /// on any replica, without a guard or a deadline.
+    /// Creates a layer that routes by the key that `key_of` returns. A request without a key goes
+    /// to the inner service on any replica, without a guard or a deadline.
     ///
-    /// A request with a key reaches the inner service only on the owner. Its extensions then hold a guard: a
-    /// [`Shard<S>`](n_and_i::Shard) if `source` is a [`Shards<S>`](n_and_i::Shards), or an
-    /// `Arc<`[`Permit`](n_and_i::Permit)`>` if it is a [`Handle`](n_and_i::Handle). The layer keeps a clone of the guard
-    /// until the inner service has returned the response head. It reads a body with a known length
-    /// of up to 64 KiB before it takes the guard, so that a stalled upload does not delay a
-    /// hand-off.
+    /// A request with a key reaches the inner service only on the owner. Its extensions then hold a
+    /// guard: a [`Shard<S>`](n_and_i::Shard) if `source` is a [`Shards<S>`](n_and_i::Shards), or an
+    /// `Arc<`[`Permit`](n_and_i::Permit)`>` if it is a [`Handle`](n_and_i::Handle). The layer keeps
+    /// a clone of the guard until the inner service has returned the response head. It reads a body
+    /// with a known length of up to 64 KiB before it takes the guard, so that a stalled upload does
+    /// not delay a hand-off.
     ///
     /// If `source` is a [`KeyedState`](n_and_i::KeyedState), handlers just call it. The guard makes
     /// it accept their calls during a hand-off.
     ///
-    /// `key_of` must return one key for all spellings that the handler takes for the same, such as `a` and `%61`.
+    /// `key_of` must return one key for all spellings that the handler takes for the same, such as
+    /// `a` and `%61`.
     pub fn new<K, Kind: 'static>(
         source: impl Source,
         key_of: impl Fn(&Parts) -> Option<K> + Send + Sync + 'static,
@@ -67,8 +70,9 @@ impl ForwardLayer {
         Self { settings }
     }
 
-    /// Sets the deadline for the response head, 30 seconds by default. It covers the wait for an owner, all retries and
-    /// the handler, which is cancelled at the deadline. The response body has no deadline.
+    /// Sets the deadline for the response head, 30 seconds by default. It covers the wait for an
+    /// owner, all retries and the handler, which is cancelled at the deadline. The response body
+    /// has no deadline.
     ///
     /// A gRPC call waits for an owner for at most this long, but then runs until its
     /// `grpc-timeout`. If it has none, this timeout begins when the caller has sent its last
@@ -79,10 +83,11 @@ impl ForwardLayer {
         self
     }
 
-    /// Allows retries of requests that may have run, if `may_repeat` returns `true` for them. By default, none are.
+    /// Allows retries of requests that may have run, if `may_repeat` returns `true` for them. By
+    /// default, none are.
     ///
-    /// Such a request is retried if its connection breaks before the response head, or if its partition gets another
-    /// owner while the former one does not answer.
+    /// Such a request is retried if its connection breaks before the response head, or if its
+    /// partition gets another owner while the former one does not answer.
     #[doc(alias = "idempotent")]
     pub fn with_retry_if(
         mut self,
@@ -92,8 +97,8 @@ impl ForwardLayer {
         self
     }
 
-    /// Sets how many bytes of a forwarded request's body are kept for a retry, 1 MiB by default. A larger body is
-    /// streamed too, but is not retried once more than this has been sent.
+    /// Sets how many bytes of a forwarded request's body are kept for a retry, 1 MiB by default. A
+    /// larger body is streamed too, but is not retried once more than this has been sent.
     #[doc(alias = "buffer")]
     pub fn with_replay_limit(mut self, bytes: usize) -> Self {
         self.settings.replay_limit = bytes;
@@ -110,9 +115,9 @@ impl ForwardLayer {
         self
     }
 
-    /// Sets how long forwarded responses and upgraded connections may go on after the worker has stopped, 10 seconds by
-    /// default. Then they are aborted, so that the server can finish its graceful shutdown. A response that starts
-    /// after the stop gets this time from its start.
+    /// Sets how long forwarded responses and upgraded connections may go on after the worker has
+    /// stopped, 10 seconds by default. Then they are aborted, so that the server can finish its
+    /// graceful shutdown. A response that starts after the stop gets this time from its start.
     pub fn with_stream_grace(mut self, grace: Duration) -> Self {
         self.settings.stream_grace = grace;
         self
@@ -120,11 +125,11 @@ impl ForwardLayer {
 
     /// Forwards with your own client, for example one with TLS. Give it a short connect timeout.
     ///
-    /// Its requests have an absolute URI with the owner's address, and the version HTTP/2 if they came by HTTP/2. The
-    /// layer takes an error as proof that nothing was sent if it, or one of its sources, is a connect error of
-    /// `hyper-util`'s client or an I/O error of the kind `ConnectionRefused`. It also
-    /// retries a request that the server has declined with GOAWAY or `REFUSED_STREAM`, and one that
-    /// `hyper-util`'s client has cancelled before writing it.
+    /// Its requests have an absolute URI with the owner's address, and the version HTTP/2 if they
+    /// came by HTTP/2. The layer takes an error as proof that nothing was sent if it, or one of its
+    /// sources, is a connect error of `hyper-util`'s client or an I/O error of the kind
+    /// `ConnectionRefused`. It also retries a request that the server has declined with GOAWAY or
+    /// `REFUSED_STREAM`, and one that `hyper-util`'s client has cancelled before writing it.
     #[doc(alias("tls", "https"))]
     pub fn with_client<C, B>(mut self, client: C) -> Self
     where
@@ -134,7 +139,8 @@ impl ForwardLayer {
         B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
     {
         self.settings.client = Client::custom(client);
-        // This client may reach owners that the previous one could not.
+        // Forget which owners were unreachable: the new client may reach owners that the previous
+        // one could not.
         self.settings.outages = Arc::default();
         self.settings.pings = Arc::default();
         self

@@ -1,8 +1,8 @@
 //! A tower layer that serves each HTTP request on the [`n_and_i`] worker that owns its key.
 //!
-//! You say how to get the key from a request. If this replica owns the key, [`ForwardLayer`] calls your handler with
-//! a guard on the key's partition. Otherwise it forwards the request to the owner's
-//! [address](n_and_i::Config::with_address), and streams the response back.
+//! You say how to get the key from a request. If this replica owns the key, [`ForwardLayer`] calls
+//! your handler with a guard on the key's partition. Otherwise it forwards the request to the
+//! owner's [address](n_and_i::Config::with_address), and streams the response back.
 //!
 //! ```
 //! use std::{collections::HashMap, time::Duration};
@@ -42,9 +42,9 @@
 //! }
 //! ```
 //!
-//! While a partition moves, its requests wait for the new owner. By default, the layer retries only requests that
-//! cannot have run. If it gives up, it answers with the status of a [`ForwardError`]. It needs a Tokio runtime with
-//! the I/O and time drivers.
+//! While a partition moves, its requests wait for the new owner. By default, the layer retries only
+//! requests that cannot have run. If it gives up, it answers with the status of a [`ForwardError`].
+//! It needs a Tokio runtime with the I/O and time drivers.
 
 mod address;
 mod attempts;

@@ -83,7 +83,9 @@ pub(crate) fn unmark(headers: &mut HeaderMap) {
 }
 
 fn restore(origin: &HeaderValue, received: &Uri) -> Option<Uri> {
-    // The path always stays, so that the header cannot lead a request past an outer layer's checks.
+    // Take only the scheme and the authority from the header, and keep the received path. An outer
+    // layer may have authorized the request by its path, and a forged header must not change the
+    // path after that check.
     let mut parts = Uri::try_from(origin.as_bytes()).ok()?.into_parts();
     parts.path_and_query = received.path_and_query().cloned();
     Uri::from_parts(parts).ok()

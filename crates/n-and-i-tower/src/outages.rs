@@ -111,7 +111,7 @@ impl Admission<'_> {
                 self.outages.has_any.store(true, Ordering::Relaxed);
             }
         }
-        // Dropping `self` takes the lock again.
+        // Unlock first: dropping `self` takes the same lock, and would deadlock.
         drop(by_owner);
     }
 }

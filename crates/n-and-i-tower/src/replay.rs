@@ -11,8 +11,8 @@ use http_body::{Body as _, Frame, SizeHint};
 
 use crate::body::{Body, NextFrame};
 
-/// A body that can be read again from its start, until more than `limit` bytes of it have been read. Dropping it
-/// frees the copy, and lets the current reader finish.
+/// A body that can be read again from its start, until more than `limit` bytes of it have been
+/// read. Dropping it frees the copy, and lets the current reader finish.
 ///
 /// Holds `None` for an empty body, which needs no state.
 pub(crate) struct Replay(Option<Arc<Mutex<Shared>>>);
@@ -48,7 +48,8 @@ impl Replay {
         Self(Some(Arc::new(Mutex::new(shared))))
     }
 
-    /// Returns a reader of the whole body, or `None` if its start is gone. Earlier readers fail from now on.
+    /// Returns a reader of the whole body, or `None` if its start is gone. Earlier readers fail
+    /// from now on.
     pub(crate) fn rewind(&self) -> Option<Body> {
         let Some(state) = &self.0 else { return Some(Body::default()) };
         let mut shared = lock(state);
@@ -141,7 +142,8 @@ impl http_body::Body for Reader {
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<NextFrame> {
         match self.current() {
             Some(mut shared) => shared.poll_frame(cx),
-            // An error, so that the earlier receiver never takes a part for the whole body.
+            // A later attempt has taken the body over. End this copy with an error: after a clean
+            // end, its receiver would take a part for the whole body.
             None => Poll::Ready(Some(Err("the request was sent again".into()))),
         }
     }

@@ -77,7 +77,8 @@ pub(crate) async fn find_owner(
                     return Ok(Routed::Answered(pending.relay(response, owner)));
                 }
             }
-            // Only a refresh can show a successor that has joined a moment ago.
+            // Give up only after a refresh. The cached view may lack a successor that has joined a
+            // moment ago.
             Location::Unknown(_) if has_refreshed && worker.stops_without_successor() => {
                 return Err(ForwardError::NoSuccessor);
             }
@@ -90,7 +91,7 @@ pub(crate) async fn find_owner(
         if !pending.place.grow_to(1) {
             return Err(ForwardError::TooManyWaiting { limit: settings.waiting.limit() });
         }
-        // If the refresh fails, the cache still answers.
+        // The result of the refresh is ignored: if it fails, `locate` answers from the cache.
         let refresh = pin!(worker.refresh_owners());
         let outage_ended = pin!(settings.outages.ended());
         has_refreshed = matches!(select(refresh, outage_ended).await, Either::Left(_));
@@ -166,7 +167,9 @@ impl Pending<'_> {
             }
             Err(error) if may_repeat => {
                 let error = Arc::from(error);
-                // Behind a TCP proxy, this is how every attempt to reach a crashed owner ends.
+                // Count the broken connection as an outage of the owner. A TCP proxy accepts the
+                // connection even if the owner has crashed, so behind one, every attempt to reach
+                // that owner ends here.
                 admission.failed(Miss::Unreachable(Arc::clone(&error)));
                 attempts.doubt(ForwardError::Broken(error));
                 self.body.pause();

@@ -21,8 +21,9 @@ use crate::{grpc, read_ahead, stacking};
 /// The service that a [`ForwardLayer`](crate::ForwardLayer) makes. It fails only if the inner
 /// service does.
 ///
-/// It is always ready, and waits for a clone of the inner service only for local requests. So forwarded requests do not
-/// count against an inner concurrency limit, where two replicas could block each other.
+/// It is always ready, and waits for a clone of the inner service only for local requests. So
+/// forwarded requests do not count against an inner concurrency limit, where two replicas could
+/// block each other.
 #[derive(Clone, Debug)]
 pub struct Forward<S> {
     pub(crate) inner: S,
@@ -64,16 +65,20 @@ where
     let sender = marker::read(&mut head, settings.source.handle());
     // The other replica must get the response even if the upload stays unread.
     let body = if sender == Sender::Client { body } else { body.drained_on_drop(head.version) };
-    // This comes before the key. A process of another group may own the same key there, and another
-    // program may find no key in the request and serve it.
+    // Check who the request is for before looking at its key. After an address has been reused, a
+    // forwarded request can reach the wrong process. A process of another group may own the same
+    // key in its group, and another program may find no key in the request. Either would serve it.
     match sender {
         Sender::Client | Sender::Replica => marker::unmark(&mut head.headers),
+        // A ping only asks whether this process answers. Refuse it with `NotOwner`, because
         // `OtherWorker` would make the sender retire a healthy connection with each ping.
         Sender::Ping => return Ok(Refusal::NotOwner.answer(head.version)),
         Sender::ReplicaForOtherWorker(Some(worker))
             if stacking::has_layer(worker) && (settings.key_of)(&head).is_none() =>
         {
-            // The headers stay for the inner layer, and its refusal must pass this one.
+            // The request is for the worker of another layer in this process. Pass it on unchanged:
+            // that layer needs the forwarding headers, and if it refuses, the sender needs the
+            // headers of the refusal.
             return inner.oneshot(Request::from_parts(head, body)).await;
         }
         Sender::ReplicaForOtherWorker(_) => return Ok(Refusal::OtherWorker.answer(head.version)),

@@ -8,9 +8,9 @@ use n_and_i::{Handle, Key, KeyedState, LookupError, Owner, Peer, ShardError, Sha
 
 use crate::error::{ForwardError, Miss};
 
-/// What guards local requests: [`Shards<S>`] gives handlers a [`Shard<S>`](n_and_i::Shard), and a [`Handle`] gives
-/// them an `Arc<`[`Permit`](n_and_i::Permit)`>`. With a [`KeyedState`], handlers need no guard: they call
-/// the state. Other crates cannot implement it.
+/// What guards local requests: [`Shards<S>`] gives handlers a [`Shard<S>`](n_and_i::Shard), and a
+/// [`Handle`] gives them an `Arc<`[`Permit`](n_and_i::Permit)`>`. With a [`KeyedState`], handlers
+/// need no guard: they call the state. Other crates cannot implement it.
 pub trait Source: sealed::Locate {}
 
 impl<S: Send + 'static> Source for Shards<S> {}
@@ -55,7 +55,9 @@ impl<S: Send + 'static> Locate for Shards<S> {
                 Err(ShardError::NotLoaded { .. }) => Location::Unknown(Miss::Loading),
                 Err(_) if !may_forward => Location::Unknown(Miss::Misdirected),
                 Err(_) => match Shards::handle(self).locate(key, may_forward).await {
-                    // The partition has just arrived. A permit does not guard its state.
+                    // The partition has become local since the lookup above. But this lookup yields
+                    // only a permit, which does not keep the partition's state loaded. Report it as
+                    // loading, so that the retry gets a shard.
                     Location::Local(_) => Location::Unknown(Miss::Loading),
                     elsewhere => elsewhere,
                 },

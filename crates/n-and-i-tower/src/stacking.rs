@@ -24,7 +24,7 @@ pub(crate) fn register(source: &Arc<dyn Locate>) {
 
 /// Returns whether `worker` has a layer in this process.
 pub(crate) fn has_layer(worker: WorkerId) -> bool {
-    // A copy, so that no worker is locked or dropped under the list's lock.
+    // Copy the list, so that no worker is locked or dropped while the list's lock is held.
     let sources: Vec<_> = lock().iter().filter_map(Weak::upgrade).collect();
     sources.iter().any(|source| source.handle().worker_id() == Some(worker))
 }

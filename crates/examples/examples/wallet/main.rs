@@ -70,7 +70,8 @@ fn account_id(metadata: &HeaderMap) -> Result<i64, Status> {
     id.ok_or_else(|| Status::invalid_argument("the metadata `account` must be an integer"))
 }
 
-/// Answers as the layer does: `UNAVAILABLE` if nothing has changed, `UNKNOWN` if something may have.
+/// Answers as the layer does: `UNAVAILABLE` if nothing has changed, `UNKNOWN` if something may
+/// have.
 #[expect(clippy::needless_pass_by_value, reason = "it is an argument of `map_err`")]
 fn failure(error: StateError) -> Status {
     if error.may_be_stored() {

@@ -115,7 +115,7 @@ Examples:
 
 impl InspectArguments {
     pub(super) fn check(self) -> Result<Task, clap::Error> {
-        // Without a name, this still validates the prefix.
+        // Without `--name`, use a placeholder, so that a bad prefix is still reported.
         let config = trial_config(&self.keys.prefix, self.name.as_deref().unwrap_or("any"))
             .map_err(|error| config_error("inspect", &error))?;
         if self.owner_of.as_deref() == Some("") {

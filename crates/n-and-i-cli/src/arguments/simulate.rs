@@ -143,7 +143,9 @@ impl SimulateArguments {
 
     /// Returns the combination at this index, or `None` past the end.
     fn combination(&self, number: usize) -> Option<Settings> {
-        // The option that is picked first varies fastest.
+        // `number` is read like the digits of a number, with one digit for each option. Each `pick`
+        // takes the lowest digit, so the option that is picked first varies fastest. If anything is
+        // left at the end, `number` is past the last combination.
         let rest = &mut { number };
         let seed = pick(rest, &self.seed)?;
         let every = pick(rest, &self.every);

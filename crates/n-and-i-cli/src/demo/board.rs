@@ -8,7 +8,8 @@ use tokio::time::sleep;
 /// The time between new tasks, in milliseconds.
 const EVERY: u128 = 50;
 
-/// Stands in for a database table of tasks. It has no row locks, so only leases prevent duplicate work.
+/// Stands in for a database table of tasks. It has no row locks, so only leases prevent duplicate
+/// work.
 pub(super) struct Board {
     start: Instant,
     tasks: Mutex<Tasks>,

@@ -1,4 +1,8 @@
 //! Decides from successive views when to send a command, and when it has taken effect. Does no I/O.
+//!
+//! The command line never talks to the worker. It writes a command into the store, and the worker
+//! finds it there. The store can lose that command, so each view is checked for it, and a missing
+//! command is sent again.
 
 use n_and_i::partitions::{Command, PartitionSet, Phase, View, ViewRequest, WorkerView};
 use n_and_i::placement::Summary;
@@ -58,7 +62,8 @@ impl Progress {
 
     /// Records that the request of [`Step::Send`] was accepted.
     pub(super) const fn accepted(&mut self, stamp: u64) {
-        // After data loss, a drained worker is a member again while it claims its partitions.
+        // A command is sent again if the store has lost its data. A worker that had drained is then
+        // a member again while it claims its partitions, so forget that it has obeyed before.
         self.sent = Some(stamp);
         self.has_obeyed = false;
     }
@@ -111,7 +116,8 @@ impl Progress {
         }
     }
 
-    /// A silent worker soon renews or is evicted, and a recovery soon ends. Only then is it clear who is left.
+    /// A silent worker soon renews or is evicted, and a recovery soon ends. Only then is it clear
+    /// who is left.
     fn without_successor(&self, view: &View) -> Step {
         let has_lost_data = self.sent.is_some() && !view.unknown.is_empty();
         if has_lost_data || self.candidates(view).next().is_some() {
@@ -160,15 +166,16 @@ impl Progress {
         let limits: Vec<_> = limits.collect();
         let capacity = match limits.iter().min() {
             None => return false,
-            // Shares by count are even.
+            // Without a plan, all workers get equal shares, so the lowest limit applies to each of
+            // them.
             Some(lowest) if !summary.is_planned => lowest.saturating_mul(limits.len() as u64),
             Some(_) => limits.into_iter().fold(0, u64::saturating_add),
         };
         capacity < view.terms.partitions.into()
     }
 
-    /// Returns the other workers that are in service and not about to drain. Commands are stored by compare-and-set, so
-    /// of two concurrent drains, the later one sees the earlier one here.
+    /// Returns the other workers that are in service and not about to drain. Commands are stored by
+    /// compare-and-set, so of two concurrent drains, the later one sees the earlier one here.
     fn candidates<'a>(&self, view: &'a View) -> impl Iterator<Item = &'a WorkerView> {
         view.workers.iter().filter(move |other| {
             let will_drain =
@@ -182,7 +189,8 @@ fn is_in_service(worker: &WorkerView) -> bool {
     matches!(worker.phase, Phase::Member | Phase::Standby)
 }
 
-/// Whether the group has been active for so long after the command that a worker with a live lease has received it.
+/// Whether the group has been active for so long after the command that a worker with a live lease
+/// has received it.
 fn is_overdue(view: &View, command: Command) -> bool {
     is_active_after(view, command.stamp, 3)
 }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use n_and_i::{Instant, boot_time};
 
-/// The maximum margin between killing a program and releasing its partition. It allows for a busy machine.
+/// The maximum margin between killing a program and releasing its partition. It allows for a busy
+/// machine.
 const KILL_MARGIN: Duration = Duration::from_millis(250);
 
 /// Returns how long before the end of its grace period a program is killed.

@@ -1,4 +1,7 @@
 //! The delay before a program restarts.
+//!
+//! A program that crashes at once must not be restarted in a tight loop, but a rare crash should
+//! cost little time. So the delay doubles after each short run, and a long run resets it.
 
 use std::time::Duration;
 

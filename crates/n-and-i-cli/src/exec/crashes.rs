@@ -1,5 +1,9 @@
 //! Reports a program that keeps crashing as failing work on each of its partitions, and to the
 //! worker's [health](super::health).
+//!
+//! `exec` restarts a program itself, so the library sees no task fail. Without these reports,
+//! `inspect` would show no failure, and failover would move nothing. A crash cannot be attributed
+//! to one partition, so it counts against all partitions of the program.
 
 use std::collections::BTreeMap;
 use std::process::ExitStatus;
@@ -12,7 +16,8 @@ use serde::{Deserialize, Serialize};
 use crate::exec::health::{Input, ProgramId};
 use crate::exec::readiness::SharedHealth;
 
-/// How many of the program's earlier crashes count against a partition that the worker has just been granted.
+/// How many of the program's earlier crashes count against a partition that the worker has just
+/// been granted.
 const MAX_INHERITED: u32 = 10;
 
 /// The start of a program, or an exit that `exec` did not ask for.
@@ -62,7 +67,8 @@ impl Crashes {
         self.health.lock().handle(boot_time(), self.program, input);
     }
 
-    /// Adds a partition. If the program is in a crash loop, the partition fails at once, not several backoffs later.
+    /// Adds a partition. If the program is in a crash loop, the partition fails at once, not
+    /// several backoffs later.
     pub(super) fn add(&mut self, partition: i32) {
         self.tell_health(Input::Gained(partition));
         let report = self.partitions.entry(partition).or_default();

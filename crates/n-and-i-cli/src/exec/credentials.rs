@@ -12,7 +12,8 @@ use crate::exec::Place;
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Completes when each Redis of the group has accepted the credentials, and fails if one refuses them.
+/// Completes when each Redis of the group has accepted the credentials, and fails if one refuses
+/// them.
 pub(super) async fn check_credentials(place: &Place) -> io::Result<()> {
     let old = async {
         let Some(old) = &place.old else { return Ok(()) };
@@ -41,7 +42,7 @@ async fn check(store: &Store, source: &str) -> io::Result<()> {
             }
             Err(_) => {}
         }
-        // The worker logs an outage itself.
+        // Redis is unreachable. Retry silently, because the worker logs the outage itself.
         sleep(RETRY_DELAY).await;
     }
 }
@@ -54,8 +55,8 @@ async fn refuse_sentinel(locator: &Locator) -> io::Result<()> {
     }
 }
 
-/// Sends `AUTH` as an ordinary command. The client's own handshake reports every error reply as a wrong password,
-/// even a transient one such as too many clients.
+/// Sends `AUTH` as an ordinary command. The client's own handshake reports every error reply as a
+/// wrong password, even a transient one such as too many clients.
 async fn authenticate(info: &ConnectionInfo) -> RedisResult<()> {
     let anonymous = RedisConnectionInfo::default().set_skip_set_lib_name();
     let anonymous = Client::open(info.clone().set_redis_settings(anonymous))?;
@@ -78,7 +79,8 @@ async fn authenticate(info: &ConnectionInfo) -> RedisResult<()> {
 }
 
 fn is_refusal(error: &RedisError) -> bool {
-    // A server without a password answers `ERR AUTH <password> called without any password configured`.
+    // A server without a password answers
+    // `ERR AUTH <password> called without any password configured`.
     let is_about_password =
         |detail: &str| detail.starts_with("AUTH") || detail.starts_with("invalid password");
     match error.code() {

@@ -1,4 +1,5 @@
-//! The worker process for `--each`. It holds the lease and forwards each partition's state to a [keeper].
+//! The worker process for `--each`. It holds the lease and forwards each partition's state to a
+//! [keeper].
 //!
 //! [keeper]: crate::exec::keeper
 
@@ -28,7 +29,8 @@ use crate::exec::program::End;
 use crate::exec::worker::forward_stop_requests;
 use crate::exec::{Exec, KEEPER, Restart, conclude};
 
-/// Runs one program per partition until the supervisor requests a shutdown or a program exits permanently.
+/// Runs one program per partition until the supervisor requests a shutdown or a program exits
+/// permanently.
 pub(super) async fn run(exec: &Exec, config: Config<Partitions>) -> io::Result<ExitCode> {
     let mut socket = parent_socket()?;
     let (mut orders, notices) = socket.split();
@@ -86,7 +88,8 @@ struct Keepers<'a> {
     processes: RefCell<Processes>,
     /// Whether a keeper may have left orphans since the last sweep.
     may_have_orphans: Cell<bool>,
-    /// Spawning blocks. Keepers start one at a time, so that running ones get their renewals in between.
+    /// Spawning blocks. Keepers start one at a time, so that running ones get their renewals in
+    /// between.
     turn: Mutex<()>,
     /// The deadline and partition of each keeper.
     deadlines: RefCell<BTreeSet<(Instant, i32)>>,
@@ -141,7 +144,8 @@ impl Keepers<'_> {
             self.stop();
         }
         if self.is_stopping.get() {
-            // Returning earlier would restart the program.
+            // Wait until the partition is revoked. If this task returned while the worker still
+            // owns the partition, `run_each` would start it again.
             partition.ended().await;
         }
         Ok(())
@@ -150,7 +154,9 @@ impl Keepers<'_> {
     /// Runs a keeper until it exits. Returns the program's result if the exit is permanent.
     async fn run(&self, partition: &Partition) -> io::Result<Option<End>> {
         let deadline = || partition.drain_window().deadline();
-        // Read the deadline first, so that a concurrent renewal can only shorten the grace period.
+        // The grace period is the time from the end of the lease to the deadline, and a renewal
+        // moves both. Read the deadline first: a renewal between the two reads then makes the
+        // result too short, which is safe, and never too long.
         let until = deadline();
         let ends = boot_time().saturating_add(partition.remaining());
         let grace = until.saturating_duration_since(ends).min(self.time_to_finish);
@@ -228,7 +234,8 @@ impl Keepers<'_> {
         self.may_have_orphans.set(false);
     }
 
-    /// Waits until no orphans are left. A sweep reads all of `/proc`, so all partitions share `sweep_orphans`.
+    /// Waits until no orphans are left. A sweep reads all of `/proc`, so all partitions share
+    /// `sweep_orphans`.
     async fn clear_orphans(&self) {
         while self.may_have_orphans.get() {
             sleep(KILL_RETRY_DELAY).await;

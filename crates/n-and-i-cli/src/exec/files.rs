@@ -14,7 +14,8 @@ pub(super) const SOCKET: &str = "N_AND_I_SOCKET";
 /// The size of `sun_path`, without the final zero.
 const SOCKET_PATH_BYTES: usize = if cfg!(target_os = "linux") { 107 } else { 103 };
 
-/// Removes the files when it is dropped. The supervisor and the worker each have one, because either may be killed.
+/// Removes the files when it is dropped. The supervisor and the worker each have one, because
+/// either may be killed.
 pub(super) struct Files {
     ready: Option<PathBuf>,
     pub(super) socket: Option<PathBuf>,
@@ -45,7 +46,8 @@ impl Files {
 
 impl Drop for Files {
     fn drop(&mut self) {
-        // The other process may have removed them already.
+        // Ignore errors: the supervisor and the worker both remove these files, so they may be gone
+        // already.
         for file in self.ready.iter().chain(&self.socket) {
             let _ = fs::remove_file(file);
         }
@@ -71,7 +73,8 @@ fn clear_ready_file(path: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(error),
     }
-    // Try another name, because a probe could see the file itself.
+    // Check that the directory is writable with a temporary file. If the ready file itself were
+    // created here, a probe could see it and take the worker for ready.
     tempfile::tempfile_in(path.parent().unwrap_or(&path)).map(drop)
 }
 
@@ -97,7 +100,7 @@ fn create_socket_directory() -> io::Result<PathBuf> {
             path.as_os_str().len()
         )));
     }
-    // `Files` removes it.
+    // The directory must outlive this function. `Files` removes it when `exec` exits.
     let _ = directory.keep();
     Ok(path)
 }

@@ -105,7 +105,8 @@ impl Health {
 
     /// Notes partitions whose work keeps failing on some worker of the group.
     pub(super) fn handle_known_failures(&mut self, partitions: impl IntoIterator<Item = i32>) {
-        // A worker publishes its failures from the third on. After that, these may be its own.
+        // A worker publishes its own failures from the third crash on. From then on, the reported
+        // partitions may be this worker's, and it must not excuse itself with them.
         if self.crashes < Failing::PERSISTENT {
             self.known_failures.extend(partitions);
         }

@@ -1,7 +1,8 @@
 //! The keeper process, which runs the program for one partition on behalf of the worker.
 //!
-//! Orphans are reparented to the nearest subreaper. If that were the worker, it could not attribute them to a
-//! partition or detect that one program's process tree is gone. So each program has its own subreaper.
+//! Orphans are reparented to the nearest subreaper. If that were the worker, it could not attribute
+//! them to a partition or detect that one program's process tree is gone. So each program has its
+//! own subreaper.
 
 use std::cell::Cell;
 use std::fmt;

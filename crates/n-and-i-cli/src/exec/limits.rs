@@ -1,7 +1,8 @@
 //! The operating system's limits on how many partitions one worker can own.
 //!
-//! They apply to a worker's share. A group with more partitions works as long as it has enough workers, so exceeding
-//! a limit is a warning at startup, and an error only when a program cannot start.
+//! They apply to a worker's share. A group with more partitions works as long as it has enough
+//! workers, so exceeding a limit is a warning at startup, and an error only when a program cannot
+//! start.
 
 use std::io;
 
@@ -10,7 +11,8 @@ use rustix::process::{Resource, getrlimit};
 
 use crate::exec::Group;
 
-/// Linux's limit for one environment variable, including its name, with 4 KiB pages (`MAX_ARG_STRLEN`).
+/// Linux's limit for one environment variable, including its name, with 4 KiB pages
+/// (`MAX_ARG_STRLEN`).
 const VARIABLE_BYTES: usize = 131_072;
 /// The largest partition count whose full list fits in `N_AND_I_PARTITIONS`.
 const LISTED_PARTITIONS: u64 = 23_693;

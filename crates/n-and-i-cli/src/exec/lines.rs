@@ -1,10 +1,11 @@
-//! The worker process for `--socket` and `--json-lines`: one long-running program serves all partitions.
+//! The worker process for `--socket` and `--json-lines`: one long-running program serves all
+//! partitions.
 //!
-//! Each partition task hands its partition to the [machine], and returns when the machine releases it. The [runner]
-//! connects the machine to the program.
+//! Each partition task hands its partition to the [machine], and returns when the machine releases
+//! it. The [runner] connects the machine to the program.
 //!
-//! With a socket, the worker joins once the program has connected. With pipes, the program starts once the worker has
-//! joined.
+//! With a socket, the worker joins once the program has connected. With pipes, the program starts
+//! once the worker has joined.
 
 mod absence;
 mod machine;
@@ -35,7 +36,8 @@ use runner::Runner;
 use shared::Shared;
 use socket::Socket;
 
-/// Runs the program until a shutdown or its final exit. Without the path of a socket, it uses pipes.
+/// Runs the program until a shutdown or its final exit. Without the path of a socket, it uses
+/// pipes.
 pub(super) async fn run(
     exec: &Exec,
     config: Config<Partitions>,
@@ -91,7 +93,8 @@ pub(super) async fn run(
     Ok(ExitCode::FAILURE)
 }
 
-/// Joins the group, and runs the partition tasks until the worker has stopped. Fails if it cannot join.
+/// Joins the group, and runs the partition tasks until the worker has stopped. Fails if it cannot
+/// join.
 async fn hold_partitions(
     exec: &Exec,
     config: Config<Partitions>,
@@ -99,8 +102,10 @@ async fn hold_partitions(
     has_socket: bool,
 ) -> io::Result<()> {
     let group = exec.group.group();
-    // The machine enforces the time to finish. If this thread hangs, the supervisor's deadline is up to a lease later.
-    // The library's own timeout must come after both.
+    // The machine enforces the drain timeout by killing the program. If this thread hangs, the
+    // supervisor kills the program instead, up to a lease later. The library releases a partition
+    // when its own timeout passes, so that timeout must come after both. Otherwise another worker
+    // could get a partition on which the program still works.
     let margin = 2 * group.interval() + TIME_TO_KILL;
     let config = config.with_time_to_finish(group.time_to_finish().saturating_add(margin));
     let join = async {

@@ -1,4 +1,5 @@
-//! Spawning and IPC for the processes of `exec`. A child's standard input is a socket to its parent.
+//! Spawning and IPC for the processes of `exec`. A child's standard input is a socket to its
+//! parent.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -17,15 +18,15 @@ use tokio::signal::unix::{SignalKind, signal};
 /// The environment variable that selects a process's role. All roles get the same arguments.
 pub(super) const ROLE: &str = "N_AND_I_SUPERVISED";
 
-/// A child's message to its parent, as a line of JSON: the program's deadline in nanoseconds of the boot clock, and
-/// its process group (0 before it starts).
+/// A child's message to its parent, as a line of JSON: the program's deadline in nanoseconds of the
+/// boot clock, and its process group (0 before it starts).
 pub(super) type Notice = (u64, i32);
 
 /// The deadline when no program runs.
 pub(super) const NEVER: Instant = Instant::from_nanos(u64::MAX);
 
-/// Returns a command that re-executes this binary, even if its file was replaced, and the parent's end of the
-/// socket.
+/// Returns a command that re-executes this binary, even if its file was replaced, and the parent's
+/// end of the socket.
 pub(super) fn below(role: &str) -> io::Result<(CommandWrap, UnixStream)> {
     let path = if cfg!(target_os = "linux") {
         PathBuf::from("/proc/self/exe")
@@ -44,7 +45,8 @@ pub(super) fn below(role: &str) -> io::Result<(CommandWrap, UnixStream)> {
     Ok((command, socket))
 }
 
-/// Returns the socket to the parent, and ignores termination signals, so that only the parent triggers a shutdown.
+/// Returns the socket to the parent, and ignores termination signals, so that only the parent
+/// triggers a shutdown.
 pub(super) fn parent_socket() -> io::Result<UnixStream> {
     // A service manager sends these signals to every process of the service.
     for kind in [SignalKind::terminate(), SignalKind::interrupt(), SignalKind::hangup()] {

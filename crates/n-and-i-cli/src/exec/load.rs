@@ -1,7 +1,8 @@
 //! Load reports from programs.
 //!
-//! Without JSON lines, the program writes lines such as `3 1500` to a pipe. Short writes to a pipe are atomic, so
-//! all of a worker's programs and their children share one. It needs no writable directory, and leaves no file behind.
+//! Without JSON lines, the program writes lines such as `3 1500` to a pipe. Short writes to a pipe
+//! are atomic, so all of a worker's programs and their children share one. It needs no writable
+//! directory, and leaves no file behind.
 
 use std::io::{self, BufRead, BufReader, PipeWriter, Read};
 use std::os::fd::AsRawFd;
@@ -24,7 +25,8 @@ pub(super) struct LoadFile {
 }
 
 impl LoadFile {
-    /// Without load balancing, the path discards the reports, so that the same program runs in any group.
+    /// Without load balancing, the path discards the reports, so that the same program runs in any
+    /// group.
     pub(super) fn open(exec: &Exec, handle: Handle) -> io::Result<Self> {
         let count = match exec.group.group().partitions() {
             Some(count) if exec.balances_load => count,
@@ -67,7 +69,8 @@ fn parse(line: &str) -> Option<(i32, f64)> {
     Some((partition.parse().ok()?, amount.trim_start().parse().ok()?))
 }
 
-/// Records a program's reports. It warns about the first bad one only, because a program may report after each job.
+/// Records a program's reports. It warns about the first bad one only, because a program may report
+/// after each job.
 pub(super) struct LoadReports {
     handle: Handle,
     partitions: i32,

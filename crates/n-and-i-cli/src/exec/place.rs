@@ -101,7 +101,8 @@ impl Place {
     }
 }
 
-/// Connects, and fails if the database cannot store the group. The worker retries after transient errors.
+/// Connects, and fails if the database cannot store the group. The worker retries after transient
+/// errors.
 async fn postgres(database: &Database, group: &Group) -> io::Result<PostgresRegistry> {
     let registry = database.registry(1).await.map_err(io::Error::other)?;
     match registry.check_group(group).await {

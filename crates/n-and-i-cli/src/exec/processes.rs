@@ -15,8 +15,8 @@ use rustix::process::{
 use tokio::signal::unix::{Signal as Listener, SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
-/// Whether this process can be a subreaper. Otherwise init adopts orphans, and only the program's process group can
-/// be tracked.
+/// Whether this process can be a subreaper. Otherwise init adopts orphans, and only the program's
+/// process group can be tracked.
 const ADOPTS: bool = cfg!(target_os = "linux");
 
 /// The delay before surviving processes are killed again.
@@ -48,7 +48,9 @@ impl Processes {
             }
             rustix::process::set_child_subreaper(Some(getpid()))?;
         }
-        // Every keeper comes here without children, and must not scan all processes.
+        // Finding inherited children takes a scan of all processes. With `--each`, there is a
+        // keeper for each partition, and none of them has children yet. So skip the scan if there
+        // is no child.
         let is_childless = matches!(rustix::process::wait(WaitOptions::NOHANG), Err(Errno::CHILD));
         let others = if is_childless { HashSet::new() } else { children(getpid(), &parents()) };
         Ok(Self { ended, others, child: None, status: None, group: None })
@@ -68,12 +70,13 @@ impl Processes {
         Ok(child)
     }
 
-    /// Kills an independent child and its descendants. Follow up with [`kill_all`](Self::kill_all) for survivors.
-    /// `group` is the process group of its program.
+    /// Kills an independent child and its descendants. Follow up with [`kill_all`](Self::kill_all)
+    /// for survivors. `group` is the process group of its program.
     pub(super) fn kill_independent(&mut self, child: Pid, group: Option<Pid>) {
         if self.others.contains(&child) {
-            // Scanning all processes for each child would be quadratic. `kill_all` finds what the kernel's lists
-            // miss.
+            // Prefer the kernel's lists of each process's children, because a scan of all processes
+            // for each child would take quadratic time. These lists can be incomplete, but
+            // `kill_all` finds the survivors later.
             let has_lists = fs::exists("/proc/thread-self/children").unwrap_or(false);
             let parents = if has_lists { Parents::new() } else { parents() };
             self.group = group;
@@ -85,7 +88,8 @@ impl Processes {
 
     /// Kills an independent child that has no descendants.
     pub(super) fn kill_childless(&mut self, child: Pid) {
-        // The PID of a reaped child may have been reused.
+        // Signal only a child that has not been reaped. After that, its PID may belong to another
+        // process.
         if self.others.remove(&child) {
             send(kill_process(child, Signal::KILL));
         }
@@ -139,8 +143,8 @@ impl Processes {
         }
     }
 
-    /// Signals only the program, so that a shell can finish its command and run its trap. After the program has
-    /// exited, signals its orphans instead.
+    /// Signals only the program, so that a shell can finish its command and run its trap. After the
+    /// program has exited, signals its orphans instead.
     pub(super) fn signal_program(&self, signal: Signal) {
         match self.child {
             Some(child) if self.status.is_none() => send(kill_process(child, signal)),
@@ -200,8 +204,8 @@ fn below(root: Pid, others: &HashSet<Pid>, parents: &Parents) -> Vec<Pid> {
     found.split_off(1)
 }
 
-/// Returns the direct children from both the kernel's list and the scan. Some kernels have no list, and `hidepid`
-/// hides other users' processes from the scan.
+/// Returns the direct children from both the kernel's list and the scan. Some kernels have no list,
+/// and `hidepid` hides other users' processes from the scan.
 fn children(of: Pid, parents: &Parents) -> HashSet<Pid> {
     let threads = fs::read_dir(format!("/proc/{}/task", of.as_raw_nonzero()));
     let lists = threads.into_iter().flatten().flatten();

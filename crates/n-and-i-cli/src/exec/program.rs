@@ -29,7 +29,8 @@ pub(super) trait Ownership: Display {
     fn is_live(&self) -> bool;
     /// Completes when ownership ends.
     fn ended(&self) -> impl Future<Output = ()>;
-    /// Returns when the program's process tree must be gone. This can move either way, even after ownership ends.
+    /// Returns when the program's process tree must be gone. This can move either way, even after
+    /// ownership ends.
     fn deadline(&self) -> Instant;
     /// Completes at the deadline, wherever it moves.
     fn closed(&self) -> impl Future<Output = ()>;
@@ -59,7 +60,9 @@ impl<S> Ownership for Lease<S> {
     }
 
     fn grace(&self) -> Duration {
-        // Read the deadline first, so that a concurrent renewal can only shorten the grace period.
+        // The grace period is the time from the end of the lease to the deadline, and a renewal
+        // moves both. Read the deadline first: a renewal between the two reads then makes the
+        // result too short, which is safe, and never too long.
         let until = self.drain_window().deadline();
         until.saturating_duration_since(boot_time().saturating_add(self.remaining()))
     }
@@ -108,7 +111,8 @@ impl<'a> Program<'a> {
         })
     }
 
-    /// Runs the program until ownership ends. Returns `None` if it should restart under the next lease.
+    /// Runs the program until ownership ends. Returns `None` if it should restart under the next
+    /// lease.
     pub(super) async fn run(
         &mut self,
         ownership: &impl Ownership,
@@ -175,7 +179,8 @@ impl<'a> Program<'a> {
         Ok(self.processes.status.expect("the program was a child of this process"))
     }
 
-    /// Sends the stop signal to the program, and then to its orphans. Kills whatever still runs at the deadline.
+    /// Sends the stop signal to the program, and then to its orphans. Kills whatever still runs at
+    /// the deadline.
     async fn drain(&mut self, ownership: &impl Ownership, grace: Duration) {
         tracing::info!("program asked to end");
         let mut has_exited = self.processes.status.is_some();
@@ -186,7 +191,9 @@ impl<'a> Program<'a> {
         loop {
             let deadline = ownership.deadline().min(latest);
             self.notify(deadline);
-            // Checked first, because the supervisor may have killed the program already.
+            // Check the deadline before the exit status. The supervisor kills the program at the
+            // same deadline, and if it was quicker, the exit must still be reported as a missed
+            // deadline.
             if boot_time() >= deadline {
                 self.processes.kill_all().await;
                 tracing::warn!("program killed, it did not end within its drain window");
@@ -196,7 +203,8 @@ impl<'a> Program<'a> {
                 return;
             }
             if !has_exited && self.processes.status.is_some() {
-                // Renewals do not extend the time of orphans.
+                // The program has exited, but has left descendants. Fix their deadline now.
+                // Otherwise each renewal would move it, and keep them alive for longer.
                 has_exited = true;
                 latest = deadline;
                 self.processes.signal_program(self.exec.stop);
@@ -241,7 +249,8 @@ pub(super) fn command(
     let mut command = CommandWrap::from(command);
     #[cfg(target_os = "linux")]
     {
-        // The parent-death signal fires when the spawning thread exits, which here is the main thread.
+        // The parent-death signal fires when the spawning thread exits, which here is the main
+        // thread.
         let kill = rustix::process::Signal::KILL.as_raw();
         command.wrap(process_wrap::std::PropagateThreadDeath::new(kill)?);
     }

@@ -70,10 +70,13 @@ impl Readiness {
         }
     }
 
-    /// Keeps the file while the worker is ready. Fails if Redis refuses a worker that has never renewed.
+    /// Keeps the file while the worker is ready. Fails if Redis refuses a worker that has never
+    /// renewed.
     pub(super) async fn watch(&self, place: &Place) -> io::Result<Infallible> {
         let has_renewed = |status: Status| status.since_renewal.is_some() || status.is_healthy();
-        // A worker that waits for a move is ready without a request to the new store, so check that one first.
+        // Check the credentials before creating the file. With `--moved-from`, a worker that waits
+        // for the old group to end is ready without any request to the new store, so its readiness
+        // says nothing about that store's password.
         tokio::select! {
             biased;
             () = self.wait_until(has_renewed) => {}

@@ -1,4 +1,5 @@
-//! Passes the standard input of `exec` to the worker, whose own standard input is the socket to the supervisor.
+//! Passes the standard input of `exec` to the worker, whose own standard input is the socket to the
+//! supervisor.
 
 use std::io::{self, IoSlice, IoSliceMut, IsTerminal};
 use std::mem::MaybeUninit;

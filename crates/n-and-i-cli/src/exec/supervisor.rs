@@ -1,5 +1,9 @@
-//! The supervisor: the process that the user started. It enforces the program's deadline if the worker hangs, and
-//! restarts a worker that was killed.
+//! The supervisor: the process that the user started. It enforces the program's deadline if the
+//! worker hangs, and restarts a worker that was killed.
+//!
+//! A frozen worker stops renewing its lease, while its program keeps working. So the worker reports
+//! each new deadline over a socket. When the latest one passes, the supervisor kills the program's
+//! processes, before another worker can get their tasks.
 
 use std::io;
 use std::process::{ExitCode, ExitStatus};
@@ -71,13 +75,15 @@ async fn supervise(
             }
             () = signals.wait() => {
                 *is_stopping = true;
-                // The read side detects a dead worker.
+                // Ignore errors: if the worker is dead, the branch that reads its notices sees EOF.
                 let _ = orders.try_write(&[0]);
             }
             () = alarm(kill_at) => {
                 let late = processes.below(worker);
-                // These processes may include a newly started program. If so, its deadline is already in the
-                // socket.
+                // The worker may just have started a new program, which is then among `late`
+                // although its deadline has not passed. The worker reports a deadline before it
+                // starts a program. So if a notice waits in the socket, read it before killing
+                // anything.
                 if timeout(READ_TIMEOUT, notices.get_mut().fill_buf()).await.is_ok() {
                     continue;
                 }

@@ -14,7 +14,8 @@ use crate::exec::load::{LOAD_FILE, LoadFile};
 use crate::exec::program::{End, Program, Variables};
 use crate::exec::{Exec, conclude};
 
-/// Runs the program until a shutdown or its final exit. `owned` builds the variables that describe a lease.
+/// Runs the program until a shutdown or its final exit. `owned` builds the variables that describe
+/// a lease.
 pub(super) async fn run<S>(
     exec: &Exec,
     config: Config<S>,
@@ -73,7 +74,8 @@ async fn serve<S>(
     owned: impl Fn(&Lease<S>) -> Variables,
 ) -> Option<End> {
     while let Some(change) = peers.next().await {
-        // No program runs.
+        // `program.run` returns only when the program is gone, so the work under the previous lease
+        // has finished.
         peers.finished();
         crashes.set_running(false);
         let lease = change.lease();

@@ -64,7 +64,8 @@ impl Score {
     }
 }
 
-/// Returns each key's partition. Seed 0 gives the partitions of a real group, and other seeds salt the keys.
+/// Returns each key's partition. Seed 0 gives the partitions of a real group, and other seeds salt
+/// the keys.
 fn hash_keys(trace: &Trace, count: u32, seed: u64) -> Result<Vec<usize>, ConfigError> {
     let config =
         Config::new("replay", Duration::from_secs(5))?.with_partitions(count.cast_signed())?;

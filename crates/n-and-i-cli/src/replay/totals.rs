@@ -20,7 +20,8 @@ pub(super) fn find(trace: &Trace) -> Vec<String> {
     rows.chain(columns).collect()
 }
 
-/// Returns which of `count` lines, each with `length` cells, are the sum of at least two others with load.
+/// Returns which of `count` lines, each with `length` cells, are the sum of at least two others
+/// with load.
 fn sums(
     count: usize,
     length: usize,

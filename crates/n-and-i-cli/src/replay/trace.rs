@@ -25,7 +25,8 @@ struct Row {
 impl Trace {
     pub(super) fn parse(bytes: &[u8]) -> Result<Self, String> {
         let text = decode(bytes).replace("\r\n", "\n").replace('\r', "\n");
-        // A title or a `sep=` line may precede the header. Commas come last, because they also occur within numbers.
+        // A title or a `sep=` line may precede the header. Commas come last, because they also
+        // occur within numbers.
         let splits_rows = |&delimiter: &u8| {
             table(&text, delimiter).take(2).filter(|row| row.cells.len() > 1).count() == 2
         };
@@ -67,7 +68,8 @@ fn table(text: &str, delimiter: u8) -> impl Iterator<Item = Row> {
     let mut number = 0;
     // A flexible reader cannot fail on valid text in memory.
     let rows = reader.into_records().map_while(Result::ok).map(move |cells| {
-        // A record's position is that of the blank lines before it.
+        // The reader reports a record's position before any blank lines that precede it, so those
+        // must be skipped.
         let rest =
             cells.position().and_then(|start| text.get(usize::try_from(start.byte()).ok()?..));
         number += 1 + rest.unwrap_or_default().bytes().take_while(|&byte| byte == b'\n').count();

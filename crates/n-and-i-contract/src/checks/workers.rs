@@ -22,12 +22,12 @@ use crate::verdict::{Checked, Stop};
 /// The timeout for settling is this many intervals plus `MORE`. Four intervals are typical.
 const INTERVALS: u32 = 40;
 const MORE: Duration = Duration::from_secs(10);
-/// After this many overslept timers (over an eighth of an interval instead of a twentieth), a timeout may be due to
-/// machine load.
+/// After this many overslept timers (over an eighth of an interval instead of a twentieth), a
+/// timeout may be due to machine load.
 const LATE: u32 = INTERVALS / 10;
 
-/// A bit mask of all tasks or partitions. With at most six workers, any two overlapping pairs share a task in this
-/// range.
+/// A bit mask of all tasks or partitions. With at most six workers, any two overlapping pairs share
+/// a task in this range.
 const ALL: u64 = (1 << PARTITIONS) - 1;
 
 pub(crate) async fn workers<R: Registry, T: Runtime>(group: &mut Group<'_, R, T>) -> Checked {
@@ -65,8 +65,8 @@ async fn come_and_go<R: Registry, T: Runtime, S: Clone + 'static>(
     progress.map(|()| None)
 }
 
-/// Checks that two round trips fit into the gap with a margin. Each handle gets three tries, in case the machine
-/// stalls.
+/// Checks that two round trips fit into the gap with a margin. Each handle gets three tries, in
+/// case the machine stalls.
 async fn is_quick<R: Registry, T: Runtime>(group: &Group<'_, R, T>) -> Result<(), Stop> {
     let enough = group.config.timing().gap_length() / 3;
     let mut clock = group.sibling_named("quick");
@@ -151,7 +151,8 @@ impl<S: Clone + 'static> Worker<S> {
             let until = lease.drain_window().deadline();
             Some(Span { tasks: self.tasks(&lease), token: lease.token(), from: *from, until })
         };
-        // A consumer that received a lease after its deadline could not work.
+        // Drop empty spans: a consumer that received a lease after its deadline could not work
+        // under it.
         self.record.borrow().iter().filter_map(span).filter(|span| span.from < span.until).collect()
     }
 }
@@ -207,7 +208,8 @@ async fn settle<R: Registry, T: Runtime, S: Clone + 'static>(
 fn is_settled<S: Clone + 'static>(workers: &[Worker<S>]) -> bool {
     let present = workers.iter().filter(|worker| worker.running.is_some());
     let owned: Vec<u64> = present.map(Worker::owned).collect();
-    // If a task has two owners, the sum exceeds the union.
+    // Each number is a bit set of one worker's tasks. If a task has two owners, the sum of the sets
+    // exceeds their union.
     let all = owned.iter().fold(0, |all, tasks| all | tasks);
     !owned.contains(&0) && all == ALL && owned.iter().sum::<u64>() == ALL
 }

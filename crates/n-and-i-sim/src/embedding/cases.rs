@@ -69,8 +69,8 @@ fn chance_of(fault: Fault) -> f64 {
     match fault {
         // Only a long stall shows a check that comes too late, or uses a stale time.
         Fault::LongStall => 0.7,
-        // It aims at the protocol, and starts a dozen processes. Other kinds bring each of its
-        // parts.
+        // This fault tests the protocol rather than the user's loop, and starts a dozen processes.
+        // Its parts, such as clock steps and crashes, also occur as other kinds of fault.
         Fault::LeapAndJoin => 0.0,
         _ if fault.is_of_other_intervals() => 0.0,
         _ => 0.35,

@@ -41,8 +41,9 @@ impl Drain {
             return None;
         };
         self.kept = kept;
-        // The announcement follows the worker's last request as a member at once. A worker that
-        // ignores the command must not stall the case.
+        // The worker announces its drain right after its last request as a member. So the last view
+        // in which it is not leaving gives the time of the announcement. Cap that time, or a worker
+        // that ignores the command would never reach the limit, and would stall the case.
         if !is_leaving(worker) {
             self.announced_at = ledger.now().min(self.commanded_at + self.interval);
         }
@@ -77,7 +78,8 @@ impl Drain {
     }
 
     fn has_lasted(&self, ledger: &Ledger, duration: u64) -> bool {
-        // The worker's clock may run fast.
+        // The worker's clock may run fast, so its timeout can pass early in true time. Allow 0.5 %
+        // for that.
         ledger.now() - self.announced_at >= duration - duration / 200
     }
 

@@ -177,8 +177,9 @@ impl<'e> Operator<'e> {
                 ledger.note_command(worker.id, drain);
             }
             Phase::Recovery => {
-                // Each command changes the stamp that the next must expect, so send one at a time.
-                // The store may have lost the drain command, which stays in force.
+                // Send one command at a time, because each changes the stamp that the next must
+                // expect. A leaving worker without a command needs a resume too: the store may have
+                // lost the drain command, which the worker still obeys.
                 let needs_resume = |worker: &&WorkerView| {
                     is_leaving(worker) && worker.command.is_none_or(|command| command.drain)
                 };

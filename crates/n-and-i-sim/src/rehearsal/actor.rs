@@ -76,7 +76,8 @@ impl Process for Actor {
                 self.tasks.iter_mut().for_each(Task::run);
             }
             if self.tasks.iter().skip(1).step_by(2).all(Task::is_done) {
-                // A driver serves lookups while a handle remains.
+                // Drop the handles, because a driver keeps running to serve lookups while one
+                // remains.
                 self.handles.clear();
             }
             polls += 1;

@@ -50,7 +50,8 @@ impl Time {
         Self { truth, clock, id: None, timers: Arc::default(), notes: Arc::default() }
     }
 
-    /// Returns the runtime for one of a process's workers. Plans contain worker ids, so these must not be random.
+    /// Returns the runtime for one of a process's workers. Plans contain worker ids, so these must
+    /// not be random.
     pub(crate) fn for_worker(&self, process: WorkerId, index: usize) -> Self {
         Self { id: Some(Self::worker_id(process, index)), ..self.clone() }
     }
@@ -65,7 +66,8 @@ impl Time {
         self.clock.at(self.truth.get())
     }
 
-    /// Returns the true time since the run began. All members share it, so it can order their events.
+    /// Returns the true time since the run began. All members share it, so it can order their
+    /// events.
     pub fn true_time(&self) -> Duration {
         Duration::from_nanos(self.truth.get())
     }

@@ -33,11 +33,13 @@ fn report_load(handle: &Handle, worker: &Worker) {
     }
 }
 
-/// A storm may drain every worker, so all of them resume after it, except those that the operator keeps.
+/// A storm may drain every worker, so all of them resume after it, except those that the operator
+/// keeps.
 fn drain_or_resume(handle: &Handle, worker: &Worker, was_drained: &mut bool) {
     *was_drained = match handle.status().state {
         WorkerState::Draining | WorkerState::Drained => true,
-        // These states hide a drain.
+        // In these states, the status does not show whether the worker is drained. Keep the last
+        // known answer.
         WorkerState::Starting | WorkerState::Disconnected => *was_drained,
         _ => false,
     };

@@ -1,4 +1,5 @@
-//! A consumer of `run_tasks` whose tasks are added, changed and removed, and whose loader is unreliable.
+//! A consumer of `run_tasks` whose tasks are added, changed and removed, and whose loader is
+//! unreliable.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -42,7 +43,7 @@ impl Catalog {
             return Ok(versions);
         }
         worker.ledger.lock().count("failed loads", 1);
-        // The timeout and the longest backoff.
+        // Expect no progress until the load's timeout and the longest backoff have passed.
         worker.disturb(3 * worker.release.interval);
         let kind = worker.random().index(3);
         match kind {
@@ -63,7 +64,8 @@ impl Catalog {
         Ok(())
     }
 
-    /// Edits the catalog during storms, and checks that a reload ends the outdated run. Never returns.
+    /// Edits the catalog during storms, and checks that a reload ends the outdated run. Never
+    /// returns.
     async fn edit(&self, reloader: Reloader<u8>) -> Outcome {
         let worker = &self.worker;
         let mut version = 0;

@@ -43,7 +43,8 @@ pub(super) async fn by_partition(peers: Peers<Partitions>, worker: Arc<Worker>) 
     worker.check(worker.is_stopping(), "the loop returned without a stop");
 }
 
-/// Runs a consumer that works on whole leases. A failure ends the worker, and the deployment replaces its process.
+/// Runs a consumer that works on whole leases. A failure ends the worker, and the deployment
+/// replaces its process.
 pub(super) async fn by_lease<S>(peers: Peers<S>, worker: Arc<Worker>) {
     let main_loop = async {
         match worker.release.consumer.main_loop {
@@ -66,7 +67,8 @@ async fn next_loop<S>(mut peers: Peers<S>, worker: &Worker) -> Outcome {
         if worker.random().chance(0.5) {
             peers.finished();
         } else {
-            // Other workers wait for the time to finish instead.
+            // Without `finished`, the other workers wait for the drain timeout, so expect no
+            // progress until then.
             worker.disturb(worker.release.time_to_finish.unwrap_or_default());
         }
         if let Some(lease) = change.lease() {

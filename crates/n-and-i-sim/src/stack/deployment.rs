@@ -88,7 +88,8 @@ impl Deployment {
         }
     }
 
-    /// Keeps outdated processes that are drained, until the next operation. Returns the other replicas.
+    /// Keeps outdated processes that are drained, until the next operation. Returns the other
+    /// replicas.
     fn keep_drained(&self, replicas: &[Replica]) -> Vec<Replica> {
         let mut ledger = self.ledger.lock();
         let mut others = Vec::new();

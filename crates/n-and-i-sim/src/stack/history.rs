@@ -20,11 +20,13 @@ pub(super) struct History {
     pub(super) hides_data_loss: bool,
     /// Every process so far, in order of start.
     pub(super) pods: Vec<PodRecord>,
-    /// The workers whose note the saboteur has forged under the very number that they published next.
+    /// The workers whose note the saboteur has forged under the very number that they published
+    /// next.
     pub(super) shadowed_notes: BTreeSet<WorkerId>,
     servers: [ServerRecord; 2],
     storm_began: Duration,
-    /// The longest interval of a table that has refused a worker since the storm began. Its group may be long gone.
+    /// The longest interval of a table that has refused a worker since the storm began. Its group
+    /// may be long gone.
     refusing_interval: Duration,
     /// When the last fault, rollout, long job or retry backoff ends.
     disturbed_until: Duration,
@@ -139,7 +141,8 @@ impl History {
         if self.is_storming || self.running().any(|pod| pod.asked_to_stop.is_some()) {
             return false;
         }
-        // Pairs renew the guard of a move too rarely for a server on which each renewal needs a confirmation.
+        // Pairs renew the guard of a move too rarely for a server on which each renewal needs a
+        // confirmation.
         let is_moving_pairs =
             |pod: &PodRecord| pod.release.partitions.is_none() && pod.release.moved_from.is_some();
         if self.hides_data_loss && self.running().any(is_moving_pairs) {
@@ -147,7 +150,8 @@ impl History {
         }
         let releases = || self.releases_since(self.storm_began);
         let interval = releases().map(|release| release.interval).max().unwrap_or_default();
-        // A refused worker outwaits the table's leases, and once more if the server has restarted since.
+        // A refused worker outwaits the table's leases, and once more if the server has restarted
+        // since.
         let takeover = 4 * self.refusing_interval.saturating_sub(interval);
         if releases().all(|release| release.partitions.is_some()) {
             return self.now() > self.disturbed_until + 8 * interval + takeover;
@@ -157,9 +161,11 @@ impl History {
         self.now() > behind.fold(self.disturbed_until, Duration::max) + 16 * interval + takeover
     }
 
-    /// Whether another worker may be granted a task while a worker of `owner` still has a lease on it.
+    /// Whether another worker may be granted a task while a worker of `owner` still has a lease on
+    /// it.
     ///
-    /// That takes a server that has lost the lease, and a newcomer that cannot know how long to wait for it.
+    /// That takes a server that has lost the lease, and a newcomer that cannot know how long to
+    /// wait for it.
     pub(super) fn may_lose_lease(&self, owner: &Release) -> bool {
         let lease = owner.interval.mul_f64(if owner.partitions.is_some() { 2.01 } else { 3.0 });
         let since = self.now().saturating_sub(lease);
@@ -170,7 +176,8 @@ impl History {
                 // A step forward expires the keys on which pairs rely.
                 let expired = if has_pairs { server.stepped_forward } else { None };
                 let lost = server.lost_data.max(expired);
-                // In an empty registry, partitions are granted after two intervals, and pairs after little more than one.
+                // In an empty registry, partitions are granted after two intervals, and pairs after
+                // little more than one.
                 let to_pairs = owner.partitions.is_some() && other.partitions.is_none();
                 let is_sooner = other.interval < owner.interval * if to_pairs { 2 } else { 1 };
                 lost >= Some(since) && is_sooner

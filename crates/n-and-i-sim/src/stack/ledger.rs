@@ -50,13 +50,15 @@ struct TaskRecord {
     served: Duration,
     /// The latest owner, its token, and when it first used that token.
     fence: Option<(Owner, i64, Duration)>,
-    /// When the latest job began, and when the latest job of the owner before did, unless the two may overlap.
+    /// When the latest job began, and when the latest job of the owner before did, unless the two
+    /// may overlap.
     begun: Duration,
     begun_by_predecessor: Duration,
     writes: Writes,
 }
 
-/// The latest writes to one task, as its clients and its storage know them. Writes are numbered from 1.
+/// The latest writes to one task, as its clients and its storage know them. Writes are numbered
+/// from 1.
 #[derive(Default)]
 pub(super) struct Writes {
     pub(super) acknowledged: u64,
@@ -140,7 +142,8 @@ impl Ledger {
         (self.violation.take(), std::mem::take(&mut self.coverage))
     }
 
-    /// Checks that shutdowns end, and that every task is served once the group has had time to recover.
+    /// Checks that shutdowns end, and that every task is served once the group has had time to
+    /// recover.
     pub(super) fn check_progress(&mut self) {
         let hung = self.history.running().find(|pod| {
             let drain = pod.release.time_to_finish.unwrap_or(Duration::from_secs(20));
@@ -167,7 +170,8 @@ impl Ledger {
         }
     }
 
-    /// Returns the worker that runs a task in a recovered group, if it has owned the task for `at_least`.
+    /// Returns the worker that runs a task in a recovered group, if it has owned the task for
+    /// `at_least`.
     pub(super) fn settled_owner(&self, task: u8, at_least: Duration) -> Option<Owner> {
         let record = &self.tasks[usize::from(task)];
         if record.running.is_empty() {
@@ -198,7 +202,8 @@ impl Ledger {
     fn check_limit(&mut self, owner: Owner) {
         let release = self.history.pods[owner.pod].release;
         let Some((max, count)) = release.max_partitions().zip(release.partitions) else { return };
-        // A job that is superseded has only not been polled since its process woke up.
+        // Ignore superseded jobs. Such a job still exists only because it has not been polled since
+        // its process woke up.
         let is_own = |job: &RunningJob| job.owner == owner && !job.is_superseded;
         let busy = (0..).zip(&self.tasks).filter(|(_, task)| task.running.iter().any(is_own));
         let partitions: BTreeSet<i32> = busy.map(|(task, _)| task % count).collect();

@@ -26,7 +26,8 @@ pub(super) struct Consumer {
 pub(super) enum Loop {
     /// Drains the work on a lease, then calls `next`.
     Next,
-    /// Always polls the stream of changes, and leaves old work running until its drain window closes.
+    /// Always polls the stream of changes, and leaves old work running until its drain window
+    /// closes.
     Stream,
     Run,
     /// `run_each`. Pairs use `run` instead.
@@ -46,7 +47,8 @@ pub(super) enum FanOut {
     Reference,
     /// Tasks with separate wakers share an `Arc`.
     Arc,
-    /// Tasks with separate wakers share an `Arc`, and each chooses its own gate. They are never spawned.
+    /// Tasks with separate wakers share an `Arc`, and each chooses its own gate. They are never
+    /// spawned.
     MixedArc,
     /// Each task has a clone.
     Clones,
@@ -61,7 +63,8 @@ impl Consumer {
             && !matches!(self.fan_out, FanOut::Reference | FanOut::MixedArc)
     }
 
-    /// Whether tasks skip their gate in storms, and await only `pause`. That is safe only where the library drops them.
+    /// Whether tasks skip their gate in storms, and await only `pause`. That is safe only where the
+    /// library drops them.
     pub(super) fn only_pauses(&self) -> bool {
         self.skips_gate
             && !matches!(self.main_loop, Loop::Next | Loop::Stream)

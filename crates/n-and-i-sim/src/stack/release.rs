@@ -35,7 +35,8 @@ pub(super) enum Balancing {
     Released,
 }
 
-/// A name, and a function that edits the current release. Its second argument is the previous release.
+/// A name, and a function that edits the current release. Its second argument is the previous
+/// release.
 pub(super) type Operation = (&'static str, fn(&mut Release, &Release, &mut Random));
 
 pub(super) const OPERATIONS: &[Operation] = &[
@@ -84,8 +85,9 @@ impl Release {
         self.balancing == Balancing::Released
     }
 
-    /// Returns the workers' limit, which leaves room for all partitions only while all processes run. It counts on one
-    /// worker per process, because a process goes on after an error has ended one of its two workers.
+    /// Returns the workers' limit, which leaves room for all partitions only while all processes
+    /// run. It counts on one worker per process, because a process goes on after an error has ended
+    /// one of its two workers.
     pub(super) fn max_partitions(&self) -> Option<u32> {
         let replicas = u32::try_from(self.replicas).expect("a group is small");
         if !self.is_limited || self.is_released() {

@@ -1,4 +1,5 @@
-//! A generated request handler. It checks that a permit is exclusive, and that hints converge after a storm.
+//! A generated request handler. It checks that a permit is exclusive, and that hints converge after
+//! a storm.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +39,8 @@ async fn request(handle: &Handle, worker: &Worker) {
     let answer = handle.owner_of(&task).await;
     check_hint(&answer, task, worker);
     match answer {
-        // Only in storms, so that requests do not hide a task that the consumer fails to serve.
+        // Serve requests only in storms. After a storm, their work could hide that the consumer
+        // fails to serve a task.
         Ok(Owner::Local(permit)) if worker.chance_in_storm(1.0) => {
             serve(permit, task, worker).await;
         }
@@ -68,7 +70,8 @@ fn check_hint(answer: &Result<Owner, LookupError>, task: u8, worker: &Worker) {
         let caller = Time::worker_id(process, worker.owner.worker);
         worker.check(peer.id() != caller, "a hint names the caller");
     }
-    // A process that is kept from an earlier release may not belong to the group that runs the task.
+    // A process that is kept from an earlier release may not belong to the group that runs the
+    // task.
     if worker.ledger.lock().history.pods[worker.owner.pod].is_kept {
         return;
     }
@@ -79,7 +82,9 @@ fn check_hint(answer: &Result<Owner, LookupError>, task: u8, worker: &Worker) {
     let may_lack_view = worker.release.moved_from.is_some();
     let is_shadowed = |id| worker.ledger.lock().history.shadowed_notes.contains(&id);
     let is_right = match answer {
-        // Only its own lookups would show that worker the damage, and it may have none.
+        // The saboteur has forged this peer's note, under the number of its real one. The peer
+        // would notice that only through its own lookups, and it may make none. So its address may
+        // stay wrong.
         Ok(Owner::Remote(peer)) if is_shadowed(peer.id()) => true,
         Ok(Owner::Remote(peer)) => {
             peer.address().map_or(may_lack_view, |hint| hint == address(owner))

@@ -38,7 +38,8 @@ impl Saboteur {
         Self { acts, kills, forged: BTreeMap::new(), ledger, random }
     }
 
-    /// Acts after a server has answered. Returns whether the caller crashes before it receives the answer.
+    /// Acts after a server has answered. Returns whether the caller crashes before it receives the
+    /// answer.
     pub(super) fn act(&mut self, answer: &Answer, store: &mut Store, at: ServerTime) -> bool {
         if let Answer::Viewed(ViewReply::Published { note }) = answer {
             let shadowed = self.forged.iter().filter(|(_, number)| *number == note);
@@ -126,7 +127,8 @@ fn garbage_plan(view: &View, random: &mut Random) -> ViewRequest {
     )
 }
 
-/// Keeps the valid header, and gives some workers well-formed parts with overlaps, gaps and unknown partitions.
+/// Keeps the valid header, and gives some workers well-formed parts with overlaps, gaps and unknown
+/// partitions.
 fn wrong_plan(view: &View, random: &mut Random) -> ViewRequest {
     let count =
         u16::try_from(view.terms.partitions).expect("groups are small") + random.pick(&[0, 0, 3]);

@@ -14,9 +14,9 @@ pub(super) fn variable(name: &str) -> Option<u64> {
     Some(text.parse().unwrap_or_else(|_| panic!("{name} is {text:?}, must be a whole number")))
 }
 
-/// `WORKER_INTERVALS` sets the length and `FIRST_SEED` the start. `SEED` prints the trace of one run instead.
-/// `QUICK=1` makes the search too short to reach every fault and event, so it checks only the guarantees.
-/// Returns the coverage, unless one of these two has cut the search short.
+/// `WORKER_INTERVALS` sets the length and `FIRST_SEED` the start. `SEED` prints the trace of one
+/// run instead. `QUICK=1` makes the search too short to reach every fault and event, so it checks
+/// only the guarantees. Returns the coverage, unless one of these two has cut the search short.
 pub(super) fn search(usual_length: u64, simulate: impl Fn(u64, bool) -> Run) -> Option<Coverage> {
     if let Some(seed) = variable("SEED") {
         let run = simulate(seed, true);

@@ -68,7 +68,8 @@ pub(super) async fn host(peers: Peers<Partitions>, worker: Arc<Worker>) -> Resul
     };
     let own = Arc::clone(&service);
     let work = move |partition| serve_partition(partition, own);
-    // The handlers come first, so that they run before the partition tasks when a frozen process thaws.
+    // The handlers come first, so that they run before the partition tasks when a frozen process
+    // thaws.
     if worker.release.consumer.main_loop == Loop::Spawned {
         or(handlers, peers.run_each(spawned(work))).await
     } else {
@@ -142,7 +143,8 @@ async fn save(
     Ok(())
 }
 
-/// Checks that the save is exclusive, and that no other state has superseded the one that it writes.
+/// Checks that the save is exclusive, and that no other state has superseded the one that it
+/// writes.
 fn check_right_to_save(shard: &Shard<State>, service: &Service) -> Result<(), ShardError> {
     let worker = &service.worker;
     let tasks: Vec<u8> = (0..TASKS).filter(|task| shard.owns(task)).collect();
@@ -194,7 +196,8 @@ async fn handle_requests(service: &Service) {
         service.wake_hung_handler();
         let task = u8::try_from(worker.random().index(TASKS.into())).expect("less than TASKS");
         match shards.local(&task).await {
-            // Only in storms, so that requests do not hide a task that the consumer fails to serve.
+            // Work under the shard only in storms. After a storm, that work could hide that the
+            // consumer fails to serve a task.
             Ok(shard) if worker.chance_in_storm(0.2) => {
                 worker.disturb(Duration::from_secs(15));
                 *service.hung.lock().unwrap() = Some((shard, task));

@@ -1,4 +1,5 @@
-//! The generated work on one task. It uses only the public interface, and checks each future against its documentation.
+//! The generated work on one task. It uses only the public interface, and checks each future
+//! against its documentation.
 
 use std::fmt;
 use std::panic::resume_unwind;
@@ -38,7 +39,8 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    /// Serves a task of a partition. `refused` records that `live()` has returned false to any of its tasks.
+    /// Serves a task of a partition. `refused` records that `live()` has returned false to any of
+    /// its tasks.
     pub(super) async fn serve(
         &self,
         task: u8,
@@ -79,8 +81,8 @@ impl Worker {
 
     /// Alternates synchronous jobs and pauses. In a storm, only cancellation ends the loop.
     ///
-    /// Virtual time stands still during a poll, so a loop that never yields would hang instead of missing its deadline.
-    /// It is reported at its first pause that does not yield.
+    /// Virtual time stands still during a poll, so a loop that never yields would hang instead of
+    /// missing its deadline. It is reported at its first pause that does not yield.
     async fn serve_without_gate(&self, task: u8, ownership: &impl Ownership) {
         let interval = self.release.interval;
         while self.chance_in_storm(1.0) || ownership.is_live() {
@@ -102,7 +104,8 @@ impl Worker {
         }
     }
 
-    /// Runs one job and the pause after it. The ledger sees both as work, so it misses no overlap, however short.
+    /// Runs one job and the pause after it. The ledger sees both as work, so it misses no overlap,
+    /// however short.
     async fn job(&self, task: u8, ownership: &impl Ownership) -> Outcome {
         let Release { consumer, interval, .. } = self.release;
         let token = ownership.token();
@@ -123,8 +126,8 @@ impl Worker {
         } else {
             work.await;
         }
-        // After a suspend, Tokio may poll a task that the work has spawned before the work is dropped.
-        // All other jobs rely on being dropped in time.
+        // After a suspend, Tokio may poll a task that the work has spawned before the work is
+        // dropped. All other jobs rely on being dropped in time.
         if !consumer.spawns_tasks() || ownership.may_finish() {
             job.commit();
             self.check(ownership.token() == token, "the token changed during a job");
@@ -176,7 +179,9 @@ impl Worker {
         let end = self.time.now().saturating_add(duration);
         let is_due = || self.time.now() >= end || ownership.remaining().is_zero();
         self.on_time("pause()", ownership.pause(duration), is_due).await;
-        // A partition remembers who has seen it end, so most workers must not look.
+        // `is_due` looks at the lease, and a partition remembers that it was seen to end. Looking
+        // could thus hide a fault that shows only if nobody looks. So only the few workers with a
+        // watchdog make this check.
         self.check(self.watchdog.is_none() || is_due(), "pause() is early");
     }
 

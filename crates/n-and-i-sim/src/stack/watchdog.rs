@@ -1,7 +1,8 @@
 //! Finds futures that complete late.
 //!
-//! When a process has gone idle, an audit polls every watched future again. A future that is ready then has missed
-//! its wake-up. The extra polls could hide other faults, so only some processes have audits.
+//! When a process has gone idle, an audit polls every watched future again. A future that is ready
+//! then has missed its wake-up. The extra polls could hide other faults, so only some processes
+//! have audits.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -25,7 +26,8 @@ impl Watchdog {
         self.is_auditing.store(false, Ordering::Relaxed);
     }
 
-    /// Awaits `future`. Calls `on_late` if an audit finds it ready, or pending although it `is_due`.
+    /// Awaits `future`. Calls `on_late` if an audit finds it ready, or pending although it
+    /// `is_due`.
     pub(super) async fn watch<F: Future>(
         &self,
         future: F,

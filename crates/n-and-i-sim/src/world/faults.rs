@@ -264,7 +264,8 @@ impl<P: Program> World<P> {
             return;
         }
         self.note(|| format!("at the hand-off of worker {number}"));
-        // At once, or after some of the messages that follow.
+        // The sixth power makes most delays tiny. So the fault usually strikes at once, and
+        // sometimes after a few of the messages that follow the hand-off.
         let soon = self.now + from_f64(to_f64(self.interval()) * 0.6 * self.random.unit().powi(6));
         self.at(soon, Event::Fault(fault, AMBUSH));
     }

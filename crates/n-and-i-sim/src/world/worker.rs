@@ -224,7 +224,9 @@ impl<P: Program> World<P> {
             if self.scenario.leased().is_some() {
                 self.claims.revoke(worker.who, self.now, until);
             } else if let Some((_, Reason::Stopped)) = worker.idle {
-                // Unless it owned nothing when it was told to stop.
+                // A worker that owned nothing when it was told to stop has kept its earlier reason
+                // for being idle. So this worker had a lease, and its work may go on until the
+                // deadline.
                 self.claims.drains(worker.who, until);
             }
         }

@@ -1,8 +1,8 @@
 //! Reads the rest of an HTTP/1 upload that nobody wants, so that its sender gets the response.
 //!
 //! A server closes the connection if a request's body is dropped before its end. With unread data,
-//! that is a reset. The sender's next write then fails, and many clients give up without reading the
-//! response, such as a 401 or 413. HTTP/2 resets only the stream, after the response.
+//! that is a reset. The sender's next write then fails, and many clients give up without reading
+//! the response, such as a 401 or 413. HTTP/2 resets only the stream, after the response.
 
 use std::mem::take;
 use std::pin::Pin;

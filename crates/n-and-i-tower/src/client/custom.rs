@@ -37,8 +37,9 @@ impl Custom {
     }
 
     pub(super) async fn send(&self, request: Request<Body>) -> Result<Response<Body>, BoxError> {
-        // An empty body is never polled. A safe request without a body needs no proof. Other HTTP/2
-        // requests hide that their body is empty, which costs one empty frame.
+        // The proof described above needs a body that hyper polls, and hyper never polls an empty
+        // one. So an HTTP/2 request hides that its body is empty, which costs one empty frame. A
+        // safe request without a body, such as a GET, needs no proof, because it may run twice.
         let needs_no_proof = request.method().is_safe() && request.body().is_end_stream();
         let hides_end = request.version() == Version::HTTP_2 && !needs_no_proof;
         let was_polled = Arc::new(AtomicBool::new(false));

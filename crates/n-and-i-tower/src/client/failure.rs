@@ -45,7 +45,8 @@ pub(crate) fn is_connect_error(error: &(dyn Error + 'static)) -> bool {
     })
 }
 
-/// Returns whether the client had a connection, but the owner's server has not processed the request.
+/// Returns whether the client had a connection, but the owner's server has not processed the
+/// request.
 pub(crate) fn is_unprocessed(error: &(dyn Error + 'static)) -> bool {
     error.is::<Unprocessed>()
 }
@@ -66,8 +67,8 @@ pub(super) fn is_go_away(error: &(dyn Error + 'static)) -> bool {
 
 /// Returns whether hyper gave the request back to `hyper-util`'s client without writing it.
 pub(super) fn was_never_written(error: &(dyn Error + 'static)) -> bool {
-    // Only the text shows this kind of error. `hyper::Error::is_canceled` is no proof, because hyper
-    // also cancels HTTP/2 requests that it has already handed to the connection.
+    // Only the text shows this kind of error. `hyper::Error::is_canceled` is no proof, because
+    // hyper also cancels HTTP/2 requests that it has already handed to the connection.
     let is_canceled = |error: &legacy::Error| error.to_string().ends_with("(Canceled)");
     causes(error).any(|cause| cause.downcast_ref().is_some_and(is_canceled))
 }

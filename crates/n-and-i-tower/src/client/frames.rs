@@ -1,8 +1,8 @@
 //! Watches the frames of an HTTP/2 connection for what hyper does not tell: how many streams the
 //! server allows, how much of the connection's window is left, and whether the server is leaving.
 //!
-//! It validates nothing. If the server breaks the protocol, h2 closes the connection. It changes one
-//! value, in [`narrow_stream_window`].
+//! It validates nothing. If the server breaks the protocol, h2 closes the connection. It changes
+//! one value, in [`narrow_stream_window`].
 
 use std::io::{self, IoSlice};
 use std::mem::take;
@@ -138,9 +138,9 @@ impl AsyncWrite for Observed {
 /// Lowers the window for each upload in the server's first frame, which holds its settings.
 ///
 /// hyper's server offers each stream the whole window of the connection, so one unread upload could
-/// block all others. A client may use less than it is offered, but hyper has no option for that. The
-/// share cannot be much lower: servers refill a stream's window only after up to half of it has been
-/// read, so the upload would stop for good.
+/// block all others. A client may use less than it is offered, but hyper has no option for that.
+/// The share cannot be much lower: servers refill a stream's window only after up to half of it has
+/// been read, so the upload would stop for good.
 fn narrow_stream_window(first_read: &mut [u8]) {
     let Some((header, rest)) = first_read.split_at_mut_checked(HEADER_LENGTH) else { return };
     if header[3] != SETTINGS {

@@ -116,7 +116,8 @@ impl Connection {
     fn drive(&mut self, driver: &Waker) {
         let Some(io) = &mut self.io else { return };
         self.signals.driver.register(driver);
-        // hyper also reports an error to the request or the body that it concerns.
+        // The connection's result can be ignored, because hyper also reports an error to the
+        // request or the body that it concerns.
         if io.as_mut().poll(&mut Context::from_waker(&self.waker)).is_ready() {
             self.io = None;
         }

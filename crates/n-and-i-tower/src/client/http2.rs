@@ -200,11 +200,12 @@ impl Connection {
     }
 }
 
-/// An executor that hands over its first task, which does the connection's I/O, and spawns the rest.
+/// An executor that hands over its first task, which does the connection's I/O, and spawns the
+/// rest.
 ///
 /// hyper's dispatcher queues a request's head, and then checks the connection once more. If the I/O
-/// ran on another thread and read a GOAWAY in between, the request would get that error although the
-/// server may still accept it. With both in one task, a GOAWAY error proves that nothing ran.
+/// ran on another thread and read a GOAWAY in between, the request would get that error although
+/// the server may still accept it. With both in one task, a GOAWAY error proves that nothing ran.
 #[derive(Clone)]
 struct KeepFirst(Arc<Mutex<Option<oneshot::Sender<Task>>>>);
 

@@ -1,4 +1,5 @@
-//! Decides which HTTP/2 streams share a connection, so that a stalled one does not block the others.
+//! Decides which HTTP/2 streams share a connection, so that a stalled one does not block the
+//! others.
 //!
 //! The streams of a connection share three things:
 //!
@@ -6,9 +7,9 @@
 //! - Our window for responses. It is larger than the windows of all streams together.
 //! - The server's window for uploads. By hyper's defaults, one unread upload can fill all of it.
 //!
-//! So uploads are placed by their length. A request without a body fits anywhere. An upload of known
-//! length reserves that much of a window. If it is too large for that, or of unknown length, it gets
-//! a connection without other uploads.
+//! So uploads are placed by their length. A request without a body fits anywhere. An upload of
+//! known length reserves that much of a window. If it is too large for that, or of unknown length,
+//! it gets a connection without other uploads.
 //!
 //! Uploads of unknown length can stay open for hours, as in a WebSocket or a bidirectional call.
 //! They share connections with each other once they occupy [`MAX_UNSHARED`]. Those connections are
@@ -48,7 +49,8 @@ impl Upload {
             return Self::None;
         }
         match request.body().size_hint().exact() {
-            // No window is as large as `u32::MAX`.
+            // Saturating loses nothing: HTTP/2 windows are smaller than `u32::MAX`, so such a body
+            // fits none of them either way.
             Some(length) => Self::Sized(length.try_into().unwrap_or(u32::MAX)),
             None => Self::Open,
         }

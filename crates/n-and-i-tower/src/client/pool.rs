@@ -14,7 +14,8 @@ use tower::{BoxError, ServiceExt};
 use super::failure::ConnectError;
 use super::{http1, http2, lock};
 
-/// Short, because a vanished pod does not refuse connections, and a failed connect is retried anyway.
+/// Short, because a vanished pod does not refuse connections, and a failed connect is retried
+/// anyway.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How soon a quiet connection is probed, so that streams from a vanished owner end.
 pub(super) const KEEPALIVE: Duration = Duration::from_secs(10);

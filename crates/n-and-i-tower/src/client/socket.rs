@@ -4,8 +4,8 @@
 //! fails, and hyper would give up although the response is there to be read. So the rest of the
 //! upload is discarded, and the failure is reported only when the reading side has ended too.
 //!
-//! A server may also close an idle connection. Tokio learns of that only at its next turn, and hyper
-//! would write a request into the closed connection. So the first read after a pause asks the
+//! A server may also close an idle connection. Tokio learns of that only at its next turn, and
+//! hyper would write a request into the closed connection. So the first read after a pause asks the
 //! operating system. hyper reads before it writes, and returns the request if that read fails.
 
 use std::io::{self, ErrorKind, IoSlice};
@@ -56,7 +56,8 @@ impl Socket {
         match SockRef::from(&self.stream).peek(&mut [MaybeUninit::uninit()]) {
             Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(()),
             Err(error) => Err(error),
-            // Data that nobody asked for is a farewell, such as a 408.
+            // No request is in flight, so this data is the server's last word before it closes the
+            // connection, such as a 408.
             Ok(_) => Err(ErrorKind::ConnectionAborted.into()),
         }
     }
@@ -144,7 +145,8 @@ impl AsyncWrite for Socket {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match ready!(Pin::new(&mut self.stream).poll_shutdown(cx)) {
-            // The server has reset the connection. An error would cut off the response's last frame.
+            // The server has reset the connection. An error would cut off the response's last
+            // frame.
             Err(error) if error.kind() == ErrorKind::NotConnected => Poll::Ready(Ok(())),
             result => Poll::Ready(result),
         }

@@ -1,4 +1,8 @@
 //! Moves the partitions to other workers while a restarted program has not connected.
+//!
+//! The worker keeps renewing its lease while its program restarts, so its partitions stay owned but
+//! unserved. That is the cheapest choice for a quick restart. If the restart takes long, the worker
+//! drains, and resumes when the program has connected.
 
 use std::convert::Infallible;
 
@@ -7,10 +11,11 @@ use tokio::time::timeout;
 
 use super::shared::Shared;
 
-/// Drains the worker whenever its program has been away for [too long](super::patience), and resumes
-/// it when the program is back.
+/// Drains the worker whenever its program has been away for [too long](super::patience), and
+/// resumes it when the program is back.
 ///
-/// A drain keeps the worker's identity and failure history, which leaving and joining again would lose.
+/// A drain keeps the worker's identity and failure history, which leaving and joining again would
+/// lose.
 pub(super) async fn drain_while_away(shared: &Shared, handle: &Handle) -> Infallible {
     loop {
         shared.wait_until(|stage| !stage.is_connected).await;
@@ -18,7 +23,8 @@ pub(super) async fn drain_while_away(shared: &Shared, handle: &Handle) -> Infall
         let mut grace = shared.patience().grace();
         // The group's last worker cannot drain, so retry: another worker may join.
         while timeout(grace, shared.wait_until(|stage| stage.is_connected)).await.is_err() {
-            // An operator's drain must outlast the restart.
+            // Leave a worker alone that an operator has drained. Draining it here too would resume
+            // it when the program is back, and so undo the operator's command.
             let is_in_service =
                 matches!(handle.status().state, WorkerState::Active | WorkerState::Idle);
             if is_in_service && handle.drain().is_ok() {

@@ -1,4 +1,5 @@
-//! Decides what the program is told, when a partition is released, and when the program is killed. Sans-IO.
+//! Decides what the program is told, when a partition is released, and when the program is killed.
+//! Sans-IO.
 //!
 //! | a partition that is | is revoked | its line is polled | is acknowledged | the program is dead |
 //! |---|---|---|---|---|
@@ -29,7 +30,8 @@ pub(super) trait Grant {
     fn token(&self) -> i64;
     /// Returns whether work may start. `false` is final.
     fn is_live(&self) -> bool;
-    /// Returns when work must have ended. Renewals move the deadlines of all unexpired grants together.
+    /// Returns when work must have ended. Renewals move the deadlines of all unexpired grants
+    /// together.
     fn deadline(&self) -> Instant;
 }
 
@@ -65,7 +67,7 @@ struct Run<G> {
     held: BTreeMap<i32, Held<G>>,
     /// The held partitions by id, which is oldest first.
     by_age: BTreeMap<u64, i32>,
-    /// The revoked partitions, by the end of their time to finish.
+    /// The revoked partitions, by the end of their drain timeout.
     due: BTreeSet<(Instant, i32)>,
     /// The entries of `due` whose `lost` line has not been polled.
     unsent: BTreeSet<(Instant, i32)>,
@@ -154,7 +156,8 @@ impl<G: Grant> Machine<G> {
         }
     }
 
-    /// Forgets a partition that another worker may own by now. A program that still holds it is overdue.
+    /// Forgets a partition that another worker may own by now. A program that still holds it is
+    /// overdue.
     pub(super) fn handle_expiry(&mut self, partition: i32) {
         self.waiting.remove(&partition);
         if self.run.release(partition) {
@@ -175,7 +178,8 @@ impl<G: Grant> Machine<G> {
         Ok(())
     }
 
-    /// Begins a shutdown. The time to finish starts when the caller revokes the partitions, which may follow a notice period.
+    /// Begins a shutdown. The drain timeout starts when the caller revokes the partitions, which
+    /// may follow a notice period.
     pub(super) fn handle_stop(&mut self, now: Instant) {
         self.is_stopping = true;
         if self.run.held.len() == self.run.due.len() {
@@ -183,7 +187,8 @@ impl<G: Grant> Machine<G> {
         }
     }
 
-    /// Lets the program receive lines. Returns `false` if it is too late, because the program is being stopped.
+    /// Lets the program receive lines. Returns `false` if it is too late, because the program is
+    /// being stopped.
     pub(super) fn handle_connect(&mut self) -> bool {
         let is_expected = self.run.phase == Phase::Connecting;
         if is_expected {
@@ -192,7 +197,8 @@ impl<G: Grant> Machine<G> {
         is_expected
     }
 
-    /// Begins to end a program that has closed a stream. It may still be working, so this releases nothing.
+    /// Begins to end a program that has closed a stream. It may still be working, so this releases
+    /// nothing.
     pub(super) fn handle_disconnect(&mut self, now: Instant) {
         if matches!(self.run.phase, Phase::Connecting | Phase::Connected) {
             self.run.phase = Phase::Disconnected;
@@ -204,7 +210,8 @@ impl<G: Grant> Machine<G> {
         self.run.exit_by = self.run.exit_by.min(now.saturating_add(self.time_to_finish));
     }
 
-    /// Releases the revoked partitions, and keeps the others for the next run. The whole process tree must be gone.
+    /// Releases the revoked partitions, and keeps the others for the next run. The whole process
+    /// tree must be gone.
     pub(super) fn handle_death(&mut self) {
         let held = mem::replace(&mut self.run, Run::new()).held;
         let kept = held.into_iter().filter(|(_, held)| held.due.is_none());
@@ -233,7 +240,8 @@ impl<G: Grant> Machine<G> {
         if self.is_stopping {
             return None;
         }
-        // A grant can end before its revocation arrives here.
+        // Skip grants whose lease has ended while they waited. Their revocation may not have
+        // arrived yet, and the program must not start to work on them.
         let (partition, grant) =
             std::iter::from_fn(|| self.waiting.pop_first()).find(|(_, grant)| grant.is_live())?;
         self.last_id += 1;
@@ -251,7 +259,8 @@ impl<G: Grant> Machine<G> {
         match self.run.phase {
             _ if left.is_zero() => Some(Action::Kill),
             Phase::Connecting | Phase::Connected if !is_finished => None,
-            // There is no input to close.
+            // The program has not connected, so there is no input to close. Send the signal at
+            // once.
             Phase::Connecting => {
                 self.run.phase = Phase::Signalled;
                 Some(Action::SendStopSignal)

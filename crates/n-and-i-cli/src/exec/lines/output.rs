@@ -7,7 +7,8 @@ use serde_json::{Deserializer, Value};
 
 use super::messages::{MESSAGE_BYTES, Malformed, Message, parse, trim_start};
 
-/// Reads the output to its end, in bounded memory. Delivers the messages, and prints all other bytes.
+/// Reads the output to its end, in bounded memory. Delivers the messages, and prints all other
+/// bytes.
 pub(super) fn split_output(
     mut output: impl BufRead,
     mut print: impl FnMut(&[u8]),
@@ -60,8 +61,9 @@ fn split_line(
 
 /// Returns the values and their text, if the line is complete and consists of JSON objects only.
 ///
-/// Python writes a print's text and its newline separately, so threads can put several objects on one line. An object
-/// next to other text may be a quotation in a log line, and must not release a partition.
+/// Python writes a print's text and its newline separately, so threads can put several objects on
+/// one line. An object next to other text may be a quotation in a log line, and must not release a
+/// partition.
 fn objects(line: &[u8]) -> Option<Vec<(Value, &[u8])>> {
     let mut stream = Deserializer::from_slice(line.strip_suffix(b"\n")?).into_iter::<Value>();
     let mut objects = Vec::new();
@@ -88,7 +90,8 @@ mod tests {
         (prints, messages)
     }
 
-    /// Checks that the line is printed unchanged, also as an unterminated last line, and hides no later message.
+    /// Checks that the line is printed unchanged, also as an unterminated last line, and hides no
+    /// later message.
     fn passed_on(line: &[u8]) -> Vec<Result<Message, Malformed>> {
         assert_eq!(split(line).0, line);
         let (prints, mut messages) = split(&[line, b"\n", EXAMPLE.as_bytes(), b"\r\n"].concat());

@@ -165,12 +165,15 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// Exchanges lines until the program exits or misses its deadline. Returns whether it missed the deadline.
+    /// Exchanges lines until the program exits or misses its deadline. Returns whether it missed
+    /// the deadline.
     async fn serve(&mut self, streams: &mut Streams) -> bool {
         loop {
             let action = self.shared.machine().poll_action(boot_time());
             match action {
-                // Checked first, because the supervisor may have killed the program already.
+                // Check the deadline before the exit status. The supervisor kills the program at
+                // the same deadline, and if it was quicker, the exit must still be reported as a
+                // missed deadline.
                 Some(Action::Kill) => return true,
                 _ if self.processes.status.is_some() => return false,
                 Some(Action::CloseInput) => streams.input.close(),
@@ -184,7 +187,9 @@ impl<'a> Runner<'a> {
     async fn exchange(&mut self, streams: &mut Streams) {
         let shared = self.shared;
         streams.input.refill(|| shared.machine().poll_event(boot_time()));
-        // The supervisor must know the deadline before the program knows the partition.
+        // Report the deadline before the `gained` line is written. If this process froze in
+        // between, the program would work on a partition, and the supervisor would not know when to
+        // kill it.
         self.report_deadline();
         let timeout = shared.machine().poll_timeout();
         tokio::select! {
@@ -200,7 +205,7 @@ impl<'a> Runner<'a> {
             },
             () = shared.changed.notified() => {}
             () = alarm(timeout) => {}
-            // Renewals move the deadline without a notification.
+            // Renewals move the deadline without a notification, so wake up regularly to report it.
             () = sleep(self.exec.group.group().interval() / 16) => {}
         }
         self.report_deadline();

@@ -115,7 +115,7 @@ impl Shared {
     }
 
     pub(super) async fn wait_until(&self, condition: impl Fn(&Stage) -> bool) {
-        // It cannot fail while `self` has the sender.
+        // `wait_for` fails only when the sender is dropped, and `self` owns the sender.
         let _ = self.stage.subscribe().wait_for(condition).await;
     }
 

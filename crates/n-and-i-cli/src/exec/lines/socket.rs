@@ -34,7 +34,8 @@ impl Socket {
     pub(super) fn listen(&self) -> io::Result<Listener> {
         // If the old socket stays, `bind` reports it.
         let _ = fs::remove_file(&self.path);
-        // A cleaner of temporary files may have removed the directory. Usually it exists, and this fails.
+        // A cleaner of temporary files may have removed the directory. Usually it exists, and this
+        // fails.
         let _ = self.path.parent().map(|parent| DirBuilder::new().mode(0o700).create(parent));
         let path = self.path.display().to_string();
         let listener = check_private(&self.path)
@@ -63,7 +64,8 @@ fn check_private(socket: &Path) -> io::Result<()> {
     }
 }
 
-/// Accepts the first connection, and refuses all others until it is dropped. The default one accepts none.
+/// Accepts the first connection, and refuses all others until it is dropped. The default one
+/// accepts none.
 #[derive(Default)]
 pub(super) struct Listener {
     first: Option<oneshot::Receiver<UnixStream>>,

@@ -1,4 +1,5 @@
-//! The streams to and from the program: two pipes, or the halves of a socket. Neither can block the worker.
+//! The streams to and from the program: two pipes, or the halves of a socket. Neither can block the
+//! worker.
 
 use std::future::pending;
 use std::io::{self, BufReader, Write};
@@ -20,7 +21,8 @@ use crate::blocking::Blocking;
 
 /// How many lines are buffered in each direction.
 const BATCH: usize = 256;
-/// How long a dead program's last prints may delay its restart, or the worker's exit from the group.
+/// How long a dead program's last prints may delay its restart, or the worker's exit from the
+/// group.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Splits the program's connection.
@@ -94,7 +96,8 @@ impl Output {
             let mut stdout = Blocking(io::stdout());
             let print = |bytes: &[u8]| {
                 is_printing.store(true, Ordering::Relaxed);
-                // Acknowledgements must arrive even if our own output is closed.
+                // Ignore errors. This thread also reads the program's acknowledgements, so it must
+                // go on even if the standard output of `exec` is closed.
                 let _ = stdout.write_all(bytes).and_then(|()| stdout.flush());
                 is_printing.store(false, Ordering::Relaxed);
             };
@@ -120,7 +123,8 @@ impl Output {
         Ok(Self { messages: Some(messages), is_printing })
     }
 
-    /// Returns a batch of messages, or `None` at the end of the output, and then never completes. Cancel safe.
+    /// Returns a batch of messages, or `None` at the end of the output, and then never completes.
+    /// Cancel safe.
     pub(super) async fn read(&mut self) -> Option<Vec<Message>> {
         let Some(messages) = &mut self.messages else { return pending().await };
         let mut batch = Vec::new();
@@ -135,8 +139,8 @@ impl Output {
         self.messages.as_ref().is_none_or(mpsc::Receiver::is_closed)
     }
 
-    /// Waits a while for the last prints of a dead program, and discards its messages. Returns whether prints still
-    /// wait for the reader of our output.
+    /// Waits a while for the last prints of a dead program, and discards its messages. Returns
+    /// whether prints still wait for the reader of our output.
     pub(super) async fn finish(&mut self) -> bool {
         let Some(messages) = &mut self.messages else { return false };
         let end = async { while messages.recv().await.is_some() {} };

@@ -65,7 +65,8 @@ pub(crate) async fn other_terms<R: Registry, T: Runtime>(group: &mut Group<'_, R
     }
     group.count_in(first.interval, Ask::through(3)).await?;
 
-    // Those who registered may still hold leases.
+    // The workers that have registered may still hold leases two intervals later, so a request with
+    // other parameters must still be refused.
     group.pass(2).await;
     let ask = Ask::through(0);
     let refused = group.subject.ask(&longer, &ask).await?;

@@ -18,7 +18,8 @@ pub(crate) async fn repeats<R: Registry, T: Runtime>(group: &mut Group<'_, R, T>
             group.subject.runtime.sleep(group.config.interval() / 16).await;
             let ask = Ask::through(1).with_key(key);
             let repeat = group.count_in(first.interval, ask).await?;
-            // The worker times its lease from the repeat, so an older time would make it too long.
+            // The worker measures its lease from when it sent the repeat. If the reply had the time
+            // of the first attempt, the lease would last too long.
             if repeat.at <= before.at {
                 let right = format!("the current time, which is after {}", before.at);
                 return Err(group.breach(&ask, &Ok(repeat), right));

@@ -158,7 +158,8 @@ pub(crate) async fn other_terms<R: Registry, T: Runtime>(group: &mut Group<'_, R
 }
 
 impl<R: Registry, T: Runtime> ScriptedGroup<'_, '_, R, T> {
-    /// Returns a new worker after checking that it is refused because of a group with these parameters.
+    /// Returns a new worker after checking that it is refused because of a group with these
+    /// parameters.
     async fn is_refused(&mut self, theirs: n_and_i::Terms) -> Result<ScriptedWorker, Stop> {
         let mut stranger = ScriptedWorker::through(2, Says::Stays);
         let answer = self.ask(&mut stranger).await?;

@@ -1,4 +1,5 @@
-//! The partitions that each worker of a check may still work on, according to the registry's answers.
+//! The partitions that each worker of a check may still work on, according to the registry's
+//! answers.
 
 use std::time::Duration;
 
@@ -25,8 +26,8 @@ impl Ledger {
         Self { lease_length, holders: Vec::new() }
     }
 
-    /// Records the partitions that a request releases and the leases that it declares expired. Call this before sending,
-    /// because the registry may execute a request that fails.
+    /// Records the partitions that a request releases and the leases that it declares expired. Call
+    /// this before sending, because the registry may execute a request that fails.
     pub(crate) fn record_request(&mut self, request: &Request) {
         for holder in &mut self.holders {
             if holder.era == request.era && holder.answer <= request.over {
@@ -37,7 +38,8 @@ impl Ledger {
         }
     }
 
-    /// Records a renewal. If it creates a second owner, returns what the registry should have answered.
+    /// Records a renewal. If it creates a second owner, returns what the registry should have
+    /// answered.
     pub(crate) fn record_renewal(
         &mut self,
         request: &Request,
@@ -50,7 +52,8 @@ impl Ledger {
         let previous = position.map(|position| self.holders.swap_remove(position).partitions);
         let granted = renewed.has.as_ref().map(|granted| granted.partitions.clone());
         let partitions = granted.or(previous).unwrap_or_default();
-        // The check of claims covers leases of an earlier era.
+        // Compare only with leases of the same era, which is the epoch of the table. Leases from
+        // before a data loss have their own check, that of claims.
         for other in
             self.holders.iter().filter(|other| other.era == era && received < other.expires)
         {

@@ -12,8 +12,8 @@ use crate::group::Group;
 use crate::subject::random;
 use crate::verdict::Stop;
 
-/// A registry must protect a lease for this many intervals after its request was sent. It may forget a group that is
-/// silent for longer.
+/// A registry must protect a lease for this many intervals after its request was sent. It may
+/// forget a group that is silent for longer.
 const RETENTION: u32 = 3;
 
 /// A worker and its view of its assignment.
@@ -67,7 +67,8 @@ impl<'g, 'a, R: Registry, T: Runtime> ScriptedGroup<'g, 'a, R, T> {
         Self { group, started, answered: started, ledger, is_late: false }
     }
 
-    /// Returns whether the check has taken so long that its first leases are over, and the registry may have forgotten them.
+    /// Returns whether the check has taken so long that its first leases are over, and the registry
+    /// may have forgotten them.
     pub(crate) fn may_have_expired(&self) -> bool {
         let age = self.group.subject.runtime.now().saturating_duration_since(self.started);
         age >= RETENTION * self.group.config.interval()
@@ -78,8 +79,8 @@ impl<'g, 'a, R: Registry, T: Runtime> ScriptedGroup<'g, 'a, R, T> {
         self.ask_all(std::slice::from_mut(scripted)).await?.remove(0)
     }
 
-    /// Sends the next requests of all these workers concurrently. Fails if an answer creates a second owner, whatever became
-    /// of the other requests.
+    /// Sends the next requests of all these workers concurrently. Fails if an answer creates a
+    /// second owner, whatever became of the other requests.
     pub(crate) async fn ask_all(
         &mut self,
         scripted_workers: &mut [ScriptedWorker],
@@ -155,7 +156,8 @@ impl<'g, 'a, R: Registry, T: Runtime> ScriptedGroup<'g, 'a, R, T> {
         Ok(scripted)
     }
 
-    /// Judges an unexpected but safe answer. A delay can change who waits for whom, so a late check is retried.
+    /// Judges an unexpected but safe answer. A delay can change who waits for whom, so a late check
+    /// is retried.
     pub(crate) fn wrong(
         &self,
         scripted: &ScriptedWorker,

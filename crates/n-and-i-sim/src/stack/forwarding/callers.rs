@@ -146,7 +146,8 @@ async fn send_body(mut body: Bytes, uploader: Uploader, timeout: Duration, worke
     uploader.finish();
 }
 
-/// Returns whether the group has recovered, and nothing excuses a failure to reach the task's owner.
+/// Returns whether the group has recovered, and nothing excuses a failure to reach the task's
+/// owner.
 fn must_succeed(task: u8, worker: &Worker) -> bool {
     let ledger = worker.ledger.lock();
     let history = &ledger.history;

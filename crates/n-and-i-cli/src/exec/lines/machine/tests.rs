@@ -1,4 +1,5 @@
-//! Random histories of a lease, two slow pipes and a program that repeats and anticipates acknowledgements.
+//! Random histories of a lease, two slow pipes and a program that repeats and anticipates
+//! acknowledgements.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -230,7 +231,7 @@ fn a_shutdown_drains_then_closes_the_input_then_signals_then_kills() {
     world.grant(0);
     world.settle();
     world.machine.handle_stop(world.now);
-    // The notice period of an announced stop does not shorten the time to finish.
+    // The notice period of an announced stop does not shorten the drain timeout.
     world.pass(1_250);
     world.revoke(0);
     world.grant(1);

@@ -10,7 +10,8 @@ use crate::verdict::Stop;
 const TEXT: &str = " 'a' \"b\" \\n %s; ";
 
 impl<R: Registry, T: Runtime> ScriptedGroup<'_, '_, R, T> {
-    /// Stores a plan, a command and a report for a worker without a note. Checks its renewal, its part and the view.
+    /// Stores a plan, a command and a report for a worker without a note. Checks its renewal, its
+    /// part and the view.
     pub(super) async fn check_advice(&mut self, member: &mut ScriptedWorker) -> Result<(), Stop> {
         let worker = member.request.worker;
         let View { era, version, .. } = self.read().await?;
