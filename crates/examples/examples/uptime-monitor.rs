@@ -1,5 +1,4 @@
-//! An uptime monitor whose replicas share the checks. `docs/guides/example-services.md` explains
-//! it.
+//! An uptime monitor whose replicas share the checks. See `docs/guides/example-services.md`.
 
 use std::{collections::HashMap, env, sync::Arc, sync::Mutex, time::Duration};
 

@@ -1,4 +1,9 @@
 //! A test group that compares every registration with the reference model.
+//!
+//! Each registration goes to the registry under test, and then to an in-memory model at the server
+//! time that the registry has reported. The two replies must agree. The checks run in real time, so
+//! an attempt can miss the interval that it aimed at. That proves nothing about the registry, and
+//! the check is retried, with a longer interval if need be.
 
 use std::time::Duration;
 

@@ -1,4 +1,8 @@
 //! Validates that a client will always reconnect.
+//!
+//! With some settings, a fred client stops for good after an outage, and its worker would never own
+//! anything again. A request cannot override these settings, so such a client is rejected when the
+//! registry is created.
 
 use std::fmt;
 

@@ -1,4 +1,8 @@
 //! The safety invariants, checked at every event.
+//!
+//! A claim is one worker's lease, in true time. Each new claim is compared with the present and the
+//! recent ones that share a task with it: the earlier lease must have ended, its drain deadline
+//! must have passed, and the fencing token must have risen.
 
 use std::collections::VecDeque;
 use std::fmt;

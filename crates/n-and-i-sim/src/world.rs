@@ -1,4 +1,8 @@
 //! The discrete-event loop.
+//!
+//! Everything that will happen is an event in one queue, ordered by true time and then by
+//! insertion. The loop jumps from one event to the next, so no real time passes, and the seed alone
+//! decides the run. The run ends at its last interval, or at the first violation.
 
 mod faults;
 mod membership;

@@ -1,4 +1,8 @@
 //! Decides which error a request gets, so that it is never reported as not run if it may have run.
+//!
+//! A request can take several attempts. Suppose that the first breaks after it was sent, and the
+//! second finds no owner. The last error says that the request has not run, but the first attempt
+//! may have. So the error of an attempt that may have run is kept, and is reported instead.
 
 use std::time::Duration;
 

@@ -1,4 +1,8 @@
 //! Streams a request's body, and keeps a copy so that a retry can send it again.
+//!
+//! The copy has a limit. Once more than that has been read, the copy is dropped, and the request
+//! cannot be sent again. Each attempt gets a numbered reader. The client may still poll the reader
+//! of an earlier attempt, so only the latest one yields data, and the others fail.
 
 use std::mem::take;
 use std::pin::Pin;

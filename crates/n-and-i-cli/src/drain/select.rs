@@ -19,8 +19,8 @@ pub(super) fn find<'a>(view: &'a View, wanted: &str) -> Result<&'a WorkerView, S
     };
     let mut found: Vec<_> = view.workers.iter().filter(is_named).collect();
     if found.is_empty() && wanted.len() >= MIN_ID_DIGITS {
-        found
-            .extend(view.workers.iter().filter(|worker| worker.id.to_string().starts_with(wanted)));
+        let has_prefix = |worker: &&WorkerView| worker.id.to_string().starts_with(wanted);
+        found.extend(view.workers.iter().filter(has_prefix));
     }
     match found[..] {
         [worker] => Ok(worker),
