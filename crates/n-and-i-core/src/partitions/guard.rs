@@ -88,8 +88,10 @@ pub struct Guard {
     stage: MoveStage,
     /// Whether the new registry has refused the latest request.
     is_refused: bool,
-    /// Whether the latest answer was withheld from the waiting worker, and demanded no surplus. The
-    /// next request then need not release anything.
+    /// Whether the latest answer was withheld from the worker, and did not ask it to release
+    /// partitions.
+    /// While the old group runs, the worker is not told its assignment, so it could not choose any
+    /// to release. Unless this is set, its next request therefore releases all of them.
     is_settled: bool,
     /// Whether the new registry's latest assignment was empty.
     is_unassigned: bool,

@@ -65,9 +65,9 @@ pub(super) fn summarize(
     };
     let mut failing = Failing::new(worst.partition, worst.streak.count(now), error);
 
-    // Only failures that another worker might not have speak for a move. Once one streak is
-    // persistent, shorter ones do not count: occasional errors of other tasks would otherwise add
-    // up to a majority.
+    // Only failures that another worker might not have speak for a move. Count the streaks that are
+    // persistent, or the longest ones while none is. Otherwise one persistent failure and the
+    // occasional errors of other tasks could add up to a majority.
     let threshold = failing.count.min(Failing::PERSISTENT);
     let mut counted: Vec<_> = failures.to_vec();
     counted.retain(|work| work.impact != Impact::BadInput && work.streak.count(now) >= threshold);

@@ -118,9 +118,10 @@ pub(super) struct WorkReports {
     has_failed: bool,
     /// When the previous sample was taken.
     sampled_at: Option<Instant>,
-    /// Once a load is recorded, task counts are never used as loads again.
+    /// What the samples measure. Once a load is recorded, task counts are never used as loads
+    /// again.
     unit: Unit,
-    /// The sum of each partition's recorded loads since then.
+    /// The sum of each partition's recorded loads since the previous sample.
     loads: BTreeMap<u16, f64>,
     tasks: BTreeMap<u16, TaskCount>,
     /// The failures from `record_failure`, whose streaks the worker counts.

@@ -122,6 +122,8 @@ pub async fn view(
 
 /// Encodes a request as the script's arguments. Returns `None` for an unknown kind of request.
 fn arguments(request: &ViewRequest) -> Option<Vec<String>> {
+    // The script stores a note only if its number is above the stored one. It compares the two as
+    // text, so they need a fixed width.
     let store_note = |verb: &str, worker: &WorkerId, note: &Note| {
         vec![verb.into(), worker.to_string(), format!("{:015}", note.number()), note.text().into()]
     };

@@ -143,7 +143,9 @@ impl<'a, S> Saver<'a, S> {
         }
     }
 
-    /// Retries until a save succeeds, or until shortly before the drain deadline or `limit`.
+    /// Makes the final save. Retries until a save succeeds, or until shortly before the drain
+    /// deadline. `limit` caps that deadline, which renewals would otherwise keep extending if the
+    /// partition is still owned.
     async fn save_at_last<W, F, E>(
         &self,
         deadlines: Deadlines,

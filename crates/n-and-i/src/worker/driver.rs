@@ -126,7 +126,8 @@ impl Drop for OpenLookups {
     }
 }
 
-/// What only the driver of partitions uses.
+/// The inputs of the partitions driver. The pairs driver takes none of them, but `drive` reads the
+/// profile to warn that pairs cannot be balanced by load.
 struct ForPartitions {
     profile: Profile,
     /// `None` unless the group has a lease table.

@@ -33,11 +33,12 @@ pub(super) struct Durations {
     pub(super) renewal: Duration,
     /// Long enough to open a connection, and short enough for three attempts within a lease.
     pub(super) request_timeout: Duration,
-    /// How long before the drain window the last retry is sent. After data loss, two round trips
-    /// must fit.
+    /// How long before the drain window the last retry is sent. Two round trips must fit, because
+    /// after data loss the first one only tells the worker to claim its partitions again.
     pub(super) last_retry: Duration,
     /// How long after an answer a request must be sent to confirm that the answer was not rolled
-    /// back.
+    /// back. Only a registry that cannot detect data loss needs this. Its failover is assumed to
+    /// lose at most the last `T/10` of writes, so an older write is safe.
     pub(super) confirmation: Duration,
 }
 

@@ -57,7 +57,7 @@ impl Machine {
     /// Like [`handle_drain`](Machine::handle_drain), but revokes the partitions only a quarter of
     /// an interval after the registry has acknowledged the drain. By then the other members have
     /// renewed, and poll for the partitions. If a standby takes over, only a
-    /// [`Worker`](crate::partitions::Worker) with an address waits, and half as long.
+    /// [`Worker`](crate::partitions::Worker) with an address waits, for two of the standby's polls.
     pub fn handle_announced_drain(&mut self, now: Instant) {
         let now = self.advance(now);
         if !self.give_notice(now) {
@@ -66,8 +66,8 @@ impl Machine {
     }
 
     /// Like [`handle_leave`](Machine::handle_leave), but starts as an [announced
-    /// drain](Machine::handle_announced_drain). So the worker leaves no vacancy for a later
-    /// successor.
+    /// drain](Machine::handle_announced_drain). The registry keeps no vacancy for a drained worker:
+    /// unless a standby already waits, the other members take its partitions.
     pub fn handle_announced_leave(&mut self, now: Instant) {
         let now = self.advance(now);
         self.give_notice(now);

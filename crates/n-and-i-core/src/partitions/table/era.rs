@@ -179,8 +179,9 @@ impl Table {
     fn refuse(&mut self, worker: WorkerId, terms: Terms, at: ServerTime) {
         self.refused.retain(|(other, ..)| *other != worker);
         self.refused.truncate(MAX_REFUSED - 1);
-        // One lease on each side's terms, so that the entry outlasts the refused worker's backoff
-        // and the members see it.
+        // A lease lasts two intervals. Keep the entry for one lease on the caller's terms, which
+        // outlasts its backoff of at most one interval. Add one lease on the group's terms, in
+        // which every member renews and so sees the entry.
         let ttl = 2 * (self.terms.micros() + terms.micros());
         self.refused.insert(0, (worker, terms, ServerTime::from_micros(at.as_micros() + ttl)));
     }

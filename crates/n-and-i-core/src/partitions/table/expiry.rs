@@ -67,9 +67,14 @@ impl Table {
         request.overdue > 0 && self.oldest_answer <= request.overdue
     }
 
-    /// Starts a sweep to update `oldest_answer`, so that a standby does not wait for a worker that
-    /// has renewed meanwhile. All standbys together start at most eight per interval:
-    /// `grace_until`, which is not pending here, stores when the latest began.
+    /// Starts a sweep to update `oldest_answer` for a standby.
+    ///
+    /// A standby delays joining while some worker is overdue, because that worker may have crashed,
+    /// and the standby would then inherit its place. With a stale `oldest_answer`, it would wait
+    /// for a worker that has renewed meanwhile.
+    ///
+    /// All standbys together start at most eight sweeps per interval. `grace_until` stores when the
+    /// latest began. It is free for that, because this runs only outside a grace period.
     pub(super) fn check_overdue(&mut self, request: &Request, at: ServerTime) {
         let is_due =
             at.as_micros().abs_diff(self.grace_until.as_micros()) >= self.terms.micros() / 8;

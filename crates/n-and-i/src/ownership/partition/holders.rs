@@ -61,7 +61,8 @@ impl Holder {
         self.is_passive = is_passive;
     }
 
-    /// Records an answer of `is_live()` or its like.
+    /// Records what a check such as `is_live()` has told the holder. Such a check does not show
+    /// which loop has made it, so from now on several loops may be sharing this handle.
     pub(super) fn observe(&mut self, is_live: bool) {
         if !is_live {
             self.saw_end = true;

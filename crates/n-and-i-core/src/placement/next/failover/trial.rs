@@ -53,6 +53,8 @@ impl Failover<'_> {
     }
 
     /// Moves the trial's failed partitions back, and returns them.
+    ///
+    /// A partition's `home` is the worker that owned it before the trial.
     fn undo_failures(&mut self, trial: &mut Trial) -> PartitionSet {
         let mut failed = Vec::new();
         trial.partitions.retain(|&partition, home| {

@@ -121,6 +121,8 @@ impl<'a> Reporting<'a> {
     }
 }
 
+/// Resets the gauge of unowned partitions, which would otherwise keep its last value after the
+/// worker has stopped.
 impl Drop for Reporting<'_> {
     fn drop(&mut self) {
         if self.without_room > 0 {
