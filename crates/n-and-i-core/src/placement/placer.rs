@@ -193,7 +193,8 @@ impl Placer {
         self.author.handle_stored(stored);
     }
 
-    /// Takes the members that the worker cannot reach. A later renewal publishes them.
+    /// Sets the members that this worker's requests fail to reach. After a later renewal, the
+    /// worker publishes them in its note.
     pub(crate) fn set_unreachable(&mut self, members: impl Iterator<Item = WorkerId>) {
         self.author.unreachable = members.take(Note::MAX_UNREACHABLE).collect();
     }

@@ -76,11 +76,12 @@ struct PartitionKeys<S: Storage> {
 /// One key in memory.
 pub(super) struct KeySlot<S: Storage> {
     pub(super) entry: KeyEntry<Value<S>, S::Version, Caller>,
-    /// The weight of the stored value.
+    /// How much of the worker's capacity the stored value takes up.
     pub(super) weight: usize,
     /// Notified when a value is loaded or stored. Only watched keys have one.
     pub(super) changed: Option<Arc<Event>>,
-    /// In nanoseconds of the worker's clock, and unique among all keys.
+    /// When the key was last used, in nanoseconds of the worker's clock. It is unique among all
+    /// keys, because it is the key's position in the unloading order.
     used_at: u64,
 }
 

@@ -59,7 +59,9 @@ impl<'a> Request<'a> {
         self.group
     }
 
-    /// Returns a nonce, for a counter that needs a new stamp.
+    /// Returns a nonce. If this request creates the interval's counter, or finds that the counter
+    /// has lost writes, the registry makes the nonce the counter's stamp. A changed stamp tells the
+    /// workers that the counter's earlier indices are void.
     pub fn stamp(&self) -> Stamp {
         self.stamp
     }

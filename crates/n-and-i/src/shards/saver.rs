@@ -73,7 +73,8 @@ impl<'a, S> Saver<'a, S> {
         Ok(())
     }
 
-    /// Returns once the partition has ended and no save is running.
+    /// Saves the state whenever a save is due, and retries failed saves. `pause` is the user's save
+    /// interval. Returns once the partition has ended and no save is running.
     async fn save_while_live<W, F, E>(&self, pause: Option<Duration>, save: W)
     where
         W: FnOnce(Shard<S>) -> F + Clone,
@@ -86,8 +87,9 @@ impl<'a, S> Saver<'a, S> {
         let mut streak = None::<Streak>;
         let mut pending = None;
         loop {
-            // A failed save pins the partition. So it is retried soon, even if the save interval is
-            // long or there is none. Otherwise the pin would outlast the storage's outage.
+            // A failed save pins the partition, so that no rebalance moves it. Retry soon, even if
+            // the save interval is long or there is none. Otherwise the pin would outlast the
+            // storage's outage.
             let retry = if failures > 0 { Some(interval) } else { None };
             self.until_save_is_due(pause.into_iter().chain(retry).min()).await;
             if !partition.is_live() {

@@ -159,7 +159,8 @@ impl Machine {
     /// makes sure that the expiry is not late.
     pub(super) fn schedule(&mut self, received: u64, at: ServerTime) {
         let gap = self.timing.gap_nanos();
-        // Without a count there are no slots, so keep the same offset into the next interval.
+        // A worker's turn within an interval follows from its index and the group's size. While the
+        // size is unknown, register at the same offset into the next interval.
         let until_turn = if self.replicas == 0 {
             self.timing.interval_nanos()
         } else {

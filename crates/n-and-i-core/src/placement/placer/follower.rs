@@ -1,8 +1,9 @@
 //! Decides which partitions a worker asks for, and when it tries to plan.
 //!
-//! Each reply to a renewal carries the plan's header, and the *stamp* of the worker's part. A stamp
-//! identifies a write, and is zero if nothing is stored. From these, the worker sees whether to
-//! read its part again, and whether the plan is stale.
+//! A worker's *part* is the section of the plan that lists its partitions. Each reply to a renewal
+//! carries the plan's header, and the *stamp* of the worker's part. A stamp identifies a write, and
+//! is zero if nothing is stored. From these, the worker sees whether to read its part again, and
+//! whether the plan is stale.
 //!
 //! No worker is the leader. Whoever finds the plan stale bids for the *turn*, by a compare-and-set
 //! on the header, and the winner plans. If the winner fails, the turn is free again after half an

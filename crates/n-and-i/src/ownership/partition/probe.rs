@@ -56,7 +56,8 @@ impl Probe {
         Self { life: life_address(supervisor), relay: None, waits: 0 }
     }
 
-    /// Polls `work` outside a lapse, which only identifies the callers of `live()`.
+    /// Polls `work` outside a lapse. No wakers are counted then: the poll only serves to identify
+    /// the callers of `live()`.
     pub(super) fn poll<F: Future>(&self, work: Pin<&mut F>, cx: &Context<'_>) -> Poll<F::Output> {
         self.poll_counting(work, cx.waker()).0
     }

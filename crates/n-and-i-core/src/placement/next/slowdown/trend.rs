@@ -1,4 +1,5 @@
-//! Compares each member's loads with their baselines.
+//! Compares each member's loads with their *baselines*, the earlier loads of the same partitions. A
+//! slow worker records less load on all of its partitions, and would otherwise look idle.
 //!
 //! Only quantiles of the ratios are compared, so the test needs no model of the noise. Noisier
 //! loads need a deeper fall to count as a slowdown.
@@ -8,7 +9,7 @@ use alloc::vec::Vec;
 
 use crate::placement::planner::{self, Partition};
 
-/// The part of a member's ratios at each end that does not count.
+/// The fraction of a member's ratios at each end that does not count.
 const OUTLIERS: f64 = 0.2;
 /// How many typical partitions it takes to show a trend, and to be sure enough to tell an operator.
 const SIGNIFICANT: f64 = 2.5;
