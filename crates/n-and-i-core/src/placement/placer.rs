@@ -199,14 +199,15 @@ impl Placer {
         self.author.unreachable = members.take(Note::MAX_UNREACHABLE).collect();
     }
 
-    /// Says whether the recorded amounts are time spent. Those fall on a faster worker, which is no
-    /// slowdown.
+    /// Sets whether the recorded amounts are time spent, such as seconds of CPU. A falling load
+    /// usually suggests that the worker has slowed down. But the time spent also falls when the
+    /// worker becomes faster, so the planner must know which it is.
     pub const fn set_records_time(&mut self, records_time: bool) {
         self.meter.is_time = records_time;
     }
 
-    /// Takes every owned partition with the amount recorded since the previous sample, and all
-    /// current failures.
+    /// Handles a sample. `loads` must list every owned partition, with the amount recorded since
+    /// the previous sample. `failures` must list all current failures.
     pub fn handle_sample(
         &mut self,
         now: Instant,
@@ -279,6 +280,8 @@ impl Placer {
     /// Handles an error or a timeout of the request in flight. Returns the number of consecutive
     /// failures.
     pub fn handle_failure(&mut self, now: Instant) -> u32 {
+        // The note may not be stored, so publish it again. Its urgency is no longer known, so use
+        // `Loud`, which changes the view's version and makes readers notice the note.
         if matches!(self.in_flight.take(), Some(RequestKind::Publish)) {
             self.author.schedule(Urgency::Loud);
         }

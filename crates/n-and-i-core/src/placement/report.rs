@@ -122,7 +122,8 @@ pub(super) struct Report {
     /// The set that the worker follows, from which the plan is rebuilt after data loss.
     pub(super) planned: Option<PartitionSet>,
     pub(super) unit: Unit,
-    /// Whether the recorded loads are time spent.
+    /// Whether the recorded loads are time spent. A fall may then mean that the worker has become
+    /// faster, not slower.
     pub(super) is_time: bool,
     pub(super) loads: BTreeMap<u16, Load>,
     /// The mean load of the partitions for which `loads` has no room.

@@ -40,7 +40,8 @@ impl Worker {
     }
 
     /// Declares that the [loads](Self::record_load) are time spent, such as seconds of CPU. Load
-    /// balancing otherwise takes a falling load for a slowdown, but time falls on a faster worker.
+    /// balancing otherwise takes a falling load for a slowdown, although a faster worker also
+    /// spends less time.
     pub const fn declare_loads_as_time(&mut self) {
         self.placer.set_records_time(self.reports.is_balancing);
     }

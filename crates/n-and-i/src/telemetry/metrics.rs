@@ -360,7 +360,8 @@ pub(crate) fn work_dropped(group: &Group) {
     counter!(target: TARGET, WORK_DROPPED, "group" => group.name().to_owned()).increment(1);
 }
 
-/// Counts a partition task that failed or panicked.
+/// Counts a failure of the user's code: a partition task, a task of `run_tasks`, or a load of its
+/// tasks.
 pub(crate) fn work_failed(group: &Group) {
     counter!(target: TARGET, WORK_FAILED, "group" => group.name().to_owned()).increment(1);
 }

@@ -22,7 +22,8 @@ impl Draft {
         };
         // A vacancy, or a member whose note has not arrived, has no known limit. It will probably
         // be configured like the other workers, so assume their highest limit, but take nothing
-        // from it on that guess.
+        // from it on that guess. A worker that follows plans always publishes a weight, so a weight
+        // shows that its note has arrived.
         let announced = census.workers().filter(|worker| worker.report.weight.is_some());
         let assumed = announced.map(limit).max().unwrap_or(usize::MAX);
         let counts = self.counts();
