@@ -73,7 +73,8 @@ pub struct Reply {
     /// The stamp of `N - 1`, if that interval lost no counts and is known to be final.
     pub previous_stamp: Option<Stamp>,
     /// Whether `index` also applies to `N - 1`, replacing the index that the worker got then. The
-    /// index must be unique in `N - 1` too.
+    /// index must be unique in `N - 1` too. The deprecated legacy protocol sets this, because its
+    /// workers keep their indices from one interval to the next. It is `false` for pairs.
     pub is_kept: bool,
 }
 

@@ -352,6 +352,8 @@ impl Placer {
         self.in_flight = None;
         self.queued = None;
         let Some(proposed) = result else { return };
+        // A new member follows its first part before the proposal is stored, so that it can ask for
+        // its partitions sooner. The part also carries their earlier loads.
         if let Some(part) = proposed.own_part.and_then(|text| self.follower.anticipate(&text)) {
             self.meter.inherit(&part);
         }

@@ -3,6 +3,8 @@
 //! A caller can be cancelled at any time, and several callers share one save. So callers only
 //! schedule *jobs*, and the partition's task runs them. The task checks the drain window before and
 //! after each job, so that no result counts once another worker may own the partition.
+//!
+//! A *tenure* is one call of `serve`: a span in which this worker serves the keys of one partition.
 
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;

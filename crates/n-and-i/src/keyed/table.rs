@@ -128,7 +128,8 @@ impl<S: Storage> KeyTable<S> {
             if other.is_some_and(|other| other.generation() >= tenure.partition.generation()) {
                 return (false, None);
             }
-            // A spawned task of an earlier tenure may not have been dropped yet.
+            // An earlier tenure of this partition may still be listed, if its `serve` runs in a
+            // spawned task that has not been dropped yet. The newer tenure replaces it.
             let replaced = contents.remove_partition(number, deferred);
             contents.partitions.insert(number, served);
             (true, replaced)

@@ -2,6 +2,8 @@
 //!
 //! A handler never calls the storage. It only leaves its change with the key and waits, so it can
 //! be cancelled at any `await` without harm to others.
+//!
+//! A *tenure* is one call of `serve`: a span in which this worker serves the keys of one partition.
 
 use std::sync::Arc;
 

@@ -2,6 +2,9 @@
 //!
 //! While the partition is live, saves follow the user's interval. They also start when the lease's
 //! renewals fail, because an expired lease leaves too little time to save all partitions at once.
+//!
+//! A *tenure* is the life of one partition's state, from its load to its final save. Requests reach
+//! the state only through *guards*.
 
 use std::fmt::Display;
 use std::panic::AssertUnwindSafe;

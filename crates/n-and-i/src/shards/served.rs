@@ -5,6 +5,9 @@
 //! Otherwise the worker reports it as lost, and the next sweep frees it.
 //!
 //! States are the user's values, so their destructors run outside the locks.
+//!
+//! A *tenure* is the life of one partition's state, from its load to its final save. Requests reach
+//! the state only through *guards*.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -2,6 +2,8 @@
 //!
 //! Every access goes through [`SharedLife::update`], which first advances the machine to the
 //! present. So an expired lease is noticed by whoever asks next, even if the driver is stalled.
+//!
+//! A *tenure* is a span in which no other worker can have owned the partition.
 
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};

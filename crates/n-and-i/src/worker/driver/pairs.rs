@@ -337,7 +337,8 @@ impl DriverState {
         // After `Unknown`, the registry may have counted the request. A retry is allowed only if
         // the registry would not count the worker twice.
         let failure = match error.failure() {
-            // The legacy protocol counts each worker's id once.
+            // With partitions, this driver runs the legacy protocol. That counts each worker's id
+            // only once per interval, so any request may be repeated.
             Failure::Unknown if publisher.hub.group.partitions().is_some() => Failure::Repeatable,
             Failure::Unknown if self.key.is_some() => error.idempotent_failure(),
             failure => failure,
