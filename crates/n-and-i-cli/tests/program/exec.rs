@@ -104,7 +104,7 @@ fn partitions_that_move_wait_for_the_program_and_not_longer() {
     let first = start_shell(&server, "2s", &four, script);
     first.wait_for("started 0,1,2,3");
     let second = start_shell(&server, "2s", &four, script);
-    // With the time to finish, it would come twenty seconds later.
+    // With the drain timeout, it would come twenty seconds later.
     second.wait_for("started 0,2");
     assert_eq!(first.stdout()[..2], ["started 0,1,2,3", "ended 0,1,2,3"]);
     eventually("the first one goes on with the others", || {

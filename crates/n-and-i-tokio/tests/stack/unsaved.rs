@@ -197,7 +197,7 @@ async fn partitions_whose_saves_work_move_instead() {
         service.database.lock().broken = broken.collect();
         service.add_replica();
         pass(30.0).await;
-        assert_eq!(service.handle(0).status().partitions, Vec::from_iter(kept));
+        assert_eq!(service.handle(0).status().partitions, kept.collect::<Vec<_>>());
         assert_eq!(service.counts().iter().sum::<usize>(), 8);
     }
 }

@@ -124,7 +124,9 @@ impl Scene {
                 worker.handle_view_reply(now, number, reply);
             }
             Output::Revoke(holds) => {
-                holds.into_iter().for_each(|hold| _ = worker.end_hold(now, hold))
+                for hold in holds {
+                    _ = worker.end_hold(now, hold);
+                }
             }
             Output::Report(diagnostic) => self.reports.push((now, diagnostic)),
             Output::OwnersRefreshed => self.refreshes += 1,
