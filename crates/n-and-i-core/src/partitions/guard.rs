@@ -100,7 +100,8 @@ pub struct Guard {
 /// How far the move has come for this worker. It never goes back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum MoveStage {
-    /// The old and the new place are not compared yet.
+    /// The caller has not yet said whether the old and the new *place*, that is, the registry and
+    /// the group's name in it, are the same.
     New,
     /// They are the same. The group needs no guard, and would be blocked by one.
     SamePlace,

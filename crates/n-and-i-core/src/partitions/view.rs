@@ -127,9 +127,10 @@ pub struct View {
     pub workers: Vec<WorkerView>,
     /// The lease table's epoch.
     pub era: Era,
-    /// The plan's header.
+    /// The header of the *plan*, which says which worker should own which partitions. The header is
+    /// short, and every renewal carries it.
     pub plan: Stamped,
-    /// The plan's body.
+    /// The rest of the plan, which no renewal carries.
     pub plan_body: String,
     /// The stamp of the latest command to any worker; 0 for none.
     pub command_stamp: u64,

@@ -1,4 +1,7 @@
 //! The values that the guard returns to its caller.
+//!
+//! In a *move*, a group migrates to another registry or name. The *guard* keeps a worker of the new
+//! group from owning anything while a worker of the old group still can.
 
 use core::fmt;
 
