@@ -262,7 +262,9 @@ impl<S: Storage> KeyTable<S> {
 }
 
 impl<S: Storage> TableContents<S> {
-    /// Runs `input` on a key, and then updates the weight, the schedule and the idle keys.
+    /// Runs `input` on a key, and then updates the total weight, the keys that have a job due, and
+    /// the idle keys. `input` also learns whether the partition still admits calls. Returns `None`
+    /// if the tenure has ended, or the key is not in memory.
     fn change<T>(
         &mut self,
         now: Instant,

@@ -1,4 +1,8 @@
 //! Decides when saves start and how long they may take, as pure functions of time.
+//!
+//! After a revocation, two things must fit before the drain deadline. First the running requests
+//! finish, which hold *guards* on the state. Then the state is *sealed*, so that the remaining
+//! guards expire, and the final save runs.
 
 use std::time::Duration;
 
@@ -23,7 +27,9 @@ impl Deadlines {
     /// Returns when the guards expire: after half of the drain timeout, or sooner if renewals fail.
     pub(super) fn seal_at(self, drain_until: Instant) -> Instant {
         let window = drain_until.saturating_duration_since(self.revoked_at);
-        // A lease that is being renewed always has more than an interval left.
+        // Keep one interval for the final save, or half of the window if that is less. A lease that
+        // is being renewed always has more than an interval left, so each renewal postpones this
+        // time before it is reached.
         let for_guards = window.saturating_sub((window / 2).min(self.interval));
         self.revoked_at.saturating_add(for_guards.min(self.drain_timeout / 2))
     }
