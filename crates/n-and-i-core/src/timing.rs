@@ -110,7 +110,7 @@ impl Timing {
     }
 
     /// Returns the tolerated clock drift over a span of a few intervals: `g / 4` of the span. More
-    /// drift counts as a clock step (rule 9).
+    /// drift counts as a clock step (rule 9 in `rules/pairs.md`).
     pub(crate) const fn drift_nanos(self, span: u64) -> u64 {
         // Divide first: a span of up to 2^53 ns (104 days) times up to 2^19 millionths would
         // overflow.

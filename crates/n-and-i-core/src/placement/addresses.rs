@@ -1,9 +1,11 @@
 //! Finds published addresses that cannot lead to their worker.
 //!
-//! Requests for a partition go to the address in its owner's note. A wrong address does not affect
-//! the leases, so the group looks healthy while requests fail. Three mistakes can be detected: an
-//! address that names no host, one that several workers publish, and one that other workers report
-//! as unreachable.
+//! Requests for a partition go to the address in its owner's *note*, the text that each worker
+//! publishes about itself. A wrong address does not affect the leases, so the group looks healthy
+//! while requests fail. Three mistakes can be detected: an address that names no host, one that
+//! several workers publish, and one that other workers report as unreachable.
+//!
+//! A *silent* worker is overdue with its requests to the registry, and may have crashed.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;

@@ -17,6 +17,7 @@ use crate::worker_id::WorkerId;
 pub(super) struct Baselines {
     /// Each partition's average load over the last hours, or zero before its first load.
     pub(super) rates: Vec<f32>,
+    /// When the baselines began, and when they last moved towards the loads.
     pub(super) started_at: u64,
     pub(super) updated_at: u64,
     pub(super) slowdowns: BTreeMap<WorkerId, Slowdown>,

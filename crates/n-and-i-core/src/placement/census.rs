@@ -1,7 +1,10 @@
-//! A view with its notes and its plan decoded.
+//! A view, the registry's snapshot of a group, with its notes and its plan decoded.
 //!
 //! The registry stores notes and plans as opaque texts. The planner and the operator's summary both
 //! start from this one decoding, so that they agree on the members, the unit and the loads.
+//!
+//! A *note* is what a worker publishes about itself. The plan lists each member's *share* of the
+//! partitions, and stores it again as the member's *part*, which that member reads.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;

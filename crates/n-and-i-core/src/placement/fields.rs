@@ -1,4 +1,4 @@
-//! The text format of notes and plans.
+//! The text format of plans, and of the notes that workers publish about themselves.
 //!
 //! A text is a list of `name=value` fields separated by `&`. A value may list items separated by
 //! `;`, whose words are separated by `:`. Workers of different releases share a group, so readers
@@ -55,7 +55,7 @@ pub(super) fn load(word: &str) -> Option<Load> {
     u64::from_str_radix(word, 16).ok().map(Load::from_bits).filter(|load| load.is_known())
 }
 
-/// The most loads in a note or a part, so that it fits in 64 KiB.
+/// The most loads in a note or in one worker's part of the plan, so that it fits in 64 KiB.
 pub(super) const MAX_LOADS: usize = 1_100;
 
 pub(super) fn put_loads(text: &mut String, loads: &BTreeMap<u16, Load>) {

@@ -1,7 +1,8 @@
 //! The plan's header: the few fields that every reply to a renewal carries.
 //!
-//! Reading the whole view is expensive. The header lets each worker see, without a further request,
-//! whether to follow its part, and whether the plan is outdated.
+//! Reading the whole *view*, the registry's snapshot of the group, is expensive. The header lets
+//! each worker see, without a further request, whether to follow its *part* (the partitions that
+//! the plan assigns to it), and whether the plan is outdated.
 
 use alloc::string::String;
 
@@ -30,7 +31,7 @@ pub(super) struct Header {
     pub(super) mode: Option<Mode>,
     /// The version of the view from which the plan was computed.
     pub(super) version: Option<String>,
-    /// Whether a worker has taken the turn to compute the next plan.
+    /// Whether a worker has announced that it computes the next plan, so that the others wait.
     pub(super) is_taken: bool,
     /// Whether a grace period or a failover timer is running, so that the next plan should come
     /// soon even if nothing else changes.

@@ -1,6 +1,7 @@
 //! A partition's smoothed load, with an estimate of its noise.
 
-/// The decay per planning period, for a half-life of two periods.
+/// The decay per planning period (the time between two load reports), for a half-life of two
+/// periods.
 const DECAY: f64 = core::f64::consts::LN_2 / 2.0;
 /// Greater rates are clamped, so that rates and their errors fit an `f32`.
 const MAX_RATE: f64 = 1e36;

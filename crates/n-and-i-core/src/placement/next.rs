@@ -1,12 +1,13 @@
-//! The pure function from a view to the next plan.
+//! The pure function from a view, the registry's snapshot of a group, to the next plan.
 //!
 //! All of its memory is in the stored plan, so it does not matter which worker runs it. The steps:
 //!
 //! 1. [`mode`] decides whether the group can follow a plan at all.
 //! 2. A [`Draft`] starts from the previous plan, adjusted to the present members.
-//! 3. [`slowdown`] and [`failover`] close workers to further work, and move or pin partitions.
+//! 3. [`slowdown`] and [`failover`] close workers to further work, and move partitions or *pin*
+//!    them to their owners.
 //! 4. The numeric planner places the unowned partitions, and balances those that are not pinned.
-//! 5. [`parts`] finds the workers whose part has changed.
+//! 5. [`parts`] finds the workers whose *part*, their own section of the plan, has changed.
 
 mod draft;
 mod failover;
@@ -31,7 +32,7 @@ const HISTORY: usize = 32;
 /// What a planner proposes.
 pub(super) struct NextPlan {
     pub(super) header: Header,
-    /// The body, if it has changed.
+    /// The body, which is all that the next planner needs, if it has changed.
     pub(super) body: Option<String>,
     /// The parts that have changed.
     pub(super) parts: Vec<(WorkerId, String)>,

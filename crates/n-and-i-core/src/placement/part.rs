@@ -1,7 +1,7 @@
 //! One worker's part of the plan.
 //!
-//! Parts are stored apart from the plan's body, so that a worker reads only what concerns it, and
-//! only when that has changed.
+//! Parts are stored apart from the plan's body, which covers the whole group, so that a worker
+//! reads only what concerns it, and only when that has changed.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -19,7 +19,8 @@ pub struct Part {
     pub(super) partitions: PartitionSet,
     /// Those of the partitions whose load alone exceeds every worker's fair share.
     pub(super) too_hot: PartitionSet,
-    /// Whether the worker has slowed down.
+    /// Whether the worker has slowed down: nearly all of its loads have fallen, and those of other
+    /// workers have not.
     pub(super) is_slow: bool,
     /// The partitions that arrive because of load or a failure. The others arrive because a worker
     /// joined or left.

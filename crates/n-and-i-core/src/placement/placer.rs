@@ -31,7 +31,8 @@ use meter::LoadMeter;
 use planning::Outline;
 pub use planning::{Planned, Planning};
 
-/// How often per period the worker's loads and failures are sampled, at most.
+/// How often per period (the time between two load reports) the worker's loads and failures are
+/// sampled, at most.
 const SAMPLES_PER_PERIOD: u32 = 16;
 
 /// Publishes a worker's note, follows the group's plan, and computes the next plan when it wins the
@@ -153,8 +154,8 @@ impl Placer {
         // would fail. A worker with an address still tries once, so that the error tells the
         // operator why nobody can look it up.
         self.is_ready = now >= self.retry_at && (renewed.version.is_some() || self.must_probe);
-        // An unsent bid for the turn is based on the previous header. It is made again below if it
-        // is still due.
+        // An unsent bid for the turn is a compare-and-set on the plan's header as of the previous
+        // renewal. It is made again below if it is still due.
         self.queued.take_if(|(kind, _)| matches!(kind, RequestKind::TakeTurn));
         // A drained worker needs its note too, because operators resume it by its address.
         self.author
@@ -171,9 +172,8 @@ impl Placer {
         let turn = self.follower.handle_renewal(now, renewed, is_failing);
         // Publish the set that the worker now follows, or that it follows none. If the mode changed
         // because this worker's note was damaged and had lost its weight, this also repairs the
-        // note.
+        // note. A `Loud` note changes the view's version, so that planners react.
         if was_planned != (self.follower.mode == Some(Mode::Planned)) {
-            // This also replaces a damaged note, which makes the group look mixed.
             self.author.schedule(Urgency::Loud);
         }
         if self.queued.is_none()

@@ -1,8 +1,8 @@
 //! The plan's body: all that one planner passes on to the next.
 //!
 //! Any worker may compute the next plan, so planners keep no state of their own. The body has a
-//! checksum, and a damaged body counts as missing: the next planner rebuilds it from the workers'
-//! notes.
+//! checksum, and a damaged body counts as missing: the next planner rebuilds it from the *notes*
+//! that the workers publish about themselves.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -78,9 +78,11 @@ pub(super) struct Plan {
     pub(super) unit: Unit,
     /// The latest loads, which outlive the note of a departed worker.
     pub(super) loads: BTreeMap<u16, Load>,
-    /// Since when each of these members has lacked a note with a weight.
+    /// Since when each of these members has lacked a note with a weight. By its weight, a member
+    /// announces that it follows plans.
     pub(super) unannounced: BTreeMap<WorkerId, u64>,
-    /// When planning was suspended because a member did not follow its part.
+    /// When planning was suspended because a member did not follow its part, the partitions that
+    /// the plan assigns to it.
     pub(super) suspended_at: Option<u64>,
     pub(super) incidents: Incidents,
     pub(super) baselines: Baselines,

@@ -66,9 +66,9 @@ pub(super) fn fractions(partitions: &[Partition]) -> Vec<f64> {
     costs.into_iter().map(|cost| cost / total).collect()
 }
 
-/// Returns the partitions whose lasting load alone exceeds the biggest worker's fair share by over
-/// 10 %, in ascending order. With fewer partitions than workers, only as many workers count as
-/// there are partitions.
+/// Returns the partitions whose lasting load (what no burst explains) alone exceeds the biggest
+/// worker's fair share by over 10 %, in ascending order. With fewer partitions than workers, only
+/// as many workers count as there are partitions.
 pub fn too_hot(workers: &[Worker], partitions: &[Partition]) -> Vec<usize> {
     let capacities = demand::descending(workers.iter().map(|worker| worker.capacity()));
     let Some(biggest) = capacities.first() else {

@@ -1,7 +1,8 @@
 //! The fields of a worker's note that planners read: its settings, loads and failures.
 //!
-//! A note must fit in 64 KiB however many partitions its worker owns. So it lists a bounded number
-//! of loads, failures and error messages.
+//! A *note* is the text that a worker stores about itself in the registry. It must fit in 64 KiB
+//! however many partitions its worker owns. So it lists a bounded number of loads, failures and
+//! error messages.
 
 use alloc::collections::BTreeMap;
 use alloc::format;

@@ -1,4 +1,4 @@
-//! What a view says about load, failures and moves.
+//! What a view, the registry's snapshot of a group, says about load, failures and moves.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -47,7 +47,7 @@ pub struct WorkerLoad {
     pub load: f64,
     /// The worker's share of the group's load, by weight. Zero unless it is a member.
     pub fair_share: f64,
-    /// The worker's part, if the group follows a plan.
+    /// The partitions that the plan assigns to the worker, if the group follows a plan.
     pub planned: Option<PartitionSet>,
     /// Whether the worker [has slowed down](super::Diagnostic::SlowedDown).
     pub is_slow: bool,
@@ -71,7 +71,7 @@ pub struct PartitionLoad {
 }
 
 impl Summary {
-    /// Summarizes a view. Skips damaged notes and plans.
+    /// Summarizes a view. Skips damaged plans, and damaged notes of workers.
     pub fn of(view: &View) -> Self {
         let mut census = Census::of(view);
         let mode = if census.members.iter().all(|member| member.report.weight.is_none()) {

@@ -162,11 +162,11 @@ impl Directory {
         if self.conflicts.take_recheck(now) {
             self.schedule.forget_version();
         }
-        // Revision 0 means that the guard of a move between stores withholds the assignment. The
+        // While a group moves from one store to another, a *guard* withholds the new store's
+        // assignment until the old store's workers are gone, and marks that with revision 0. The
         // real owners may still be in the old store, so this renewal's version cannot confirm the
         // cache.
         if renewed.revision == 0 {
-            // The worker waits for a move, so the renewal says nothing about the real owners.
             self.schedule.handle_possible_change();
         } else {
             self.schedule.handle_renewal(now, renewed.version);
@@ -253,8 +253,8 @@ impl Directory {
     }
 
     /// Returns whether an unchanged version could wrongly confirm that the worker is alone. A
-    /// refused worker and a standby without a note do not change the version, so only a read shows
-    /// them.
+    /// worker that was refused for its other parameters, and a standby without a note, do not
+    /// change the version, so only a read shows them.
     fn may_overlook_successor(&self) -> bool {
         let is_worker = self.local_id().is_some();
         is_worker && self.owners.is_alone() && self.owners.worker_count() <= SMALL_VIEW

@@ -1,7 +1,8 @@
 //! Decides what the failures of a partition's work and tasks mean for the partition.
 //!
-//! A move interrupts all of a partition's tasks. So a partition counts as failing only if its work
-//! fails as a whole, or most of its tasks do.
+//! Load balancing moves a failing partition to another worker, but a move interrupts all of its
+//! tasks. So a partition counts as failing only if its work fails as a whole, or most of its tasks
+//! do.
 
 use alloc::format;
 use alloc::string::String;
@@ -66,8 +67,8 @@ pub(super) fn summarize(
     let mut failing = Failing::new(worst.partition, worst.streak.count(now), error);
 
     // Only failures that another worker might not have speak for a move. Count the streaks that are
-    // persistent, or the longest ones while none is. Otherwise one persistent failure and the
-    // occasional errors of other tasks could add up to a majority.
+    // persistent (three failures in a row), or the longest ones while none is. Otherwise one
+    // persistent failure and the occasional errors of other tasks could add up to a majority.
     let threshold = failing.count.min(Failing::PERSISTENT);
     let mut counted: Vec<_> = failures.to_vec();
     counted.retain(|work| work.impact != Impact::BadInput && work.streak.count(now) >= threshold);

@@ -1,10 +1,10 @@
 //! The worker's interface for jobs: holds and their deadlines.
 //!
-//! A job begins a [`Hold`] on its partition, and ends it when it is done. In between, it asks
-//! [`Worker::is_live`] whether to start more work, and [`Worker::may_finish`] whether a side effect
-//! is still exclusive. These methods run once per job, so they emit no output themselves. Each
-//! takes the later of the caller's time and the worker's, so that an old clock reading cannot
-//! revive a lease.
+//! A job begins a [`Hold`] on its partition, which keeps the partition from moving to another
+//! worker, and ends the hold when it is done. In between, it asks [`Worker::is_live`] whether to
+//! start more work, and [`Worker::may_finish`] whether a side effect is still exclusive. These
+//! methods run once per job, so they emit no output themselves. Each takes the later of the
+//! caller's time and the worker's, so that an old clock reading cannot revive a lease.
 
 use super::Worker;
 use super::holds::Hold;

@@ -12,8 +12,9 @@ use crate::time::Instant;
 /// The owner of a partition, from [`Worker::owner_of`].
 #[derive(Debug)]
 pub enum Owner {
-    /// This worker. The lookup has begun a hold: serve the request under it, ask
-    /// [`may_finish`](Worker::may_finish) before a side effect, and [end it](Worker::end_hold).
+    /// This worker. The lookup has begun a hold, which keeps the partition from moving: serve the
+    /// request under it, ask [`may_finish`](Worker::may_finish) before a side effect, and [end
+    /// it](Worker::end_hold).
     ///
     /// The pattern `Owner::Local(_)` drops the hold without ending it, which delays the partition's
     /// next move by the whole drain timeout.

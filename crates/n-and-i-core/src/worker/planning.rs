@@ -1,8 +1,8 @@
 //! Decides when to compute a plan for load balancing, the worker's only slow step.
 //!
 //! `poll_output` runs the computation, unless the caller takes it first to run it outside its lock.
-//! In place, it could delay a renewal of the lease. So in a large group it waits until there is
-//! time before the next deadline, or at most until the next renewal has completed.
+//! Inside `poll_output`, it could delay a renewal of the lease. So in a large group it waits until
+//! there is time before the next deadline, or at most until the next renewal has completed.
 
 use core::time::Duration;
 

@@ -1,8 +1,8 @@
 //! Collects the loads and failures of jobs, and turns them into the placer's samples.
 //!
-//! Jobs report at any rate, but the placer, which balances the partitions, wants one *sample* per
-//! period: the load of each owned partition since the previous sample, and its worst failure. So
-//! the reports are summed up here, and passed on with a renewal when the placer asks. A consumer
+//! Jobs report at any rate, but the placer, which balances the partitions, wants a *sample* only
+//! now and then: the load of each owned partition since the previous sample, and its worst failure.
+//! So the reports are summed up here, and passed on with a renewal when the placer asks. A consumer
 //! that records no loads is balanced by its task counts instead.
 
 use alloc::collections::BTreeMap;
@@ -149,7 +149,8 @@ impl WorkReports {
         let previous = self.sampled_at.replace(now).unwrap_or(now);
         let seconds = now.saturating_duration_since(previous).as_secs_f64();
         let recorded = mem::take(&mut self.loads);
-        // A recorded load is an amount per period, so a task counts as one unit per second.
+        // The placer divides each amount by the time that it covers. So a task counts as one unit
+        // per second, and the resulting load is the number of tasks.
         let amount = |partition| match self.unit {
             Unit::Recorded => recorded.get(&partition).copied().unwrap_or(0.0),
             Unit::Tasks => self.task_count(partition).unwrap_or(0) as f64 * seconds,

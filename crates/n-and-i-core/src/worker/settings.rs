@@ -24,7 +24,8 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Returns the settings of a worker that shares by count.
+    /// Returns the settings of a worker that shares by count: each member gets equally many
+    /// partitions, whatever their load.
     pub fn new(terms: Terms) -> Self {
         Self {
             terms,
@@ -44,8 +45,8 @@ impl Settings {
         Self { standby, ..self }
     }
 
-    /// Sets how long holds may delay the release of a revoked partition. The default is 20 s. Make
-    /// it longer than your longest job.
+    /// Sets how long holds, which stand for running jobs, may delay the release of a revoked
+    /// partition. The default is 20 s. Make it longer than your longest job.
     #[must_use]
     #[doc(alias = "with_time_to_finish")]
     pub fn with_drain_timeout(self, drain_timeout: Duration) -> Self {

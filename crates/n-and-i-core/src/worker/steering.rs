@@ -23,7 +23,7 @@ use last_worker::LastWorkerCheck;
 pub enum DrainStep {
     /// All partitions are revoked.
     Started,
-    /// All holds on them have ended.
+    /// All partitions are released, because their jobs have ended or the drain timeout has passed.
     Completed,
     /// The drain has left the group without a member, so the worker is about to resume.
     Cancelled,
@@ -63,9 +63,9 @@ pub(super) struct Steering {
     progress: DrainProgress,
     /// Whether a graceful shutdown has begun.
     is_stopping: bool,
-    /// The stamp of the latest operator's command. The store repeats the command with every
-    /// renewal. Obeying each stamp only once lets the process override it with a later command of
-    /// its own.
+    /// The stamp of the latest operator's command, which identifies that command. The store repeats
+    /// the command with every renewal. Obeying each stamp only once lets the process override it
+    /// with a later command of its own.
     obeyed: u64,
     /// Whether the latest renewal showed no other member. It is false while the store recovers from
     /// data loss, because not all members have reported back yet.

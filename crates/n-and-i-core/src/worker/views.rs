@@ -84,9 +84,9 @@ impl Worker {
         self.views.in_flight().any(|request| request.number == number)
     }
 
-    /// Returns the number of the view request in flight that refreshes the cached owners. During a
-    /// move, a [`Locator`](crate::partitions::guard::Locator) chooses the registry for that
-    /// request.
+    /// Returns the number of the view request in flight that refreshes the cached owners. While the
+    /// group moves from one registry to another, a [`Locator`](crate::partitions::guard::Locator)
+    /// chooses the registry for that request.
     pub fn lookup_in_flight(&self) -> Option<u64> {
         self.views.lookup.map(|request| request.number)
     }

@@ -1,8 +1,9 @@
 //! Deadlines for work that covers all of the worker's partitions, such as one query over them.
 //!
 //! Such work starts again whenever the assignment changes, and its previous run needs one deadline
-//! instead of a hold per partition. A drain window is that deadline. The register of holds computes
-//! it, so the window closes before the worker releases a partition on its own.
+//! instead of a *hold* per partition, as a single job would take to keep its partition from moving.
+//! A drain window is that deadline. The register of holds computes it, so the window closes before
+//! the worker releases a partition on its own.
 
 use core::time::Duration;
 

@@ -27,7 +27,8 @@ use crate::placement::plan::{Move, Share};
 use crate::placement::planner::{self, Outcome, Partition, Worker};
 use crate::worker_id::WorkerId;
 
-/// The planner's input: the members in the order of the census, and then the vacancies.
+/// The planner's input: the members in the order of the census (the decoded view), and then the
+/// vacancies.
 pub(super) struct Draft {
     ids: Vec<WorkerId>,
     pub(super) workers: Vec<Worker>,
@@ -124,8 +125,9 @@ impl Draft {
         }
     }
 
-    /// Appends a worker with its share. The partitions of a silent member or a vacancy are pinned.
-    /// If a partition is in two shares, the first one keeps it.
+    /// Appends a worker with its share. The partitions of a vacancy are pinned, and so are those of
+    /// a *silent* member, which is overdue with its renewals. If a partition is in two shares, the
+    /// first one keeps it.
     fn add(&mut self, id: WorkerId, worker: Worker, share: Option<&Share>) {
         for partition in share.iter().flat_map(|share| share.partitions.iter()) {
             if let Some(entry) = self.partitions.get_mut(usize::from(partition))
@@ -186,8 +188,9 @@ fn previous_shares(census: &Census<'_>) -> Vec<Share> {
     if !census.plan.shares.is_empty() {
         return census.plan.shares.clone();
     }
-    // Notes remember the sets of a lost plan. But if the group has shared by count since, those
-    // sets are outdated, and what the workers own is the better start.
+    // Each worker publishes the set that it follows in its note, so notes outlive a lost plan. But
+    // if the group has shared by count since, those sets are outdated, and what the workers own is
+    // the better start.
     let was_by_count = matches!(census.mode, Some(Mode::ByCount(_)));
     let shares = census.workers().map(|worker| {
         let remembered = if was_by_count { None } else { worker.report.planned.as_ref() };

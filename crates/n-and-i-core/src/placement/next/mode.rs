@@ -3,7 +3,8 @@
 //! A plan works only if every member follows it. Otherwise some partitions would be wanted by two
 //! workers, and others by none. So the whole group falls back on sharing by count if a member does
 //! not follow plans, or ignores its *part*, the partitions that the plan assigns to it. A member
-//! announces that it follows plans by publishing a weight in its note.
+//! announces that it follows plans by publishing a weight in its *note*, the text that it stores
+//! about itself.
 
 use crate::partitions::PartitionSet;
 use crate::placement::census::{Census, DecodedWorker};
@@ -14,7 +15,8 @@ use crate::placement::plan::Plan;
 
 /// How many intervals a member has to acknowledge a new part.
 const INTERVALS_TO_FOLLOW: u64 = 3;
-/// For how many periods the group shares by count after a member has failed to do that.
+/// For how many periods of load reports the group shares by count after a member has failed to do
+/// that.
 const SUSPENDED_PERIODS: u32 = 10;
 
 /// Returns the group's mode, and updates the plan's grace periods. Returns `None` to postpone the
@@ -40,6 +42,7 @@ pub(super) fn decide(census: &Census<'_>, plan: &mut Plan) -> Option<Mode> {
         census.members.iter().filter(|member| member.report.weight.is_none())
     {
         let since = census.plan.unannounced.get(&view.id).copied().unwrap_or(now);
+        // A stamp identifies a write, so zero means that no part is stored for the member.
         let took_by_count = is_first_plan && view.part.stamp == 0 && !view.partitions.is_empty();
         let was_mixed = census.mode == Some(Mode::ByCount(ByCount::MixedGroup));
         if was_mixed || took_by_count || elapsed(since, now) >= periods.interval / 2 {
@@ -66,7 +69,8 @@ pub(super) fn decide(census: &Census<'_>, plan: &mut Plan) -> Option<Mode> {
     Some(Mode::Planned)
 }
 
-/// Returns whether a worker renews its lease, but neither owns its part nor has acknowledged it.
+/// Returns whether a worker renews its lease, but neither owns its part nor has acknowledged it by
+/// repeating the set in its note.
 fn ignores_part(DecodedWorker { view, report, part }: &DecodedWorker<'_>) -> bool {
     let set = part.as_ref().map(|part| &part.partitions);
     let differs =

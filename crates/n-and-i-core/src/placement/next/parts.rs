@@ -1,4 +1,5 @@
-//! Derives the workers' parts from a plan.
+//! Derives the workers' *parts* from a plan. A part lists the partitions that one worker should
+//! own.
 //!
 //! Each part that is written makes its worker read it. So only the parts that have changed are
 //! proposed.

@@ -4,6 +4,9 @@
 //! with more work. But demand falls partition by partition, or everywhere. So if nearly all loads
 //! of one worker fall below their *baselines*, which are their averages over the last hours, the
 //! worker gets no more than it would by count. `docs/internals/placement-rules.md` has the rules.
+//!
+//! A *period* is the time between two load reports. The *floor* is the ratio of load to baseline
+//! that the group's best member still reaches on most of its partitions, and at most one.
 
 mod trend;
 
@@ -92,9 +95,8 @@ fn slowdowns(
         let known = baselines.slowdowns.get(&member.view.id).copied();
         let new = Slowdown { since: now, seen_at: now, is_reported: false };
         // A member that has never recorded a load may be idle, or hung from its start. One
-        // partition that was busy until it came to this member is evidence enough of a hang.
-        // Shedding may take that partition away again, so only the member's first load ends the
-        // slowdown.
+        // partition that was busy until it came to this member is evidence enough of a hang. `shed`
+        // may take that partition away again, so only the member's first load ends the slowdown.
         let has_never_recorded =
             member.report.unit != Unit::Recorded && !member.report.loads.is_empty();
         let ongoing = Slowdown { seen_at: now, ..known.unwrap_or(new) };

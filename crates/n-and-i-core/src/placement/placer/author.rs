@@ -1,8 +1,9 @@
 //! Decides what the worker's note says, and when to publish it.
 //!
-//! A note that changes the view's version makes lookups refresh and planners run. That is right for
-//! an address or a new failure, but too expensive for every load report. So a note is published
-//! with one of two urgencies.
+//! A *note* is the text that a worker stores about itself in the registry. Others read it in the
+//! *view*, the snapshot of the whole group. A note that changes the view's version makes lookups
+//! refresh and planners run. That is right for an address or a new failure, but too expensive for
+//! every load report. So a note is published with one of two urgencies.
 //!
 //! The registry may also lose a note, as in a failover. So notes are numbered, each reply to a
 //! renewal has the number of the stored note, and the worker publishes again if that is not what it

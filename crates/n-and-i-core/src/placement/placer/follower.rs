@@ -121,6 +121,7 @@ impl Follower {
         if self.terms.partitions == 1 && !is_failing && !is_planned && self.planned.is_none() {
             return None;
         }
+        // Without a version, the registry offers no view of the group, and so stores no plans.
         let Some(version) = renewed.version else {
             self.share_by_count(ByCount::NoView);
             return None;
@@ -146,8 +147,8 @@ impl Follower {
             Some(Mode::Planned) if !is_member => self.planned = Some(PartitionSet::new()),
             _ => self.follow(),
         }
-        // A worker that has just become a member needs a share. If it has an unread part, that may
-        // already be the share.
+        // A worker that has just become a member needs a share of the partitions. If it has an
+        // unread part, that may already be the share.
         let is_stale = is_outdated || ((lacks_plan || self.has_joined) && !self.must_read_part());
         if now.saturating_duration_since(self.seen_at) < self.pause(renewed, is_stale) {
             return None;

@@ -2,6 +2,9 @@
 //!
 //! Planning takes milliseconds in a large group. A driver can run the job outside its lock, so that
 //! the worker's renewals do not wait for it.
+//!
+//! The job starts from the *view*, the registry's snapshot of the group. Its result is a proposal,
+//! with a *part* (a list of partitions to own) for each worker whose part changes.
 
 use alloc::string::String;
 

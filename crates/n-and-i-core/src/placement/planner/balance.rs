@@ -4,6 +4,9 @@
 //! from the current one, and corrects only the workers that are outside their tolerance. It moves
 //! single partitions for as long as that helps, and only then tries exchanges, which cost several
 //! moves. A budget of steps bounds its time, so the result does not depend on the machine's speed.
+//!
+//! A worker is as *busy* as its load per unit of weight, and the *level* is how busy all workers
+//! would be if they were even.
 
 use super::assignment::Assignment;
 use super::problem::Reason;

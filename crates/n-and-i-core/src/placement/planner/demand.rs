@@ -18,7 +18,7 @@ const BASE_COST: f64 = 0.02;
 /// A partition below this fraction of the mean load is idle.
 const IDLE: f64 = 0.1;
 /// By how many standard errors a load must exceed zero to be more than a burst. A load that jumps
-/// to a new steady level takes three periods to pass this test.
+/// to a new steady level takes three load reports to pass this test.
 pub(super) const LASTING: f64 = 2.5;
 
 pub(super) struct Demand {
@@ -148,7 +148,7 @@ fn anticipate_hot_spots(rates: &mut [f64], variances: &mut [f64], partitions: &[
 }
 
 /// Returns the cost per unit of weight that the open workers would have if they were even.
-/// Partitions that stay on closed workers do not count.
+/// Partitions that stay on closed workers, which take no further work, do not count.
 fn fair_level(workers: &[Worker], partitions: &[Partition], costs: &[f64]) -> f64 {
     let stays_on_closed = |partition: &Partition| {
         partition.owner.is_some_and(|owner| {

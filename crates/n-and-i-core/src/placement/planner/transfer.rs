@@ -11,6 +11,9 @@
 //! The outer bracket is the *relief*, and must exceed a margin. The decrease is greatest at the
 //! *ideal* cost `gap / (1/d + 1/r)`, and falls off on both sides of it. So the search looks for a
 //! partition, or an exchange, whose cost is near the ideal.
+//!
+//! A partition's *cost* is its load as the planner counts it. A worker is as *busy* as its cost per
+//! weight.
 
 use alloc::vec::Vec;
 
@@ -74,6 +77,7 @@ impl WorkerPair<'_> {
 
     /// Returns the best exchange of one partition for lighter ones.
     pub(super) fn exchange(&self, work: &mut usize) -> Option<Transfer> {
+        // A closed worker takes no further partitions, so it can take none in return.
         if self.donor().is_closed {
             return None;
         }

@@ -1,4 +1,5 @@
-//! Watches the views that lookups read for an address that several workers share.
+//! Watches the views (the store's lists of workers) that lookups read for an address that several
+//! workers share.
 //!
 //! Requests for one of those workers reach the other, so this is worth a warning. But a restarted
 //! worker shares its address with its crashed predecessor until the store evicts that. So a shared
@@ -25,7 +26,8 @@ pub(super) struct AddressConflicts {
 }
 
 impl AddressConflicts {
-    /// Checks a view. A worker reports only its own address. A gateway has none, and reports any.
+    /// Checks a view. A worker reports only its own address. A gateway, which only looks owners up,
+    /// has none, and reports any.
     pub(super) fn handle_view(&mut self, now: Instant, view: &View, local: WorkerId) {
         let mut shared = SharedAddress::all_in(view);
         if local != GATEWAY_ID {

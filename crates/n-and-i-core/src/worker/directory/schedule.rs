@@ -1,4 +1,5 @@
-//! Decides when to read the view, as a pure state machine.
+//! Decides when to read the *view*, the store's list of workers with their partitions, as a pure
+//! state machine.
 //!
 //! Lookups need current owners, but a view is large, and every worker and gateway reads it from one
 //! store. So a *refresh* first asks only for the view's version, and reads the view if that has

@@ -21,8 +21,9 @@ pub(super) enum LastWorkerCheck {
     Unannounced,
     /// The request in flight announces the drain.
     Announced,
-    /// The PostgreSQL schema of release 601fc46 counts a drained worker's vacant place as a member
-    /// for half an interval. So the check goes on until all such places have expired.
+    /// The PostgreSQL schema of release 601fc46 keeps a drained worker's place for a successor, and
+    /// counts that *vacancy* as a member for half an interval. So the check goes on until all such
+    /// places have expired.
     AwaitsVacancies { until: Instant },
 }
 

@@ -3,6 +3,9 @@
 //! A worker may publish a limit, and failover adds a bound of its own. The numeric planner needs
 //! room for every partition. If the limits leave too little, the partitions that do not fit go to
 //! an imaginary extra worker, which means that they stay unowned.
+//!
+//! A worker's *fair count* is the number of partitions that it would have by weight alone. A
+//! *vacancy* stands for the expected successor of a departed member.
 
 use alloc::vec::Vec;
 
@@ -20,10 +23,10 @@ impl Draft {
         let limit = |worker: &DecodedWorker<'_>| {
             worker.report.max_partitions.map_or(usize::MAX, |max| max.get() as usize)
         };
-        // A vacancy, or a member whose note has not arrived, has no known limit. It will probably
-        // be configured like the other workers, so assume their highest limit, but take nothing
-        // from it on that guess. A worker that follows plans always publishes a weight, so a weight
-        // shows that its note has arrived.
+        // A vacancy, or a member whose note (its published settings) has not arrived, has no known
+        // limit. It will probably be configured like the other workers, so assume their highest
+        // limit, but take nothing from it on that guess. A worker that follows plans always
+        // publishes a weight, so a weight shows that its note has arrived.
         let announced = census.workers().filter(|worker| worker.report.weight.is_some());
         let assumed = announced.map(limit).max().unwrap_or(usize::MAX);
         let counts = self.counts();

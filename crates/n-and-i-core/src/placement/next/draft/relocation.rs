@@ -1,4 +1,7 @@
 //! Questions about a draft, and moves that are decided before the planner runs.
+//!
+//! A *draft* is the next plan while it is being made. It names workers by index. A *closed* worker
+//! receives further partitions only if nobody else can take them.
 
 use alloc::vec;
 use alloc::vec::Vec;

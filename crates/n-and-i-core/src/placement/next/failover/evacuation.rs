@@ -1,8 +1,13 @@
 //! Moves failing work away from a worker, in growing batches for as long as that helps.
 //!
-//! The failure may travel with the work, as with an input that crashes its program. So the first
-//! trial risks one partition, and only a success allows a larger batch. A trial whose work fails on
-//! the target too is a *miss*. After a miss the batch is one partition again, with a backoff.
+//! The failure may travel with the work, as with an input that crashes its program. So each batch
+//! moves as a *trial*, which is undone if the work fails again. The first trial risks one
+//! partition, and only a success allows a larger batch. A trial whose work fails on the target too
+//! is a *miss*. After a miss the batch is one partition again, with a backoff.
+//!
+//! A worker with failures is a *suspect*. After a successful trial it is on *probation*: it is
+//! *closed* to further work, except for *probes*, partitions that test whether it has been
+//! repaired.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -122,8 +127,9 @@ impl Failover<'_> {
     /// trial to notice.
     ///
     /// The member may then have got the work by a trial that only seemed to succeed, and the
-    /// previous owner may recover at any time. The bound on counts does not prevent this for a
-    /// singleton, or with two workers. Frequent trials cost nothing here, because no work runs.
+    /// previous owner may recover at any time. The bound of twice a worker's fair number of
+    /// partitions does not prevent this in a group with one partition, or with two workers.
+    /// Frequent trials cost nothing here, because no work runs.
     fn is_stranded(&self, member: usize) -> bool {
         let health = &self.evidence.members[member];
         health.failing.len() == self.census.view.terms.partitions && health.onset > MIN_TRIAL / 2

@@ -1,4 +1,4 @@
-//! What the members' notes say about failing work.
+//! What the members say about failing work in their *notes*, the texts that they publish.
 //!
 //! A failure says something about a worker only if other workers do better. So members are compared
 //! by the proportion of their partitions that fail. Notes lag behind the plan, so a failure counts
@@ -24,7 +24,7 @@ pub(super) struct Health {
     pub(super) id: WorkerId,
     /// The partitions whose work fails now. Only these may move.
     pub(super) failing: PartitionSet,
-    /// The partitions whose work runs, but has not recovered.
+    /// The partitions whose work runs for now, but still has its failures on record.
     pub(super) running: PartitionSet,
     /// Both of these.
     pub(super) unhealthy: PartitionSet,
@@ -75,7 +75,8 @@ impl Evidence {
     }
 
     /// Returns the members on which less than half as much of the work fails as on `suspect`. In a
-    /// shared outage there are none. A silent member's note may be outdated, so it takes no part.
+    /// shared outage there are none. A silent member, one that is overdue with its renewals, is
+    /// left out, because its note may be outdated.
     pub(super) fn healthier_than(&self, suspect: usize) -> Vec<usize> {
         let own = &self.members[suspect];
         let is_healthier = |index: &usize| {

@@ -6,6 +6,9 @@
 //!
 //! Meanwhile the other workers carry its share, perhaps beyond their capacity. So the wait is
 //! bounded, and a probation that seems to make the others fail is lifted.
+//!
+//! A probe is a *trial*: a move that is undone if the work fails on its target. Trials also move
+//! failing work away from a worker, and one that is undone then is a *miss*.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -27,8 +30,8 @@ impl Failover<'_> {
     /// run elsewhere.
     pub(super) fn begin_probation(&mut self, member: usize, recovered: &PartitionSet) {
         // A worker can pass its probes and still fail at its full share, as when it lacks memory.
-        // Its record then still has the strikes, so it relapses ever less often. The record of a
-        // worker that has recovered in between has started over, without strikes.
+        // Its `Suspect` record then still has the strikes, so it relapses ever less often. The
+        // record of a worker that has recovered in between has started over, without strikes.
         let new = Probation {
             strikes: self.suspect(member).strikes.min(MAX_STRIKES - 1) + 1,
             failing_before: self.failing_except(member),
@@ -77,9 +80,10 @@ impl Failover<'_> {
                 self.start_trial(member, &moves, true);
                 continue;
             }
-            // The bound can leave a broken member with too much of its work to be probed. Ending
-            // its probation would give it back all that was rescued, so its own work must recover
-            // first. After a miss, though, that work has failed elsewhere too, and shows nothing.
+            // Failover fills no worker beyond twice its fair number of partitions. That can leave a
+            // broken member with too much of its work to be probed. Ending its probation would give
+            // it back all that was rescued, so its own work must recover first. After a miss,
+            // though, that work has failed elsewhere too, and shows nothing.
             let is_still_broken =
                 self.is_failing_below_share(member) && self.suspect(member).misses == 0;
             if !is_still_broken {
@@ -89,7 +93,7 @@ impl Failover<'_> {
     }
 
     /// Returns the moves of those `candidates` that run on a member with at least two partitions
-    /// more. So a singleton is never put at risk.
+    /// more. So a member's only partition is never put at risk.
     fn probes(&self, member: usize, candidates: &PartitionSet) -> Vec<(u16, usize)> {
         let mut counts = self.draft.counts();
         let mut moves = Vec::new();
@@ -174,7 +178,7 @@ impl Failover<'_> {
         }
     }
 
-    /// Opens the member again, so that it gets its share.
+    /// Lets the planner give work to the member again, so that it gets its share.
     fn end_probation(&mut self, member: usize) {
         let now = self.now;
         let health = &self.evidence.members[member];

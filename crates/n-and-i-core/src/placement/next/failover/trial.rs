@@ -1,8 +1,9 @@
 //! Runs a trial: moves a batch, watches it, and moves back what fails.
 //!
 //! Workers report failures, but not successes. So a partition has passed if it has been on its
-//! target for the trial's length without a report. Evacuations and probes are both trials, and
-//! differ only in their direction and in what follows from the verdict.
+//! target for the trial's length without a report. Each trial tests one worker, the *suspect*. An
+//! *evacuation* moves failing work away from the suspect, and a *probe* moves healthy work to it.
+//! They differ only in that direction and in what follows from the verdict.
 
 use alloc::vec::Vec;
 
@@ -98,8 +99,9 @@ impl Failover<'_> {
 
     /// Keeps the planner, which runs next, from working against failover.
     pub(super) fn restrict_balancing(&mut self) {
-        // The planner avoids closed workers. If most are closed and a healthy one leaves, it would
-        // put all of that worker's partitions on the few that are open.
+        // The planner avoids the workers that are closed to further work. If most are closed and a
+        // healthy one leaves, it would put all of that worker's partitions on the few that are
+        // open.
         if !self.incidents.suspects.is_empty() {
             self.draft.bound_planner();
         }

@@ -21,11 +21,11 @@ const LOWEST_RATIO: f64 = 0.01;
 pub(super) struct Trends {
     /// `None` for a member without any baseline.
     pub(super) members: Vec<Option<Trend>>,
-    /// The highest `low` of any member, and at most one. Below that, a member has fallen behind the
-    /// group.
+    /// The highest `low` of any member with a significant trend, and at most one. Below that, a
+    /// member has fallen behind the group.
     pub(super) floor: f64,
-    /// The lowest `high` of any member, and at least one. Above that, a member has risen beyond the
-    /// group.
+    /// The lowest `high` of any member with a significant trend, and at least one. Above that, a
+    /// member has risen beyond the group.
     pub(super) ceiling: f64,
 }
 

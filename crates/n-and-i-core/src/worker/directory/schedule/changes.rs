@@ -1,12 +1,15 @@
 //! Finds out whether partitions are moving, so that refreshes may follow each other quickly (rule
 //! 16 of [`crate::rules::partitions`]).
 //!
-//! A miss alone is no sign of a change: the owner may have crashed, or the partition may have no
-//! owner for good. There are two signs, and both count only in a group with addresses:
+//! A *refresh* updates the cached owners from the *view*, the store's list of workers. A *miss*, a
+//! request that finds no owner or the wrong one, is by itself no sign of a change: the owner may
+//! have crashed, or the partition may have no owner for good. There are two signs, and both count
+//! only in a group with addresses:
 //!
 //! - The view's version has changed, or the first view looks like the middle of a change.
-//! - Refreshes begin while the view shows a standby or a leaving owner. A hand-over to a standby
-//!   changes the version only with the release, and requests miss before that.
+//! - Refreshes begin while the view shows a standby or a leaving owner. A *standby* is a worker
+//!   that waits to replace a leaving member. A hand-over to it changes the version only with the
+//!   release, and requests miss before that.
 
 use core::time::Duration;
 
