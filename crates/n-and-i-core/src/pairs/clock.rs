@@ -45,8 +45,8 @@ impl ServerClock {
         self.advance_since(before) - local.cast_signed()
     }
 
-    /// Returns whether the server's clock stepped (rule 9): its advance lies more than `tolerance`
-    /// nanoseconds outside the range that the two round trips allow.
+    /// Returns whether the server's clock stepped (rule 9 in `rules/pairs.md`): its advance lies
+    /// more than `tolerance` nanoseconds outside the range that the two round trips allow.
     pub(crate) const fn stepped_since(&self, before: &Self, tolerance: u64) -> bool {
         let advance = self.advance_since(before);
         let least = self.sent.saturating_sub(before.received) / NANOS_PER_MICRO;
@@ -56,7 +56,7 @@ impl ServerClock {
     }
 
     /// Returns whether the server's clock certainly kept pace with the local clock, to within
-    /// `gap / 4` nanoseconds.
+    /// `gap / 4` nanoseconds. `gap` is the protocol's timing slack at each end of an interval.
     ///
     /// This is stricter than the absence of a [step](Self::stepped_since). There, a slow round trip
     /// widens the allowed range. Here, network delay counts against the tolerance.

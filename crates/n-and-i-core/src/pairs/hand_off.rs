@@ -28,13 +28,14 @@ pub enum HandOff {
 pub struct Place {
     /// The interval of the worker's last registration.
     pub interval: u64,
-    /// The stamp of that interval.
+    /// The stamp of that interval: the random id of its counter, which changes if counts may have
+    /// been lost.
     pub stamp: Stamp,
     /// The worker's index in that interval.
     pub index: u32,
     /// The final count of the interval before.
     pub replicas: u32,
-    /// The share that the worker owned.
+    /// The share of the tasks that the worker owned.
     pub share: Share,
     /// The stage (interval number) at which the lease on that share was granted.
     pub stage: u64,

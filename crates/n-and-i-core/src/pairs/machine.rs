@@ -6,6 +6,10 @@
 //! comments refer to [`crate::rules::pairs`].
 //!
 //! Inside the machine, a local time is a `u64` of nanoseconds, as in [`Instant::as_nanos`].
+//!
+//! A worker's *turn* is the time within an interval at which it registers. Its *place* is its
+//! index, pairs and lease. In a *hand-off*, a leaving worker passes its place to a *standby*, a new
+//! worker that has not registered yet.
 
 mod hand_off;
 mod outputs;
@@ -145,8 +149,9 @@ pub struct Machine {
     index: u32,
     /// The final count of the interval before, or 0 if it is unknown.
     replicas: u32,
-    /// The stamp of the counter that issued `index`. It is `None` once the registration has
-    /// expired, and `index` and `implied` then no longer count towards a lease (rule 5).
+    /// The stamp (the random id) of the counter that issued `index`. It is `None` once the
+    /// registration has expired, and `index` and `implied` then no longer count towards a lease
+    /// (rule 5).
     stamp: Option<Stamp>,
     /// The pair that the last reply implied.
     implied: Option<Pair>,
@@ -168,7 +173,8 @@ pub struct Machine {
     register_at: u64,
     /// When the lease ends unless it is renewed.
     lease_end: u64,
-    /// When the last registration expires: a gap after the next turn. The lease may end sooner.
+    /// When the last registration expires: one gap (the timing slack) after the next turn. The
+    /// lease may end sooner.
     expire_at: u64,
     /// The deadline in the latest [`Output::ScheduleAt`].
     scheduled: u64,

@@ -54,7 +54,7 @@ pub(crate) struct Outbox {
     pub(crate) yielded: Yielded,
     /// Why the latest lease ended.
     pub(crate) reason: Reason,
-    /// The pair that the reply before the latest one implied.
+    /// The pair that the reply before the latest one implied, by its count and the worker's index.
     pub(crate) previous: Option<Pair>,
     /// The fields of `Diagnostic::LeaseExpired`, as they were at the expiry.
     pub(crate) expired_interval: u64,
@@ -82,6 +82,8 @@ impl Outbox {
         }
     }
 
+    /// Returns how far the server's clock has gained on the local one between the latest two
+    /// replies, in microseconds.
     pub(crate) const fn skew(&self) -> Option<i64> {
         if self.has_skew { Some(self.skew) } else { None }
     }

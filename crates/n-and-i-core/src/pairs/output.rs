@@ -1,4 +1,7 @@
 //! The values that the machine returns to its caller.
+//!
+//! A reply *implies* a pair: the final count of the previous interval, with the worker's index in
+//! that interval.
 
 use core::time::Duration;
 
@@ -21,9 +24,9 @@ pub struct Lease {
     /// The deadline for running tasks, unless the lease is renewed. No other worker gets these
     /// tasks earlier. Never before `ends`.
     ///
-    /// The lease was renewed last by the registration of some stage `K`. The deadline is the start
-    /// of `K + 2` by the server's clock, but at most `1.5 · (1 - g / 4) · T` after the worker sent
-    /// that registration.
+    /// The lease was renewed last by the registration in some interval `K`. The deadline is the
+    /// start of `K + 2` by the server's clock, but at most `1.5 · (1 - g / 4) · T` after the worker
+    /// sent that registration, where `T` is the interval and `g` the gap.
     pub drain_until: Instant,
 }
 

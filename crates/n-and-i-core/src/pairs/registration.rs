@@ -68,7 +68,7 @@ pub struct Reply {
     pub replicas: Option<u32>,
     /// The server's time when it counted.
     pub at: ServerTime,
-    /// The stamp of `N`.
+    /// The stamp of `N`, which identifies its counter.
     pub stamp: Stamp,
     /// The stamp of `N - 1`, if that interval lost no counts and is known to be final.
     pub previous_stamp: Option<Stamp>,
@@ -163,7 +163,8 @@ pub enum Failure {
     #[doc(alias = "idempotent")]
     Repeatable,
     /// The registration may have been counted, or may still be. A retry in the same interval could
-    /// count the worker twice, so the machine waits for its slot in the next interval.
+    /// count the worker twice, so the machine waits for its turn, its usual time to register, in
+    /// the next interval.
     Unknown,
     /// The request arrived after its `not_after` time and was not counted. The worker had not timed
     /// out yet, so the server's clock is ahead of the worker's estimate.

@@ -4,6 +4,9 @@
 //! Each write gets a *stamp*: the registry's time in microseconds, or the previous stamp plus one
 //! if that is greater. So a stamp does not repeat after data loss. The registry parses no text, and
 //! exclusivity depends on none of this.
+//!
+//! The *plan* says which worker should own which partitions. It has a short *header*, a *body* for
+//! the next planner, and for each worker a *part* with that worker's partitions.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -19,7 +22,8 @@ pub struct Advice {
     pub plan: Stamped,
     /// The stamp of the worker's part of the plan; 0 for none.
     pub part: u64,
-    /// The latest command to the worker. An eviction or a new era deletes it.
+    /// The latest command to the worker. An eviction deletes it, and so does a new era (epoch) of
+    /// the lease table.
     pub command: Option<Command>,
 }
 

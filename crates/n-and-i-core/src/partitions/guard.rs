@@ -1,9 +1,9 @@
 //! The rules of a move to another registry or name, which `Registry::moved_from` follows.
 //!
-//! Each new worker also joins a guard group under the old name, with parameters that no service
-//! uses. The old registry admits either the guards or the old workers, never both. A worker renews
-//! its [`Guard`] before each of its own requests, so the guard outlasts the lease that the request
-//! earns. A [`Locator`] tells owner lookups which registry to believe.
+//! Each new worker also joins a guard group under the old name, with parameters (*terms*) that no
+//! service uses. The old registry admits either the guards or the old workers, never both. A worker
+//! renews its [`Guard`] before each of its own requests, so the guard outlasts the lease that the
+//! request earns. A [`Locator`] tells owner lookups which registry to believe.
 //!
 //! Wrap each request of the worker in a [`Check`], and perform [steps](Step) until one ends the
 //! check:
@@ -369,5 +369,7 @@ impl Guard {
 
 /// Returns whether the sender leases no partition: it holds no assignment, and claims none.
 fn holds_nothing(request: &Request) -> bool {
+    // The revision is the version of the sender's assignment, or 0 for none. After data loss, a
+    // claim asks for the partitions that are still leased.
     request.revision == 0 && request.says != Says::Claims
 }

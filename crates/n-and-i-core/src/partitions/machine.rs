@@ -108,7 +108,8 @@ pub struct Machine {
     pins: Pins,
     expiry: ExpiryTracker,
     silence: Silence,
-    /// `None` if the worker never polls eagerly.
+    /// The state of the faster polls while partitions move. `None` if the worker never polls
+    /// faster.
     eager: Option<EagerPolls>,
     outbox: MachineOutbox,
 }
@@ -281,7 +282,7 @@ impl Machine {
     }
 
     /// Queues a request immediately, abandoning the one in flight. This also ends a drained
-    /// worker's [silence](Diagnostic::FallsSilent).
+    /// worker's [pause in its renewals](Diagnostic::FallsSilent).
     #[doc(alias = "renew_now")]
     pub fn handle_hurry(&mut self, now: Instant) {
         let now = self.advance(now);
@@ -316,8 +317,8 @@ impl Machine {
             // announce that it leaves: the registry may have made it a member since the latest
             // answer, and would keep its place until it is evicted.
             _ if self.era.id().is_some() => self.start_leaving(now),
-            // The registry admits only workers that name its era. This worker knows none, so there
-            // is nothing to hand over.
+            // The registry admits only workers that name its era, the epoch of its lease table.
+            // This worker knows none, so there is nothing to hand over.
             _ => self.stop(),
         }
     }
@@ -372,7 +373,8 @@ impl Machine {
         self.advance(now);
     }
 
-    /// Returns the partitions that are not revoked, even while the lease is in its drain window.
+    /// Returns the partitions that are not revoked, even while the lease is in its drain window:
+    /// its last part, in which no job may start.
     pub(crate) const fn active(&self) -> &PartitionSet {
         self.holdings.active()
     }

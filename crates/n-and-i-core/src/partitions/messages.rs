@@ -90,10 +90,10 @@ pub struct Request {
     #[doc(alias = "takeover")]
     pub silent: Option<Seen>,
     /// The partitions that the worker's plan assigns to it and that it lacks. The registry grants
-    /// those that are free and no others, and revokes none. `None` shares by count.
+    /// those that are free and no others, and revokes none. `None` asks for an even share by count.
     pub planned: Option<PartitionSet>,
     /// Whether a worker that [leaves](Says::Leaves) keeps running. It then keeps its record, and
-    /// leaves no vacancy.
+    /// its share is not reserved for a successor.
     pub is_drained: bool,
     /// The number of an answer since which every healthy worker has renewed; 0 for none. A standby
     /// that asks to [join](Says::Stays) keeps waiting while a worker has not, because it may soon
@@ -246,19 +246,19 @@ pub struct Renewed {
     /// earlier eras expire.
     #[doc(alias = "recovering")]
     pub is_filling: bool,
-    /// The number of members in the group, including vacancies. A drained worker gets 0 if only
-    /// vacancies are left.
+    /// The number of members in the group, including *vacancies*: shares of departed members that
+    /// are reserved for a successor. A drained worker gets 0 if only vacancies are left.
     pub members: u32,
     /// The number of workers recently refused for conflicting parameters, and the parameters of one
     /// of them.
     pub refused: Option<(u32, Terms)>,
-    /// The version of the group's view after this request, or `None` if the registry offers no
-    /// view.
+    /// The version of the group's view (its list of workers and partitions) after this request, or
+    /// `None` if the registry offers no view.
     pub version: Option<ViewVersion>,
-    /// The number of the worker's stored note; 0 for none. If its latest note has another, the
-    /// worker publishes it again.
+    /// The number of the worker's stored note, the text that it publishes; 0 for none. If its
+    /// latest note has another, the worker publishes it again.
     pub note: u64,
-    /// The plan's header, and what the registry holds for this worker.
+    /// The header of the plan of load balancing, and what the registry holds for this worker.
     pub advice: Advice,
 }
 

@@ -1,7 +1,7 @@
-//! How often to ask the registry while partitions move (rule 16).
+//! How often to ask the registry while partitions move (rule 16 in `rules/partitions.md`).
 //!
-//! The registry cannot notify anyone. So a request for a moving partition waits until the next
-//! owner has polled for the grant, and until the request's receiver has refreshed its cached
+//! The registry cannot notify anyone. So a service's request for a moving partition waits until the
+//! next owner has polled for the grant, and until the request's receiver has refreshed its cached
 //! owners. Both poll eagerly during a change, and this module keeps that from overloading the
 //! registry.
 

@@ -1,4 +1,5 @@
-//! Chooses which partitions move, so that each worker's partitions stay evenly spaced (rule 8).
+//! Chooses which partitions move, so that each worker's partitions stay evenly spaced (rule 8 in
+//! `rules/partitions.md`).
 //!
 //! Task `id` is in partition `id % count`. While a database table has only a few consecutive ids, a
 //! worker with a contiguous run of partitions would get all of them, and the others none. So the

@@ -8,6 +8,10 @@
 //! This file has the main routine, and the submodules have its steps. The *caller* is the worker
 //! whose request is being applied. The Redis script and the PostgreSQL functions have the same
 //! steps, with the same names, in the same order.
+//!
+//! The *terms* are the group's interval and partition count. An *era* is one lifetime of the table.
+//! A *revision* is the version of one worker's assignment. A *vacancy* is the share of a departed
+//! member, reserved for a successor.
 
 mod assignment;
 mod era;
@@ -118,7 +122,7 @@ impl Table {
         let caller = self.records.get(&request.worker);
         if caller.is_some_and(|caller| request.number <= caller.number) {
             // A delayed request could release a partition that the caller has since been granted
-            // again (rule 2).
+            // again (rule 2 in `rules/partitions.md`).
             return Some(Answer::Stale);
         } else if self.is_rolled_back(caller, request) {
             return None;
@@ -136,8 +140,9 @@ impl Table {
         self.claim(&mut caller, request);
         self.release(&mut caller, request);
         if !expiry::is_pending(self.grace_until, at, self.terms) {
-            // Put the caller's record back for the sweep. An eviction may promote the caller or
-            // move it to another slot, and both would miss a record that is not in the table.
+            // Put the caller's record back for the *sweep*, which evicts expired workers. An
+            // eviction may promote the caller from standby to member, or move it to another index
+            // in `slots`, and both would miss a record that is not in the table.
             self.records.insert(request.worker, caller);
             self.check_overdue(request, at);
             self.evict_expired(request.worker, at);
@@ -160,8 +165,8 @@ impl Table {
     }
 
     /// Builds the reply to a renewal, which carries the assignment only if the caller's revision is
-    /// outdated. It demands no surplus while the table recovers from data loss, nor from a worker
-    /// with a plan, which rebalances by itself.
+    /// outdated. It demands no *surplus* (partitions beyond the caller's even share) back while the
+    /// table recovers from data loss, nor from a worker with a plan, which rebalances by itself.
     fn build_reply(&self, caller: &WorkerRecord, request: &Request) -> Answer {
         let is_recovering = !self.unknown.is_empty();
         let target = if caller.phase == Phase::Member { caller.target.count } else { 0 };

@@ -1,12 +1,14 @@
-//! The version of a view, which every renewal reports.
+//! The version of a *view*, the registry's list of workers and their partitions. Every renewal
+//! reports the version.
 
 use core::fmt::{self, Write};
 
 use super::checksum::Checksum;
 
-/// A digest that changes when a partition's owner changes or a note is published.
+/// A digest that changes when a partition's owner changes or a worker publishes a note, such as its
+/// address.
 ///
-/// It is constant in a stable group, and does not repeat in a later era. Versions have no order.
+/// It is constant in a stable group, and does not repeat after data loss. Versions have no order.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct ViewVersion(Checksum);
 

@@ -38,7 +38,8 @@ pub enum ViewRequest {
         /// The note.
         note: Note,
     },
-    /// Changes the plan, by compare-and-set on its stamp. Keeps the view's version.
+    /// Changes the plan, by compare-and-set on its *stamp*, which identifies the latest write.
+    /// Keeps the view's version.
     Propose(Proposal),
     /// Stores a command, by compare-and-set on the group's latest command. So of two operators who
     /// have read the same view, only one succeeds. Keeps the view's version.
@@ -52,7 +53,7 @@ pub enum ViewRequest {
         /// Whether to drain or to resume.
         drain: bool,
     },
-    /// Reads one worker's part of the plan.
+    /// Reads one worker's *part* of the plan, which lists the partitions that it should own.
     ReadPart {
         /// The worker.
         worker: WorkerId,
@@ -119,7 +120,8 @@ pub struct View {
     pub vacancies: u32,
     /// Partitions without an owner.
     pub free: PartitionSet,
-    /// Partitions that may still be leased from an earlier era.
+    /// Partitions that may still be leased from an earlier era, that is, from before a data loss or
+    /// an expiry of the table.
     pub unknown: PartitionSet,
     /// The parameters of each recently refused worker.
     pub refused: Vec<Terms>,

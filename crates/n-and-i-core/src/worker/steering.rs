@@ -21,7 +21,8 @@ use last_worker::LastWorkerCheck;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum DrainStep {
-    /// All partitions are revoked.
+    /// The drain has begun. A worker with partitions and with other members to take them announces
+    /// the drain first, and revokes its partitions a moment later.
     Started,
     /// All partitions are released, because their jobs have ended or the drain timeout has passed.
     Completed,

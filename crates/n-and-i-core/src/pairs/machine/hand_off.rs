@@ -10,6 +10,10 @@
 //!
 //! A worker that does neither stays a [`HandOffPhase::Member`]. [`crate::rules::pairs`] explains
 //! when a successor may own the tasks at once.
+//!
+//! A worker's *turn* is the time within an interval at which it registers. The *gap* is the slack
+//! at each end of an interval, in which nobody has a turn. *Stage* `N` lasts from a worker's
+//! registration in interval `N` until its next one.
 
 use core::time::Duration;
 

@@ -29,8 +29,9 @@ impl Machine {
                 return Some(Output::HandOff { attempt, message });
             }
             OutputKind::Register => {
-                // The registry must not count a request that the worker has given up (rule 6). The
-                // lower bound on the server's time makes the registry's deadline the earlier one.
+                // The registry must not count a request that the worker has given up (rule 6 in
+                // `rules/pairs.md`). The lower bound on the server's time makes the registry's
+                // deadline the earlier one.
                 let not_after = self.clock.map(|clock| clock.earliest_at(self.request_deadline()));
                 return Some(Output::Register { attempt: AttemptId(self.attempts), not_after });
             }
@@ -87,8 +88,9 @@ impl Machine {
         };
         self.outbox.yielded = match (lease.share.pair(), before) {
             (Some(_), _) => Yielded::Pair,
-            // A caller that only knows pairs ignores a share without one, and would keep working on
-            // its old pair. So emit `Expire` first, and the new share at the next poll.
+            // A caller that only knows pairs ignores a share without one (the intersection of two
+            // different pairs), and would keep working on its old pair. So emit `Expire` first, and
+            // the new share at the next poll.
             (None, Yielded::Pair) => {
                 self.outbox.push(OutputKind::Yield);
                 return Some(Output::Expire(Reason::Rebalancing));

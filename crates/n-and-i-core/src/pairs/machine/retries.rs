@@ -1,6 +1,7 @@
 //! Decides when a failed registration is retried (rule 7 of [`crate::rules::pairs`]).
 //!
-//! A member must register before the next worker's turn. Otherwise the two swap indices, and pause.
+//! Workers register once per interval `T`, in the order of their indices, each at its *turn*. A
+//! member must register before the next worker's turn. Otherwise the two swap indices, and pause.
 //! So a member retries at once, and again after `T/32`. If both quick retries fail, the registry is
 //! probably down, and the member falls back to the exponential backoff. An outage therefore costs
 //! the registry two more requests per member than the backoff alone.
@@ -19,6 +20,7 @@ impl Machine {
     pub(super) fn retry(&mut self, now: u64) {
         // Quick retries only protect the index of a worker that has one. And once a failure in this
         // series has led to a longer wait, the worker's turn is over anyway.
+        // A stamp, the id of the counter that issued the index, is kept only while that is valid.
         let has_place_in_order = self.stamp.is_some();
         let all_retries_were_quick = self.failures == u32::from(self.quick_retries) + 1;
         if !has_place_in_order || !all_retries_were_quick {

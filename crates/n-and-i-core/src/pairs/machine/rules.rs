@@ -4,7 +4,9 @@
 //! delay can only shorten it. And whenever leases may exist that the worker cannot account for (at
 //! its start, after a clock step, after a refusal), it owns nothing until they must have ended.
 //!
-//! `T` is the interval, `g` the gap as a fraction of it, and local times are in nanoseconds.
+//! `T` is the interval, `g` the *gap* (the slack at each of its ends) as a fraction of it, and
+//! local times are in nanoseconds. A worker's *turn* is the time within an interval at which it
+//! registers.
 
 use super::hand_off::HandOffPhase;
 use super::{Machine, NEVER};
@@ -139,8 +141,9 @@ impl Machine {
         }
     }
 
-    /// Returns the pair, if index and count come from one incarnation of one closed interval (rules
-    /// 1 and 8).
+    /// Returns the pair, if index and count come from one closed interval, and that has lost no
+    /// counts in between (rules 1 and 8). The *stamp*, a random id of the interval's counter, would
+    /// differ after such a loss.
     pub(super) fn pair_implied_by(&self, reply: &Reply) -> Option<Pair> {
         let stamp = self.stamp?;
         let is_next_interval = self.interval.checked_add(1) == Some(reply.interval);

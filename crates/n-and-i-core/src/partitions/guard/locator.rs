@@ -1,4 +1,8 @@
-//! Decides which registry answers owner lookups during a move.
+//! Decides which registry answers owner lookups during a *move* of a group to another registry or
+//! name.
+//!
+//! A lookup reads the *view*, a registry's list of workers. Under the old name, that may list the
+//! old workers, or *guards*: stand-ins of the new workers, which only keep the old ones out.
 
 use crate::partitions::{Terms, View, ViewReply, ViewVersion};
 
@@ -18,7 +22,7 @@ pub enum Location {
 /// [`locate`](Self::locate). Placement, notes and commands always use the new registry.
 #[derive(Clone, Debug, Default)]
 pub struct Locator {
-    /// The latest view of the old place, so that an unchanged version needs no further read.
+    /// The latest view in the old registry, so that an unchanged version needs no further read.
     latest: Option<(ViewVersion, Occupant)>,
 }
 
@@ -35,7 +39,8 @@ impl Locator {
     /// has failed.
     ///
     /// `terms` are those of the new group. `is_waiting` says whether the reader is a worker that
-    /// [may not own](super::Guard::may_own) anything yet. It is false for a gateway.
+    /// [may not own](super::Guard::may_own) anything yet. It is false for a gateway, which only
+    /// looks owners up.
     pub fn locate(
         &mut self,
         terms: Terms,
@@ -81,8 +86,8 @@ impl Occupant {
 /// interval.
 ///
 /// The store has no marker for a guard, and a move may change the interval. So an interval that is
-/// no multiple of 10 ms counts too, unless it is the reader's own or a worker has published a note,
-/// which guards never do.
+/// no multiple of 10 ms counts too, unless it is the reader's own or a worker has published a note
+/// (such as its address), which guards never do.
 pub(crate) fn shows_guards(view: &View, own_interval_millis: u32) -> bool {
     let interval = view.terms.interval_millis;
     let is_unusual = interval != own_interval_millis && !interval.is_multiple_of(10);

@@ -1,9 +1,10 @@
 //! One worker's membership in the old registry.
 //!
-//! The guards form a group with parameters that no service uses. So the guards and the old workers
-//! refuse each other, and a guard with a lease proves that no old worker has one. The exception is
-//! data loss, after which the registry admits a guard without knowing of the old leases. The guard
-//! then waits them out on its own clock.
+//! While a group moves to another registry or name, each new worker keeps a stand-in, its *guard*,
+//! under the old name. The guards form a group with parameters that no service uses. So the guards
+//! and the old workers refuse each other, and a guard with a lease proves that no old worker has
+//! one. The exception is data loss, after which the registry admits a guard without knowing of the
+//! old leases. The guard then waits them out on its own clock.
 
 use core::time::Duration;
 
@@ -34,7 +35,7 @@ pub(super) struct GuardMembership {
     clear_until: Instant,
     /// The greatest fencing token that the old registry has granted to this guard.
     token: i64,
-    /// Whether the latest answer showed workers on other terms, running or refused.
+    /// Whether the latest answer showed workers with other parameters, running or refused.
     is_contested: bool,
 }
 
@@ -95,8 +96,8 @@ impl GuardMembership {
         Verdict::Wait
     }
 
-    /// Returns when to ask again, if a silent old group can be taken over within a sixteenth of an
-    /// interval.
+    /// Returns when to ask again, if an old group that has stopped renewing can be taken over
+    /// within a sixteenth of an interval.
     ///
     /// A worker with pairs renews its guard once per interval. By then the old group's keys would
     /// have expired, which looks like data loss and costs two more intervals.
@@ -113,8 +114,8 @@ impl GuardMembership {
         if let Some(granted) = &renewed.has {
             self.token = self.token.max(granted.token);
         }
-        // A renewal with revision 0 was withheld: the old registry is itself the target of an
-        // earlier move, and still waits for that to finish. So it proves nothing.
+        // A renewal with revision 0 withholds the assignment: the old registry is itself the target
+        // of an earlier move, and still waits for that to finish. So it proves nothing.
         let is_member = renewed.revision != 0 && now < self.machine.leased_until();
         // A registry that recovers from data loss does not know of the old workers' leases. There
         // are none all the same if this guard has kept them out without a gap, or has waited for a

@@ -2,6 +2,9 @@
 //!
 //! In a *move*, a group migrates to another registry or name. The *guard* keeps a worker of the new
 //! group from owning anything while a worker of the old group still can.
+//!
+//! A *check* takes one request of the worker past the guard, step by step. A *place* is a registry
+//! together with the group's name in it.
 
 use core::fmt;
 
@@ -19,8 +22,8 @@ pub enum Step {
     /// Send this request to the old registry, under the old name, and call
     /// [`Guard::handle_old_answer`](super::Guard::handle_old_answer).
     AskOld(Request),
-    /// Wait for at most a sixteenth of an interval, until a silent old group can be taken over.
-    /// Polling sooner is safe, and leaves the takeover to a later check.
+    /// Wait for at most a sixteenth of an interval, until an old group that has stopped renewing
+    /// can be taken over. Polling sooner is safe, and leaves the takeover to a later check.
     SleepUntil(Instant),
     /// An event to log or ignore.
     Report(Progress),

@@ -1,13 +1,15 @@
-//! The requests and answers of a worker that waits for the old group to end.
+//! The requests and answers of a worker that waits for the old group to end, while its group moves
+//! to another registry or name.
 //!
-//! The new registry assigns it partitions, but the worker is not told, and stays at revision 0. So
-//! its first request after the wait gets its assignment with a fresh token.
+//! The new registry assigns it partitions, but the worker is not told, and its *revision*, the
+//! version of the assignment that it holds, stays 0. So its first request after the wait gets its
+//! assignment with a fresh token.
 
 use crate::partitions::{Answer, PartitionSet, Request, Says, Terms};
 
 /// Rewrites a waiting worker's request. The worker does not know its partitions, so it cannot
-/// release a surplus. This releases all of them instead, and the registry grants the right number
-/// again.
+/// release a *surplus*, the partitions beyond its share. This releases all of them instead, and the
+/// registry grants the right number again.
 ///
 /// The worker *is settled* if the previous [`withhold`] found no surplus. It then releases only
 /// what is outside its plan, and must draw no fencing token: each new token changes the view's

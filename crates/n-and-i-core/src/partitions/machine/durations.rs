@@ -25,7 +25,7 @@ const MAX_BACKOFF_DOUBLINGS: u32 = 2;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Durations {
     pub(super) interval: Duration,
-    /// The length of a lease (rule 1).
+    /// The length of a lease (rule 1 in `rules/partitions.md`).
     pub(super) lease: Duration,
     /// The last part of a lease, in which tasks may finish but not start.
     pub(super) drain_window: Duration,
@@ -62,7 +62,8 @@ impl Durations {
     }
 
     /// Returns the renewal delay minus up to an eighth, so that workers that started together drift
-    /// apart. The answer number seeds the jitter, because no two workers get the same number.
+    /// apart. The registry's number for its latest answer seeds the jitter, because no two workers
+    /// get the same number.
     pub(super) fn jittered_renewal(&self, answer: u64) -> Duration {
         let range = u64::try_from(self.renewal.as_nanos() / 8).unwrap_or(u64::MAX).max(1);
         let jitter = answer.wrapping_mul(JITTER_MULTIPLIER) % range;

@@ -1,4 +1,5 @@
-//! Makes a worker with an address poll eagerly while it expects partitions (rule 16).
+//! Makes a worker with an address poll eagerly while it expects partitions (rule 16 in
+//! `rules/partitions.md`).
 //!
 //! Other processes forward requests to such a worker, and those wait while a partition has no
 //! owner. The registry cannot notify the next owner, so only faster polls shorten the wait. This
@@ -31,8 +32,9 @@ impl Machine {
     pub(super) fn track_change(&mut self, now: Instant, renewed: &Renewed) {
         let Some(eager) = &mut self.eager else { return };
         eager.round_trips.record(now.saturating_duration_since(self.exchange.sent_at()));
-        // With a plan, a member learns of its larger share only from the next plan. Another member
-        // may be computing that right now, and the next renewal would come after the release.
+        // With a plan of load balancing, a member learns of its larger share only from the next
+        // plan. Another member may be computing that right now, and the next renewal would come
+        // after the release.
         let follows_plan = self.phase.takes_partitions() && self.plan.wanted().is_some();
         if follows_plan && renewed.members < self.members {
             eager.expects_plan_until = now.saturating_add(self.durations.interval / 16);
@@ -58,10 +60,11 @@ impl Machine {
         Some(pace.pause(self.durations.poll(self.members)))
     }
 
-    /// Returns how long the worker keeps working after a standby has inherited its place (rule 14).
+    /// Returns how long the worker keeps working after a standby, a worker that waits to replace a
+    /// member, has inherited its share (rule 14).
     ///
-    /// A standby may wait for long, so it does not poll eagerly until it learns that its turn has
-    /// come. That takes one of its polls. The second allows for slow answers and for planning.
+    /// A standby may wait for long, so it does not poll eagerly until it learns that it has become
+    /// a member. That takes one of its polls. The second allows for slow answers and for planning.
     pub(super) fn notice_for_successor(&self) -> Duration {
         if self.eager.is_some() { 2 * self.durations.poll(self.members) } else { Duration::ZERO }
     }

@@ -6,14 +6,14 @@
 
 use crate::partitions::messages::{Era, Renewed, Request};
 
-/// The state that a worker echoes in its requests, so that the registry can detect data loss
-/// (rule 5).
+/// The state that a worker echoes in its requests, so that the registry can detect data loss (rule
+/// 5 in `rules/partitions.md`).
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct KnownEra {
     id: Option<Era>,
     detects_data_loss: bool,
-    /// The revision of the assignment that the worker holds. The registry sends the assignment only
-    /// if its own revision differs.
+    /// The revision (version) of the assignment that the worker holds. The registry sends the
+    /// assignment only if its own revision differs.
     revision: Option<u64>,
     /// The number of the latest answer that renewed the lease.
     latest_renewal: Option<u64>,
@@ -28,8 +28,8 @@ impl KnownEra {
         self.id
     }
 
-    /// Returns whether the registry detects its own data loss. If not, renewals and grants need
-    /// confirmation.
+    /// Returns whether the registry detects its own data loss. If not, a renewal or a grant counts
+    /// only once a later answer shows that it has survived.
     pub(super) const fn detects_data_loss(&self) -> bool {
         self.detects_data_loss
     }

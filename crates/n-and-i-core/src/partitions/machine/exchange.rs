@@ -12,7 +12,8 @@ use crate::partitions::messages::{Request, Says};
 use crate::partitions::set::PartitionSet;
 use crate::time::Instant;
 
-/// The worker's latest request. At most one is in flight, and only its answer counts (rule 2).
+/// The worker's latest request. At most one is in flight, and only its answer counts (rule 2 in
+/// `rules/partitions.md`).
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Exchange {
     state: RequestState,
@@ -130,9 +131,9 @@ impl Exchange {
 
     /// Queues a new request, abandoning the one in flight.
     ///
-    /// `last_retry` is the latest time at which a request can still keep the lease open. After a
-    /// failure, the new request times out by then. Otherwise a hanging retry would use up the time
-    /// for the last one.
+    /// `last_retry` is the latest time at which a request can still keep the lease *open*, so that
+    /// tasks may start. After a failure, the new request times out by then. Otherwise a hanging
+    /// retry would use up the time for the last one.
     pub(super) fn queue(&mut self, now: Instant, last_retry: Option<Instant>) {
         self.state = RequestState::Queued;
         self.number += 1;

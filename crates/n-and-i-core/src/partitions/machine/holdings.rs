@@ -24,9 +24,11 @@ use crate::time::Instant;
 pub(super) struct Holdings {
     /// Grants that may yet be rolled back unnoticed, with their arrival times, oldest first.
     unconfirmed: VecDeque<(Instant, PartitionSet)>,
-    /// The consumer may start tasks on these while the lease is open.
+    /// The *consumer*, the code that does the work, may start tasks on these until shortly before
+    /// the lease expires.
     active: PartitionSet,
-    /// Revoked. The consumer may finish its tasks until `drain_deadline` (rule 3).
+    /// Revoked. The consumer may finish its tasks until `drain_deadline` (rule 3 in
+    /// `rules/partitions.md`).
     draining: PartitionSet,
     /// Drained. Every request lists these until the registry acknowledges the release.
     released: PartitionSet,
@@ -116,8 +118,9 @@ impl Holdings {
     /// them.
     pub(super) fn decline(&mut self, granted: &Granted) {
         let usable = self.reconcile(&granted.partitions);
-        // A departing worker keeps working during its notice period. So its active partitions stay
-        // active as long as they are assigned, and only the others are released.
+        // A departing worker keeps working for a moment after it has announced its departure. So
+        // its active partitions stay active as long as they are assigned, and only the others are
+        // released.
         self.active = self.active.intersection(&usable);
         self.released = self.released.union(&usable.difference(&self.active));
     }
@@ -163,7 +166,8 @@ impl Holdings {
 
     /// Revokes active partitions until `total` are draining or released. The registry repeats its
     /// demand until it has the release, so those already on their way out count. Spares the
-    /// `pinned` ones, and returns by how many partitions it falls short.
+    /// `pinned` ones, which the consumer wants to keep, and returns by how many partitions it falls
+    /// short.
     pub(super) fn revoke(
         &mut self,
         now: Instant,
@@ -226,7 +230,8 @@ impl Holdings {
         self.released = self.released.difference(partitions);
     }
 
-    /// Drops the unconfirmed and released partitions, which the worker does not claim in a new era.
+    /// Drops the unconfirmed and released partitions, which the worker does not claim back after
+    /// the registry has lost its data.
     pub(super) fn retain_in_use(&mut self) {
         self.unconfirmed.clear();
         self.released = PartitionSet::new();

@@ -1,4 +1,4 @@
-//! The deadlines of the worker's own lease (rule 1).
+//! The deadlines of the worker's own lease (rule 1 in `rules/partitions.md`).
 //!
 //! The lease must end before the other workers consider it expired. They count from when they
 //! receive an answer, so this worker counts from earlier: when it sent the request.
@@ -15,7 +15,8 @@ use crate::time::Instant;
 /// Times the one lease that covers all of the worker's partitions.
 ///
 /// A lease counts from when its request was *sent*, so a slow answer cannot extend it. It is *open*
-/// while tasks may start, closes for the drain window, and then expires.
+/// while tasks may start, closes for the *drain window*, in which running tasks may only finish,
+/// and then expires.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct LeaseTimer {
     current: Option<LeasePeriod>,

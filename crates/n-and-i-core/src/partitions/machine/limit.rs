@@ -1,8 +1,10 @@
-//! The most partitions that a worker holds at once (rule 15).
+//! The most partitions that a worker holds at once (rule 15 in `rules/partitions.md`).
 //!
 //! The registry does not know the limit, and grants each member an even share. So the worker
 //! enforces the limit itself: it releases the excess of a grant at once, and while it is full it
 //! asks for nothing more.
+//!
+//! A group *shares by count* if it follows no plan of load balancing, and takes the even shares.
 
 use core::num::NonZeroU32;
 
@@ -41,7 +43,8 @@ impl Machine {
         }
     }
 
-    /// Makes a standby join at once, because the members have no room for some partitions.
+    /// Makes a standby, which waits to replace a member, join at once, because the members have no
+    /// room for some partitions.
     pub(crate) fn end_standby(&mut self, now: Instant) {
         if matches!(self.phase, MachinePhase::Standby { .. }) {
             self.phase = MachinePhase::Member;

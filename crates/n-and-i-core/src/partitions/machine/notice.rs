@@ -1,4 +1,5 @@
-//! The notice period between announcing a departure and revoking the partitions (rule 14).
+//! The notice period between announcing a departure and revoking the partitions (rule 14 in
+//! `rules/partitions.md`).
 //!
 //! The other members learn of their larger shares only when they next renew. If a departing worker
 //! released its partitions at once, they would lie unowned until then. So the worker first tells
@@ -23,7 +24,9 @@ pub(super) struct Notice {
 /// How long a notice lasts after the registry has acknowledged it, by who takes the partitions.
 #[derive(Clone, Copy)]
 pub(super) struct NoticePeriods {
+    /// The remaining members share them.
     pub(super) for_members: Duration,
+    /// A *standby*, a worker that has waited to replace a member, takes them all.
     pub(super) for_successor: Duration,
 }
 
@@ -54,7 +57,7 @@ impl Notice {
             self.members_before = Some(renewed.members);
             return;
         }
-        // If the group has not shrunk, a standby has taken the place.
+        // If the group has not shrunk, a standby has replaced this worker.
         let has_successor = renewed.members >= before;
         // The last member has no successor to wait for, so its shutdown goes ahead at once. If it
         // only drains, it keeps its partitions for the notice period: the `Worker` may cancel the

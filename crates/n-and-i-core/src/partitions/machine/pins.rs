@@ -1,8 +1,10 @@
-//! Chooses the partitions that a rebalance revokes, and spares the pinned ones (rule 17).
+//! Chooses the partitions that a rebalance revokes, and spares the pinned ones (rule 17 in
+//! `rules/partitions.md`).
 //!
-//! A partition whose state cannot be saved would lose that state if it moved, so the consumer pins
-//! it. The registry never takes a partition from a live worker. It only repeats in every answer how
-//! many the worker should give up, and a plan stays in force too. So the worker can postpone a
+//! A partition whose state cannot be saved would lose that state if it moved, so the *consumer*,
+//! the code that does the work, pins it. The registry never takes a partition from a live worker.
+//! It only repeats in every answer how many the worker should give up, and a plan of load
+//! balancing, which names the worker's partitions, stays in force too. So the worker can postpone a
 //! revocation without telling anyone, and the first renewal after the pin has ended makes up for
 //! it.
 

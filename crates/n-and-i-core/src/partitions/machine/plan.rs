@@ -1,4 +1,4 @@
-//! The partitions that a plan assigns to the worker (rule 11).
+//! The partitions that a plan assigns to the worker (rule 11 in `rules/partitions.md`).
 //!
 //! Without a plan, the registry gives each member an even share: the workers *share by count*. A
 //! plan names each worker's partitions instead. The registry does not enforce it. The worker asks
@@ -13,7 +13,8 @@ pub(super) struct OwnPlan {
     partitions: Option<PartitionSet>,
     /// Whether the registry has lost data, and still waits for the leases from before to expire.
     is_recovering: bool,
-    /// Whether any renewal has carried the version of a view.
+    /// Whether any renewal has carried the version of a *view*, the snapshot of the group from
+    /// which plans are computed.
     had_view: bool,
     /// Whether the worker ignores the plan and shares by count. A registry that stops offering a
     /// view was rolled back to a release without plans. It would grant again whatever the worker

@@ -6,6 +6,10 @@
 //! An *era* is one lifetime of the registry's table, and data loss starts a new one. The worker
 //! then *claims* the partitions that it still leases, so that its work goes on. [The
 //! protocol](mod@crate::rules::partitions) states the numbered rules.
+//!
+//! The *consumer* is the code that does the work. A *standby* is a worker that waits to replace a
+//! member. A worker that follows no plan of load balancing shares *by count*, and its *surplus* is
+//! what it owns beyond an even share.
 
 use core::mem;
 use core::time::Duration;
@@ -31,8 +35,8 @@ impl Machine {
             self.release_all_draining(now);
         }
         self.end_notice_if_due(now);
-        // The consumer learns of the expiry when the drain window begins, so that its tasks can
-        // finish before the lease really ends.
+        // The consumer learns of the expiry when the last part of the lease, the drain window,
+        // begins, so that its tasks can finish before the lease really ends.
         if let Some(after) = self.lease.close_if_due(now, &self.durations)
             && self.holdings.is_in_use()
         {
@@ -107,8 +111,9 @@ impl Machine {
         request.overdue = self.overdue_answer(self.exchange.sent_at()).unwrap_or(0);
         request.is_drained = self.is_drained();
         if request.is_drained {
-            // Never ask to take over from a silent group with other terms. A drained worker would
-            // do no work under the name, and would keep out workers that can (rule 12).
+            // Never ask to take over from a group with other terms that has stopped renewing. A
+            // drained worker would do no work under the name, and would keep out workers that can
+            // (rule 12).
             request.silent = None;
         }
         if self.phase.takes_partitions() {
@@ -243,8 +248,8 @@ impl Machine {
         has_declined
     }
 
-    /// Activates confirmed grants, and revokes the partitions outside the plan, or else the surplus
-    /// by count.
+    /// Activates the grants that a later answer has confirmed as not rolled back, and revokes the
+    /// partitions outside the plan, or else the surplus by count.
     fn rebalance(&mut self, now: Instant, surplus: u32) {
         self.holdings.confirm(self.exchange.sent_at(), self.durations.confirmation);
         match self.plan.enforced().cloned() {

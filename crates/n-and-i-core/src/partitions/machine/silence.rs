@@ -1,4 +1,5 @@
-//! A drained worker's silence, which lets refused workers take the group's name over (rule 12).
+//! A drained worker's silence, which lets refused workers take the group's name over (rule 12 in
+//! `rules/partitions.md`).
 //!
 //! Workers with other terms (another interval or partition count) are refused until the group has
 //! sent no request for a whole lease. A drained worker owns nothing, but keeps renewing. If only

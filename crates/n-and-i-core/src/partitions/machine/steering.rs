@@ -1,5 +1,5 @@
-//! The inputs that change what a running worker should own: plans (rule 11), drain and resume
-//! (rule 12), and announced departures (rule 14).
+//! The inputs that change what a running worker should own: plans (rule 11 in
+//! `rules/partitions.md`), drain and resume (rule 12), and announced departures (rule 14).
 
 use super::notice::Notice;
 use super::output::Reason;
@@ -9,8 +9,8 @@ use crate::time::Instant;
 
 impl Machine {
     /// Follows a plan: revokes the partitions outside `planned`, and acquires the others as they
-    /// become free. `None` shares by count. Partitions that are out of range are ignored, and so is
-    /// an unchanged plan.
+    /// become free. `None` shares by count, which gives each member equally many partitions.
+    /// Partitions that are out of range are ignored, and so is an unchanged plan.
     ///
     /// No plan can give a partition two owners. But a partition that is in no member's plan stays
     /// unowned.
@@ -56,8 +56,9 @@ impl Machine {
 
     /// Like [`handle_drain`](Machine::handle_drain), but revokes the partitions only a quarter of
     /// an interval after the registry has acknowledged the drain. By then the other members have
-    /// renewed, and poll for the partitions. If a standby takes over, only a
-    /// [`Worker`](crate::partitions::Worker) with an address waits, for two of the standby's polls.
+    /// renewed, and poll for the partitions. If a standby (a worker that waits to replace a member)
+    /// takes over, only a [`Worker`](crate::partitions::Worker) with an address waits, for two of
+    /// the standby's polls.
     pub fn handle_announced_drain(&mut self, now: Instant) {
         let now = self.advance(now);
         if !self.give_notice(now) {
@@ -66,8 +67,9 @@ impl Machine {
     }
 
     /// Like [`handle_leave`](Machine::handle_leave), but starts as an [announced
-    /// drain](Machine::handle_announced_drain). The registry keeps no vacancy for a drained worker:
-    /// unless a standby already waits, the other members take its partitions.
+    /// drain](Machine::handle_announced_drain). The registry does not reserve a drained worker's
+    /// share for a successor: unless a standby already waits, the other members take its
+    /// partitions.
     pub fn handle_announced_leave(&mut self, now: Instant) {
         let now = self.advance(now);
         self.give_notice(now);

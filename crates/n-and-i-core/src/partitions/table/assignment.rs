@@ -47,8 +47,9 @@ impl Table {
         let base = self.terms.partitions / self.members;
         let remainder = self.terms.partitions % self.members;
         self.targets_assigned += 1;
-        // Count the members that will still get a target after this one. A vacancy from an earlier
-        // generation sends no request, so it cannot be relied on to take an extra partition.
+        // Count the members that will still get a target after this one. A *vacancy*, the reserved
+        // place of a departed member, from an earlier generation sends no request, so it cannot be
+        // relied on to take an extra partition.
         let outdated = self
             .vacancies
             .iter()
@@ -96,9 +97,9 @@ impl Table {
             caller.assigned = caller.assigned.union(&granted);
             caller.revision += 1;
         }
-        // Revision 0 means that the caller holds nothing, for example because its lease expired
-        // before it was evicted. It starts its work anew, so it needs a new token even without a
-        // new grant. A claim continues an unbroken lease, and keeps its token.
+        // Revision 0 means that the caller holds no version of its assignment, for example because
+        // its lease expired before it was evicted. It starts its work anew, so it needs a new token
+        // even without a new grant. A claim continues an unbroken lease, and keeps its token.
         let starts_afresh = request.revision == 0 && request.says != Says::Claims;
         if !granted.is_empty() || starts_afresh {
             let millis = i64::try_from(at.as_micros() / 1_000).unwrap_or(i64::MAX);

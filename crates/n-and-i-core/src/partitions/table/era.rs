@@ -3,7 +3,7 @@
 //! An *era* is an epoch: one lifetime of the table. A new era starts when the table is missing, has
 //! expired, has lost writes, or changes its terms. Workers may still hold leases that the new table
 //! knows nothing of. So its partitions start as `unknown`: their holders can claim them, but nobody
-//! is granted one until a whole lease has passed (rule 5).
+//! is granted one until a whole lease has passed (rule 5 in `rules/partitions.md`).
 //!
 //! The *terms* are the group's interval and partition count. A worker with other terms would time
 //! leases wrongly, or map tasks to other partitions. So it is refused until no lease on the old
@@ -145,7 +145,8 @@ impl Table {
     }
 
     /// Returns whether the caller knows of a write that the table lacks: an answer that the table
-    /// has not given yet, or a later revision or renewal than the caller's record has.
+    /// has not given yet, or a later renewal or revision (version of its assignment) than the
+    /// caller's record has.
     pub(super) fn is_rolled_back(&self, caller: Option<&WorkerRecord>, request: &Request) -> bool {
         let confirmed = if self.server.is_some() { 0 } else { request.latest };
         request.over >= self.answers

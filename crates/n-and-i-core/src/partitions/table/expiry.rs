@@ -3,6 +3,9 @@
 //! The registry's clock can step, so the surviving workers decide when a lease has expired. A
 //! worker that receives answer N waits out a lease on its own clock, and then reports N as the
 //! expiry watermark. A sweep evicts every worker whose latest answer is at or below the watermark.
+//!
+//! A *standby* is a worker that waits to replace a member. A *vacancy* is the share of a departed
+//! member, reserved for a successor. A *slot* is a worker's index in the table's list of workers.
 
 use super::state::Table;
 use crate::partitions::messages::Request;
@@ -30,8 +33,9 @@ impl Table {
     }
 
     /// Starts a grace period if no request has arrived for half an interval, which suggests an
-    /// outage (rule 7). Otherwise the first worker to reconnect would evict all the others, just
-    /// before they reconnect too. The grace period suspends evictions for another half interval.
+    /// outage (rule 7 in `rules/partitions.md`). Otherwise the first worker to reconnect would
+    /// evict all the others, just before they reconnect too. The grace period suspends evictions
+    /// for another half interval.
     pub(super) fn update_grace_period(&mut self, at: ServerTime) {
         let half = self.terms.micros() / 2;
         if at.as_micros().abs_diff(self.last_request.as_micros()) > half {
@@ -126,8 +130,8 @@ impl Table {
         }
     }
 
-    /// Frees unclaimed partitions. Once the watermark covers any answer of this era, all leases of
-    /// earlier eras have expired.
+    /// Frees the partitions that nobody has claimed since a data loss. Once the watermark covers
+    /// any answer of this era (lifetime of the table), all leases of earlier eras have expired.
     pub(super) fn finish_recovery(&mut self) {
         if self.watermark > 0 {
             self.free = self.free.union(&core::mem::take(&mut self.unknown));

@@ -4,9 +4,12 @@
 //! it should own, changes too. A rolling deploy would so move partitions twice for each replaced
 //! worker. To avoid that, a new worker starts as a *standby*, and a departing member passes its
 //! target to one. If there is no standby, it leaves a *vacancy*, which keeps the target for the
-//! next newcomer for half an interval (rule 9).
+//! next newcomer for half an interval (rule 9 in `rules/partitions.md`).
 //!
 //! A drained worker stays in the leaving phase until it joins again.
+//!
+//! The *caller* is the worker whose request is being applied. A *revision* is the version of a
+//! worker's assignment.
 
 use super::state::{MemberTarget, Table, WorkerRecord};
 use crate::partitions::messages::{Request, Says};
@@ -83,8 +86,8 @@ impl Table {
         }
     }
 
-    /// Queues the caller. Returns false if the table is recovering, or already has one standby per
-    /// member.
+    /// Queues the caller. Returns false if the table is recovering from data loss, or already has
+    /// one standby per member.
     fn enqueue_standby(&mut self, worker: WorkerId) -> bool {
         // A worker that joins or leaves is not removed from the queue. Drop such entries from the
         // front now, or they would count against the queue's limit.
@@ -156,7 +159,8 @@ impl Table {
         self.extras_assigned = 0;
     }
 
-    /// Frees the slot of a deleted record. The worker in the last slot fills the gap.
+    /// Frees the slot (the index in `Table::slots`) of a deleted record. The worker in the last
+    /// slot fills the gap.
     pub(super) fn remove_worker(&mut self, slot: usize) {
         self.slots.swap_remove(slot);
         if let Some(moved) = self.slots.get(slot)

@@ -2,9 +2,10 @@
 //! table.
 //!
 //! A *note* is a line that a worker publishes, such as its address. The *plan* says which worker
-//! should own which partitions, and a *command* drains or resumes a worker. No lease depends on any
-//! of them, and workers of earlier releases update the table without them. So they are stored
-//! apart, and whatever the table has outdated is dropped before each use.
+//! should own which partitions, with one *part* for each worker, and a *command* drains or resumes
+//! a worker. No lease depends on any of them, and workers of earlier releases update the table
+//! without them. So they are stored apart, and whatever the table has outdated is dropped before
+//! each use.
 
 mod text;
 
@@ -29,9 +30,10 @@ use crate::worker_id::WorkerId;
 /// table without the notes.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Notes {
-    /// The era of the notes, once anything is stored.
+    /// The era (lifetime of the lease table) that the notes belong to, once anything is stored.
     era: Option<Era>,
-    /// Rises with each published note.
+    /// Rises with each note that `Publish` stores, which changes the view's version. `Report`
+    /// leaves it as it is.
     stamp: u64,
     plan: Stamped,
     plan_body: String,
@@ -48,9 +50,9 @@ struct WorkerNotes {
 }
 
 impl Notes {
-    /// Adds the view's version, the number of the worker's note and its advice to an answer, and
-    /// forgets departed workers. Call it after [`Table::answer`], in the same transaction. Saving
-    /// the notes afterwards is optional.
+    /// Adds the view's version, the number of the worker's note and its advice (the plan's header,
+    /// and what is stored for this worker) to an answer, and forgets departed workers. Call it
+    /// after [`Table::answer`], in the same transaction. Saving the notes afterwards is optional.
     pub fn annotate(&mut self, table: Option<&Table>, worker: WorkerId, answer: &mut Answer) {
         let Some(table) = table else { return };
         self.prune(table);
@@ -201,8 +203,8 @@ impl Notes {
     }
 }
 
-/// Returns the stamp of the next write. It follows the clock, so that a rollback does not repeat a
-/// value.
+/// Returns the *stamp* that identifies the next write. It follows the clock, so that a rollback
+/// does not repeat a value.
 fn next_stamp(previous: u64, at: ServerTime) -> u64 {
     previous.saturating_add(1).max(at.as_micros())
 }

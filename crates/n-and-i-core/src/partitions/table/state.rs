@@ -59,7 +59,8 @@ use crate::worker_id::WorkerId;
 pub struct Table {
     pub(super) terms: Terms,
     pub(super) era: Era,
-    /// The server that started the era, or `None` if it cannot detect data loss.
+    /// The server that started the era (this lifetime of the table), or `None` if it cannot detect
+    /// data loss.
     pub(super) server: Option<u128>,
     /// The number of the latest answer.
     pub(super) answers: u64,
@@ -83,12 +84,14 @@ pub struct Table {
     pub(super) oldest_answer: u64,
     /// How many slots the current sweep has yet to check, and the oldest answer that it has found.
     pub(super) sweep: Option<(usize, u64)>,
-    /// The standby queue. It may still list workers that have joined or gone.
+    /// The queue of *standbys*, the workers that wait to replace a member. It may still list
+    /// workers that have joined or gone.
     pub(super) standbys: VecDeque<WorkerId>,
 
     /// How many workers share the partitions, vacancies included.
     pub(super) members: u32,
-    /// The membership generation. It rises when `members` changes, which invalidates all targets.
+    /// The membership generation. It rises when `members` changes, which invalidates all *targets*,
+    /// the numbers of partitions that the members should own.
     pub(super) generation: u64,
     /// How many members have a target in this generation, and how many of those targets include an
     /// extra partition.
@@ -102,7 +105,8 @@ pub struct Table {
     /// Partitions that may still be leased from an earlier era.
     pub(super) unknown: PartitionSet,
 
-    /// Workers that were refused for their terms, the latest first, and when each entry expires.
+    /// Workers that were refused for their other parameters, the latest first, and when each entry
+    /// expires.
     pub(super) refused: Vec<(WorkerId, Terms, ServerTime)>,
 }
 

@@ -2,6 +2,8 @@
 //!
 //! To keep the text short, times and counters are delta-encoded against the group's, and derived
 //! values are omitted.
+//!
+//! A worker's *slot* is the position of its line among the workers' lines.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::{String, ToString};
@@ -200,7 +202,8 @@ impl Table {
     }
 
     /// Recomputes the member and target counters, which the text omits. Fails unless each current
-    /// target is the even share or one more, with no more extras than the division leaves over.
+    /// *target*, the number of partitions that a member should own, is the even share or one more,
+    /// with no more extras than the division leaves over.
     fn recount_members(&mut self) -> Result<(), InvalidTable> {
         let members = self.records.values().filter(|record| record.phase == Phase::Member);
         let targets = members.map(|record| record.target);

@@ -2,8 +2,9 @@
 //!
 //! The table takes a jump in time for an outage, and suspends evictions. If requests alternate
 //! between two clocks, every request is a jump. So the table follows the clock that is furthest
-//! ahead. Standing still until the other clocks catch up would prolong vacancies and grace periods,
-//! so their workers advance the time by what they have measured.
+//! ahead. Standing still until the other clocks catch up would prolong those suspensions, and the
+//! time for which a departed member's share stays reserved. So their workers advance the time by
+//! what they have measured.
 
 use super::state::Table;
 use crate::partitions::messages::Request;
@@ -12,16 +13,16 @@ use crate::time::ServerTime;
 /// When a request is applied.
 #[derive(Clone, Copy)]
 pub(super) struct RequestTimes {
-    /// The caller's reading. Eras, answer numbers and fencing tokens use it, because they must
-    /// outlast data loss.
+    /// The caller's reading. Eras (the table's epochs), answer numbers and fencing tokens use it,
+    /// because they must outlast data loss.
     pub(super) clock: ServerTime,
     /// The table's time, for all deadlines.
     pub(super) table: ServerTime,
 }
 
 impl Table {
-    /// Returns the table's time for a request. A hand-made request measures nothing, so its clock
-    /// is trusted.
+    /// Returns the table's time for a request. A hand-made request, one that no `Machine` has
+    /// built, measures nothing, so its clock is trusted.
     pub(super) fn time_of(&self, request: &Request, clock: ServerTime) -> ServerTime {
         if clock >= self.last_request {
             return clock;

@@ -1,4 +1,7 @@
 //! The stored form of [`Notes`]: three lines for the group, and three for each worker.
+//!
+//! The group's lines have the counters, the plan's header and the plan's body. A worker's lines
+//! have its drain command, the note that it has published, and its part of the plan.
 
 use alloc::borrow::ToOwned;
 use core::fmt;
