@@ -16,8 +16,8 @@ impl ViewVersion {
     /// Returns the version in the renewals of a store whose schema predates views, plans and
     /// drains.
     ///
-    /// No view has this version. So a worker that needs one keeps asking, and gets the remedy or
-    /// notices the upgrade.
+    /// No view has this version. So a worker that needs a view keeps asking for it. Its requests
+    /// fail, which shows the operator the problem, and succeed as soon as the schema is upgraded.
     #[doc(hidden)]
     pub fn outdated_schema() -> Self {
         Self::of("outdated schema")
