@@ -89,13 +89,15 @@ async fn poll_group(inspection: Inspection) -> io::Result<ExitCode> {
     let Inspection { config, store, partitions, intervals, watch, json, details, owner_of } =
         inspection;
     let mut inspector = Inspector::new(store, config.clone(), partitions);
-    let (mut printed, mut end) = (String::new(), None);
+    let mut printed = String::new();
+    let mut end = None;
     loop {
         let mut report = inspector.snapshot().await;
         if watch {
             let summary = escape::line(report.summary());
             if summary != printed {
-                let (seconds, millis) = (report.t_ms / 1000, report.t_ms % 1000);
+                let seconds = report.t_ms / 1000;
+                let millis = report.t_ms % 1000;
                 print_report(&report, json, format_args!("{seconds:5}.{millis:03} s  {summary}"))?;
                 printed = summary;
             }
@@ -153,7 +155,8 @@ fn print_owner(
     json: bool,
 ) -> io::Result<ExitCode> {
     let found = owner.find(config, &report);
-    let (text, is_owned) = (owner.to_string(), owner.is_owned());
+    let text = owner.to_string();
+    let is_owned = owner.is_owned();
     report.owner_of = Some(owner);
     if json || found.is_ok() {
         print_report(&report, json, format_args!("{text}"))?;

@@ -29,7 +29,7 @@ pub(crate) fn start(verbosity: u8) {
         2 => Some(levels(LevelFilter::DEBUG)),
         _ => Some(levels(LevelFilter::TRACE)),
     };
-    let throttle = asked.is_none().then(Throttle::default);
+    let throttle = if asked.is_none() { Some(Throttle::default()) } else { None };
     let lines = tracing_subscriber::fmt::layer()
         .with_ansi(false)
         .with_writer(|| Output)

@@ -84,9 +84,11 @@ struct Idle {
 impl Connections {
     pub(crate) fn like(template: &Template, limit: u32) -> Self {
         let limit = limit as usize;
-        let (unused, mut closing) = (Arc::<SharedUnused>::default(), template.pool.close_event());
+        let unused = Arc::<SharedUnused>::default();
+        let mut closing = template.pool.close_event();
         let _ = Pin::new(&mut closing).poll(&mut Context::from_waker(&Waker::from(unused.clone())));
-        let (template, permits) = (template.clone(), Semaphore::new(limit));
+        let template = template.clone();
+        let permits = Semaphore::new(limit);
         let dialer = Dialer::new(template.clone());
         Self { template, dialer, limit, permits, unused, _closing: closing }
     }
@@ -122,7 +124,8 @@ impl Connections {
                 unused.idle.push(Idle { connection, opened: Instant::now(), used: Instant::now() });
             }
             Ok(Err(error)) => {
-                let (address, error) = (self.template.address(), text(&self.dialer.explain(error)));
+                let address = self.template.address();
+                let error = text(&self.dialer.explain(error));
                 tracing::warn!(target: TARGET, address, error, "PostgreSQL connection cannot be replaced");
             }
         }
@@ -256,7 +259,9 @@ impl Drop for Guard<'_> {
         unused.idle.retain(|idle| idle.used > since);
         // A future that has panicked must not be polled again.
         let may_keep = !self.owner.template.pool.is_closed() && !std::thread::panicking();
-        if let Some(request) = self.in_flight.take().filter(|_| may_keep) {
+        if let Some(request) = self.in_flight.take()
+            && may_keep
+        {
             unused.abandoned.push(request);
         }
     }

@@ -43,7 +43,8 @@ impl Dialer {
 
     /// Returns a handshake with current credentials, which the dialer does not keep.
     pub(crate) fn open(&self) -> Boxed<sqlx::Result<PgConnection>> {
-        let (template, refusal) = (self.template.clone(), self.refusal.clone());
+        let template = self.template.clone();
+        let refusal = self.refusal.clone();
         Box::pin(async move {
             let connect = |options| open(&template.pool, options, &refusal);
             tls::with_fallback(template.options().await?, connect).await
@@ -53,7 +54,8 @@ impl Dialer {
     pub(crate) async fn dial(&self) -> sqlx::Result<PgConnection> {
         let connection = self.open();
         let Some(mut slot) = self.kept.try_lock() else { return connection.await };
-        let opened = if let Some(kept) = slot.as_mut().filter(|it| it.started.elapsed() < STEP) {
+        let opened = if let Some(kept) = slot.as_mut().filter(|kept| kept.started.elapsed() < STEP)
+        {
             or(&mut kept.connection, connection).await
         } else {
             let handshake = slot.insert(Handshake { started: Instant::now(), connection });

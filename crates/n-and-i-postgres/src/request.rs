@@ -18,7 +18,8 @@ pub(crate) enum Format {
 /// within the limits.
 pub(crate) fn statement(group: &Group, request: &Request, format: Format) -> String {
     let tag = literal(stored_name(group));
-    let (length, worker) = (group.interval().as_millis(), request.worker);
+    let length = group.interval().as_millis();
+    let worker = request.worker;
     let partitions = group.partitions().map_or(0, i32::unsigned_abs);
     let era = request.era.map_or_else(String::new, |era| era.to_string());
     let numbers = [request.number, request.revision, request.over, request.overdue];
@@ -44,9 +45,11 @@ pub(crate) fn statement(group: &Group, request: &Request, format: Format) -> Str
         Says::Leaves => "leaves",
     };
     let silent = request.silent.map_or_else(String::new, |Seen(state)| format!("{state:032x}"));
-    let (returns, had) = (bits(&request.returns), bits(&request.had));
-    let (group_name, name, token) =
-        (field(stored_name(group)), field(group.worker_name()), request.token);
+    let returns = bits(&request.returns);
+    let had = bits(&request.had);
+    let group_name = field(stored_name(group));
+    let name = field(group.worker_name());
+    let token = request.token;
     let row = format!(
         "({group_name},{length},{partitions},{worker},{number},{era},{revision},{over},{says},{token},x{returns},x{had},{silent},{name})"
     );
@@ -55,7 +58,8 @@ pub(crate) fn statement(group: &Group, request: &Request, format: Format) -> Str
         Format::Basic => format!("{LOCK_TIMEOUT}SELECT n_and_i.lease_1({row})"),
         Format::Annotated => {
             let planned = request.planned.as_ref().map(|set| format!("'x{}'", bits(set)));
-            let (planned, is_drained) = (planned.as_deref().unwrap_or("NULL"), request.is_drained);
+            let planned = planned.as_deref().unwrap_or("NULL");
+            let is_drained = request.is_drained;
             let lease = format!("n_and_i.serve_lease_1({row},{planned},{is_drained},{overdue})");
             format!("{LOCK_TIMEOUT}SELECT n_and_i.annotate_1({tag},'{worker}',{lease})")
         }

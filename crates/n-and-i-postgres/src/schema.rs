@@ -38,7 +38,7 @@ const LOCK: i64 = 0x006e_2d61_6e64_2d69;
 pub(crate) async fn outdated_revision(connection: &mut PgConnection) -> sqlx::Result<Option<i32>> {
     let message = AssertSqlSafe(format!("{LOCAL_COMMIT}{INSTALLED}"));
     let installed = sqlx::raw_sql(message).fetch_one(connection).await?.try_get(0)?;
-    Ok((1..REVISION).contains(&installed).then_some(installed))
+    if (1..REVISION).contains(&installed) { Ok(Some(installed)) } else { Ok(None) }
 }
 
 /// Creates whatever is missing.

@@ -44,7 +44,8 @@ pub fn parse_url(url: &str) -> Result<PgConnectOptions, UrlError> {
 
 /// Returns where `options` lead, for messages: `host:port`, or the path of a Unix socket.
 pub fn server_address(options: &PgConnectOptions) -> String {
-    let (host, port) = (options.get_host(), options.get_port());
+    let host = options.get_host();
+    let port = options.get_port();
     let directory = match options.get_socket() {
         Some(directory) => directory,
         None if host.starts_with('/') => Path::new(host),

@@ -16,7 +16,8 @@ pub(crate) fn statement(group: &Group, request: &ViewRequest) -> Option<String> 
     let name = literal(stored_name(group));
     Some(match request {
         ViewRequest::Publish { worker, note } | ViewRequest::Report { worker, note } => {
-            let (number, text) = (note.number(), hex::encode(note.text()));
+            let number = note.number();
+            let text = hex::encode(note.text());
             let changes_version = matches!(request, ViewRequest::Publish { .. });
             format!(
                 "SELECT 'published ' || n_and_i.publish_1({name},'{worker}',{number},decode('{text}','hex'),{changes_version})"
@@ -37,11 +38,13 @@ pub(crate) fn statement(group: &Group, request: &ViewRequest) -> Option<String> 
 }
 
 fn propose(name: &str, proposal: &Proposal) -> String {
-    let (expected, header) = (bigint(proposal.expected()), literal(proposal.header()));
+    let expected = bigint(proposal.expected());
+    let header = literal(proposal.header());
     let body = proposal.body().map_or_else(|| "NULL".into(), literal);
     let (ids, parts): (Vec<_>, Vec<_>) =
         proposal.parts().iter().map(|(id, part)| (format!("'{id}'"), literal(part))).unzip();
-    let (ids, parts) = (ids.join(","), parts.join(","));
+    let ids = ids.join(",");
+    let parts = parts.join(",");
     format!(
         "SELECT n_and_i.propose_1({name},{expected},{header},{body},ARRAY[{ids}]::uuid[],ARRAY[{parts}]::text[])"
     )
@@ -82,13 +85,15 @@ pub(crate) fn parse_view(reply: &str) -> sqlx::Result<View> {
     let mut view = parse_group(&mut header.split(' ')).ok_or_else(|| malformed(header))?;
     let (plan, lines) = lines.split_once('\n').unwrap_or((lines, ""));
     parse_plan(&mut view, &mut plan.split(' '));
-    let (mut ids, mut workers) = (HashSet::new(), Vec::new());
+    let mut ids = HashSet::new();
+    let mut workers = Vec::new();
     let mut listed: HashSet<_> = view.free.iter().chain(view.unknown.iter()).collect();
     for line in lines.lines() {
         let (slot, mut worker) =
             parse_worker(&view, &mut line.split(' ')).ok_or_else(|| malformed(line))?;
         if ids.insert(worker.id) {
-            worker.partitions = worker.partitions.iter().filter(|&it| listed.insert(it)).collect();
+            worker.partitions =
+                worker.partitions.iter().filter(|&partition| listed.insert(partition)).collect();
             workers.push((slot, worker));
         }
     }
@@ -101,10 +106,13 @@ type Words<'a> = Split<'a, char>;
 
 fn parse_group(words: &mut Words<'_>) -> Option<View> {
     let mut view = View::new(ViewVersion::of(words.next()?), terms(words)?, time(words)?);
-    (view.last_request, view.vacancies) = (time(words)?, number(words)?);
-    (view.free, view.unknown) = (partitions(words.next()?)?, partitions(words.next()?)?);
+    view.last_request = time(words)?;
+    view.vacancies = number(words)?;
+    view.free = partitions(words.next()?)?;
+    view.unknown = partitions(words.next()?)?;
     while let Some(deadline) = time(words) {
-        let (terms, _worker) = (terms(words)?, words.next()?);
+        let terms = terms(words)?;
+        let _worker = words.next()?;
         if view.at < deadline {
             view.refused.push(terms);
         }
@@ -116,7 +124,8 @@ fn parse_group(words: &mut Words<'_>) -> Option<View> {
 fn parse_plan(view: &mut View, words: &mut Words<'_>) {
     view.era = number(words).unwrap_or(view.era);
     view.command_stamp = number(words).unwrap_or(0);
-    (view.plan, view.plan_body) = (stamped(words), text(words).unwrap_or_default());
+    view.plan = stamped(words);
+    view.plan_body = text(words).unwrap_or_default();
 }
 
 /// Returns a worker and its slot. A damaged note counts as none.
@@ -124,7 +133,8 @@ fn parse_worker(view: &View, words: &mut Words<'_>) -> Option<(u32, WorkerView)>
     let slot = number(words)?;
     let mut worker = wire::parse_worker(words)?;
     worker.is_silent = view.is_overdue(worker.phase, time(words)?);
-    (worker.token, worker.target) = (number(words)?, number(words));
+    worker.token = number(words)?;
+    worker.target = number(words);
     worker.partitions = partitions(words.next()?)?;
     worker.name = text(words).filter(|name| !name.is_empty());
     worker.note =

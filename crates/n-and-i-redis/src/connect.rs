@@ -18,7 +18,8 @@ const REMINDER: Duration = Duration::from_secs(30);
 /// Runs a test script, retrying while Redis is unavailable.
 pub(crate) async fn connect(locator: &Locator) -> Result<(), ConnectError> {
     // Recently logged errors.
-    let (mut logged, mut since) = (Vec::new(), Instant::now());
+    let mut logged = Vec::new();
+    let mut since = Instant::now();
     while let Err(failure) = Box::pin(check(locator)).await {
         let (address, error) = match failure {
             ConnectError::Refused { address, source }
@@ -30,7 +31,8 @@ pub(crate) async fn connect(locator: &Locator) -> Result<(), ConnectError> {
             permanent => return Err(permanent),
         };
         if since.elapsed() >= REMINDER {
-            (logged, since) = (Vec::new(), Instant::now());
+            logged = Vec::new();
+            since = Instant::now();
         }
         let error = error.to_string();
         if !logged.contains(&error) {

@@ -234,7 +234,7 @@ impl Connections {
 
     fn failed_since(&self, failed: u64) -> Option<NotOpened> {
         let current = self.current();
-        current.error.clone().filter(|_| current.failed != failed)
+        if current.failed == failed { None } else { current.error.clone() }
     }
 
     fn current(&self) -> MutexGuard<'_, Current> {

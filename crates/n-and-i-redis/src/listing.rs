@@ -64,7 +64,8 @@ async fn scan_primaries(connection: &mut dyn Shared, pattern: &str) -> RedisResu
 #[cfg(feature = "cluster")]
 async fn scan_cluster(cluster: &mut ClusterConnection, pattern: &str) -> RedisResult<Vec<Vec<u8>>> {
     let ranges: Vec<Value> = redis::cmd("CLUSTER").arg("SLOTS").query_async(cluster).await?;
-    let (mut scanned, mut keys) = (Vec::new(), Vec::new());
+    let mut scanned = Vec::new();
+    let mut keys = Vec::new();
     for range in &ranges {
         if let Some([first_slot, _, primary, ..]) = range.as_sequence()
             && !scanned.contains(&primary)
@@ -87,7 +88,8 @@ async fn scan<F>(pattern: &str, send: impl Fn(Cmd) -> F) -> RedisResult<Vec<Vec<
 where
     F: Future<Output = RedisResult<Value>>,
 {
-    let (mut cursor, mut keys) = (0, Vec::new());
+    let mut cursor = 0;
+    let mut keys = Vec::new();
     loop {
         let mut command = redis::cmd("SCAN");
         command.arg(cursor).arg(&["MATCH", pattern, "COUNT", "1000"]);

@@ -12,12 +12,14 @@ const CHANGES: f64 = 500.0;
 type Row = (&'static str, Plan, f64, fn(&Outcome) -> Option<f64>);
 
 const ROWS: [Row; 6] = [
-    ("served, a restart every interval", Plan::RollingRestart, 1.0, |it| Some(it.served_mean)),
-    ("served, a restart every 4 intervals", Plan::RollingRestart, 4.0, |it| Some(it.served_mean)),
-    ("served, a restart every 10 intervals", Plan::RollingRestart, 10.0, |it| Some(it.served_mean)),
-    ("intervals lost by a join", Plan::JoinAndLeave, 10.0, |it| it.lost_per_join),
-    ("intervals lost by a leave", Plan::JoinAndLeave, 10.0, |it| it.lost_per_leave),
-    ("intervals lost by a restart", Plan::RollingRestart, 10.0, |it| it.lost_per_restart),
+    ("served, a restart every interval", Plan::RollingRestart, 1.0, |run| Some(run.served_mean)),
+    ("served, a restart every 4 intervals", Plan::RollingRestart, 4.0, |run| Some(run.served_mean)),
+    ("served, a restart every 10 intervals", Plan::RollingRestart, 10.0, |run| {
+        Some(run.served_mean)
+    }),
+    ("intervals lost by a join", Plan::JoinAndLeave, 10.0, |run| run.lost_per_join),
+    ("intervals lost by a leave", Plan::JoinAndLeave, 10.0, |run| run.lost_per_leave),
+    ("intervals lost by a restart", Plan::RollingRestart, 10.0, |run| run.lost_per_restart),
 ];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -200,7 +200,9 @@ impl LeasedPartitions {
                 continue;
             }
             let now = group.now;
-            group.members.iter_mut().filter(|it| it.next() <= now).for_each(|it| it.handle(now));
+            for member in group.members.iter_mut().filter(|member| member.next() <= now) {
+                member.handle(now);
+            }
         }
     }
 

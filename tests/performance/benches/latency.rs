@@ -39,8 +39,8 @@ fn is_live(bencher: Bencher<'_, '_>) {
 /// Looks up integer ids, which need no hashing. The time includes dropping the answer.
 #[divan::bench(sample_size = 1_000, args = ["local", "remote"])]
 fn owner_of(bencher: Bencher<'_, '_>, kind: &str) {
-    let config =
-        Config::new("routed", Duration::from_secs(1)).and_then(|it| it.with_partitions(251));
+    let config = Config::new("routed", Duration::from_secs(1))
+        .and_then(|config| config.with_partitions(251));
     let (config, registry) = (config.expect("a valid group"), MemoryRegistry::new());
     let join = |()| n_and_i_tokio::discover(registry.clone(), config.clone()).expect("a runtime");
     let workers = [(); 2].map(join);

@@ -38,8 +38,8 @@ async fn join(partitions: i32) -> Duration {
     let clock = Tokio::with_tokio_clock();
     let registry =
         MemoryRegistry::with_clock(move || ServerTime::from_micros(clock.now().as_nanos() / 1_000));
-    let config =
-        Config::new("bench", Duration::from_secs(5)).and_then(|it| it.with_partitions(partitions));
+    let config = Config::new("bench", Duration::from_secs(5))
+        .and_then(|config| config.with_partitions(partitions));
     let config = config.expect("a valid group").with_standby(Duration::ZERO);
     let start_worker = async |share| {
         let peers = discover_on(Tokio::with_tokio_clock(), registry.clone(), config.clone());

@@ -42,8 +42,9 @@ fn cpu_time() -> Duration {
 async fn measure(tasks: u32) -> [Duration; 5] {
     let clock = Tokio::with_tokio_clock();
     let now = move || ServerTime::from_micros(clock.now().as_nanos() / 1_000);
-    let config =
-        Config::new("bench", PAUSE).and_then(|it| it.with_partitions(251)).expect("a valid group");
+    let config = Config::new("bench", PAUSE)
+        .and_then(|config| config.with_partitions(251))
+        .expect("a valid group");
     let peers = discover_on(Tokio::with_tokio_clock(), MemoryRegistry::with_clock(now), config)
         .expect("a runtime");
     let rows = (0..tasks).map(|key| (u128::from(key).to_be_bytes(), ()));

@@ -93,7 +93,7 @@ pub fn lose_scattered<S: Store>() {
     for worker in 0..WORKERS {
         let id = WorkerId::from_u128(u128::from(worker + 1) << 64);
         let mut request = Request::new(id, Says::Claims);
-        let mut has = (0..PARTITIONS).filter(|it| it % WORKERS == worker).collect();
+        let mut has = (0..PARTITIONS).filter(|partition| partition % WORKERS == worker).collect();
         (request.era, request.had) = (era, PartitionSet::clone(&has));
         ask(&mut request, &mut has).expect("it claims");
         workers.push((request, has));
@@ -222,9 +222,9 @@ pub fn drain_during_a_rollout<S: Store>() {
     // On PostgreSQL, this worker brings the released functions back.
     step(World::start, &[12, 12, 0, 12, 12, 12]);
     step(|world| world.resume(4), &[10; 6]);
-    step(|world| (4..=6).for_each(|it| world.drain(it)), &[20, 20, 0, 0, 0, 20]);
+    step(|world| (4..=6).for_each(|worker| world.drain(worker)), &[20, 20, 0, 0, 0, 20]);
     step(|world| world.leave(4), &[20, 20, 0, 0, 20]);
-    step(|world| (5..=6).for_each(|it| world.crash(it)), &[20; 3]);
+    step(|world| (5..=6).for_each(|worker| world.crash(worker)), &[20; 3]);
     step(World::start, &[15; 4]);
 }
 

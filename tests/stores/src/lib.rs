@@ -18,7 +18,7 @@ mod scenarios;
 mod spread;
 pub mod world;
 
-pub use spread::{assert_spread, settle, together};
+pub use spread::{assert_skew_at_most, settle, together};
 
 /// Defines `store_tests!` from a list. The modules are private, so a test that the list lacks is reported as dead code.
 macro_rules! list_tests {

@@ -9,7 +9,7 @@ const IDS: u32 = 60;
 
 /// Asserts that no 60 consecutive ids give a worker more than `limit` times its share.
 #[track_caller]
-pub fn assert_spread(leases: &[PartitionSet], limit: f64) {
+pub fn assert_skew_at_most(leases: &[PartitionSet], limit: f64) {
     let partitions: u32 = leases.iter().map(PartitionSet::len).sum();
     let workers = u32::try_from(leases.len()).unwrap();
     for lease in leases {
@@ -41,7 +41,7 @@ pub fn together<S: Store>(seed: u64, workers: usize, partitions: u32) -> World<S
 }
 
 pub fn four_workers_that_start_together_share_consecutive_ids<S: Store>() {
-    assert_spread(&together::<S>(1, 4, 251).leases(), 1.1);
+    assert_skew_at_most(&together::<S>(1, 4, 251).leases(), 1.1);
 }
 
 pub fn so_do_workers_that_start_one_by_one_and_the_survivors_of_a_crash<S: Store>() {
@@ -49,15 +49,15 @@ pub fn so_do_workers_that_start_one_by_one_and_the_survivors_of_a_crash<S: Store
     for _ in 2..=4 {
         world.start();
         settle(&mut world);
-        assert_spread(&world.leases(), 1.25);
+        assert_skew_at_most(&world.leases(), 1.25);
     }
     world.crash(2);
     settle(&mut world);
-    assert_spread(&world.leases(), 1.25);
+    assert_skew_at_most(&world.leases(), 1.25);
 }
 
 pub fn more_than_4096_partitions_stay_in_runs<S: Store>() {
-    assert_spread(&together::<S>(1, 2, 4_096).leases(), 1.0);
+    assert_skew_at_most(&together::<S>(1, 2, 4_096).leases(), 1.0);
 
     let mut world = together::<S>(1, 2, 4_098);
     world.start();

@@ -99,7 +99,8 @@ mod tests {
         let split_brain = async |interval| {
             let (config, mut group) = (Config::new("split", interval).unwrap(), Group::new());
             let workers = [(); 2].map(|()| group.join(MemoryRegistry::new(), &config));
-            let both_own = || workers.iter().all(|&it| group.lease(it).is_some()).then_some(());
+            let both_own =
+                || workers.iter().all(|&worker| group.lease(worker).is_some()).then_some(());
             eventually_async("both own everything", both_own).await;
             Err::<(), _>("lease expired".to_owned())
         };

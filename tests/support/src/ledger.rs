@@ -277,7 +277,7 @@ mod tests {
     fn jobs_without_tokens_are_checked_for_overlap() {
         for (from, rule) in [(10, None), (9, Some("two owners"))] {
             let rows = [(0, 1, 0, 10), (1, 1, from, 20)];
-            let jobs = jobs(&rows).map(|(task, it)| (task, Tenure { token: None, ..it }));
+            let jobs = jobs(&rows).map(|(task, tenure)| (task, Tenure { token: None, ..tenure }));
             assert_eq!(broken_rule(&Ledger::of_jobs(jobs)).as_deref(), rule);
         }
     }

@@ -138,7 +138,8 @@ impl Progress {
     }
 
     fn after_release(&self, view: &View) -> Step {
-        let is_unowned = |&it: &u16| view.free.contains(it) || view.unknown.contains(it);
+        let is_unowned =
+            |&partition: &u16| view.free.contains(partition) || view.unknown.contains(partition);
         let unowned: PartitionSet = self.owned.iter().filter(is_unowned).collect();
         let waiting = format!("is drained, and partitions {unowned} have no owner");
         if self.owned.is_empty() {

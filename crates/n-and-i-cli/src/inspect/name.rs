@@ -16,8 +16,10 @@ impl GroupName {
     pub(super) fn of_tag(tag: &str) -> Option<Self> {
         let (prefix, name) = tag.strip_suffix('}')?.split_once('{')?;
         // No group has braces in its name. Workers use such keys to compare two registries.
-        (!name.contains(['{', '}']))
-            .then(|| Self { prefix: prefix.to_owned(), group: name.to_owned() })
+        if name.contains(['{', '}']) {
+            return None;
+        }
+        Some(Self { prefix: prefix.to_owned(), group: name.to_owned() })
     }
 }
 

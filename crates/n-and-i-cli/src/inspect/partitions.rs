@@ -97,7 +97,9 @@ impl Leases {
     fn surplus(&self, worker: &WorkerView) -> u32 {
         let owned = &worker.partitions;
         match self.planned(worker.id) {
-            Some(planned) => owned.iter().map(|it| u32::from(!planned.contains(it))).sum(),
+            Some(planned) => {
+                owned.iter().map(|partition| u32::from(!planned.contains(partition))).sum()
+            }
             None => worker.target.map_or(0, |target| owned.len().saturating_sub(target)),
         }
     }
@@ -105,7 +107,8 @@ impl Leases {
     /// Returns the closed intervals in which the group must have had its current size, because no partition has
     /// moved since.
     pub(super) fn same_since(&self) -> Vec<u64> {
-        let (open, size) = (self.now() / self.micros(), self.size());
+        let open = self.now() / self.micros();
+        let size = self.size();
         let is_certain = self.is_settled()
             && self.terms().partitions().is_some_and(|all| size <= all.unsigned_abs().into());
         let latest = self
@@ -114,7 +117,7 @@ impl Leases {
             .iter()
             .map(|worker| granted_millis(worker) / self.terms().interval_millis())
             .max();
-        let since = latest.filter(|_| is_certain).unwrap_or(open);
+        let since = if is_certain { latest.unwrap_or(open) } else { open };
         (since.max(open.saturating_sub(RECENT as u64))..open).collect()
     }
 
@@ -126,9 +129,11 @@ impl Leases {
                 place,
                 name: name(worker),
                 address: worker.note.as_ref().and_then(|note| Note::decode(note.text()).address),
-                for_ms: (self.now() / 1000)
-                    .checked_sub(granted_millis(worker))
-                    .filter(|_| !worker.partitions.is_empty()),
+                for_ms: if worker.partitions.is_empty() {
+                    None
+                } else {
+                    (self.now() / 1000).checked_sub(granted_millis(worker))
+                },
                 partitions: Some(list(&worker.partitions)),
                 is_spare: !is_drained(worker)
                     && self

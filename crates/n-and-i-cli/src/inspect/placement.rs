@@ -79,7 +79,7 @@ impl Placement {
         let mode = self.by_count.as_ref().map(|why| format!("by count: {}", why.text));
         let mut rows = vec![("placement", mode.unwrap_or_else(|| "by load".to_owned()))];
         let hot =
-            self.hottest.iter().enumerate().filter(|(rank, it)| *rank < ROWS || it.is_too_hot);
+            self.hottest.iter().enumerate().filter(|(rank, hot)| *rank < ROWS || hot.is_too_hot);
         rows.extend(hot.map(|(_, partition)| ("hottest", partition.to_string())));
         rows.extend(self.moves.iter().take(ROWS).map(|moved| ("moved", moved.to_string())));
         rows
@@ -155,7 +155,11 @@ impl fmt::Display for Moved {
 impl Utilization {
     /// Returns the load as a percentage of the worker's fair share, if both are known.
     pub(super) fn percent(&self) -> Option<f64> {
-        (self.fair_share > 0.0 && !self.lacks_load).then(|| 100.0 * self.load / self.fair_share)
+        if self.fair_share > 0.0 && !self.lacks_load {
+            Some(100.0 * self.load / self.fair_share)
+        } else {
+            None
+        }
     }
 }
 

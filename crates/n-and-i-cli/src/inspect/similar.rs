@@ -15,7 +15,7 @@ pub(super) fn similar(wanted: &Group, tags: &[String]) -> Vec<GroupName> {
         let other = GroupName::of_tag(tag)?;
         let likeness = strsim::jaro_winkler(wanted.name(), &other.group);
         let is_itself = other.prefix == wanted.prefix() && other.group == wanted.name();
-        (likeness >= MIN_SIMILARITY && !is_itself).then_some((likeness, other))
+        if likeness >= MIN_SIMILARITY && !is_itself { Some((likeness, other)) } else { None }
     });
     let mut others: Vec<_> = others.collect();
     others.sort_by(|(likeness, one), (theirs, other)| {
@@ -38,7 +38,7 @@ mod tests {
         let similar = |tags: &[&str]| -> Vec<_> {
             let tags: Vec<_> = tags.iter().map(ToString::to_string).collect();
             let found = similar(config.group(), &tags);
-            found.into_iter().map(|it| it.prefix + &it.group).collect()
+            found.into_iter().map(|name| name.prefix + &name.group).collect()
         };
         assert_eq!(similar(&["{feed-reader}", "{device-poller}"]), ["feed-reader"]);
         assert_eq!(

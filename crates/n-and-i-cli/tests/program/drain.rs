@@ -10,6 +10,11 @@ use crate::child::Program;
 use crate::database::Database;
 use crate::inspect::scripted::{Store, Worker};
 
+// The exit codes of `drain` and `resume`.
+const SUCCESS: i32 = 0;
+const FAILURE: i32 = 1;
+const NO_GROUP: i32 = 3;
+
 fn start(url: &str, command: &str, more: &[&str]) -> Program {
     let store = if url.starts_with("postgres:") { "--postgres" } else { "--redis" };
     Program::start(&[&[command, "--name", "x", store, url], more].concat())
@@ -21,14 +26,14 @@ fn finish(mut program: Program) -> (Option<i32>, String) {
 }
 
 #[track_caller]
-fn expect(program: Program, code: i32, text: &str) -> String {
+fn expect_exit(program: Program, code: i32, text: &str) -> String {
     let (found, output) = finish(program);
     assert!(found == Some(code) && output.contains(text), "{found:?}: {output}");
     output
 }
 
 fn drains_and_resumes(url: &str) {
-    expect(start(url, "drain", &["a:80"]), 3, "no group with partitions is named x");
+    expect_exit(start(url, "drain", &["a:80"]), NO_GROUP, "no group with partitions is named x");
     let script =
         r"trap 'echo has; exit' TERM; echo has ${N_AND_I_PARTITIONS//,/ }; sleep 600 & wait";
     let workers = ["a:80", "b:80"].map(|address| {
@@ -43,15 +48,15 @@ fn drains_and_resumes(url: &str) {
         });
     };
     wait_for([2, 2]);
-    expect(start(url, "drain", &["a:80"]), 0, "have moved");
+    expect_exit(start(url, "drain", &["a:80"]), SUCCESS, "have moved");
     wait_for([0, 4]);
-    expect(start(url, "drain", &["a:80"]), 0, "is drained, and had no partitions");
-    expect(start(url, "drain", &["b:80"]), 1, "is the last worker");
-    expect(start(url, "drain", &["b:80", "--force"]), 0, "partitions 0-3 have no owner");
+    expect_exit(start(url, "drain", &["a:80"]), SUCCESS, "is drained, and had no partitions");
+    expect_exit(start(url, "drain", &["b:80"]), FAILURE, "is the last worker");
+    expect_exit(start(url, "drain", &["b:80", "--force"]), SUCCESS, "partitions 0-3 have no owner");
     wait_for([0, 0]);
-    expect(start(url, "resume", &["a:80"]), 0, "is in service");
+    expect_exit(start(url, "resume", &["a:80"]), SUCCESS, "is in service");
     wait_for([4, 0]);
-    expect(start(url, "resume", &["b:80"]), 0, "is in service");
+    expect_exit(start(url, "resume", &["b:80"]), SUCCESS, "is in service");
     wait_for([2, 2]);
 
     let mut both = ["a:80", "b:80"].map(|address| start(url, "drain", &[address])).map(finish);
@@ -85,11 +90,11 @@ fn errors_list_the_candidates_and_a_pending_drain_counts() {
             ("shared:80", "several"),
             ("0000", "several"),
         ] {
-            let output = expect(drain(wanted), 1, error);
+            let output = expect_exit(drain(wanted), FAILURE, error);
             assert!(output.contains(&format!("{id}  a at shared:80")), "{output}");
         }
-        expect(drain(&id), 1, "timed out after 0s: a has not obeyed yet");
-        expect(drain("b"), 1, "b is the last worker");
+        expect_exit(drain(&id), FAILURE, "timed out after 0s: a has not obeyed yet");
+        expect_exit(drain("b"), FAILURE, "b is the last worker");
     }
 }
 
@@ -103,7 +108,7 @@ fn a_worker_that_only_renews_is_reported() {
         worker.ask(Says::Stays, "");
         drain.stderr().pop()
     });
-    expect(drain, 1, "old renews its lease but ignores the command");
+    expect_exit(drain, FAILURE, "old renews its lease but ignores the command");
 }
 
 fn member<'a>(store: &'a Store, name: &str) -> Worker<'a> {
@@ -153,5 +158,5 @@ fn after_data_loss_a_drain_waits_for_the_other_workers() {
     wait_for_command();
     worker.request.is_drained = true;
     worker.ask(Says::Leaves, "");
-    expect(drain, 0, "is drained");
+    expect_exit(drain, SUCCESS, "is drained");
 }

@@ -18,14 +18,14 @@ use fault::Fault;
 use registry::Broken;
 
 async fn breaches(fault: Fault) -> Breaches {
-    check(400, &Broken::new(fault)).await.expect_err("it is broken")
+    check_with_interval_ms(400, &Broken::new(fault)).await.expect_err("it is broken")
 }
 
 fn contract(millis: u64) -> Contract {
     Contract::new().with_interval(Duration::from_millis(millis)).unwrap()
 }
 
-async fn check(millis: u64, first: &Broken) -> Result<Report, Breaches> {
+async fn check_with_interval_ms(millis: u64, first: &Broken) -> Result<Report, Breaches> {
     check_on(Tokio::with_tokio_clock(), millis, first).await
 }
 
@@ -119,7 +119,8 @@ const WITH_LEASES: [(Fault, &[Check]); 17] = [
 #[tokio::test(start_paused = true)]
 async fn each_fault_in_leases_is_found_by_its_check() {
     for (fault, by) in WITH_LEASES {
-        let breaches = check(400, &Broken::leasing(fault)).await.expect_err("it is broken");
+        let breaches =
+            check_with_interval_ms(400, &Broken::leasing(fault)).await.expect_err("it is broken");
         let by: BTreeSet<Check> = by.iter().copied().collect();
         assert_eq!(found(&breaches, true), by, "{fault:?}: {breaches}");
     }
@@ -169,7 +170,7 @@ async fn a_breach_is_told_in_words() {
 
 #[tokio::test(start_paused = true)]
 async fn what_is_allowed_passes() {
-    let report = check(400, &Broken::new(Fault::OnlyPairs)).await.unwrap();
+    let report = check_with_interval_ms(400, &Broken::new(Fault::OnlyPairs)).await.unwrap();
     assert_eq!(report.passed.len(), 12, "{report}");
     assert!(
         report.to_string().contains("hand-off     pairs: hand-offs are refused, which is allowed")
@@ -178,11 +179,11 @@ async fn what_is_allowed_passes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_registry_is_checked_at_an_interval_that_suits_it() {
-    let report = check(200, &Broken::new(Fault::Slow)).await.unwrap();
+    let report = check_with_interval_ms(200, &Broken::new(Fault::Slow)).await.unwrap();
     assert_eq!(report.passed.len(), 26, "{report}");
 
     // Or not at all, with advice.
-    let breaches = check(50, &Broken::new(Fault::TooSlow)).await.unwrap_err();
+    let breaches = check_with_interval_ms(50, &Broken::new(Fault::TooSlow)).await.unwrap_err();
     for breach in breaches.breaches {
         assert!(breach.right.ends_with("or check with a longer one"), "{breach}");
         assert!(breach.asked.ends_with("an interval of at most 400ms"), "{breach}");
@@ -217,11 +218,13 @@ async fn a_check_is_restarted_if_a_request_is_given_up() {
     let late = Duration::from_millis(100);
     // One timeout may make other requests fail immediately.
     for fault in [Fault::GivesUp(5, late), Fault::GivesUp(2, Duration::ZERO)] {
-        let report = check(400, &Broken::new(fault)).await.unwrap();
+        let report = check_with_interval_ms(400, &Broken::new(fault)).await.unwrap();
         assert_eq!(report.passed.len(), 26, "{report}");
     }
 
-    let breaches = check(400, &Broken::new(Fault::GivesUp(u64::MAX, late))).await.unwrap_err();
+    let breaches = check_with_interval_ms(400, &Broken::new(Fault::GivesUp(u64::MAX, late)))
+        .await
+        .unwrap_err();
     for breach in breaches.breaches {
         assert!(breach.answered.ends_with("given up"), "{breach}");
     }
@@ -232,7 +235,7 @@ async fn a_short_outage_is_waited_out_and_a_long_outage_is_reported() {
     let outage = |seconds| {
         Broken::new(Fault::Reconnects(tokio::time::Instant::now() + Duration::from_secs(seconds)))
     };
-    check(400, &outage(1)).await.unwrap();
-    let breaches = check(400, &outage(60)).await.unwrap_err();
+    check_with_interval_ms(400, &outage(1)).await.unwrap();
+    let breaches = check_with_interval_ms(400, &outage(60)).await.unwrap_err();
     assert!(breaches.breaches[0].answered.ends_with("disconnected"), "{breaches}");
 }

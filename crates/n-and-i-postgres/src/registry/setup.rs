@@ -54,7 +54,8 @@ async fn upgrade(connection: &mut PgConnection) -> Result<(), ConnectError> {
     let outdated = schema::outdated_revision(connection).await.map_err(ConnectError::refused)?;
     let Some(installed) = outdated else { return Ok(()) };
     let Err(source) = schema::upgrade(connection).await else { return Ok(()) };
-    let (error, expected) = (ConnectError::Refused { source, advice: "" }, schema::REVISION);
+    let error = ConnectError::Refused { source, advice: "" };
+    let expected = schema::REVISION;
     if error.is_transient() {
         return Err(error);
     }

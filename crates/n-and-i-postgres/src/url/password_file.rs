@@ -72,7 +72,7 @@ fn password_in(line: &str, options: &PgConnectOptions) -> Option<String> {
     while let Some(character) = characters.next() {
         password.extend(if character == '\\' { characters.next() } else { Some(character) });
     }
-    (is_match && !password.is_empty()).then_some(password)
+    if is_match && !password.is_empty() { Some(password) } else { None }
 }
 
 /// Takes the text up to the next colon. A backslash escapes the character after it.

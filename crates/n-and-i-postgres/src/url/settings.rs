@@ -37,7 +37,10 @@ impl Setting {
         } else {
             env::home_dir()?.join(unix)
         };
-        path.exists().then(|| Self::new(name, &path.to_string_lossy(), SettingOrigin::Default))
+        if !path.exists() {
+            return None;
+        }
+        Some(Self::new(name, &path.to_string_lossy(), SettingOrigin::Default))
     }
 
     pub(super) fn is_in_url(&self) -> bool {

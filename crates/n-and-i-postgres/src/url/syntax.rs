@@ -31,7 +31,8 @@ pub(super) fn read(text: &str) -> Result<(Settings, Option<String>), UrlError> {
         if name == "password" {
             let (_, encoded) = pair.split_once('=').unwrap_or_default();
             settings.set(Setting::in_url(&name, &decode(encoded)?));
-            password_with_spaces = encoded.contains('+').then(|| value.into_owned());
+            password_with_spaces =
+                if encoded.contains('+') { Some(value.into_owned()) } else { None };
         } else {
             let parameter = Setting::in_url(&name, &value);
             check_parameter(&parameter)?;

@@ -102,7 +102,7 @@ impl Sentinels {
         let newest = answers.iter().max_by_key(|answer| answer.epoch)?;
         let is_current = newest.epoch >= self.epoch.load(Ordering::Relaxed);
         let is_majority = answers.len() > self.url.sentinels.len() / 2;
-        (is_current || is_majority).then_some(newest)
+        if is_current || is_majority { Some(newest) } else { None }
     }
 
     async fn ask(

@@ -17,7 +17,11 @@ fn check_at_least([pairs, partitions]: [usize; 2], setup: &Setup) {
 
 /// Checks workers that send no idempotency key, and then pairs that do. Those have fewer states,
 /// because a repeat makes up for a lost message.
-fn check_without_and_with_keys(without_keys: [usize; 2], with_keys: usize, setup: &Setup) {
+fn check_min_states_without_and_with_keys(
+    without_keys: [usize; 2],
+    with_keys: usize,
+    setup: &Setup,
+) {
     check_at_least(without_keys, &Setup { without_key: setup.gaps.len(), ..setup.clone() });
     assert!(check(setup.clone()) >= with_keys);
 }
@@ -26,12 +30,12 @@ fn check_without_and_with_keys(without_keys: [usize; 2], with_keys: usize, setup
 fn a_settled_group_under_any_two_faults() {
     let mut setup = Setup::new("settled, any two faults", 2, &Fault::ALL);
     if is_large() {
-        return check_without_and_with_keys([5_800_000, 4_000_000], 640_000, &setup);
+        return check_min_states_without_and_with_keys([5_800_000, 4_000_000], 640_000, &setup);
     }
     (setup.starts_every, setup.delays) = (200, vec![200, 450, 1_250]);
     setup.steps = vec![-1_000, -50, 50, 300];
     (setup.intervals, setup.aftermath) = (2, 3);
-    check_without_and_with_keys([695_000, 465_000], 640_000, &setup);
+    check_min_states_without_and_with_keys([695_000, 465_000], 640_000, &setup);
 }
 
 #[test]
@@ -44,7 +48,7 @@ fn a_newcomer_under_any_fault() {
         (setup.delays, setup.steps) = (vec![300, 1_000, 1_250], vec![-300, 50, 300]);
         (setup.intervals, setup.aftermath) = (2, 3);
     }
-    check_without_and_with_keys([195_000, 148_000], 175_000, &setup);
+    check_min_states_without_and_with_keys([195_000, 148_000], 175_000, &setup);
 }
 
 #[test]
@@ -134,7 +138,7 @@ fn two_workers_under_any_three_faults() {
     if !is_large() {
         (setup.name, setup.budget) = ("two workers, any two faults", 2);
     }
-    check_without_and_with_keys([430_000, 300_000], 370_000, &setup);
+    check_min_states_without_and_with_keys([430_000, 300_000], 370_000, &setup);
 }
 
 /// One of two workers is to leave, and a third stands by to take its place.

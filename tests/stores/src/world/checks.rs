@@ -93,7 +93,7 @@ impl<S: Store> World<S> {
         let summary = Summary::of(&self.view()?);
         let mut counts = Vec::new();
         for ((_, process), lease) in self.running().zip(self.leases()) {
-            let listed = summary.workers.iter().find(|it| it.id == process.id)?;
+            let listed = summary.workers.iter().find(|listed| listed.id == process.id)?;
             if process.machine().is_drained() {
                 continue;
             }
@@ -114,12 +114,12 @@ impl<S: Store> World<S> {
     /// Returns whether all members balance their load.
     pub fn all_balance(&self) -> bool {
         let mut members = self.running().filter(|(_, process)| !process.machine().is_drained());
-        members.all(|(_, process)| process.embedder().is_some_and(|it| it.balances))
+        members.all(|(_, process)| process.embedder().is_some_and(|embedder| embedder.balances))
     }
 
     /// Returns whether the worker says that its drain is complete.
     pub fn is_drained(&self, worker: usize) -> bool {
-        self.processes[&worker].embedder().is_some_and(|it| it.worker.is_drained())
+        self.processes[&worker].embedder().is_some_and(|embedder| embedder.worker.is_drained())
     }
 
     /// Returns whether one worker can begin a hold on each partition, and the lookups of all others name that worker.

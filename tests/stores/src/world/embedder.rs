@@ -166,7 +166,9 @@ impl Embedder {
                     self.views.push((number, now));
                     self.messages.push(Message::View(number, request));
                 }
-                Output::Own(owned) => self.tenures.retain(|it, _| owned.contains(*it)),
+                Output::Own(owned) => {
+                    self.tenures.retain(|partition, _| owned.contains(*partition))
+                }
                 Output::Expire(_) => self.tenures.clear(),
                 Output::Revoke(holds) => {
                     for hold in holds {
@@ -281,7 +283,10 @@ impl Embedder {
             Owner::Local(hold) => return Some(hold),
             Owner::Remote(peer) => {
                 assert_ne!(peer.id(), self.id, "a worker forwards to itself");
-                assert!(peer.address().is_none_or(|it| it == address(peer.id())), "{peer:?}");
+                assert!(
+                    peer.address().is_none_or(|published| published == address(peer.id())),
+                    "{peer:?}"
+                );
             }
             Owner::Unknown => self.worker.refresh_owners(now),
         }
@@ -328,8 +333,9 @@ impl Embedder {
     /// Asserts that a void hold stays void, and that a drained worker has no valid one.
     fn check_holds(&mut self, now: Instant) {
         for job in &mut self.jobs {
-            let may_finish = job.hold.as_ref().is_some_and(|it| self.worker.may_finish(now, it));
-            let is_live = job.hold.as_ref().is_some_and(|it| self.worker.is_live(now, it));
+            let may_finish =
+                job.hold.as_ref().is_some_and(|hold| self.worker.may_finish(now, hold));
+            let is_live = job.hold.as_ref().is_some_and(|hold| self.worker.is_live(now, hold));
             assert!(may_finish || !is_live, "{:?} is live but may not finish", job.hold);
             assert!(!(may_finish && job.is_void), "{:?} is valid again", job.hold);
             assert!(

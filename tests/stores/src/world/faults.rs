@@ -116,7 +116,7 @@ impl<S: Store> World<S> {
         for worker in workers {
             self.handle(Event::Resume(worker));
             if self.steers {
-                if self.processes.get(&worker).is_some_and(|it| it.embedder().is_none()) {
+                if self.processes.get(&worker).is_some_and(|process| process.embedder().is_none()) {
                     self.plan(worker, None);
                 }
                 self.input(worker, |program, _| program.pin(PartitionSet::new()));

@@ -91,7 +91,7 @@ impl Process {
         let leased = leased.map(|lease| lease.partitions).unwrap_or_default();
         let finishing = self.machine().finish_by().is_some_and(|by| clock < by);
         let leased = if finishing { leased.union(self.machine().giving()) } else { leased };
-        let leased = match self.embedder().map(|it| it.held(clock)) {
+        let leased = match self.embedder().map(|embedder| embedder.held(clock)) {
             Some(held) if !held.is_empty() => leased.union(&held),
             _ => leased,
         };

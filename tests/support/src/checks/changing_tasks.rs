@@ -35,7 +35,8 @@ pub fn tasks_follow_their_source(
     discover: impl Fn(Config<Partitions>) -> Peers<Partitions>,
     spawn: impl Fn(Consumer),
 ) {
-    let config = Config::new(unique_name("tasks"), INTERVAL).and_then(|it| it.with_partitions(7));
+    let config =
+        Config::new(unique_name("tasks"), INTERVAL).and_then(|config| config.with_partitions(7));
     let (config, board) = (config.expect("a valid group"), Board::default());
     let list = |keys: std::ops::Range<u32>, version| {
         keys.map(|key| (format!("task-{key}"), version)).collect()

@@ -75,7 +75,8 @@ impl Service {
         await_equal_shares(&self.replicas, PARTITIONS);
         eventually("running replicas check all monitors", || {
             let checkers = self.site.checkers();
-            let count = |it: &Replica| checkers.values().filter(|by| **by == it.address).count();
+            let count =
+                |replica: &Replica| checkers.values().filter(|by| **by == replica.address).count();
             let counts: Vec<_> = self.replicas.iter().map(count).collect();
             (!counts.contains(&0) && self.monitors.len() == counts.iter().sum()).then_some(())
         });

@@ -200,7 +200,8 @@ async fn scan_keys(
     pattern: &str,
     rounds: usize,
 ) -> RedisResult<Vec<String>> {
-    let (mut found, mut cursor) = (Vec::new(), "0".to_owned());
+    let mut found = Vec::new();
+    let mut cursor = "0".to_owned();
     for _ in 0..rounds {
         let mut scan = cmd("SCAN");
         scan.arg(&cursor).arg(&["MATCH", pattern, "COUNT", "1000"]);

@@ -77,9 +77,9 @@ pub(super) fn findings(info: &InfoDict, wanted_replicas: Option<u64>) -> Vec<Fin
             );
         }
     }
-    let replicas = number("connected_slaves").filter(|_| !is_replica);
+    let replicas = if is_replica { None } else { number("connected_slaves") };
     // Redis reports this field only if `min-replicas-to-write` is set.
-    let good = number("min_slaves_good_slaves").filter(|_| !is_replica);
+    let good = if is_replica { None } else { number("min_slaves_good_slaves") };
     // Only KeyDB names the thread of a client.
     let ignores_min_replicas =
         is_before(MIN_REPLICAS_VERSION) || info.contains_key(&"current_client_thread");

@@ -57,9 +57,13 @@ impl Trial {
         config: &Config,
         protocol: Protocol,
     ) -> RedisResult<Self> {
-        let (pairs, partitions) = (None, None);
-        let mut trial =
-            Self { at: Instant::now(), protocol, pairs, partitions, lacks_loss_detection: false };
+        let mut trial = Self {
+            at: Instant::now(),
+            protocol,
+            pairs: None,
+            partitions: None,
+            lacks_loss_detection: false,
+        };
         if protocol != Protocol::Partitions {
             trial.pairs = register(connection, config.group()).await?.err();
         }
@@ -103,9 +107,10 @@ impl Trial {
     /// A refusal that matters only if the group will have partitions.
     pub(super) fn note(&self) -> Option<String> {
         let refusal = self.partitions.as_ref()?;
-        let is_open = self.protocol == Protocol::Either && self.pairs.is_none();
-        is_open
-            .then(|| format!("partitions: workers that share by them would be refused {refusal}"))
+        if self.protocol != Protocol::Either || self.pairs.is_some() {
+            return None;
+        }
+        Some(format!("partitions: workers that share by them would be refused {refusal}"))
     }
 }
 
@@ -147,7 +152,8 @@ impl Refusal {
         let command = script.lines().nth(number.wrapping_sub(1)).and_then(command_in);
         if let Some(error) = rest.strip_prefix(": ") {
             // Redis 6.2 prefixes the script location twice. Dragonfly does so once, with different line numbers.
-            Self::new(command.filter(|_| before.contains(PLACE)), error.trim_start_matches('-'))
+            let command = if before.contains(PLACE) { command } else { None };
+            Self::new(command, error.trim_start_matches('-'))
         } else {
             let error = before.rsplit_once(" script: ").map_or(before, |(error, _)| error);
             Self::new(command, error)
@@ -156,7 +162,8 @@ impl Refusal {
 
     fn remedy(&self, group: &Group, has_partitions: bool) -> String {
         // Redis words it in several ways, by version.
-        if ["ermission", "user executing the script"].iter().any(|it| self.error.contains(it)) {
+        let denials = ["ermission", "user executing the script"];
+        if denials.iter().any(|words| self.error.contains(words)) {
             permissions(group, has_partitions)
         } else if self.command.as_deref() == Some("INFO") || self.error.starts_with("NOINFO") {
             "workers must notice when the server has lost writes, and their scripts ask INFO for that: take a Redis or \
@@ -221,14 +228,16 @@ async fn lease(connection: &mut MultiplexedConnection, group: &Group) -> Done<bo
             Err(refusal) => return Ok(Err(refusal)),
         };
         match parse_lease(&answer) {
-            Ok(Answer::NewEra { era, is_sure: tells, .. }) => {
-                (request.era, is_sure) = (Some(era), tells);
+            Ok(Answer::NewEra { era, is_sure: detects_loss, .. }) => {
+                request.era = Some(era);
+                is_sure = detects_loss;
             }
             // Another trial is running concurrently.
             Ok(_) => {}
             Err(error) => return Ok(Err(Refusal::new(None, &error.to_string()))),
         }
-        (request.number, request.says) = (request.number + 1, Says::Leaves);
+        request.number += 1;
+        request.says = Says::Leaves;
     }
     Ok(Ok(is_sure))
 }
@@ -255,7 +264,8 @@ impl<'a> Redis<'a> {
 
     /// Runs a script as workers do.
     async fn call(&mut self, call: &Call) -> RedisResult<Result<String, Refusal>> {
-        let (script, arguments) = (call.script, &call.arguments);
+        let script = call.script;
+        let arguments = &call.arguments;
         match self.run("EVALSHA", script.sha1, script.text, arguments).await? {
             Err(refusal) if refusal.error.starts_with("NOSCRIPT") => {
                 self.run("EVAL", script.text, script.text, arguments).await

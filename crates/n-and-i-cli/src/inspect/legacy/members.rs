@@ -18,7 +18,7 @@ pub(in crate::inspect) fn members(
     let mut members: Vec<_> = workers
         .into_iter()
         .map(|(place, since, name)| {
-            let pair = Pair::new(place - 1, count).filter(|_| state == State::Settled);
+            let pair = if state == State::Settled { Pair::new(place - 1, count) } else { None };
             let partitions = pair.zip(guard.partitions).map(|(pair, partitions)| {
                 n_and_i::partitions_of(Share::new(pair, pair), partitions)
             });

@@ -30,7 +30,7 @@ impl OwnerOf {
             let problem = found.chain(&report.unchecked).next().cloned().unwrap_or_default();
             return Err(Unanswered::Unknown { problem });
         };
-        let number = self.task.parse().ok().filter(|_| !self.task.starts_with('+'));
+        let number = if self.task.starts_with('+') { None } else { self.task.parse().ok() };
         self.answers = match terms.partitions() {
             None => {
                 let number =
@@ -85,7 +85,8 @@ fn of_partition(report: &Report, by: By, partition: i32, task: &str) -> Answer {
         let none = Answer::none(by, format!("no worker has {task}: {reason}"));
         return Answer { partition: Some(partition), ..none };
     };
-    let address = owner.address.as_ref().map(|it| format!(", at {it}")).unwrap_or_default();
+    let address =
+        owner.address.as_ref().map(|address| format!(", at {address}")).unwrap_or_default();
     let silent = if owner.is_silent { ". It has been SILENT for over an interval" } else { "" };
     Answer {
         by,
@@ -100,9 +101,9 @@ fn of_partition(report: &Report, by: By, partition: i32, task: &str) -> Answer {
 
 /// In a settled group that shares by pairs, the last interval says how many workers there are.
 fn of_pair(report: &Report, number: i128) -> Answer {
-    let count = report.closed.last().filter(|_| report.state == Some(State::Settled));
+    let last = if report.state == Some(State::Settled) { report.closed.last() } else { None };
     let task = format!("the task with the number {number}");
-    let Some(count) = count.map(|closed| closed.count).filter(|&count| count > 0) else {
+    let Some(count) = last.map(|closed| closed.count).filter(|&count| count > 0) else {
         let why = "the group has not settled";
         return Answer::none(By::Number, format!("no worker certainly has {task}: {why}"));
     };

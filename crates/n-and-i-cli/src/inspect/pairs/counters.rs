@@ -44,7 +44,7 @@ impl Guard {
             previous: previous.parse().ok(),
             rests: stamp != "-",
         };
-        (guard.length > 0).then_some(guard)
+        if guard.length > 0 { Some(guard) } else { None }
     }
 
     /// The group's parameters.
@@ -57,14 +57,16 @@ impl Guard {
         let known = match interval.checked_sub(self.interval) {
             Some(0) => Some(self.count),
             Some(_) => Some(0),
-            None => self.previous.filter(|_| interval + 1 == self.interval),
+            None if interval + 1 == self.interval => self.previous,
+            None => None,
         };
         counters.get(&interval).copied().or(known)
     }
 
     pub(in crate::inspect) fn open(&self, interval: u64, counters: &BTreeMap<u64, u64>) -> Open {
         let count = self.count(interval, counters).unwrap_or(0);
-        Open { interval, count, rests: (self.interval == interval).then_some(self.rests) }
+        let rests = if self.interval == interval { Some(self.rests) } else { None };
+        Open { interval, count, rests }
     }
 }
 
@@ -102,7 +104,8 @@ const LONGEST_CHANGE: usize = 4;
 /// the same assignment in two consecutive intervals.
 pub(in crate::inspect) fn not_owned(closed: &[Closed], partitions: Option<i32>) -> Option<String> {
     let recent = &closed[closed.len().saturating_sub(RECENT)..];
-    let counts: Vec<_> = recent.iter().filter_map(|it| u32::try_from(it.count).ok()).collect();
+    let counts: Vec<_> =
+        recent.iter().filter_map(|closed| u32::try_from(closed.count).ok()).collect();
     if counts.len() < LONGEST_CHANGE + 2 {
         return None;
     }
@@ -120,7 +123,10 @@ pub(in crate::inspect) fn not_owned(closed: &[Closed], partitions: Option<i32>) 
     }
     let Some(count) = partitions else { return Some("no task has".to_owned()) };
     let missing: Vec<_> = (0..count).filter(|partition| !owned.contains(partition)).collect();
-    (!missing.is_empty()).then(|| format!("partitions {} have not", format_ranges(&missing)))
+    if missing.is_empty() {
+        return None;
+    }
+    Some(format!("partitions {} have not", format_ranges(&missing)))
 }
 
 #[cfg(test)]
@@ -157,7 +163,8 @@ mod tests {
         let counts = |closed: Vec<Closed>| -> Vec<_> {
             closed.iter().map(|closed| (closed.interval, closed.count)).collect()
         };
-        let (counters, places) = (Guard::read(COUNTERS).unwrap(), Guard::read(PLACES).unwrap());
+        let counters = Guard::read(COUNTERS).unwrap();
+        let places = Guard::read(PLACES).unwrap();
         let mut history = History::default();
         let known = BTreeMap::from([(5, 4), (6, 5)]);
         assert_eq!(counts(history.add(&counters, 7, &known)), [(5, 4), (6, 5)]);

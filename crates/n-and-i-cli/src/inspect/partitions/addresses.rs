@@ -25,10 +25,10 @@ impl Leases {
         }
         let shared = SharedAddress::all_in(&self.view)
             .into_iter()
-            .filter(|it| it.is_confirmed && !is_wildcard_address(&it.address))
-            .map(|it| {
-                let names = it.workers.into_iter().map(name).collect();
-                finding(&it.address, names, "is shared: requests reach the wrong worker")
+            .filter(|shared| shared.is_confirmed && !is_wildcard_address(&shared.address))
+            .map(|shared| {
+                let names = shared.workers.into_iter().map(name).collect();
+                finding(&shared.address, names, "is shared: requests reach the wrong worker")
             });
         let wildcards = wildcards.into_iter().map(|(address, names)| {
             finding(

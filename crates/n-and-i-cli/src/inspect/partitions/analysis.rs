@@ -27,7 +27,8 @@ impl Analyzer {
             report.moving = Some(Move::Guarding { workers });
             return;
         }
-        let (length, size) = (leases.terms().interval_millis(), leases.size());
+        let length = leases.terms().interval_millis();
+        let size = leases.size();
         let open = leases.now() / 1000 / length;
         let known = leases.same_since().into_iter().chain([open]).map(|interval| (interval, size));
         report.closed = self.history.learn(length, open, known);
@@ -56,14 +57,17 @@ impl Analyzer {
             None => {}
         }
         report.findings.extend(leases.stall_findings(&self.symptoms));
-        (report.placement, report.failing) = (leases.placement(), leases.failing());
+        report.placement = leases.placement();
+        report.failing = leases.failing();
         report.findings.extend(leases.unsaved_findings());
         report.findings.extend(placement::findings(&report.failing));
         report.findings.extend(leases.address_findings());
         report.findings.extend(leases.room_finding());
         report.workers = leases.members(&self.symptoms);
-        let slow =
-            report.workers.iter().filter(|it| it.share.as_ref().is_some_and(|it| it.is_slow));
+        let slow = report
+            .workers
+            .iter()
+            .filter(|worker| worker.share.as_ref().is_some_and(|share| share.is_slow));
         report.findings.extend(slow.map(|worker| placement::slowdown(&worker.name)));
         let hung = report.workers.iter().filter(|worker| worker.seems_hung());
         report.findings.extend(hung.map(|worker| placement::no_load(&worker.name)));

@@ -12,7 +12,7 @@ impl Leases {
             1 => "1 partition has no owner".to_owned(),
             count => format!("{count} partitions have no owner"),
         };
-        let limits = self.with(Phase::Member).map(|it| self.load_of(it.id)?.max_partitions);
+        let limits = self.with(Phase::Member).map(|worker| self.load_of(worker.id)?.max_partitions);
         let capacity = limits.map(|limit| limit.map(u64::from)).sum::<Option<u64>>();
         let total = self.view.terms.partitions;
         Some(match capacity.filter(|capacity| *capacity < total.into()) {

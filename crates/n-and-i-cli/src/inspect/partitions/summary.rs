@@ -11,6 +11,9 @@ impl Leases {
     /// Returns `None` unless the group follows a plan or has a reason not to.
     pub(super) fn placement(&self) -> Option<Placement> {
         let summary = &self.summary;
+        if !summary.is_planned && summary.by_count.is_none() {
+            return None;
+        }
         let hottest = summary.hottest.iter().map(|hot| HotPartition {
             partition: hot.partition.into(),
             worker: hot.owner.and_then(|id| self.name_of(id)),
@@ -24,7 +27,7 @@ impl Leases {
             ago_ms: self.now().saturating_sub(moved.at.as_micros()) / 1000,
             why: Reason { reason: moved.cause.as_str(), text: moved.cause.to_string() },
         });
-        (summary.is_planned || summary.by_count.is_some()).then(|| Placement {
+        Some(Placement {
             by_count: summary
                 .by_count
                 .map(|why| Reason { reason: why.as_str(), text: why.to_string() }),

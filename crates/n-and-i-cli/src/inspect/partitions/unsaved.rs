@@ -12,7 +12,8 @@ impl Leases {
     pub(super) fn unsaved_findings(&self) -> impl Iterator<Item = Finding> {
         let waiting = self.with(Phase::Member).filter(|worker| self.waits_for_saves(worker));
         waiting.map(|worker| {
-            let (name, surplus) = (name(worker), self.surplus(worker));
+            let name = name(worker);
+            let surplus = self.surplus(worker);
             Finding::new(
                 format!("{name} has {surplus} more than its share of partitions, and running work that reports failures"),
                 "a rebalance waits for partitions whose saves fail: repair the storage first, because a drain or a stop loses their unsaved state",

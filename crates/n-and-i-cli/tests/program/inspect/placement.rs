@@ -71,8 +71,8 @@ fn is_healthy(report: &Value, workers: usize) -> bool {
 #[test]
 fn each_worker_is_within_12_percent_of_its_weighted_share() {
     on_both_stores(|url| {
-        let _workers =
-            [2, 2, 1, 1].map(|it| exec(url, &format!("--partitions=120 --weight={it}"), IDLE));
+        let _workers = [2, 2, 1, 1]
+            .map(|weight| exec(url, &format!("--partitions=120 --weight={weight}"), IDLE));
         let is_fair = |worker: &Value| {
             let fair = 20 * worker["weight"].as_u64().unwrap_or(0);
             100 * fair.abs_diff(list(&worker["partitions"]).len() as u64) < 12 * fair
@@ -85,7 +85,9 @@ fn each_worker_is_within_12_percent_of_its_weighted_share() {
         wait_until(url, "a mixed group shares by count", |report| {
             is_healthy(report, 5)
                 && report["placement"]["by_count"].is_object()
-                && list(&report["workers"]).iter().all(|it| list(&it["partitions"]).len() == 24)
+                && list(&report["workers"])
+                    .iter()
+                    .all(|worker| list(&worker["partitions"]).len() == 24)
         });
         let (_, text) = look(url, &["--details"]);
         assert!(text.contains("placement  by count: ") && text.contains("weight 2"), "{text}");
@@ -98,8 +100,9 @@ fn a_hot_partition_is_isolated(url: &str, mode: &str, script: &str) {
         [(); 2].map(|()| exec(url, &format!("--partitions=4 --load-balancing {mode}"), script));
     wait_until(url, "the hot partition has its own worker", |report| {
         let placement = &report["placement"];
-        let is_alone =
-            |it: &Value| list(&it["partitions"]) == [0] && it["load"].as_f64() > Some(100.0);
+        let is_alone = |worker: &Value| {
+            list(&worker["partitions"]) == [0] && worker["load"].as_f64() > Some(100.0)
+        };
         is_healthy(report, 2)
             && list(&report["workers"]).iter().any(is_alone)
             && placement["hottest"][0]["is_too_hot"] == true

@@ -48,7 +48,7 @@ fn a_registry_that_keeps_losing_its_data_is_given_time() {
     let forgets = |request: &Request, at| Table::answer(&mut None, terms(60), request, at, Some(1));
     let (requests, outputs) = answered(forgets, INTERVAL * 10, &mut machine);
     assert!((40..100).contains(&requests), "{requests}");
-    let failed = |it: &&Output| matches!(it, Output::Report(Diagnostic::Failed { .. }));
+    let failed = |output: &&Output| matches!(output, Output::Report(Diagnostic::Failed { .. }));
     assert_eq!(outputs.iter().filter(failed).count(), requests - 1);
     machine.handle_leave(Instant::from_elapsed(INTERVAL * 10));
     let (requests, _) = answered(forgets, INTERVAL * 20, &mut machine);

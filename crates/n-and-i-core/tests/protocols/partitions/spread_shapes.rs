@@ -4,7 +4,7 @@
 //! who gets what, as the guide says.
 
 use n_and_i_store_tests::world::{INTERVAL, Random, World, seeds};
-use n_and_i_store_tests::{assert_spread, settle, together};
+use n_and_i_store_tests::{assert_skew_at_most, settle, together};
 
 use super::Subject;
 
@@ -19,7 +19,7 @@ fn limit(workers: usize) -> f64 {
 fn workers_start_together() {
     for partitions in PARTITIONS {
         for workers in 2..=10 {
-            assert_spread(&together::<Subject>(1, workers, partitions).leases(), 1.35);
+            assert_skew_at_most(&together::<Subject>(1, workers, partitions).leases(), 1.35);
         }
     }
 }
@@ -35,7 +35,7 @@ fn workers_start_one_by_one() {
                 let moved = settle(&mut world);
                 assert_eq!(Some(&moved), world.owned().last(), "only the new share moves");
                 let is_usual = workers <= 5 || (partitions == 251 && world.drains_at_once);
-                assert_spread(&world.leases(), if is_usual { 1.5 } else { 1.7 });
+                assert_skew_at_most(&world.leases(), if is_usual { 1.5 } else { 1.7 });
             }
         }
     }
@@ -52,7 +52,7 @@ fn workers_start_during_each_others_rebalancing() {
             world.run(INTERVAL * random.pick(&[0, 1, 3, 6, 12]) / 4);
         }
         settle(&mut world);
-        assert_spread(&world.leases(), 1.5);
+        assert_skew_at_most(&world.leases(), 1.5);
     }
 }
 
@@ -78,7 +78,7 @@ fn workers_come_and_go() {
                     assert_eq!(settle(&mut world), share, "only the departed share moves");
                 }
                 settle(&mut world);
-                assert_spread(&world.leases(), limit(present.len()));
+                assert_skew_at_most(&world.leases(), limit(present.len()));
             }
         }
     }
@@ -96,6 +96,6 @@ fn a_rolling_update_keeps_the_spread() {
             world.run(INTERVAL);
         }
         assert_eq!(settle(&mut world), 251);
-        assert_spread(&world.leases(), 1.2);
+        assert_skew_at_most(&world.leases(), 1.2);
     }
 }

@@ -49,7 +49,9 @@ fn added_workers_relieve_overloaded_ones() {
     workers.extend((0..2).map(start));
     wait_until(&url, "each worker runs a share that it can hold", |report| {
         let counts = owned(report);
-        counts.len() == 4 && counts.iter().sum::<usize>() == 24 && counts.iter().all(|it| *it <= 10)
+        counts.len() == 4
+            && counts.iter().sum::<usize>() == 24
+            && counts.iter().all(|count| *count <= 10)
     });
 }
 
@@ -77,7 +79,8 @@ fn a_worker_that_has_slowed_down_is_a_finding_and_gets_no_more_work() {
     fs::write(directory.path().join("slow"), "1").unwrap();
     workers[0].wait_for_error("worker has slowed down");
     let report = wait_until(&url, "the slow worker has at most its share", |report| {
-        let is_spared = |it: &Value| it["is_slow"] == true && list(&it["partitions"]).len() <= 8;
+        let is_spared =
+            |worker: &Value| worker["is_slow"] == true && list(&worker["partitions"]).len() <= 8;
         list(&report["workers"]).iter().any(is_spared)
     });
     assert_eq!(list(&report["findings"]).len(), 1, "{report}");

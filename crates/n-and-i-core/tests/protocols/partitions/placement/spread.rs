@@ -1,6 +1,6 @@
 //! The spread of consecutive ids in a group whose loads do not tell the partitions apart.
 
-use n_and_i_store_tests::assert_spread;
+use n_and_i_store_tests::assert_skew_at_most;
 
 use super::group::Group;
 
@@ -8,7 +8,7 @@ use super::group::Group;
 fn assert_group_spread(group: &Group) {
     group.assert_all_owned();
     let leases: Vec<_> = group.workers.iter().map(|worker| worker.owned.clone()).collect();
-    assert_spread(&leases, 1.5);
+    assert_skew_at_most(&leases, 1.5);
 }
 
 #[test]
