@@ -51,7 +51,8 @@ impl Store {
     }
 }
 
-/// Creates a Redis client without connecting. `source` names the option or variable in error messages.
+/// Creates a Redis client without connecting. `source` names the option or variable in error
+/// messages.
 ///
 /// # Errors
 /// A message with the expected format. It omits the URL, which may hold a password.
@@ -62,7 +63,7 @@ pub(crate) fn client(url: &str, source: &str) -> Result<Locator, String> {
     })
 }
 
-/// Returns the timeouts of a Redis connection that no worker uses.
+/// Returns the timeouts for the program's own queries. Workers derive theirs from the interval.
 pub(crate) fn redis_timeouts() -> AsyncConnectionConfig {
     AsyncConnectionConfig::new()
         .set_connection_timeout(Some(SERVER_TIMEOUT))
@@ -71,7 +72,7 @@ pub(crate) fn redis_timeouts() -> AsyncConnectionConfig {
 
 /// Installs the rustls crypto provider that `rediss://` needs.
 pub(crate) fn install_crypto_provider() {
-    // Fails only if there is one already.
+    // Installing fails only if a provider is already installed, which is just as good.
     #[allow(
         deprecated,
         reason = "since rustls 0.23.48. The other provider builds a large library in C"

@@ -1,4 +1,8 @@
 //! The `inspect` command: reports on a group and its server without joining.
+//!
+//! The `inspector` takes a snapshot from the store, and the `analyzer` turns it into a `report`
+//! with findings. One snapshot cannot always tell an outage from a routine change, so this module
+//! repeats it until the report is conclusive, or for as long as the user has asked.
 
 mod analyzer;
 mod finding;
@@ -46,7 +50,8 @@ pub(crate) struct Inspection {
     pub(crate) store: Store,
     /// The expected partition count. `None` accepts any protocol.
     pub(crate) partitions: Option<i32>,
-    /// How many intervals to observe. `None` takes one snapshot, or two if the first is inconclusive.
+    /// How many intervals to observe. `None` takes one snapshot, or two if the first is
+    /// inconclusive.
     pub(crate) intervals: Option<u32>,
     /// Whether to print every change until interrupted.
     pub(crate) watch: bool,
@@ -127,7 +132,8 @@ async fn poll_group(inspection: Inspection) -> io::Result<ExitCode> {
 fn pause(report: &Report) -> Duration {
     let interval = Duration::from_millis(report.interval_ms.unwrap_or(4000));
     if report.needs_another_look {
-        // The report is due as soon as a suspected worker renews.
+        // Poll quickly: a worker that seems silent is cleared as soon as it renews, and the user is
+        // waiting for the report.
         (interval / 32).clamp(Duration::from_millis(10), Duration::from_millis(500))
     } else {
         (interval / 8).clamp(Duration::from_millis(50), Duration::from_millis(500))

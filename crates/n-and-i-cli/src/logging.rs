@@ -1,4 +1,7 @@
 //! The log, on standard error.
+//!
+//! By default, each message appears at most once per [`PERIOD`], so that many workers with the same
+//! problem do not flood the terminal. While the terminal UI is active, lines are buffered.
 
 use std::collections::HashMap;
 use std::env;
@@ -21,7 +24,8 @@ pub(crate) const NOTICE: &str = "n_and_i::notice";
 /// How long repeats of a message are suppressed.
 const PERIOD: Duration = Duration::from_secs(5);
 
-/// Initializes logging from `-v`, or else `RUST_LOG`. The default is rate-limited notices, warnings and errors.
+/// Initializes logging from `-v`, or else `RUST_LOG`. The default is rate-limited notices, warnings
+/// and errors.
 pub(crate) fn start(verbosity: u8) {
     let asked = match verbosity {
         0 => from_environment(),
@@ -105,7 +109,7 @@ pub(crate) fn release() {
 struct Output;
 
 impl Write for Output {
-    /// Takes a whole line, as the formatter writes them.
+    /// Escapes and writes one log line. The formatter passes each line in a single call.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(line);
         let text = escape::line(text.trim_end_matches('\n')) + "\n";

@@ -1,6 +1,9 @@
 //! The registry's own connections.
 //!
-//! An sqlx pool does not fit: it pings on every release, and finds silent connections one timeout at a time.
+//! A renewal must reach the server within its lease, also after a failover. An sqlx pool does not
+//! fit: it pings on every release, and finds silent connections one timeout at a time. Here, a
+//! request that fails or gets no reply closes every idle connection that has not answered since, so
+//! that the next request connects afresh.
 
 mod abandoned;
 mod replacement;
@@ -38,11 +41,13 @@ pub(crate) struct Connections {
     limit: usize,
     permits: Semaphore,
     unused: Arc<SharedUnused>,
-    /// Wakes `unused` when the pool closes. The registry has no runtime on which a task could await this.
+    /// Wakes `unused` when the service's pool closes, which closes our connections too. The
+    /// registry has no runtime on which a task could await this event, so `unused` itself is its
+    /// waker.
     _closing: CloseEvent,
 }
 
-/// Waking this closes all of its connections.
+/// The unused connections, as a waker: waking it closes them all.
 #[derive(Default)]
 struct SharedUnused(Mutex<Unused>);
 
@@ -86,6 +91,7 @@ impl Connections {
         let limit = limit as usize;
         let unused = Arc::<SharedUnused>::default();
         let mut closing = template.pool.close_event();
+        // Poll once, to register `unused` as the waker.
         let _ = Pin::new(&mut closing).poll(&mut Context::from_waker(&Waker::from(unused.clone())));
         let template = template.clone();
         let permits = Semaphore::new(limit);
@@ -111,7 +117,8 @@ impl Connections {
             .map_err(|timeout| self.dialer.explain(timeout))?
     }
 
-    /// Works on replacing connections that have outlived the pool's `max_lifetime`, for an eighth of `interval` at most.
+    /// Works on replacing connections that have outlived the pool's `max_lifetime`, for an eighth
+    /// of `interval` at most.
     pub(crate) async fn replace_expired(&self, interval: Duration) {
         let Some(mut attempt) = self.replacement() else { return };
         match within(interval / 8, "connection", &mut attempt).await {
@@ -131,7 +138,8 @@ impl Connections {
         }
     }
 
-    /// Returns the attempt to drive if all idle connections have expired. Otherwise closes the expired ones.
+    /// Returns the attempt to drive if all idle connections have expired. Otherwise closes the
+    /// expired ones.
     fn replacement(&self) -> Option<Attempt> {
         let is_young = |idle: &Idle| idle.opened.elapsed() < self.lifetime();
         let mut unused = self.unused.lock();
@@ -166,7 +174,9 @@ impl Connections {
             }
             Timer::after(POLL_INTERVAL).await;
         }
-        // An abandoned request may hold the server's last slot, so that the handshake cannot succeed.
+        // Race a new connection against a late reply. An abandoned request may hold the server's
+        // last connection slot. Then the handshake cannot succeed, and only that request's
+        // connection can serve.
         let open = async { Ok((self.dialer.dial().await?, Instant::now(), false)) };
         or(open, async { reused(self.late_reply().await) }).await
     }
@@ -207,8 +217,8 @@ impl Connections {
     }
 }
 
-/// A connection in use. Dropping it without [`release`](Self::release) closes it, together with the idle connections that
-/// have not answered since: they lead to the same silent or read-only server.
+/// A connection in use. Dropping it without [`release`](Self::release) closes it, together with the
+/// idle connections that have not answered since: they lead to the same silent or read-only server.
 pub(crate) struct Checkout<'a> {
     pub(crate) connection: PgConnection,
     /// Whether the connection was idle, so that the server may have closed it unnoticed.
@@ -218,10 +228,11 @@ pub(crate) struct Checkout<'a> {
 }
 
 impl Checkout<'_> {
-    /// Fetches one row. If the caller gives up, the request becomes [abandoned] instead of closing the connection.
+    /// Fetches one row. If the caller gives up, the request becomes [abandoned] instead of closing
+    /// the connection.
     ///
-    /// The row must be small, because nobody may read it for a while, and `sql` must leave no transaction open.
-    /// `lease` is how long the caller's leases last.
+    /// The row must be small, because nobody may read it for a while, and `sql` must leave no
+    /// transaction open. `lease` is how long the caller's leases last.
     pub(crate) async fn fetch(self, sql: String, lease: Duration) -> (Self, sqlx::Result<PgRow>) {
         let Self { connection, is_reused, opened, mut guard } = self;
         let request = guard.in_flight.insert(InFlight::new(connection, opened, sql, lease));
@@ -235,7 +246,9 @@ impl Checkout<'_> {
         let Self { connection, opened, mut guard, .. } = self;
         let mut unused = guard.owner.unused.lock();
         if let Some(since) = guard.suspect_since.take() {
-            // The server answers, so connections with an older unanswered request are silent.
+            // The server has just answered a request that started at `since`. An older request that
+            // is still unanswered is therefore not waiting for a slow server: its connection is
+            // dead.
             unused.collect_late_replies();
             unused.abandoned.close_before(since);
         }
@@ -245,8 +258,10 @@ impl Checkout<'_> {
     }
 }
 
+/// Cleans up after a [`Checkout`] that is dropped without being released.
 struct Guard<'a> {
     owner: &'a Connections,
+    /// When the connection was checked out. `None` once it has proved healthy.
     suspect_since: Option<Instant>,
     in_flight: Option<InFlight>,
     _permit: SemaphoreGuard<'a>,
@@ -257,7 +272,9 @@ impl Drop for Guard<'_> {
         let Some(since) = self.suspect_since else { return };
         let mut unused = self.owner.unused.lock();
         unused.idle.retain(|idle| idle.used > since);
-        // A future that has panicked must not be polled again.
+        // Keep an unfinished request, so that a late reply makes its connection reusable. But
+        // during a panic, the request's future may be the one that panicked, and must not be polled
+        // again.
         let may_keep = !self.owner.template.pool.is_closed() && !std::thread::panicking();
         if let Some(request) = self.in_flight.take()
             && may_keep

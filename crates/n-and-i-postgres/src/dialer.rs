@@ -1,4 +1,5 @@
-//! Opens connections that are configured like those of the service's pool, but take none of its slots.
+//! Opens connections that are configured like those of the service's pool, but take none of its
+//! slots.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -20,15 +21,17 @@ const DIAGNOSE_AFTER: Duration = Duration::from_millis(500);
 
 /// Opens connections, and keeps one unfinished handshake when its caller gives up.
 ///
-/// A slow server and a silent one look alike. So the next caller races the kept handshake, which wins on a slow server,
-/// against a new one, which wins after the silence.
+/// A slow server and a silent one look alike. So the next caller races the kept handshake, which
+/// wins on a slow server, against a new one, which wins after the silence.
 pub(crate) struct Dialer {
     template: Template,
     kept: Mutex<Option<Handshake>>,
     refusal: Refusal,
 }
 
-/// The server's latest "too many connections". It ends no handshake, because that handshake may hold the last slot.
+/// The server's latest "too many connections", kept to explain a later timeout. The diagnosing
+/// connection gets this error, and the real handshake goes on, because it may be the one that holds
+/// the server's last slot.
 type Refusal = Arc<Mutex<Option<Error>>>;
 
 struct Handshake {
@@ -65,7 +68,8 @@ impl Dialer {
         opened
     }
 
-    /// Closes a kept handshake that has timed out. It holds a server slot, and the next dial may never come.
+    /// Closes a kept handshake that has timed out. It holds a server slot, and the next dial may
+    /// never come.
     pub(crate) fn close_expired(&self) {
         if let Some(mut slot) = self.kept.try_lock() {
             slot.take_if(|kept| kept.started.elapsed() >= STEP);
@@ -86,7 +90,8 @@ async fn open(
 ) -> sqlx::Result<PgConnection> {
     let copy = pool.options().clone().min_connections(0).acquire_timeout(STEP);
     let copy = copy.max_lifetime(None).idle_timeout(None).connect_lazy_with(options.clone());
-    // A pool retries a refused connection and never reports the cause.
+    // A pool retries a refused connection until it times out, and never reports the cause. So if
+    // the handshake is slow, connect once without the pool to learn the error.
     let diagnosis = async {
         Timer::after(DIAGNOSE_AFTER).await;
         match options.connect().await {

@@ -1,4 +1,8 @@
 //! Classifies sqlx errors as transient or permanent, and adds advice.
+//!
+//! A worker must know whether a failed request may have taken effect, and whether a retry can help.
+//! The SQLSTATE usually tells. Poolers and proxies use one SQLSTATE for many causes, so their
+//! errors are told apart by their text.
 
 use std::fmt;
 use std::io::ErrorKind;
@@ -34,7 +38,8 @@ pub enum ConnectError {
         /// The DDL to run: [`PostgresRegistry::SCHEMA`](crate::PostgresRegistry::SCHEMA).
         sql: &'static str,
     },
-    /// The database has the tables of an incompatible version. Running both could give a task two owners.
+    /// The database has the tables of an incompatible version. Running both could give a task two
+    /// owners.
     #[error(
         "the database has the table n_and_i.{table}, this version of n-and-i-postgres uses n_and_i.groups_1: run the same version everywhere, or stop all other workers and DROP SCHEMA n_and_i CASCADE"
     )]
@@ -87,7 +92,7 @@ pub(crate) fn text(error: &Error) -> String {
     }
 }
 
-/// The SQLSTATE, if the server has answered.
+/// Returns the SQLSTATE, or an empty string if the error is not the server's reply.
 pub(crate) fn code(error: &Error) -> String {
     let code = error.as_database_error().and_then(|error| Some(error.code()?.into_owned()));
     code.unwrap_or_default()
@@ -126,7 +131,8 @@ fn has_class(error: &Error, classes: &[&str]) -> bool {
 
 /// Whether the server is a replica or fenced.
 fn is_read_only(error: &Error) -> bool {
-    // A replica's planner refuses unlogged tables as unsupported. Unlike the message, the routine is never translated.
+    // A replica's planner refuses unlogged tables as unsupported. Unlike the message, the routine
+    // is never translated.
     let code = code(error);
     code == READ_ONLY || code == UNSUPPORTED && routine(error) == Some("get_relation_info")
 }
@@ -136,7 +142,8 @@ fn routine(error: &Error) -> Option<&str> {
     error.as_database_error()?.try_downcast_ref::<PgDatabaseError>()?.routine()
 }
 
-/// Whether Neon's proxy or Supavisor raised the error. Unlike PostgreSQL's own internal errors, theirs name no routine.
+/// Whether Neon's proxy or Supavisor raised the error. Unlike PostgreSQL's own internal errors,
+/// theirs name no routine.
 fn is_from_proxy(error: &Error) -> bool {
     code(error) == INTERNAL && routine(error).is_none()
 }
@@ -148,7 +155,7 @@ fn is_proxy_outage(error: &Error) -> bool {
 
 /// Whether credentials, database name or TLS settings are wrong.
 fn is_misconfigured(error: &Error) -> bool {
-    // PgBouncer uses one SQLSTATE for refusals and outages alike.
+    // PgBouncer uses one SQLSTATE for refusals and outages alike, so only the text tells a refusal.
     const POOLER_REFUSALS: [&str; 8] = [
         "authentication failed",
         "no such database",
@@ -159,7 +166,8 @@ fn is_misconfigured(error: &Error) -> bool {
         "SSL required",
         "unsupported startup parameter",
     ];
-    // So do Supavisor and Neon's proxy. These are in lower case.
+    // Supavisor and Neon's proxy also use one SQLSTATE for both. Their messages are compared in
+    // lower case.
     const PROXY_REFUSALS: [&str; 17] = [
         "authentication failed",
         "does not exist",
@@ -201,7 +209,9 @@ fn is_transient(error: &Error) -> bool {
         _ if is_misconfigured(error) => false,
         Error::Io(_) | Error::PoolTimedOut => true,
         _ if is_proxy_outage(error) => true,
-        // sqlx drops the SQLSTATE of such a message, which may be a translation of "starting up".
+        // If the server's message is not UTF-8, sqlx reports a protocol error and drops the
+        // SQLSTATE. The message may be a translation of "the database system is starting up", so
+        // retry.
         Error::Protocol(message) => message.contains("non-UTF-8"),
         // Connection failure, rollback, lack of resources, lock timeout, shutdown or startup.
         _ => is_read_only(error) || has_class(error, &["08", "40", "53", "55", "57"]),
@@ -279,7 +289,7 @@ pub(crate) fn while_connecting(error: Error) -> RegistrationError {
     }
 }
 
-/// The schema is missing and could not be recreated.
+/// Classifies the error of a failed attempt to recreate a missing schema.
 pub(crate) fn while_repairing(error: &ConnectError) -> RegistrationError {
     let cause = match error {
         _ if error.is_transient() => {
@@ -295,8 +305,8 @@ pub(crate) fn while_repairing(error: &ConnectError) -> RegistrationError {
     RegistrationError::Configuration(message.into())
 }
 
-/// Classifies an error after the request may have been sent. The server rolls back a statement that it
-/// rejects.
+/// Classifies an error after the request may have been sent. The server rolls back a statement that
+/// it rejects.
 pub(crate) fn after_sending(error: Error) -> RegistrationError {
     let code = code(&error);
     let advice = advice(&error);
@@ -309,7 +319,8 @@ pub(crate) fn after_sending(error: Error) -> RegistrationError {
             RegistrationError::Configuration(described)
         };
     }
-    // The server shuts down, or a pooler has lost it.
+    // There was no reply, the server is shutting down, or a pooler has lost its server. In each
+    // case, the request may have been committed first.
     if code.is_empty() || code.starts_with("57P") || code.starts_with("08") || is_from_proxy(&error)
     {
         RegistrationError::Unknown(error.into())

@@ -1,4 +1,5 @@
-//! Keeps the leases of [`n_and_i`] workers in PostgreSQL, 13 to 18, through your service's sqlx pool or a URL.
+//! Keeps the leases of [`n_and_i`] workers in PostgreSQL, 13 to 18, through your service's sqlx
+//! pool or a URL.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -8,19 +9,21 @@
 //! use sqlx::PgPool;
 //!
 //! let pool = PgPool::connect("postgres://worker@127.0.0.1/feeds").await?;
-//! let registry = PostgresRegistry::connect(&pool).await?; // creates its tables if they are missing
+//! let registry = PostgresRegistry::connect(&pool).await?; // creates missing tables
 //! let config = Config::new("feed-reader", Duration::from_secs(5))?.with_partitions(251)?;
 //! // let peers = n_and_i_tokio::discover(registry, config)?;
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! It supports groups that share by partitions. Each request is one round trip and one transaction without
-//! session state, so it works through PgBouncer in transaction mode. `docs/operations/postgres.md` covers the load, the
-//! required privileges, and when to prefer Redis.
+//! It supports groups that share by partitions. Each request is one round trip and one transaction
+//! without session state, so it works through PgBouncer in transaction mode.
+//! `docs/operations/postgres.md` covers the load, the required privileges, and when to prefer
+//! Redis.
 //!
-//! With a pool, your service's sqlx features choose the runtime and TLS. Without one, call `PostgresRegistry::connect_url`,
-//! and enable this crate's feature `tokio` or `smol`, and `rustls` for TLS.
+//! With a pool, your service's sqlx features choose the runtime and TLS. Without one, call
+//! `PostgresRegistry::connect_url`, and enable this crate's feature `tokio` or `smol`, and `rustls`
+//! for TLS.
 
 mod connections;
 mod database_url;

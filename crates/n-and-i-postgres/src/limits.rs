@@ -6,8 +6,8 @@ use sqlx::Error;
 /// The schema stores the interval as an `int`.
 const MAX_INTERVAL_MILLIS: u128 = i32::MAX as u128;
 
-/// The bytes of prefix and name that always fit a B-tree index entry, which holds 2,704. The server compresses entries,
-/// so only the server can reject a longer name.
+/// The bytes of prefix and name that always fit a B-tree index entry, which holds 2,704. The server
+/// compresses entries, so only the server can reject a longer name.
 const NAME_BYTES: usize = 2600;
 
 const PROGRAM_LIMIT_EXCEEDED: &str = "54000";

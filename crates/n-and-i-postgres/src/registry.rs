@@ -30,11 +30,12 @@ use crate::{TARGET, limits, request, schema};
 
 /// A [`Registry`] in a PostgreSQL database, for groups that share by partitions.
 ///
-/// The registry has its own connection, so renewals never queue behind the service's queries. It replaces a connection
-/// that is broken, silent or read-only. Workers keep their leases while requests fail for up to one and a half intervals.
+/// The registry has its own connection, so renewals never queue behind the service's queries. It
+/// replaces a connection that is broken, silent or read-only. Workers keep their leases while
+/// requests fail for up to one and a half intervals.
 ///
-/// Clones share connections. Concurrent requests open more, up to the pool's `max_connections` clamped to 2 to 8.
-/// Addresses and owner lookups use one further connection.
+/// Clones share connections. Concurrent requests open more, up to the pool's `max_connections`
+/// clamped to 2 to 8. Addresses and owner lookups use one further connection.
 #[derive(Clone)]
 pub struct PostgresRegistry {
     shared: Arc<Shared>,
@@ -44,7 +45,9 @@ struct Shared {
     connections: Connections,
     view_connections: Connections,
     recheck: wire::Recheck,
-    /// False from a lease request that found the schema too old for notes, until a probe or a view request succeeds.
+    /// Whether the schema supports notes, the texts in which workers publish their addresses and
+    /// loads. A lease request that finds the schema too old clears this. A later probe or a
+    /// successful view request sets it again.
     has_notes: AtomicBool,
     /// Whether the default isolation level is stricter than `READ COMMITTED`.
     is_strict: AtomicBool,
@@ -53,37 +56,39 @@ struct Shared {
 impl PostgresRegistry {
     /// The DDL for the schema `n_and_i`, with its two tables and its functions.
     ///
-    /// [`connect`](Self::connect) runs it if something is missing. If your service may not create tables, run it
-    /// yourself, for example as a migration. It keeps all data and replaces the functions, so it also upgrades an older schema
-    /// while workers run.
+    /// [`connect`](Self::connect) runs it if something is missing. If your service may not create
+    /// tables, run it yourself, for example as a migration. It keeps all data and replaces the
+    /// functions, so it also upgrades an older schema while workers run.
     pub const SCHEMA: &str = schema::SQL;
 
-    /// Connects, and verifies the schema and the user's privileges. Creates missing objects, and upgrades the
-    /// functions of an older release. If the user may not upgrade them, this logs a warning and uses the old
-    /// functions.
+    /// Connects, and verifies the schema and the user's privileges. Creates missing objects, and
+    /// upgrades the functions of an older release. If the user may not upgrade them, this logs a
+    /// warning and uses the old functions.
     ///
-    /// All workers of a group must use the same database. The pool is only a template: each new connection uses
-    /// its current connect options, `after_connect` and `max_lifetime`, but none of its slots. Requests fail once the pool
-    /// is closed. Certificate and key files are read again for each connection. sqlx reads the password file only when it
-    /// builds the options, so use `connect_url` or [`connect_with`](Self::connect_with) if the password changes.
+    /// All workers of a group must use the same database. The pool is only a template: each new
+    /// connection uses its current connect options, `after_connect` and `max_lifetime`, but none of
+    /// its slots. Requests fail once the pool is closed. Certificate and key files are read again
+    /// for each connection. sqlx reads the password file only when it builds the options, so use
+    /// `connect_url` or [`connect_with`](Self::connect_with) if the password changes.
     ///
-    /// Retries and logs a warning while the server is unreachable, read-only or starting. Wrap the call in a
-    /// timeout to bound the wait. Create the pool with `connect_lazy`, because `PgPool::connect` fails while
-    /// the server is down.
+    /// Retries and logs a warning while the server is unreachable, read-only or starting. Wrap the
+    /// call in a timeout to bound the wait. Create the pool with `connect_lazy`, because
+    /// `PgPool::connect` fails while the server is down.
     ///
     /// # Errors
-    /// If the server returns a permanent error, or if an incompatible version of this crate uses the
-    /// database. The error includes the remedy.
+    /// If the server returns a permanent error, or if an incompatible version of this crate uses
+    /// the database. The error includes the remedy.
     pub async fn connect(pool: &PgPool) -> Result<Self, ConnectError> {
         Self::connect_with(pool, |options| ready(Ok::<_, Infallible>(options))).await
     }
 
-    /// Connects like [`connect`](Self::connect), and calls `prepare` before each new connection. Use it for passwords
-    /// that expire, such as IAM tokens.
+    /// Connects like [`connect`](Self::connect), and calls `prepare` before each new connection.
+    /// Use it for passwords that expire, such as IAM tokens.
     ///
-    /// `prepare` gets the pool's current options, and returns those for one connection. They must lead to the same database.
-    /// It should finish well within an interval, and may be cancelled. Its errors are logged and retried, so they must not
-    /// contain secrets. The pool's own connections are not affected.
+    /// `prepare` gets the pool's current options, and returns those for one connection. They must
+    /// lead to the same database. It should finish well within an interval, and may be cancelled.
+    /// Its errors are logged and retried, so they must not contain secrets. The pool's own
+    /// connections are not affected.
     ///
     /// ```no_run
     /// # use n_and_i_postgres::{ConnectError, PostgresRegistry};
@@ -136,7 +141,8 @@ impl PostgresRegistry {
         }
     }
 
-    /// Upgrades the functions after data loss, because a restore or a cut-over may have brought older ones back.
+    /// Upgrades the functions after data loss, because a restore or a cut-over may have brought
+    /// older ones back.
     async fn upgrade_again(&self) -> sqlx::Result<()> {
         let mut checkout = self.shared.connections.check_out(STEP).await?;
         if schema::outdated_revision(&mut checkout.connection).await?.is_some() {
@@ -195,7 +201,9 @@ impl Registry for PostgresRegistry {
             renewed.version.get_or_insert_with(wire::outdated_schema);
         }
         if request.era.is_some() && matches!(answer, partitions::Answer::NewEra { .. }) {
-            // Best effort: old functions still serve requests, and the worker needs its answer in time.
+            // A new era for a worker that already had one means that the server has lost the
+            // group's data. The upgrade is best effort: old functions still serve requests, and the
+            // worker needs its answer in time.
             let _ = within(STEP.min(group.interval() / 4), "reply", self.upgrade_again()).await;
         }
         Ok(answer)

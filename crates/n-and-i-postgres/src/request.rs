@@ -8,14 +8,15 @@ use crate::transaction::LOCK_TIMEOUT;
 /// Which reply a request asks for.
 #[derive(Clone, Copy)]
 pub(crate) enum Format {
-    /// The reply that every revision of the schema gives. The request omits `planned`, `is_drained` and `overdue`.
+    /// The reply that every revision of the schema gives. The request omits `planned`, `is_drained`
+    /// and `overdue`.
     Basic,
     /// A renewal also has the view's version and the number of the caller's note.
     Annotated,
 }
 
-/// Returns the SQL for one request. It runs as a single transaction, even behind a pooler. The group must be
-/// within the limits.
+/// Returns the SQL for one request. It runs as a single transaction, even behind a pooler. The
+/// group must be within the limits.
 pub(crate) fn statement(group: &Group, request: &Request, format: Format) -> String {
     let tag = literal(stored_name(group));
     let length = group.interval().as_millis();
@@ -81,8 +82,8 @@ fn field(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', r"\\").replace('"', r#"\""#))
 }
 
-/// Encodes partitions as a hexadecimal bitmap, with partition 0 in the leftmost bit. The SQL function pads
-/// it.
+/// Encodes partitions as a hexadecimal bitmap, with partition 0 in the leftmost bit. The SQL
+/// function pads it.
 fn bits(partitions: &PartitionSet) -> String {
     let length = partitions.last().map_or(0, |last| usize::from(last) / 4 + 1);
     let mut digits = vec![0_u32; length];

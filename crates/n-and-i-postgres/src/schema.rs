@@ -1,7 +1,8 @@
 //! Installs the schema and upgrades it in place.
 //!
-//! To ship a change, raise both [`REVISION`] and `schema_revision` in `lease_1`. The SQL must stay idempotent, keep
-//! serving older workers, and never wait long for a table lock, because renewals queue behind it.
+//! To ship a change, raise both [`REVISION`] and `schema_revision` in `lease_1`. The SQL must stay
+//! idempotent, keep serving older workers, and never wait long for a table lock, because renewals
+//! queue behind it.
 
 use sqlx::{AssertSqlSafe, PgConnection, Row};
 
@@ -25,8 +26,9 @@ pub(crate) const SQL: &str = concat!(include_str!("schema/tables.sql"), routines
 /// The revision of the functions.
 pub(crate) const REVISION: i32 = 6;
 
-/// Selects the installed revision: 0 without functions, 1 for functions without a number. The number is part of the
-/// function's source, so it stays true when someone runs an older release's SQL.
+/// Selects the installed revision: 0 without functions, 1 for functions without a number. The
+/// number is part of the function's source, so it stays true when someone runs an older release's
+/// SQL.
 const INSTALLED: &str = "SELECT coalesce(max(coalesce(
         substring(prosrc FROM 'schema_revision CONSTANT int := ([0-9]+)')::int, 1)), 0)
     FROM pg_proc WHERE pronamespace = to_regnamespace('n_and_i') AND proname = 'lease_1'";
@@ -51,8 +53,8 @@ pub(crate) async fn upgrade(connection: &mut PgConnection) -> sqlx::Result<()> {
     run_up_to(connection, REVISION - 1, routines!()).await
 }
 
-/// Runs `sql` in one transaction unless the installed revision is above `revision`. Checks under the lock, because workers
-/// of several releases may start at once.
+/// Runs `sql` in one transaction unless the installed revision is above `revision`. Checks under
+/// the lock, because workers of several releases may start at once.
 async fn run_up_to(connection: &mut PgConnection, revision: i32, sql: &str) -> sqlx::Result<()> {
     let statements = format!(
         "{READ_COMMITTED}{LOCAL_COMMIT}SET LOCAL lock_timeout = '5s'; SELECT pg_advisory_xact_lock({LOCK});

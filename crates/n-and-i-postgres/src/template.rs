@@ -37,7 +37,8 @@ impl Template {
         let options = prepared.map_err(|error| {
             io::Error::other(format!("the connect options could not be prepared: {error}"))
         })?;
-        // sqlx caches certificates and keys until a TLS option is set.
+        // sqlx caches certificates and keys until a TLS option is set. Set the mode to its current
+        // value, so that rotated files are read again.
         let mode = options.get_ssl_mode();
         Ok(options.ssl_mode(mode))
     }

@@ -20,8 +20,8 @@ const REJECTED: &str = "28000";
 
 /// Opens one connection as the registry does, for tools that inspect a database.
 ///
-/// Unlike sqlx, this falls back to an unencrypted connection if the mode is `prefer` and the server's certificate has
-/// X.509 version 1. The first fallback in a process logs a warning.
+/// Unlike sqlx, this falls back to an unencrypted connection if the mode is `prefer` and the
+/// server's certificate has X.509 version 1. The first fallback in a process logs a warning.
 ///
 /// # Errors
 /// If connecting fails. The error for a version 1 certificate includes the remedy.
@@ -29,7 +29,8 @@ pub async fn open_connection(options: &PgConnectOptions) -> sqlx::Result<PgConne
     with_fallback(options.clone(), |options| async move { options.connect().await }).await
 }
 
-/// Calls `connect`, and again without TLS if TLS is optional and cannot work. libpq does so after any failed handshake.
+/// Calls `connect`, and again without TLS if TLS is optional and cannot work. libpq does so after
+/// any failed handshake.
 pub(crate) async fn with_fallback<F>(
     options: PgConnectOptions,
     connect: impl Fn(PgConnectOptions) -> F,
@@ -45,7 +46,8 @@ where
         }
         opened => return opened,
     };
-    // The handshake fails with an I/O error. `Error::Tls` concerns the client's own files.
+    // Fall back only if TLS is optional and the server's certificate is at fault. That shows as an
+    // I/O error in the handshake, whereas `Error::Tls` concerns the client's own files.
     if !matches!((error, options.get_ssl_mode()), (Error::Io(_), PgSslMode::Prefer))
         || environment_asks_for_tls()
     {
@@ -66,7 +68,8 @@ where
     }
 }
 
-/// Returns whether a variable shows that the user expects TLS, although sqlx has left the mode at `prefer`.
+/// Returns whether a variable shows that the user expects TLS, although sqlx has left the mode at
+/// `prefer`.
 fn environment_asks_for_tls() -> bool {
     let differs = |name, harmless| env::var_os(name).is_some_and(|value| value != harmless);
     differs("PGREQUIRESSL", "0") || differs("PGSSLROOTCERT", "") || differs("PGSSLMODE", "prefer")
@@ -78,7 +81,8 @@ fn is_version_1(error: &Error) -> bool {
         && format!("{error:?}").contains("UnsupportedCertVersion")
 }
 
-/// Whether the certificate is trusted, but lacks the host name. Matches the text for the same reason.
+/// Whether the certificate is trusted, but lacks the host name. Matches the text for the same
+/// reason.
 fn is_for_another_host(error: &Error) -> bool {
     matches!(error, Error::Io(_)) && format!("{error:?}").contains("NotValidForName")
 }

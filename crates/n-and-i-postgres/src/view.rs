@@ -11,7 +11,8 @@ use sqlx::Error;
 
 use crate::request::{Format, literal, partitions, stored_name};
 
-/// Returns the SQL for a request, or `None` for an unknown kind. It selects null or no row if the group does not exist.
+/// Returns the SQL for a request, or `None` for an unknown kind. It selects null or no row if the
+/// group does not exist.
 pub(crate) fn statement(group: &Group, request: &ViewRequest) -> Option<String> {
     let name = literal(stored_name(group));
     Some(match request {
@@ -50,12 +51,13 @@ fn propose(name: &str, proposal: &Proposal) -> String {
     )
 }
 
-/// A stamp that is out of range matches no stored one.
+/// Converts a stamp for SQL. One that is out of range becomes -1, which matches no stored stamp.
 fn bigint(stamp: u64) -> i64 {
     i64::try_from(stamp).unwrap_or(-1)
 }
 
-/// Returns the SQL that reads the view. The basic format has no notes, and its version changes with every answer.
+/// Returns the SQL that reads the view. The basic format has no notes, and its version changes with
+/// every answer.
 pub(crate) fn read(group: &Group, format: Format) -> String {
     let (version, plan, note) = match format {
         Format::Basic => ("mine.era || '/' || mine.answers", "NULL", "NULL"),
@@ -79,7 +81,8 @@ pub(crate) fn parse(request: &ViewRequest, reply: &str) -> sqlx::Result<ViewRepl
     }
 }
 
-/// Parses the result of [`read`]. Where restored rows contradict each other, the latest request wins.
+/// Parses the result of [`read`]. Where restored rows contradict each other, the latest request
+/// wins.
 pub(crate) fn parse_view(reply: &str) -> sqlx::Result<View> {
     let (header, lines) = reply.split_once('\n').unwrap_or((reply, ""));
     let mut view = parse_group(&mut header.split(' ')).ok_or_else(|| malformed(header))?;

@@ -17,7 +17,7 @@ const REMINDER: Duration = Duration::from_secs(30);
 
 /// Runs a test script, retrying while Redis is unavailable.
 pub(crate) async fn connect(locator: &Locator) -> Result<(), ConnectError> {
-    // Recently logged errors.
+    // The errors logged since `since`. Each distinct error is logged once per `REMINDER`.
     let mut logged = Vec::new();
     let mut since = Instant::now();
     while let Err(failure) = Box::pin(check(locator)).await {
@@ -56,10 +56,11 @@ async fn check(locator: &Locator) -> Result<(), ConnectError> {
     locator.connect(None, &config).await.map(drop)
 }
 
-/// Returns a client that can report why the server closes a connection, as Redis does in protected mode.
+/// Returns a client that can report why the server closes a connection, as Redis does in protected
+/// mode.
 ///
-/// It skips `CLIENT SETINFO`, whose ignored reply would swallow the error. With a password, it keeps the handshake,
-/// because any error reply to `AUTH` would be reported as a wrong password.
+/// It skips `CLIENT SETINFO`, whose ignored reply would swallow the error. With a password, it
+/// keeps the handshake, because any error reply to `AUTH` would be reported as a wrong password.
 fn first_client(info: &ConnectionInfo) -> Result<Client, ConnectError> {
     let mut settings = info.redis_settings().clone();
     if settings.password().is_none() {

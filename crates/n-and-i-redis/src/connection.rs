@@ -1,4 +1,8 @@
 //! One shared connection, discarded whenever its state is uncertain.
+//!
+//! After a timeout or a failover, a connection may be half-open or lead to a former primary. So
+//! each call borrows the connection, and must declare it usable afterwards. If the call fails or is
+//! cancelled first, the connection is dropped and the next call opens a new one.
 
 use std::any::Any;
 use std::future::{poll_fn, ready};
@@ -17,7 +21,8 @@ use crate::locator::Locator;
 /// The lower bound of the connect timeout for one server.
 const MIN_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Stands in for a group's interval, from which the connect timeout derives.
+/// The interval from which the connect timeout derives when listing groups, where there is no group
+/// to take it from.
 const LISTING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The number of a spare connection, which no shared connection has.
@@ -36,9 +41,9 @@ impl<C: ConnectionLike + Clone + Send + Sync + 'static> Shared for C {
         Box::new(self.clone())
     }
 
-    /// Polls a PING once, which fails immediately if a multiplexed connection's task has exited. The real request
-    /// cannot serve as the probe, because it may have been sent even if its first poll fails. Other connection
-    /// types cannot be probed.
+    /// Polls a PING once, which fails immediately if a multiplexed connection's task has exited.
+    /// The real request cannot serve as the probe, because it may have been sent even if its first
+    /// poll fails. Other connection types cannot be probed.
     fn is_closed(&mut self) -> Pin<Box<dyn Future<Output = bool> + Send + '_>> {
         if !(self as &dyn Any).is::<MultiplexedConnection>() {
             return Box::pin(ready(false));
@@ -119,8 +124,8 @@ pub(crate) fn from_cluster_client(client: redis::cluster::ClusterClient) -> Open
         let client = client.clone();
         let interval = interval_of(group);
         Box::pin(async move {
-            // The client connects to the seed nodes, then to the discovered nodes. Both rounds must fit into an
-            // interval even if a node is unresponsive.
+            // The client connects to the seed nodes, then to the discovered nodes. Both rounds must
+            // fit into an interval even if a node is unresponsive.
             let config = redis::cluster::ClusterConfig::new().set_connection_timeout(interval / 4);
             check_runtime()?;
             let opened = client.get_async_connection_with_config(config).await?;
@@ -181,7 +186,8 @@ impl Connections {
         if let Some(borrowed) = self.borrow() {
             return Ok(borrowed);
         }
-        // All waiters share the error of a failed attempt.
+        // If an attempt failed while this caller waited for the lock, return its error. Otherwise
+        // each waiter would try in turn, and the last would wait for all their timeouts.
         if let Some(error) = self.failed_since(failed) {
             return Err(error);
         }
@@ -243,8 +249,8 @@ impl Connections {
     }
 }
 
-/// A guard for one call. Dropping it without [`keep`](Borrowed::keep), including by cancellation, discards the
-/// shared connection.
+/// A guard for one call. Dropping it without [`keep`](Borrowed::keep), including by cancellation,
+/// discards the shared connection.
 pub(crate) struct Borrowed {
     connections: Arc<Connections>,
     connection: Box<dyn Shared>,
@@ -257,7 +263,7 @@ impl Borrowed {
         &mut *self.connection
     }
 
-    /// Whether the connection proved usable.
+    /// Records whether the connection proved usable, and so stays open after this call.
     pub(crate) fn keep(&mut self, keep: bool) {
         self.keep = keep;
     }
@@ -267,7 +273,8 @@ impl Drop for Borrowed {
     fn drop(&mut self) {
         if !self.keep {
             let mut current = self.connections.current();
-            // Unless another call replaced it meanwhile.
+            // Discard only the connection that this call used. Another call may have opened a
+            // healthy one meanwhile.
             if current.opened == self.number {
                 current.connection = None;
             }

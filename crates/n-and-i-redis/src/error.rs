@@ -1,4 +1,4 @@
-//! Classification of redis-rs errors.
+//! Classifies redis-rs errors: whether the request may have run, and whether a retry can help.
 
 use std::error::Error;
 use std::fmt;
@@ -141,7 +141,7 @@ impl From<NotOpened> for RegistrationError {
     }
 }
 
-/// The connection could not be opened, so nothing was sent.
+/// Classifies an error from opening a connection, when nothing has been sent yet.
 fn while_connecting(error: RedisError) -> RegistrationError {
     if let Some(line) = line(&error) {
         return scripts::server_error(line);
@@ -158,7 +158,7 @@ fn while_connecting(error: RedisError) -> RegistrationError {
     }
 }
 
-/// The registration was sent, or may have been, and no server answered.
+/// Classifies an error after a request may have been sent, when no server has answered.
 pub(crate) fn after_sending(error: RedisError) -> RegistrationError {
     match error.kind() {
         // No node was available, so nothing was sent.
@@ -185,7 +185,8 @@ pub(crate) fn line(error: &RedisError) -> Option<String> {
 /// Returns whether the error concerns only the key: an ACL key pattern or a cluster redirect.
 pub(crate) fn is_about_the_key(error: &RedisError) -> bool {
     let line = line(error).unwrap_or_default();
-    // Redis checks command permissions before key permissions.
+    // Redis checks command permissions before key permissions. So a `NOPERM` that is not about
+    // running the command shows that the command itself is allowed.
     let lacks_only_the_key = line.starts_with("NOPERM") && !line.contains("permissions to run");
     lacks_only_the_key || line.starts_with("MOVED") || line.starts_with("ASK")
 }
@@ -212,7 +213,8 @@ pub(crate) fn is_transient(error: &RedisError) -> bool {
 
 /// Recognizes a transient DNS failure by libc's message, because std has no error kind for it.
 fn is_temporary_lookup(message: &str) -> bool {
-    // glibc, Apple and Windows; musl; FreeBSD.
+    // The first text is that of glibc, Apple and Windows, without its first letter to match either
+    // case. The second is musl's, and the third FreeBSD's.
     ["emporary", "Try again", "at this time"].iter().any(|words| message.contains(words))
 }
 

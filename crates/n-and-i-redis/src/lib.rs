@@ -4,7 +4,7 @@
 //! # async fn example() -> Result<(), n_and_i_redis::ConnectError> {
 //! use n_and_i_redis::RedisRegistry;
 //!
-//! let redis = RedisRegistry::connect("redis://127.0.0.1:6379").await?; // fails on a wrong password
+//! let redis = RedisRegistry::connect("redis://127.0.0.1:6379").await?; // checks the password
 //! // let peers = n_and_i_tokio::discover(redis, config.with_partitions(251)?)?;
 //! # Ok(())
 //! # }
@@ -15,8 +15,8 @@
 //!
 #![doc = concat!("[redis]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/HEAD/docs/operations/redis.md")]
 //!
-//! The worker logs and retries failed requests. It stops only if the client panics, as rustls does without a crypto
-//! provider.
+//! The worker logs and retries failed requests. It stops only if the client panics, as rustls does
+//! without a crypto provider.
 //!
 //! # Features
 //!
@@ -26,8 +26,8 @@
 //! | `tokio-rustls`, `smol-rustls` | TLS. The application installs a crypto provider. With both runtimes, enable TLS for both or for neither: redis-rs 1.8 does not compile otherwise |
 //! | `cluster` | `RedisRegistry::from_cluster`, for a cluster client with your own settings |
 //!
-//! For other options, such as native TLS, enable features of the `redis` crate and pass your own client to
-//! [`RedisRegistry::from_client`].
+//! For other options, such as native TLS, enable features of the `redis` crate and pass your own
+//! client to [`RedisRegistry::from_client`].
 
 #[cfg(not(any(feature = "tokio", feature = "smol")))]
 compile_error!("n-and-i-redis needs a runtime: enable its feature `tokio` or `smol`");

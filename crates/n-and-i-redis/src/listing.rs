@@ -29,7 +29,8 @@ pub(crate) async fn groups(
     }
 }
 
-/// Returns the sorted names of the groups with this prefix, from all primaries that `locator` finds.
+/// Returns the sorted names of the groups with this prefix, from all primaries that `locator`
+/// finds.
 pub(crate) async fn groups_in_cluster(
     locator: &Locator,
     prefix: &str,

@@ -26,12 +26,12 @@ const UNLIMITED: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
 /// A [`Registry`] backed by Redis.
 ///
-/// Clones share one connection. It opens on the first request and is replaced whenever its state is uncertain, so
-/// workers recover from restarts, failovers and half-open connections.
+/// Clones share one connection. It opens on the first request and is replaced whenever its state is
+/// uncertain, so workers recover from restarts, failovers and half-open connections.
 ///
-/// If a firewall or load balancer has an idle timeout shorter than the interval, enable TCP keepalive
-/// (`redis::io::tcp::TcpSettings::set_keepalive`). Otherwise workers detect the dropped connection only when a
-/// request hangs.
+/// If a firewall or load balancer has an idle timeout shorter than the interval, enable TCP
+/// keepalive (`redis::io::tcp::TcpSettings::set_keepalive`). Otherwise workers detect the dropped
+/// connection only when a request hangs.
 #[derive(Clone)]
 pub struct RedisRegistry {
     routes: Arc<Routes>,
@@ -53,23 +53,24 @@ impl RedisRegistry {
     /// in place of `redis`, every connection uses TLS. In a cluster, each group has a connection of
     /// its own.
     ///
-    /// Retries indefinitely while Redis refuses connections, is unresponsive or is loading its data. The event
-    /// `waiting for Redis` logs the cause immediately and every 30 seconds. To limit the wait, wrap the call in a
-    /// timeout such as `tokio::time::timeout`.
+    /// Retries indefinitely while Redis refuses connections, is unresponsive or is loading its
+    /// data. The event `waiting for Redis` logs the cause immediately and every 30 seconds. To
+    /// limit the wait, wrap the call in a timeout such as `tokio::time::timeout`.
     ///
     /// Key permissions are not checked until a worker's first request: see
     /// [`Handle::last_error`](n_and_i::Handle::last_error).
     ///
     /// # Errors
-    /// On a permanent failure: a malformed URL, an unknown host, an untrusted certificate or rejected credentials.
-    /// The error never contains the password.
+    /// On a permanent failure: a malformed URL, an unknown host, an untrusted certificate or
+    /// rejected credentials. The error never contains the password.
     pub async fn connect(url: impl AsRef<str>) -> Result<Self, ConnectError> {
         let locator = Locator::new(url.as_ref())?;
         connect::connect(&locator).await?;
         Ok(Self::from_locator(locator))
     }
 
-    /// Like [`connect`](Self::connect) without the check, for the command line. Nothing is sent yet.
+    /// Like [`connect`](Self::connect) without the check, for the command line. Nothing is sent
+    /// yet.
     #[doc(hidden)]
     pub fn from_locator(locator: Locator) -> Self {
         Self::new(Routes::located(locator))
@@ -85,12 +86,13 @@ impl RedisRegistry {
     /// Creates a registry that gets its connections from `factory`. Use it for a pool or rotating
     /// credentials.
     ///
-    /// Clones share a connection until its state is uncertain, and then call the factory again, one call at a time.
-    /// The factory should time out within an interval.
+    /// Clones share a connection until its state is uncertain, and then call the factory again, one
+    /// call at a time. The factory should time out within an interval.
     ///
-    /// Disable the response timeout (`AsyncConnectionConfig::set_response_timeout(None)`), because the worker has
-    /// its own. The client must not retry commands, because the worker decides which requests are safe to
-    /// repeat. A multiplexed connection never retries. For a cluster, use `from_cluster`.
+    /// Disable the response timeout (`AsyncConnectionConfig::set_response_timeout(None)`), because
+    /// the worker has its own. The client must not retry commands, because the worker decides which
+    /// requests are safe to repeat. A multiplexed connection never retries. For a cluster, use
+    /// `from_cluster`.
     ///
     /// ```no_run
     /// # use n_and_i_redis::RedisRegistry;
@@ -118,12 +120,13 @@ impl RedisRegistry {
 
     /// Registers in a cluster. Nothing is sent yet.
     ///
-    /// Overrides `builder` to disable retries and timeouts. The connect timeout per node is a quarter of the
-    /// interval, so list several seed nodes and choose a long enough interval.
+    /// Overrides `builder` to disable retries and timeouts. The connect timeout per node is a
+    /// quarter of the interval, so list several seed nodes and choose a long enough interval.
     ///
-    /// A group's keys share one hash slot. After a failover, workers own their tasks again within two to five
-    /// intervals. They own nothing during a slot migration. With `use_protocol(ProtocolVersion::RESP3)`, the client
-    /// detects a closed connection before the next request, which avoids losing a lease.
+    /// A group's keys share one hash slot. After a failover, workers own their tasks again within
+    /// two to five intervals. They own nothing during a slot migration. With
+    /// `use_protocol(ProtocolVersion::RESP3)`, the client detects a closed connection before the
+    /// next request, which avoids losing a lease.
     ///
     /// # Errors
     /// If the client cannot be built.
@@ -160,8 +163,8 @@ impl RedisRegistry {
         Ok(borrowed)
     }
 
-    /// Repeats a read on a new connection. If the group is active there, switches to that connection and returns its
-    /// reply.
+    /// Repeats a read on a new connection. If the group is active there, switches to that
+    /// connection and returns its reply.
     async fn follow_group(
         &self,
         group: &Group,

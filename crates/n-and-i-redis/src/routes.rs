@@ -52,9 +52,11 @@ impl Routes {
             route.last_used = Instant::now();
             return Arc::clone(&route.connections);
         }
-        // A program that keeps creating groups must not collect their connections.
+        // Close the connections of idle groups, or a program that keeps creating groups would leak
+        // one for each.
         by_group.retain(|_, route| route.last_used.elapsed() < route.idle_timeout);
-        // Requests may have used the shared connection before the cluster was recognized.
+        // Requests may have opened the shared connection before the cluster was recognized. No
+        // group uses it any more, so close it.
         self.shared.close();
         let connections = Arc::new(Connections::new(connection::from_locator(locator.clone())));
         let route = Route {

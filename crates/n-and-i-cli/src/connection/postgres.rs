@@ -27,7 +27,8 @@ impl Database {
     /// Parses the URL without connecting. `source` names the option or variable in error messages.
     ///
     /// # Errors
-    /// A message with the cause and examples. It does not repeat the URL, which may hold a password.
+    /// A message with the cause and examples. It does not repeat the URL, which may hold a
+    /// password.
     pub(crate) fn at(url: &str, source: &str) -> Result<Self, String> {
         match DatabaseUrl::parse(url) {
             Ok(url) => Ok(Self { url: Box::new(url) }),
@@ -56,20 +57,21 @@ impl Database {
         connected.unwrap_or_else(|_| Err(Error::Io(std::io::ErrorKind::TimedOut.into())))
     }
 
-    /// Creates a registry for this many workers. Waits for an unavailable server and creates missing tables.
+    /// Creates a registry for this many workers. Waits for an unavailable server and creates
+    /// missing tables.
     pub(crate) async fn registry(&self, workers: u32) -> Result<PostgresRegistry, ConnectError> {
         PostgresRegistry::connect_to(&self.url, workers).await
     }
 }
 
-/// Without the password.
+/// Shows only the address, because the URL may hold a password.
 impl fmt::Debug for Database {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Database").field(&self.address()).finish()
     }
 }
 
-/// The SQLSTATE, if the server has answered.
+/// Returns the SQLSTATE, or an empty string if the error is not the server's reply.
 pub(crate) fn code(error: &Error) -> String {
     let code = error.as_database_error().and_then(|error| Some(error.code()?.into_owned()));
     code.unwrap_or_default()

@@ -33,7 +33,9 @@ impl Analyzer {
         }
     }
 
-    /// Whether the stored group is a move's guard. `--partitions 1` declares that it is a real group.
+    /// Returns whether the stored group is the guard of a move, which only keeps old workers out
+    /// (see `moving`). A guard has one partition, so with `--partitions 1` the user declares that
+    /// such a group is a real one.
     pub(super) fn is_guarded(&self, terms: Terms, refused: &[Terms]) -> bool {
         self.partitions != Some(1) && is_guard(terms, refused)
     }
@@ -86,7 +88,8 @@ impl Analyzer {
     }
 }
 
-/// Returns the configuration for inspecting a group. Its interval makes the keys of trial requests expire at once.
+/// Returns the configuration for inspecting a group. Its interval makes the keys of trial requests
+/// expire at once.
 pub(crate) fn trial_config(prefix: &str, name: &str) -> Result<Config, ConfigError> {
     Config::new(name, Duration::from_millis(1))?.with_prefix(prefix)
 }

@@ -1,4 +1,7 @@
 //! A group's state and the history of its size, for all protocols.
+//!
+//! The server's time is divided into numbered intervals. The current one is *open*: workers may
+//! still register in it. Earlier ones are *closed*, and their counts are final.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +20,7 @@ pub(super) enum State {
     Settled,
     Changing,
     Flapping,
-    /// Only the guard of a move is left here.
+    /// The group has moved elsewhere. Only its guard is left here, which keeps old workers out.
     Moved,
 }
 
@@ -27,7 +30,8 @@ pub(super) struct Open {
     pub(super) interval: u64,
     /// How many workers have registered so far.
     pub(super) count: u64,
-    /// Whether the previous interval is a valid basis for leases. `None` before the first registration.
+    /// Whether the previous interval is a valid basis for leases. `None` before the first
+    /// registration.
     pub(super) rests: Option<bool>,
 }
 
@@ -46,7 +50,8 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Records counts by interval. The last count recorded for the open interval becomes its final count.
+    /// Records counts by interval. The last count recorded for the open interval becomes its final
+    /// count.
     pub(super) fn learn(
         &mut self,
         length: u64,

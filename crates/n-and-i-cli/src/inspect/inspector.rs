@@ -80,7 +80,8 @@ impl Source {
             Self::Postgres(postgres) => postgres.snapshot(analyzer, &mut report).await,
         }
         if report.size.is_none() {
-            // Without a lease table in this snapshot, no symptom is known to have lasted.
+            // A symptom is confirmed only if every snapshot in its grace period shows it. This
+            // snapshot has no lease table and so shows none: start all grace periods again.
             analyzer.symptoms = Symptoms::default();
         }
         report.work = Work::of(&report);

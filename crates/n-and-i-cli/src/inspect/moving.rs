@@ -1,7 +1,8 @@
 //! Recognizing a move at the group's old location.
 //!
-//! Workers with `moved_from` join a guard group there, with one partition and their own interval plus 1 ms. The store
-//! refuses the guard while the old group runs, and refuses the old group afterwards.
+//! Workers with `moved_from` join a guard group there, with one partition and their own interval
+//! plus 1 ms. The store refuses the guard while the old group runs, and refuses the old group
+//! afterwards.
 
 use std::fmt;
 
@@ -18,8 +19,8 @@ pub(super) enum Move {
 
 /// Whether these are a guard's terms. `others` are the terms that compete for the same name.
 ///
-/// The store has no marker for a guard, and a move may also change the interval. So 1 ms more than any multiple of
-/// 10 ms counts too.
+/// The store has no marker for a guard, and a move may also change the interval. So 1 ms more than
+/// any multiple of 10 ms counts too.
 pub(super) fn is_guard(terms: Terms, others: &[Terms]) -> bool {
     let base = terms.interval_millis().saturating_sub(1);
     let is_round = base > 0 && base.is_multiple_of(10);

@@ -15,7 +15,8 @@ impl GroupName {
     /// Parses a tag such as `prod:{feeds}`.
     pub(super) fn of_tag(tag: &str) -> Option<Self> {
         let (prefix, name) = tag.strip_suffix('}')?.split_once('{')?;
-        // No group has braces in its name. Workers use such keys to compare two registries.
+        // A group's name cannot contain braces, so this key is no group. Workers create such keys
+        // to find out whether two registries are the same.
         if name.contains(['{', '}']) {
             return None;
         }

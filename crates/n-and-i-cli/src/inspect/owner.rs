@@ -13,7 +13,8 @@ use crate::inspect::name::GroupName;
 #[derive(Debug, Serialize)]
 pub(super) struct OwnerOf {
     task: String,
-    /// One answer per interpretation of the task. The store does not know which one the workers use.
+    /// One answer per interpretation of the task. The store does not know which one the workers
+    /// use.
     answers: Vec<Answer>,
 }
 
@@ -25,7 +26,8 @@ struct Answer {
     partition: Option<i32>,
     /// With pairs, the `i` of the worker.
     index: Option<i64>,
-    /// The worker's name. None if there is no owner, and with pairs, since Redis only counts those workers.
+    /// The worker's name. None if there is no owner, and with pairs, since Redis only counts those
+    /// workers.
     worker: Option<String>,
     /// The address that the worker has published.
     address: Option<String>,

@@ -104,8 +104,8 @@ impl Leases {
         }
     }
 
-    /// Returns the closed intervals in which the group must have had its current size, because no partition has
-    /// moved since.
+    /// Returns the closed intervals in which the group must have had its current size, because no
+    /// partition has moved since.
     pub(super) fn same_since(&self) -> Vec<u64> {
         let open = self.now() / self.micros();
         let size = self.size();

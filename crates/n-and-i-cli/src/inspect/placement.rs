@@ -13,7 +13,8 @@ const ROWS: usize = 5;
 /// The most failing partitions that a finding lists.
 const LISTED: usize = 8;
 
-/// The state of a group in which some worker balances by load. The field names are public, through `--json`.
+/// The state of a group in which some worker balances by load. The field names are public, through
+/// `--json`.
 #[derive(Debug, Serialize)]
 pub(super) struct Placement {
     /// Why the group shares by count.

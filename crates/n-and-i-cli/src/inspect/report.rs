@@ -27,7 +27,7 @@ pub(super) struct Report {
     pub(super) state: Option<State>,
     pub(super) sharing: Option<String>,
     pub(super) interval_ms: Option<u64>,
-    /// Returns the group's parameters.
+    /// The group's parameters.
     #[serde(skip)]
     pub(super) terms: Option<Terms>,
     /// The number of members, if the group has a lease table.
@@ -68,7 +68,8 @@ pub(super) struct Member {
     pub(super) name: String,
     /// The address that the worker has published.
     pub(super) address: Option<String>,
-    /// The age of the current assignment. `None` without partitions, or if the server's clock was set back.
+    /// The age of the current assignment. `None` without partitions, or if the server's clock was
+    /// set back.
     pub(super) for_ms: Option<u64>,
     /// `None` while a legacy group rebalances.
     pub(super) partitions: Option<Vec<i32>>,

@@ -6,7 +6,7 @@ use crate::inspect::name::GroupName;
 
 /// Keeps the list short.
 const MAX_SUGGESTIONS: usize = 3;
-/// From 0 to 1.
+/// The lowest Jaro-Winkler similarity, from 0 to 1, at which a name is suggested.
 const MIN_SIMILARITY: f64 = 0.85;
 
 /// Returns the closest matches among `tags`, which look like `prod:{feeds}`.

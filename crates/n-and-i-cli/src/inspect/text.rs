@@ -57,7 +57,8 @@ impl Text<'_> {
 
     fn write_findings(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let report = self.report;
-        // A group that was stopped or is starting has no finding, but must not read as healthy.
+        // A group that was stopped or is starting has no finding. Omit "findings none" while no
+        // work is being done, because it would read as healthy.
         if report.findings.is_empty() && report.work.status != Status::None {
             row(f, "findings", "none")?;
         }

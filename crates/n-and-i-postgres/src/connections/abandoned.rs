@@ -1,8 +1,9 @@
 //! Requests whose callers have given up.
 //!
-//! A slow server and a silent one look alike. Closing the connection does not stop a slow server's work, and the next
-//! session must compile the functions again. Workers that reconnected after every timeout would keep that server
-//! overloaded, and fill its `max_connections`. So a request outlives its caller, and its connection can be reused.
+//! A slow server and a silent one look alike. Closing the connection does not stop a slow server's
+//! work, and the next session must compile the functions again. Workers that reconnected after
+//! every timeout would keep that server overloaded, and fill its `max_connections`. So a request
+//! outlives its caller, and its connection can be reused.
 
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
@@ -50,10 +51,12 @@ impl Abandoned {
         self.0.is_empty()
     }
 
-    /// Returns whether callers must wait for a late reply instead of connecting. Up to `concurrency` run at once.
+    /// Returns whether callers must wait for a late reply instead of connecting. Up to
+    /// `concurrency` run at once.
     ///
-    /// Replacements can be silent too, for example behind a pooler that has lost its server. So every retry that can still
-    /// save a lease may connect. After that, each connection gets only one replacement.
+    /// Replacements can be silent too, for example behind a pooler that has lost its server. So
+    /// every retry that can still save a lease may connect. After that, each connection gets only
+    /// one replacement.
     pub(super) fn is_full(&self, concurrency: usize) -> bool {
         let can_save_leases = self.0.iter().all(|request| request.sent.elapsed() < request.lease);
         let replacements = if can_save_leases { RETRIES_PER_LEASE } else { 1 };
@@ -64,8 +67,8 @@ impl Abandoned {
         self.0.push(request);
     }
 
-    /// Removes the finished requests and discards their replies. Passes each healthy connection to `reuse`, with the
-    /// time at which it was opened.
+    /// Removes the finished requests and discards their replies. Passes each healthy connection to
+    /// `reuse`, with the time at which it was opened.
     pub(super) fn collect(&mut self, mut reuse: impl FnMut(PgConnection, Instant)) {
         let mut context = Context::from_waker(Waker::noop());
         self.0.retain_mut(|request| {

@@ -1,7 +1,8 @@
 //! Opens the successor of a connection that has reached the pool's `max_lifetime`.
 //!
-//! The old connection serves until its successor works, because credentials may have expired or the server may be full.
-//! The registry has no runtime for a background task, so each request drives the handshake for a short time.
+//! The old connection serves until its successor works, because credentials may have expired or the
+//! server may be full. The registry has no runtime for a background task, so each request drives
+//! the handshake for a short time.
 
 use std::time::{Duration, Instant};
 

@@ -9,7 +9,8 @@ use crate::database_url::DatabaseUrl;
 use crate::error::{ConnectError, is_wrong_password};
 
 impl PostgresRegistry {
-    /// Connects like [`connect`](Self::connect), for a service that has no pool of this sqlx version.
+    /// Connects like [`connect`](Self::connect), for a service that has no pool of this sqlx
+    /// version.
     ///
     /// Needs the feature `tokio` or `smol`, and `rustls` for TLS. [`DatabaseUrl`] describes the
     /// URL. The password file and the certificate and key files are read for each new connection.

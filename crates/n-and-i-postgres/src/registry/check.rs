@@ -9,8 +9,8 @@ use crate::probe::probe;
 use crate::timeout::{STEP, within};
 
 impl PostgresRegistry {
-    /// Verifies the schema and the user's privileges. Unlike [`connect`](Self::connect), this creates
-    /// nothing.
+    /// Verifies the schema and the user's privileges. Unlike [`connect`](Self::connect), this
+    /// creates nothing.
     ///
     /// # Errors
     /// As for `connect`. If something is missing, it is [`ConnectError::Refused`].

@@ -13,11 +13,12 @@ use crate::{error, limits, request};
 impl PostgresRegistry {
     /// Checks that the database can store this group's name, prefix and interval. Changes nothing.
     ///
-    /// Call this at startup to fail fast. Otherwise the worker logs the same error and retries. Only a name that is
-    /// longer than 2,600 bytes or not ASCII costs a round trip.
+    /// Call this at startup to fail fast. Otherwise the worker logs the same error and retries.
+    /// Only a name that is longer than 2,600 bytes or not ASCII costs a round trip.
     ///
     /// # Errors
-    /// [`RegistrationError::Configuration`] names the field, its value and the limit. Other variants are transient.
+    /// [`RegistrationError::Configuration`] names the field, its value and the limit. Other
+    /// variants are transient.
     pub async fn check_group(&self, group: &Group) -> Result<(), RegistrationError> {
         limits::check(group)?;
         let request = Request::new(WorkerId::from_u128(0), Says::StandsBy);

@@ -15,8 +15,8 @@ use crate::timeout::{STEP, within};
 use crate::transaction::{LOCAL_COMMIT, READ_COMMITTED};
 use crate::{error, limits};
 
-/// A second column for a basic request: whether the schema can now serve annotated ones. Unlike a failed attempt, it costs
-/// no round trip and leaves no error in the server's log.
+/// A second column for a basic request: whether the schema can now serve annotated ones. Unlike a
+/// failed attempt, it costs no round trip and leaves no error in the server's log.
 const PROBE: &str = ", has_function_privilege(to_regproc('n_and_i.annotate_1')::oid, 'EXECUTE') AND EXISTS (
     SELECT FROM pg_attribute WHERE attrelid = to_regclass('n_and_i.workers_1') AND attname = 'command')";
 /// One in this many requests has the probe, which is about one per interval.
@@ -34,7 +34,10 @@ impl PostgresRegistry {
         match reply {
             Err(lost) if checkout.is_reused && error::is_disconnect(&lost) => {
                 drop(checkout);
-                // The server recognizes a duplicate by its request number, and calls it stale.
+                // The server probably closed this connection while it was idle, so send the request
+                // again. That is safe: if the first copy did run, the server recognizes the request
+                // number and replies "stale". The first reply is then lost, so the outcome is
+                // unknown.
                 match self.resend(group, request).await {
                     Ok(reply) if reply != "stale" => Ok(reply),
                     _ => Err(RegistrationError::Unknown(lost.into())),
@@ -58,13 +61,16 @@ impl PostgresRegistry {
     }
 
     async fn check_out(&self, group: &Group) -> Result<Checkout<'_>, RegistrationError> {
-        // Report the cause before the worker gives up after half an interval, unless that leaves too little time.
+        // The worker gives up on a request after half an interval. Time out a little earlier, so
+        // that it can log why connecting failed. If that leaves less than a second for a handshake,
+        // use the general limit instead.
         let limit = group.interval() / 8 * 3;
         let limit = if limit < Duration::from_secs(1) { STEP } else { limit.min(STEP) };
         self.shared.connections.check_out(limit).await.map_err(error::while_connecting)
     }
 
-    /// Asks for an annotated reply, unless the schema is too old for one. The server rolls back a refused attempt.
+    /// Asks for an annotated reply, unless the schema is too old for one. The server rolls back a
+    /// refused attempt.
     async fn call<'a>(
         &self,
         mut checkout: Checkout<'a>,
@@ -101,7 +107,8 @@ impl PostgresRegistry {
         let isolation = if self.shared.is_strict.load(Relaxed) { READ_COMMITTED } else { "" };
         let message = format!("{isolation}{LOCAL_COMMIT}{sql}");
         let (checkout, row) = checkout.fetch(message, group.interval() * 2).await;
-        // The default can change after `connect`, for example in a cut-over.
+        // A serialization failure shows that the default isolation level has become stricter since
+        // `connect`, for example in a cut-over. Ask for `READ COMMITTED` from now on.
         if row.as_ref().is_err_and(error::is_serialization_failure) {
             self.shared.is_strict.store(true, Relaxed);
         }

@@ -22,14 +22,15 @@ pub(super) async fn run(connection: &mut PgConnection) -> Result<bool, ConnectEr
     Ok(is_strict)
 }
 
-/// Recreates a schema that was dropped under running workers, unless another version has replaced it.
+/// Recreates a schema that was dropped under running workers, unless another version has replaced
+/// it.
 pub(super) async fn repair(connection: &mut PgConnection) -> Result<(), ConnectError> {
     inspect(connection).await?;
     schema::create(connection).await.map_err(ConnectError::not_created)
 }
 
-/// Returns whether the default isolation level is strict. Refuses a database with the tables of another version, whose
-/// workers would not see ours.
+/// Returns whether the default isolation level is strict. Refuses a database with the tables of
+/// another version, whose workers would not see ours.
 pub(super) async fn inspect(connection: &mut PgConnection) -> Result<bool, ConnectError> {
     const QUERY: &str =
         "SELECT current_setting('default_transaction_isolation') <> 'read committed',
@@ -47,7 +48,8 @@ pub(super) async fn inspect(connection: &mut PgConnection) -> Result<bool, Conne
     }
 }
 
-/// Upgrades outdated functions. A permanent refusal is only a warning, because the old functions still serve requests.
+/// Upgrades outdated functions. A permanent refusal is only a warning, because the old functions
+/// still serve requests.
 async fn upgrade(connection: &mut PgConnection) -> Result<(), ConnectError> {
     const REMEDY: &str =
         "as the owner of the schema n_and_i, run the field `sql` or PostgresRegistry::SCHEMA";

@@ -13,11 +13,11 @@ use crate::transaction::{LOCAL_COMMIT, LOCK_TIMEOUT, READ_COMMITTED, REQUIRE_PRI
 use crate::{error, limits, view};
 
 impl PostgresRegistry {
-    /// Reads a group's view on your own connection, for tools that inspect a database. Returns `None` if the group does
-    /// not exist.
+    /// Reads a group's view on your own connection, for tools that inspect a database. Returns
+    /// `None` if the group does not exist.
     ///
-    /// Unlike [`Registry::view`](n_and_i::Registry::view), this works for a user who may only read, and on the schema of
-    /// an older release, which has no notes. Call it outside a transaction.
+    /// Unlike [`Registry::view`](n_and_i::Registry::view), this works for a user who may only read,
+    /// and on the schema of an older release, which has no notes. Call it outside a transaction.
     ///
     /// # Errors
     /// If the query fails. [`sqlx::Error::Decode`] means that a row has an unknown format.
@@ -32,7 +32,9 @@ impl PostgresRegistry {
         reply?.first().map(|reply| view::parse_view(reply)).transpose()
     }
 
-    /// A server that the workers have left may keep answering, so a silent group is read again on a new connection.
+    /// Serves a view request. After a cut-over, the old server may keep answering on an open
+    /// connection, with a group in which every worker is silent. So such a group is read again on a
+    /// new connection, which may lead to the new server.
     pub(super) async fn serve_view(
         &self,
         group: &Group,
@@ -58,7 +60,8 @@ impl PostgresRegistry {
         let sql = format!("{REQUIRE_PRIMARY}{sql}");
         let mut reply = self.query(&sql).await?;
         if reply.as_ref().is_err_and(error::is_missing_column) {
-            // The tables were busy during the upgrade. Commit at once, to release their lock.
+            // The upgrade could not add the columns for notes, because the tables were busy. Add
+            // them now, in a transaction of their own, so that the table lock is released at once.
             self.query("CALL n_and_i.add_note_columns_1()").await?.map_err(error::while_viewing)?;
             reply = self.query(&sql).await?;
         }
@@ -84,7 +87,8 @@ impl PostgresRegistry {
             let checkout = self.shared.view_connections.check_out(STEP).await;
             let mut checkout = checkout.map_err(error::while_connecting)?;
             let reply = match fetch(&mut checkout.connection, &message).await {
-                // Dropping the checkout closes the idle connections too, so the retry opens a new one.
+                // Dropping the checkout closes the idle connections too, so the retry opens a new
+                // one.
                 Err(lost) if checkout.is_reused && error::is_disconnect(&lost) => continue,
                 // A dropped schema has no groups. The workers recreate it.
                 Err(dropped) if error::is_missing_table(&dropped) => Ok(Vec::new()),

@@ -1,9 +1,10 @@
 //! Chooses the TLS mode and the certificates, so that a connection is as secure as with libpq.
 //!
 //! sqlx differs from libpq in two ways that matter. In the mode `require` it verifies nothing, even
-//! if there is a root certificate. And it adds a root certificate to the system's roots, where libpq
-//! replaces them. So sqlx's `verify-ca` accepts anyone who holds a public certificate for any domain.
-//! Wherever libpq verifies the certificate, this module therefore has the host name verified too.
+//! if there is a root certificate. And it adds a root certificate to the system's roots, where
+//! libpq replaces them. So sqlx's `verify-ca` accepts anyone who holds a public certificate for any
+//! domain. Wherever libpq verifies the certificate, this module therefore has the host name
+//! verified too.
 
 use std::{env, fs};
 
@@ -64,7 +65,7 @@ fn has_file_in_url(settings: &Settings) -> bool {
 fn demand_for_tls(settings: &Settings) -> Result<Option<&Setting>, UrlError> {
     let mut demand = settings.get("sslrootcert").filter(|root| root.value == "system");
     for switch in ["ssl", "requiressl"].into_iter().filter_map(|name| settings.get(name)) {
-        // `PGREQUIRESSL` is only a default for `sslmode`.
+        // As in libpq, `PGREQUIRESSL` is only a default for `sslmode`, so an explicit mode wins.
         if switch.is_in_environment() && settings.get("sslmode").is_some() {
             continue;
         }
@@ -76,7 +77,8 @@ fn demand_for_tls(settings: &Settings) -> Result<Option<&Setting>, UrlError> {
     }
     if let Some(negotiation) = settings.get("sslnegotiation") {
         match negotiation.value.as_str() {
-            // sqlx asks the server for TLS first. That costs a round trip, and is just as secure.
+            // `direct` demands TLS. sqlx cannot start TLS directly and asks the server first, which
+            // costs a round trip but is just as secure.
             "direct" => demand = Some(negotiation),
             "postgres" => {}
             _ => return Err(negotiation.refuse("must be postgres or direct")),
@@ -97,7 +99,9 @@ fn with_verification(
         return Ok(options);
     }
     let Some(file) = root.filter(|root| root.value != "system") else {
-        // sqlx has taken the variable for a path, even if it is empty, `system` or overridden.
+        // sqlx has already taken `PGSSLROOTCERT` for a path, even if it is empty, `system` or
+        // overridden by the URL. Replace it with an empty list, which leaves only the system's
+        // roots.
         if env::var_os("PGSSLROOTCERT").is_some() {
             options = options.ssl_root_cert_from_pem(Vec::new());
         }

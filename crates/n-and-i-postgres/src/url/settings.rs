@@ -59,11 +59,13 @@ impl Setting {
         self.value.parse().map_err(|_| self.refuse(problem))
     }
 
-    /// Returns the error for this setting. `problem` continues a sentence that starts with its name.
+    /// Returns the error for this setting. `problem` continues a sentence that starts with its
+    /// name.
     pub(super) fn refuse(&self, problem: &str) -> UrlError {
         let name = self.name.clone();
         let problem = problem.to_owned();
-        // In a URL with a wrong escape, any value can be a part of the password.
+        // Never quote a value from the URL: after a wrong escape, any value can be a part of the
+        // password.
         let Some(origin) = self.origin.clone() else {
             return UrlError::Parameter { name, problem };
         };
@@ -147,7 +149,8 @@ impl Settings {
                 continue;
             };
             let Some(setting) = self.get(parameter.name) else { continue };
-            // A variable is shared with other programs, and may be meant for other connections.
+            // A setting in the URL always applies. But a variable is shared with other programs,
+            // and may be meant for another kind of connection, so it applies only within its scope.
             let applies = match scope {
                 Scope::All => true,
                 Scope::Tls => is_tls || setting.is_in_url(),

@@ -55,7 +55,8 @@ fn check_parameter(parameter: &Setting) -> Result<(), UrlError> {
     if ["host", "hostaddr", "port"].contains(&name.as_str()) && value.contains(',') {
         return Err(UrlError::MultipleHosts);
     }
-    // This is the rest of a password that contains a question mark.
+    // An unescaped `?` in the password starts the query early. The rest of the password and the `@`
+    // after it then look like an unknown parameter.
     if !is_known && (name.contains('@') || value.contains('@')) {
         return Err(UrlError::Unescaped);
     }

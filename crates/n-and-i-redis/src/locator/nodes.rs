@@ -22,7 +22,8 @@ use crate::time::{limited, timeout};
 
 /// How long the URL's node has before another node is asked too.
 const HEAD_START: Duration = Duration::from_millis(50);
-/// Nodes that disagree during a failover can redirect in a circle.
+/// The most redirects that one attempt follows. Nodes that disagree during a failover can redirect
+/// in a circle.
 const MAX_REDIRECTS: usize = 3;
 
 /// Returns 1 in a cluster, 0 on a single server, and nil if `INFO` is denied. A node that lacks the
@@ -126,7 +127,8 @@ impl Nodes {
             }
             let is_useless = self.is_useless(&refusal);
             return match explain(&server, refusal, config).await {
-                // The real request reports other refusals, and `inspect` looks for their cause.
+                // Return the connection despite a refusal such as a missing permission. The real
+                // request will report it, and `inspect` needs the connection to look for the cause.
                 ConnectError::Refused { .. } if !is_useless => Ok(connection),
                 error => Err(error),
             };
@@ -179,7 +181,8 @@ impl Nodes {
         if is_remembered && !is_related {
             return Err((ErrorKind::Client, "the node has left the cluster").into());
         }
-        // Keep the rotation's position, or a node that cannot help would be asked again and again.
+        // Update the list in place. `next_known` rotates it, and replacing it would restart the
+        // rotation, so that a node that cannot help would be asked again and again.
         known.retain(|old| listed.is_empty() || listed.iter().any(|node| node.id == old.id));
         for node in listed {
             match known.iter_mut().find(|old| old.id == node.id) {

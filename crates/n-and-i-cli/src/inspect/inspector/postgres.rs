@@ -56,7 +56,8 @@ impl PostgresSource {
             role: Some(if is_replica { "replica" } else { "primary" }.to_owned()),
         });
         if is_replica {
-            // A standby has no rows in unlogged tables.
+            // The lease tables are unlogged, so they are not replicated, and there is no group to
+            // read here.
             report.findings.push(Finding::new(
                 "this is a replica: workers cannot use it",
                 "use the address of the primary",
@@ -67,7 +68,7 @@ impl PostgresSource {
                 serde_json::from_str(&health).map_err(|error| Error::Decode(error.into()))?;
             report.findings.extend(health.findings());
             let refusal = match PostgresRegistry::check(&mut connection).await {
-                // The connection was lost.
+                // An error without a SQLSTATE is no refusal by the server: the connection was lost.
                 Err(ConnectError::Refused { source, .. }) if code(&source).is_empty() => {
                     return Err(source);
                 }
@@ -219,7 +220,8 @@ fn is_missing(error: &Error) -> bool {
     ["3F000", "42883", "42P01"].contains(&&*code(error))
 }
 
-/// Returns the first column of the first row. Uses the simple query protocol, which works through poolers.
+/// Returns the first column of the first row. Uses the simple query protocol, which works through
+/// poolers.
 async fn fetch(connection: &mut PgConnection, sql: &str) -> Result<Option<String>, Error> {
     let row = sqlx::raw_sql(AssertSqlSafe(sql.to_owned())).fetch_optional(connection).await?;
     row.map(|row| row.try_get(0)).transpose()

@@ -24,7 +24,8 @@ use crate::inspect::pairs::counters::Guard;
 use crate::inspect::partitions::Silence;
 use crate::inspect::report::{Report, Server};
 
-/// How many calls of `SCAN` a search may take that the user has not asked for.
+/// The most calls of `SCAN` for a search that the user has not asked for, such as that for similar
+/// names. Only `--list` scans the whole database.
 const BOUNDED_SCAN: usize = 20;
 
 /// A Redis client and its cached connection.
@@ -58,7 +59,8 @@ impl RedisSource {
         let is_reused = self.connection.is_some();
         let mut fetched = self.fetch(analyzer, report).await;
         if is_reused && fetched.as_ref().is_err_and(|error| error.redirect_node().is_some()) {
-            // The slot has moved, and a new connection follows it.
+            // The group's hash slot has moved to another cluster node. The error has dropped the
+            // old connection, so this retry connects to the new node.
             fetched = self.fetch(analyzer, report).await;
         }
         if let Err(error) = fetched {
@@ -194,7 +196,8 @@ async fn scan(connection: &mut MultiplexedConnection, rounds: usize) -> RedisRes
     Ok(keys.iter().filter_map(|key| Some(key.strip_suffix(":guard")?.to_owned())).collect())
 }
 
-/// Returns the matching keys that at most `rounds` calls of `SCAN` find, except those that are not UTF-8.
+/// Returns the matching keys that at most `rounds` calls of `SCAN` find, except those that are not
+/// UTF-8.
 async fn scan_keys(
     connection: &mut MultiplexedConnection,
     pattern: &str,

@@ -80,7 +80,8 @@ pub(super) fn findings(info: &InfoDict, wanted_replicas: Option<u64>) -> Vec<Fin
     let replicas = if is_replica { None } else { number("connected_slaves") };
     // Redis reports this field only if `min-replicas-to-write` is set.
     let good = if is_replica { None } else { number("min_slaves_good_slaves") };
-    // Only KeyDB names the thread of a client.
+    // KeyDB also ignores the setting in scripts. It is recognized by `current_client_thread`, a
+    // field that only KeyDB reports.
     let ignores_min_replicas =
         is_before(MIN_REPLICAS_VERSION) || info.contains_key(&"current_client_thread");
     match (good, replicas) {

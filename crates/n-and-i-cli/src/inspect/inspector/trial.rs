@@ -1,4 +1,8 @@
 //! Sends trial requests to check that Redis permits everything that workers need.
+//!
+//! An ACL, a renamed command or a full memory may show only when a script writes. So the trial runs
+//! the workers' own scripts, on scratch keys that start with the group's tag and therefore fall
+//! under the same ACL pattern and cluster slot. The real group is not touched.
 
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -14,8 +18,8 @@ use crate::inspect::finding::Finding;
 /// How long a trial's result is cached.
 const RESULT_TTL: Duration = Duration::from_secs(5);
 
-/// Probes the commands that only some code paths use, on a key that never exists. The last two are needed to clean
-/// up after a write, so checking them first prevents leaked keys.
+/// Probes the commands that only some code paths use, on a key that never exists. The last two are
+/// needed to clean up after a write, so checking them first prevents leaked keys.
 const FIRST: &str = "\
 redis.call('TIME')
 redis.call('GET', KEYS[1])
@@ -104,7 +108,8 @@ impl Trial {
         Some(Finding::new(format!("Redis refuses what workers need: {refusal}"), remedy))
     }
 
-    /// A refusal that matters only if the group will have partitions.
+    /// Returns a note if the group's protocol is unknown and Redis refuses only partitions. That is
+    /// no finding, because the group may share by pairs.
     pub(super) fn note(&self) -> Option<String> {
         let refusal = self.partitions.as_ref()?;
         if self.protocol != Protocol::Either || self.pairs.is_some() {
@@ -123,7 +128,7 @@ struct Refusal {
     error: String,
 }
 
-/// `INCR: OOM command not allowed when used memory > 'maxmemory'.`
+/// Formats as in `INCR: OOM command not allowed when used memory > 'maxmemory'.`
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(command) = &self.command {
@@ -151,7 +156,8 @@ impl Refusal {
         let number = number.parse().unwrap_or(0_usize);
         let command = script.lines().nth(number.wrapping_sub(1)).and_then(command_in);
         if let Some(error) = rest.strip_prefix(": ") {
-            // Redis 6.2 prefixes the script location twice. Dragonfly does so once, with different line numbers.
+            // Redis 6.2 prefixes the script location twice. Dragonfly does so once, and numbers the
+            // lines differently, so its line number would name the wrong command.
             let command = if before.contains(PLACE) { command } else { None };
             Self::new(command, error.trim_start_matches('-'))
         } else {
@@ -161,7 +167,8 @@ impl Refusal {
     }
 
     fn remedy(&self, group: &Group, has_partitions: bool) -> String {
-        // Redis words it in several ways, by version.
+        // The wording of an ACL denial depends on the version of Redis. The first letter of
+        // "permission" is left out to match either case.
         let denials = ["ermission", "user executing the script"];
         if denials.iter().any(|words| self.error.contains(words)) {
             permissions(group, has_partitions)
@@ -196,7 +203,8 @@ pub(super) fn permissions(group: &Group, has_partitions: bool) -> String {
 /// A trial step's result. The inner error is a refusal by Redis.
 type Done<T> = RedisResult<Result<T, Refusal>>;
 
-/// Registers a pairs worker and announces its departure. With a 1 ms interval, the keys expire within milliseconds.
+/// Registers a pairs worker and announces its departure. With a 1 ms interval, the keys expire
+/// within milliseconds.
 async fn register(connection: &mut MultiplexedConnection, group: &Group) -> Done<()> {
     let mut redis = match Redis::start(connection, group, "pairs").await? {
         Ok(redis) => redis,
@@ -213,8 +221,8 @@ async fn register(connection: &mut MultiplexedConnection, group: &Group) -> Done
     Ok(redis.call(&leaving).await?.map(drop))
 }
 
-/// Requests a partition lease and leaves. The keys expire within milliseconds. Returns whether the server detects
-/// data loss.
+/// Requests a partition lease and leaves. The keys expire within milliseconds. Returns whether the
+/// server detects data loss.
 async fn lease(connection: &mut MultiplexedConnection, group: &Group) -> Done<bool> {
     let mut redis = match Redis::start(connection, group, "partitions").await? {
         Ok(redis) => redis,
@@ -232,7 +240,7 @@ async fn lease(connection: &mut MultiplexedConnection, group: &Group) -> Done<bo
                 request.era = Some(era);
                 is_sure = detects_loss;
             }
-            // Another trial is running concurrently.
+            // A concurrent trial has already created the scratch group.
             Ok(_) => {}
             Err(error) => return Ok(Err(Refusal::new(None, &error.to_string()))),
         }
@@ -244,7 +252,7 @@ async fn lease(connection: &mut MultiplexedConnection, group: &Group) -> Done<bo
 
 struct Redis<'a> {
     connection: &'a mut MultiplexedConnection,
-    /// Replaces the key of the group.
+    /// The scratch key that the scripts get in place of the group's key.
     key: String,
 }
 

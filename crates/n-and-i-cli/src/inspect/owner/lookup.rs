@@ -99,7 +99,8 @@ fn of_partition(report: &Report, by: By, partition: i32, task: &str) -> Answer {
     }
 }
 
-/// In a settled group that shares by pairs, the last interval says how many workers there are.
+/// Finds the owner in a group that shares by pairs: task `number` belongs to worker `number % n`.
+/// `n` is the count of the last closed interval, which is reliable only if the group has settled.
 fn of_pair(report: &Report, number: i128) -> Answer {
     let last = if report.state == Some(State::Settled) { report.closed.last() } else { None };
     let task = format!("the task with the number {number}");

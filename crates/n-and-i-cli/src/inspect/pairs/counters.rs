@@ -1,4 +1,7 @@
 //! Parses and interprets a group's counters and guard key in Redis.
+//!
+//! Each interval has a counter, which every worker increments once when it registers. The guard key
+//! holds the group's parameters and the latest counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,7 +10,8 @@ use n_and_i::{Pair, Share, Terms, partitions_of};
 
 use crate::inspect::group::{Closed, History, Open, RECENT, State, format_ranges, is_flapping};
 
-/// The fields of the guard key that `inspect` needs. See docs/internals/layouts.md for the full format.
+/// The fields of the guard key that `inspect` needs. See docs/internals/layouts.md for the full
+/// format.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::inspect) struct Guard {
     /// None if the group shares by pairs.
@@ -52,7 +56,8 @@ impl Guard {
         Terms::new(Duration::from_millis(self.length), self.partitions)
     }
 
-    /// Returns the number of registrations in an interval. Its counter takes precedence over the guard.
+    /// Returns the number of registrations in an interval. Its counter takes precedence over the
+    /// guard.
     fn count(&self, interval: u64, counters: &BTreeMap<u64, u64>) -> Option<u64> {
         let known = match interval.checked_sub(self.interval) {
             Some(0) => Some(self.count),
@@ -71,7 +76,8 @@ impl Guard {
 }
 
 impl History {
-    /// Records the counts that Redis retains. Returns the consecutive closed intervals before the open one.
+    /// Records the counts that Redis retains. Returns the consecutive closed intervals before the
+    /// open one.
     pub(in crate::inspect) fn add(
         &mut self,
         guard: &Guard,
@@ -100,8 +106,8 @@ pub(in crate::inspect) fn state(closed: &[Closed], open: &Open) -> State {
 /// How many intervals a normal rebalance can leave tasks unowned.
 const LONGEST_CHANGE: usize = 4;
 
-/// Describes the tasks or partitions that have been unowned for longer than a rebalance takes. Ownership requires
-/// the same assignment in two consecutive intervals.
+/// Describes the tasks or partitions that have been unowned for longer than a rebalance takes.
+/// Ownership requires the same assignment in two consecutive intervals.
 pub(in crate::inspect) fn not_owned(closed: &[Closed], partitions: Option<i32>) -> Option<String> {
     let recent = &closed[closed.len().saturating_sub(RECENT)..];
     let counts: Vec<_> =

@@ -40,13 +40,15 @@ impl Silence {
         let now = leases.now();
         let interval = leases.micros();
         self.record(numbers, now);
-        // In the first case the numbers are times, so the library is exact in both.
+        // The library's verdict is exact in two cases, and needs no correction. On a server that
+        // does not detect data loss, the answer numbers are times. And if even the group's latest
+        // request is overdue, every worker is silent.
         let view = &mut leases.view;
         if !view.detects_data_loss || view.is_overdue(Phase::Member, view.last_request) {
             return;
         }
         let latest_suspect = latest_suspect(numbers);
-        // The table does keep the time of a standby's request.
+        // Skip standbys: the table keeps the time of their requests, so their silence is exact.
         for worker in view.workers.iter_mut().filter(|worker| worker.phase != Phase::Standby) {
             let Some(sighting) = self.sightings.get(&worker.id) else { continue };
             if now.saturating_sub(sighting.since) > interval {
@@ -72,8 +74,12 @@ impl Silence {
     }
 }
 
-/// Returns the highest number since which the workers that were answered later have had an
-/// interval's worth of answers. Any worker with a lower number has been silent for even longer.
+/// Returns the highest answer number at which a worker is suspected of being silent.
+///
+/// Redis numbers the answers to all workers in one sequence. If `k` workers were answered after
+/// some worker, they use up at most `CALM_RATE * k` numbers per interval while no partition moves.
+/// A worker that lags behind the newest number by more has probably sent nothing for an interval.
+/// Any worker with a lower number has been silent for even longer.
 fn latest_suspect(numbers: &AnswerNumbers) -> Option<u64> {
     let mut numbers: Vec<_> = numbers.values().copied().collect();
     numbers.sort_unstable_by_key(|&number| Reverse(number));

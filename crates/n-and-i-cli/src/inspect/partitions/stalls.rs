@@ -46,7 +46,8 @@ impl Leases {
         Finding::new(problem, remedy)
     }
 
-    /// A silent worker without partitions stops no work, unless some are waiting for it.
+    /// Returns a finding for the silent workers that hold up work: those that own partitions, and
+    /// members for which free partitions are waiting.
     fn silent_owners(&self, symptoms: &Symptoms) -> Option<Finding> {
         let mut names = Vec::new();
         let mut count = 0;
@@ -63,8 +64,9 @@ impl Leases {
         if names.is_empty() {
             return None;
         }
-        // A silent worker has used up over an interval of its lease. Of an early suspect, only its
-        // grace period is certain.
+        // Subtract the time for which the silence has certainly lasted. That is normally a whole
+        // interval. But a worker that was suspected early, from its answer number, is known to be
+        // silent only for the symptom's grace period, a third of an interval.
         let used_tenths = if self.has_early_suspect { 3 } else { 10 };
         let seconds = self.seconds(EVICTION_TENTHS - used_tenths);
         let outlook = match count {
@@ -97,7 +99,8 @@ impl Leases {
         let lasting =
             unowned.filter(|&partition| symptoms.is_confirmed(Symptom::Unowned(partition)));
         let count = lasting.count();
-        // The workers' limits have a finding of their own.
+        // Partitions that are unowned because all workers are at their limits are reported by
+        // `room_finding`.
         if count <= self.summary.without_room as usize {
             return None;
         }

@@ -23,8 +23,9 @@ pub(super) enum Symptom {
     Silent(WorkerId),
     /// Every worker is drained or silent.
     NobodyLeft,
-    /// Some partitions were reclaimed in a new era, and others were not. In a new group, no
-    /// partition has an owner until all are free.
+    /// The store has started a new era (epoch) of the table, and workers have reclaimed only some
+    /// partitions. A new group cannot look like this, because there no partition has an owner until
+    /// all are free.
     DataLoss,
     Unowned(u16),
 }
@@ -72,7 +73,8 @@ impl Leases {
     /// Returns each symptom with its grace period in microseconds.
     fn symptoms(&self, is_silence_exact: bool) -> Vec<(Symptom, u64)> {
         let view = &self.view;
-        // A live worker sends a request every quarter of an interval.
+        // A live worker sends a request every quarter of an interval, so a third is long enough to
+        // see one.
         let one_renewal = self.micros() / 3;
         let are_all_silent = view.is_overdue(Phase::Member, view.last_request);
         let mut symptoms = Vec::new();
@@ -89,13 +91,15 @@ impl Leases {
         }
         if !view.unknown.is_empty() && !self.is_starting() {
             // Redis is read in pages, so one snapshot can mix the times before and after the first
-            // grant of a new group. Any later snapshot settles that.
+            // grant of a new group, which looks like data loss. A grace period of 1 microsecond
+            // demands a second snapshot, which settles that.
             symptoms.push((Symptom::DataLoss, 1));
         }
 
         let grace = UNOWNED_INTERVALS * self.micros();
         symptoms.extend(view.free.iter().map(|partition| (Symptom::Unowned(partition), grace)));
-        // These have had no owner since the era began.
+        // An unknown partition has had no owner since the table's era began. If that is longer ago
+        // than the grace period, one snapshot confirms the symptom.
         let grace =
             if self.now().saturating_sub(view.era.at.as_micros()) > grace { 0 } else { grace };
         symptoms.extend(view.unknown.iter().map(|partition| (Symptom::Unowned(partition), grace)));

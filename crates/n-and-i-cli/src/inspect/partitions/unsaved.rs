@@ -1,7 +1,7 @@
 //! Explains why a worker keeps more than its share: a rebalance waits for its saves.
 //!
-//! Notes do not list pinned partitions. But a save that keeps failing shows as a failure of work that
-//! still runs, and a member with such work and a surplus is most likely waiting for it.
+//! Notes do not list pinned partitions. But a save that keeps failing shows as a failure of work
+//! that still runs, and a member with such work and a surplus is most likely waiting for it.
 
 use n_and_i::partitions::{Phase, WorkerView};
 

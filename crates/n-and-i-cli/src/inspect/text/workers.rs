@@ -1,4 +1,5 @@
-//! The table of workers. Each row starts with the worker's state, and workers in trouble come first.
+//! The table of workers. Each row starts with the worker's state, and workers in trouble come
+//! first.
 //!
 //! Names and addresses are never shortened, because operators copy them into `drain`. An address
 //! that does not fit in its row gets a line of its own.

@@ -1,6 +1,7 @@
 //! Finds workers of another implementation that count under the name of a partitioned group.
 //!
-//! They use only the counters of the pairs protocol and ignore the lease table, so both sides own every task.
+//! They use only the counters of the pairs protocol and ignore the lease table, so both sides own
+//! every task.
 
 use std::collections::BTreeSet;
 
@@ -13,8 +14,8 @@ use crate::inspect::finding::Finding;
 
 /// Returns a finding if the open interval or the one before has a counter.
 ///
-/// An older counter proves nothing: our own workers leave some behind when a group changes from pairs to partitions,
-/// which takes two silent intervals.
+/// An older counter proves nothing: our own workers leave some behind when a group changes from
+/// pairs to partitions, which takes two silent intervals.
 pub(super) async fn find(
     connection: &mut MultiplexedConnection,
     group: &Group,
@@ -31,7 +32,8 @@ pub(super) async fn find(
 
     for interval in intervals.into_iter().rev() {
         let key = scripts::counter_key(group, interval);
-        // A key of another type is no counter, and the snapshot has already noted a denied `GET`.
+        // Discard the note about a refused `GET`. Either the key has another type and is no
+        // counter, or the ACL denies `GET`, which the snapshot has already noted.
         let value: Option<Option<Vec<u8>>> =
             optional(connection, &["GET", &key], &mut Vec::new()).await?;
         if value.flatten().is_some_and(|value| is_count(&value)) {
@@ -48,10 +50,14 @@ pub(super) async fn find(
     Ok(None)
 }
 
-/// Returns whether this is the open interval or the one before, at the length that its number implies.
+/// Returns whether `interval` is the open interval or the one before.
+///
+/// The other workers' interval length is unknown. But an interval's number is the time divided by
+/// the length, so the length is estimated as the time divided by the number.
 fn is_recent(interval: u64, now_millis: u64) -> bool {
     let Some(mut length) = now_millis.checked_div(interval) else { return false };
-    // From some minutes up, several lengths fit one number. Assume whole seconds.
+    // For intervals of several minutes and more, the estimate is too coarse: even an old counter
+    // fits some length in milliseconds. So assume that the length is a whole number of seconds.
     if length > interval / 4 {
         length -= length % 1_000;
     }

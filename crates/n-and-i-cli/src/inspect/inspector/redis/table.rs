@@ -45,7 +45,8 @@ impl Table {
     }
 }
 
-/// Sends each script's text, so that reading needs no permission for `EVALSHA`. Keeps the client's error for diagnosis.
+/// Sends each script's text, so that reading needs no permission for `EVALSHA`. Keeps the client's
+/// error for diagnosis.
 struct Eval<'a> {
     connection: &'a mut MultiplexedConnection,
     error: Option<RedisError>,
