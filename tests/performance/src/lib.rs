@@ -50,7 +50,8 @@ impl Requests {
                 })
             });
             let commands: Vec<_> = commands.collect();
-            for (worker, answer) in run(&commands, 100, connection).iter().enumerate() {
+            for (worker, answer) in run_in_batches_of(100, &commands, connection).iter().enumerate()
+            {
                 requests.hear(worker, answer);
             }
         }
@@ -120,7 +121,11 @@ impl Requests {
 }
 
 /// Runs the commands, so many at a time.
-pub fn run(commands: &[Cmd], at_a_time: usize, connection: &mut Connection) -> Vec<String> {
+pub fn run_in_batches_of(
+    at_a_time: usize,
+    commands: &[Cmd],
+    connection: &mut Connection,
+) -> Vec<String> {
     let chunks = commands.chunks(at_a_time).flat_map(|commands| {
         let mut pipeline = redis::pipe();
         for command in commands {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use n_and_i::Config;
-use n_and_i_performance::{Requests, load, run};
+use n_and_i_performance::{Requests, load, run_in_batches_of};
 use n_and_i_test_support::RedisServer;
 
 const WORKERS: usize = 10_000;
@@ -28,7 +28,7 @@ fn the_largest_group_is_small_and_renews_by_three_commands() {
     let count = || commands.map(|name| server.calls(name));
     let renewals: Vec<_> = (0..WORKERS).map(|worker| requests.renew(worker)).collect();
     let before = count();
-    let answers = run(&renewals, 100, &mut connection);
+    let answers = run_in_batches_of(100, &renewals, &mut connection);
     let after = count();
     assert!(answers.iter().all(|answer| answer.starts_with("same ")), "{:?}", answers[0]);
     let each = WORKERS as u64;

@@ -177,7 +177,7 @@ fn a_worker_that_is_stopped_twice_hands_nothing_over() {
 
 /// The server's clock steps by `[a, b, c]` ms: before the leaver leaves, after it, and before the
 /// successor's first registration. All workers but those two are slow to register meanwhile.
-fn steps(stop_at: f64, [a, b, c]: [i64; 3]) {
+fn hand_off_with_clock_steps_ms(stop_at: f64, [a, b, c]: [i64; 3]) {
     let mut group = Workers::new(config());
     for _ in 0..20 {
         group.join();
@@ -240,8 +240,9 @@ fn steps(stop_at: f64, [a, b, c]: [i64; 3]) {
 /// Together they are longer than the gap.
 #[test]
 fn small_steps_of_the_clock_around_a_hand_off_do_no_harm() {
-    steps(0.88, [1_480, 1_480, 0]);
-    steps(0.88, [1_480, 360, 360]);
+    let stop_at_phase = 0.88;
+    hand_off_with_clock_steps_ms(stop_at_phase, [1_480, 1_480, 0]);
+    hand_off_with_clock_steps_ms(stop_at_phase, [1_480, 360, 360]);
 }
 
 #[test]

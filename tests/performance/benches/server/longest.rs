@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use n_and_i::partitions::Answer;
 use n_and_i::{Config, Group};
-use n_and_i_performance::{Requests, load, run};
+use n_and_i_performance::{Requests, load, run_in_batches_of};
 use n_and_i_test_support::RedisServer;
 use redis::Connection;
 
@@ -80,7 +80,7 @@ fn lose(mut requests: Requests, every: usize, connection: &mut Connection) {
     let answer = requests.ask(0, connection, |_| {});
     let Answer::Renewed(latest) = answer else { panic!("{answer:?}") };
     let renewals: Vec<_> = left().map(|worker| requests.renew(worker)).collect();
-    run(&renewals, 100, connection);
+    run_in_batches_of(100, &renewals, connection);
     redis::cmd("SLOWLOG").arg("RESET").exec(connection).expect("it is done");
     // After fifty requests, all workers were looked at.
     let successors = || left().rev().take(200);

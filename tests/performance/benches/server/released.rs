@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use n_and_i::Config;
-use n_and_i_performance::{Requests, load, run};
+use n_and_i_performance::{Requests, load, run_in_batches_of};
 use n_and_i_test_support::RedisServer;
 
 use super::used;
@@ -42,7 +42,7 @@ fn alternate(size: u16) -> [[f64; 2]; ROUNDS] {
             let batch = workers.by_ref().take(RENEWALS.into());
             let commands: Vec<_> = batch.map(|worker| requests.renew(worker)).collect();
             let [before, ..] = used(&server);
-            let answers = run(&commands, 16, &mut connection);
+            let answers = run_in_batches_of(16, &commands, &mut connection);
             let [after, ..] = used(&server);
             assert!(answers.iter().all(|answer| answer.starts_with("same ")));
             (after - before) * 1e6 / f64::from(RENEWALS)

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use n_and_i::scripts::{Call, parse};
 use n_and_i::{Config, Group, IdempotencyKey, Request, ServerTime, Stamp, WorkerId};
-use n_and_i_performance::{Requests, load, run};
+use n_and_i_performance::{Requests, load, run_in_batches_of};
 use n_and_i_test_support::RedisServer;
 use redis::Cmd;
 
@@ -40,7 +40,7 @@ pub(crate) fn measure() {
         let at_a_time = if round % 2 == 0 { 16 } else { 1 };
         let mut take = |way: String, commands: &[Cmd], answer: &str| {
             let before = used(&server);
-            let answers = run(commands, at_a_time, &mut connection);
+            let answers = run_in_batches_of(at_a_time, commands, &mut connection);
             let after = used(&server);
             assert!(round < 2 || answers.iter().all(|found| found.starts_with(answer)), "{way}");
             let count = f64::from(u32::try_from(commands.len()).expect("some thousands"));

@@ -167,7 +167,7 @@ impl Embedder {
                     self.messages.push(Message::View(number, request));
                 }
                 Output::Own(owned) => {
-                    self.tenures.retain(|partition, _| owned.contains(*partition))
+                    self.tenures.retain(|partition, _| owned.contains(*partition));
                 }
                 Output::Expire(_) => self.tenures.clear(),
                 Output::Revoke(holds) => {
