@@ -23,7 +23,7 @@ pub(super) const LEASE: Script = Script {
         include_str!("partitions/expiry.lua"),
         include_str!("partitions/main.lua")
     ),
-    sha1: "127b41f0f94a6460f67fd4021a1341d7af63e57b",
+    sha1: "390cf5ba6d295278afe9585c4f51e8bcde3c9b7e",
 };
 
 impl Call {

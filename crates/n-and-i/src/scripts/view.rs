@@ -24,7 +24,7 @@ pub(super) const VIEW: Script = Script {
         include_str!("view/read.lua"),
         include_str!("view/main.lua")
     ),
-    sha1: "3d4e32850f792d33e74c652c774437fb41c9794d",
+    sha1: "bd07a5072938311214c2cc675d99f2a7fa4624dc",
 };
 
 /// One [`ViewRequest`] without I/O. A large view is read in pages, so that renewals run in between.

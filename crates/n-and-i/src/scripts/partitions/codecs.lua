@@ -1,8 +1,9 @@
--- The rest of the encoding that layout.lua describes. Lua allocates a function each time it passes the definition, so this
--- file follows renewal.lua and adds nothing to the cost of a plain renewal.
+-- The rest of the encoding that layout.lua describes. Lua allocates a function each time it passes
+-- the definition, so this file follows renewal.lua and adds nothing to the cost of a plain renewal.
 local layout = {}
 
--- The values of `more` between the server's id and the vacancies. `new_table` in era.lua describes them.
+-- The values of `more` between the server's id and the vacancies. `new_table` in era.lua describes
+-- them.
 local COUNTERS = { 'token', 'grace_until', 'sweep_remaining', 'sweep_oldest', 'generation', 'targets_assigned',
   'extras_assigned', 'queue_head', 'queue_tail', 'slots' }
 
@@ -35,6 +36,8 @@ function layout.decode_table(header, more)
 end
 
 function layout.encode_header(state)
+  -- The placeholder of an unstable table equals no record's value, so the fast path's comparison
+  -- fails.
   local stable_generation = state.stable_generation and format('%09.0f', state.stable_generation) or '#########'
   return join_header(state.terms, state.era, stable_generation, format(PADDED, state.oldest_answer),
     format('%05.0f', state.members), format(PADDED, state.watermark), format(PADDED, state.answers),
@@ -59,7 +62,8 @@ function layout.replace_token(more, token)
   return server .. format(' %.0f', token) .. rest
 end
 
--- Returns the record and the text of its partitions. `admit` in membership.lua describes the values.
+-- Returns the record and the text of its partitions. `admit` in membership.lua describes the
+-- values.
 function layout.decode_record(id, line)
   local _, revision, number, answer, rest = split_record(line)
   local phase, slot, last_request, token, generation, target, partitions_at =
@@ -69,7 +73,9 @@ function layout.decode_record(id, line)
   return record, sub(rest, partitions_at)
 end
 
--- An unstable record and an unstable header have different placeholders, so that the two never match.
+-- Returns the text of a record. The fast path compares its first column with the header's stable
+-- generation. An unstable record and an unstable header have different placeholders, because two
+-- equal ones would look like a match.
 function layout.encode_record(record, partitions, is_stable)
   local rest = format('%s %.0f %.0f %.0f %.0f %.0f %s', record.phase, record.slot, record.last_request, record.token,
     record.generation, record.target, partitions)
@@ -93,6 +99,9 @@ function layout.encode_refused(refused)
   return table.concat(entries, ',')
 end
 
+-- Returns the end of the header: when the first refusal expires, how many workers are refused, and
+-- the terms of the latest. With that, a plain renewal can report refusals without reading their
+-- list.
 function layout.encode_trailer(refused)
   local earliest = math.huge
   for _, entry in ipairs(refused) do
@@ -113,12 +122,15 @@ function layout.name_in_slot(line)
   return sub(line, 34)
 end
 
--- A grant raises the token. A release, an eviction or a claim changes the stored texts `free` or `unknown`. Those can
--- be very long, so only their lengths and their starts count. The next grant reveals any change that this misses.
+-- Returns the view's version, which must change with every change of owner. A grant raises the
+-- token. A release, an eviction or a claim changes the stored texts `free` or `unknown`. Those can
+-- be very long, so only their lengths and their starts count. The next grant reveals any change
+-- that this misses.
 function layout.encode_version(state, stamp, free, unknown)
   return join_version(state.era, format('%09.0f', state.generation), format('%.0f', state.token), stamp, free, unknown)
 end
 
+-- Returns the id of an era, which is one lifetime of the table: who started it, and when.
 function layout.encode_era(worker, started)
   return sub(worker, 1, 16) .. '-' .. format(PADDED, started)
 end
@@ -127,11 +139,14 @@ function layout.era_start(era)
   return match(era, '%-(%d+)') + 0
 end
 
+-- Returns the field `group` in the format of the legacy protocol. A legacy worker reads these
+-- terms, finds that they are not its own, and is refused.
 function layout.encode_group(terms)
   return 'places ' .. terms .. ' - 0 0 0 0 - -1 0 - 0 0'
 end
 
--- These two return the terms in the guard of another protocol, or nil if the text is no such guard.
+-- These two return the terms in a *guard*, the text in which the legacy or the pairs protocol keeps
+-- a group's state. They return nil if the text is no such guard.
 function layout.legacy_terms(guard)
   return match(guard, '^places (%d+ %d+ %d+) ')
 end

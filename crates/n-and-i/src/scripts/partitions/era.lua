@@ -1,9 +1,19 @@
--- Eras and terms. An era is an epoch: one lifetime of the table. A new era starts when the table is missing, has expired,
--- has lost writes, or changes its terms, which are the group's interval and partition count.
+-- Eras and terms: how the table stays safe when it does not know all leases.
+--
+-- An *era* is an epoch: one lifetime of the table. A new era starts when the table is missing, has
+-- expired, has lost writes, or changes its terms. Workers may still hold leases that the new table
+-- knows nothing of. So its partitions start as `unknown`: their holders can claim them, but nobody
+-- is granted one until a whole lease has passed.
+--
+-- The *terms* are the group's interval and partition count. A worker with other terms would time
+-- leases wrongly, or map tasks to other partitions. So it is refused until no lease on the old
+-- terms can be live.
 
+-- How many refused workers the table lists, so that they cannot make it grow without bound.
 local MAX_REFUSED = 50
 
--- Returns the replication id, which changes in a restart or a failover. Returns an error reply if the ACL forbids INFO.
+-- Returns the replication id, which changes in a restart or a failover. Returns `NO_SERVER_ID` if
+-- the server has none, and an error reply if the ACL forbids INFO.
 local function server_id()
   local info = try('INFO', 'replication')
   if info.err then
@@ -13,6 +23,7 @@ local function server_id()
   return id and string.find(id, '[^0]') and id or NO_SERVER_ID
 end
 
+-- Returns an empty table in which any partition may still be leased from an earlier era.
 local function new_table(terms, server, token)
   local partition_count = layout.partition_count(terms)
   return {
@@ -20,14 +31,18 @@ local function new_table(terms, server, token)
     era = layout.encode_era(request.worker, now), server = server,
     -- The number of the latest answer, and the greatest fencing token.
     answers = 0, token = token,
-    -- Leases from answers up to the watermark have expired. No worker's latest answer is before `oldest_answer`.
+    -- Leases from answers up to the watermark have expired. No worker's latest answer is before
+    -- `oldest_answer`.
     watermark = 0, oldest_answer = 0,
     last_request = now, grace_until = 0,
-    -- The slots that the current sweep has yet to check, or -1 between sweeps, and the oldest answer that it has found.
+    -- The slots that the current sweep has yet to check, or -1 between sweeps, and the oldest
+    -- answer that it has found.
     sweep_remaining = -1, sweep_oldest = 0,
-    -- `slots` counts records. `members` counts members and vacancies, and the generation rises when it changes.
+    -- `slots` counts records. `members` counts members and vacancies, and the generation rises when
+    -- it changes.
     slots = 0, members = 0, generation = 1, vacancies = {},
-    -- How many members have a target in this generation, and how many of those targets include an extra partition.
+    -- How many members have a target in this generation, and how many of those targets include an
+    -- extra partition.
     targets_assigned = 0, extras_assigned = 0,
     -- The first ticket in the standby queue, and the next one to issue.
     queue_head = 0, queue_tail = 0,
@@ -36,13 +51,14 @@ local function new_table(terms, server, token)
   }
 end
 
--- Replaces the table and discards pending changes. Pass `all_free` only if no lease can be live. Returns an error reply,
--- or nil on success.
+-- Replaces the table and discards pending changes. Pass `all_free` only if no lease can be live.
+-- Returns an error reply, or nil on success.
 local function start_era(terms, all_free)
   local server = server_id()
   if is_error(server) then
     return server
   end
+  -- Keep the fencing token, which must not go back.
   state = new_table(terms, server, state and state.token or request.token)
   loaded, changed_fields, changed_records = nil, {}, {}
   if all_free then
@@ -50,26 +66,34 @@ local function start_era(terms, all_free)
   end
 end
 
--- A server that cannot detect data loss numbers answers by its clock, so that a rollback never repeats a number.
+-- A server that cannot detect data loss numbers answers by its clock, so that a rollback never
+-- repeats a number.
 local function number_answer()
   state.answers = state.server == NO_SERVER_ID and max(state.answers + 1, now) or state.answers + 1
 end
 
+-- Returns the reply that tells a worker the current era, and whether the server detects data loss.
+-- It renews no lease.
 local function announce_era()
   return format('era %s %016.0f %s', state.era, state.answers, state.server == NO_SERVER_ID and '0' or '1')
 end
 
--- Whether the caller knows of a write that the table lacks.
+-- Whether the caller knows of a write that the table lacks: an answer that the table has not given
+-- yet, or a later revision than the caller's record has. If the server cannot detect data loss, a
+-- later renewal than the record's counts too.
 local function is_rolled_back(record)
   return request.watermark + 0 >= state.answers or record
     and (request.revision > record.revision or state.server == NO_SERVER_ID and request.latest_answer > record.answer)
 end
 
--- Also true if the ACL forbids the check. `start_era` then reports the error.
+-- Whether another server than the era's first now answers, as after a restart or a failover. Also
+-- true if the ACL forbids the check. `start_era` then reports the error.
 local function may_have_lost_writes()
   return state.server ~= NO_SERVER_ID and server_id() ~= state.server
 end
 
+-- Whether the table has been idle for six intervals, or for three if all workers have left. Until
+-- then, workers that reconnect keep their partitions.
 local function has_expired()
   return now - state.last_request > (state.slots > 0 and 6 or 3) * state.interval
 end
@@ -79,11 +103,13 @@ local function is_vacant()
   return state.slots == 0 and is_empty(state.unknown)
 end
 
--- Changes with every answer, so a refused worker can tell when the group has gone idle.
+-- Returns a value that changes with every answer to the group's own workers, so that a refused
+-- worker can tell when the group has gone idle.
 local function fingerprint()
   return format('%016x%016x', layout.era_start(state.era), state.answers)
 end
 
+-- Returns the refusal of a caller whose group runs on other terms or on another protocol.
 local function occupied(terms, group_fingerprint, is_legacy)
   return format('other %s %s %s', is_legacy and '1' or '0', group_fingerprint, terms)
 end
@@ -99,6 +125,9 @@ end
 -- Lists the caller as refused, so that the members can report the conflict.
 local function refuse()
   local interval, terms = interval_of(request.terms), layout.without_version(request.terms)
+  -- A lease lasts two intervals. Keep the entry for one lease on the caller's terms, which outlasts
+  -- its backoff of at most one interval. Add one lease on the group's terms, in which every member
+  -- renews and so sees the entry.
   local refused = { { id = request.worker, terms = terms, deadline = now + 2 * (interval + state.interval) } }
   for _, entry in ipairs(state.refused) do
     if entry.id ~= request.worker and #refused < MAX_REFUSED then
@@ -108,14 +137,18 @@ local function refuse()
   state.refused = refused
 end
 
--- Switches to the caller's terms if no lease on the old terms can be live. Otherwise returns the refusal.
+-- Switches to the caller's terms if no lease on the old terms can be live. Otherwise returns the
+-- refusal.
 local function change_terms()
+  -- The caller has seen `idle_fingerprint` unchanged for a whole lease. If it still matches, nobody
+  -- has renewed since.
   if request.idle_fingerprint ~= fingerprint() and not is_vacant() then
     refuse()
     save_refusal()
     return occupied(state.terms, fingerprint())
   elseif may_have_lost_writes() then
-    -- The lost writes may have granted or renewed leases. Restart the wait in a new era on the old terms.
+    -- The lost writes may have granted or renewed leases. Restart the wait in a new era on the old
+    -- terms.
     local failure = start_era(state.terms)
     if failure then
       return failure
@@ -130,12 +163,17 @@ local function foreign_key()
   return redis.error_reply('BADGUARD ' .. key .. ' holds something else')
 end
 
--- Takes the key over from a group of another protocol if the caller has seen it idle. Otherwise returns the refusal.
+-- Takes the key over from a group of another protocol if the caller has seen it idle. Otherwise
+-- returns the refusal.
+--
+-- `guard` is the text in which that protocol keeps the group's state. `terms` is nil if the text
+-- belongs to no known protocol.
 local function change_protocol(terms, guard, is_legacy)
   if not terms then
     return foreign_key()
   end
-  -- The fingerprint covers the server's id, because a failover can restore a state that the caller saw earlier.
+  -- The fingerprint covers the server's id, because a failover can restore a state that the caller
+  -- saw earlier.
   local server = server_id()
   if is_error(server) then
     return server
@@ -150,12 +188,14 @@ end
 -- Creates the table, unless the key holds something else. Then returns a refusal or an error reply.
 local function create_table()
   if first_read.err then
+    -- A group that shares by pairs keeps a string under this key, on which HMGET fails.
     local guard = string.find(first_read.err, 'WRONGTYPE') and try('GET', key)
     if not guard then
       return first_read
     end
     return change_protocol(not is_error(guard) and layout.pairs_terms(guard), guard, false)
   end
+  -- A hash with this field, but without a table, belongs to a group of the legacy protocol.
   local guard = call('HGET', key, 'group')
   if guard then
     return change_protocol(layout.legacy_terms(guard), guard, true)
@@ -166,7 +206,8 @@ local function create_table()
   return start_era(request.terms)
 end
 
--- Makes `state` a table on the caller's terms. Returns a refusal or an error reply if that is impossible.
+-- Makes `state` a table on the caller's terms. Returns a refusal or an error reply if that is
+-- impossible.
 local function open_table()
   if not stored_header then
     return create_table()
@@ -177,7 +218,9 @@ local function open_table()
   if state.terms ~= request.terms then
     return change_terms()
   elseif has_expired() then
-    -- The clock may have stepped, so leases may still be live. Only a worker on the same terms waits long enough for them.
+    -- An expired table frees nothing, because a clock step looks the same and leases may be live. A
+    -- new era waits them out. That is enough only on the same terms: a worker with a shorter
+    -- interval would not wait for long enough.
     return start_era(state.terms)
   end
 end

@@ -1,5 +1,6 @@
--- The encoding of the group's hash. Only this file and codecs.lua know the order or the width of a stored value. Released
--- workers read `table` and the records by column, so the widths must not change.
+-- The encoding of the group's hash. Only this file and codecs.lua know the order or the width of a
+-- stored value. Workers of earlier releases read `table` and the records by column, so the widths
+-- must not change.
 --
 --   table      the header: all that a plain renewal needs to know about the group
 --   more       the group's other counters
@@ -11,7 +12,10 @@
 --   q<ticket>  the id of a worker in the standby queue
 --   group      a constant that makes workers of the other protocols refuse the group
 --
--- Only a group with notes, a plan or commands has these. ../view/receipts.lua explains receipts and tickets.
+-- Only a group with notes, a plan or commands has the next fields. A *note* is a line that a worker
+-- publishes, the *plan* says which worker should own which partitions, and a *command* drains or
+-- resumes a worker. A *stamp* is a version number. ../view/receipts.lua explains receipts and
+-- tickets.
 --
 --   n<worker>  the text of a worker's note
 --   p<worker>  the text of a worker's part of the plan
@@ -31,11 +35,15 @@ local NO_SERVER_ID = '-'
 -- The format of answer numbers and times.
 local PADDED = '%016.0f'
 
--- Terms are the interval in milliseconds, the partition count and the protocol version: '0000005000 00256 2'.
+-- Returns the interval in microseconds. The group's *terms* are its interval in milliseconds, its
+-- partition count and the protocol version, as in '0000005000 00256 2'.
 local function interval_of(terms)
   return sub(terms, 1, 10) * 1000
 end
 
+-- Returns the header's values as text. `new_table` in era.lua describes most of them.
+-- `stable_generation` is the membership generation while the group has nothing to rebalance, and a
+-- placeholder otherwise.
 local function split_header(header)
   return
     sub(header, 1, 18), -- terms
@@ -54,7 +62,8 @@ local function join_header(terms, era, stable_generation, oldest_answer, members
     .. ' ' .. answers .. ' ' .. last_request .. trailer
 end
 
--- The header's trailer summarizes the refused workers. Returns when the trailer is outdated, and the part that replies carry.
+-- The header's trailer summarizes the refused workers. Returns when the trailer is outdated, and
+-- the part that replies carry.
 local function split_trailer(trailer)
   if trailer == '' then
     return math.huge, ''
@@ -63,10 +72,12 @@ local function split_trailer(trailer)
   return deadline + 0, summary
 end
 
+-- Returns the number of the latest answer to a worker, from the text of its record.
 local function answer_of(line)
   return sub(line, 37, 52)
 end
 
+-- Returns the values of a worker's record that a plain renewal needs, and the unparsed rest.
 local function split_record(line)
   return
     sub(line, 1, 9), -- stable_generation
@@ -79,7 +90,8 @@ end
 -- Matches the `rest` of a member's record, and captures the generation of its target.
 local MEMBER_GENERATION = '^m %d+ %d+ %d+ (%d+)' -- luacheck: ignore 211 (unused in the view script)
 
--- Matches `more` if the server detects data loss and no sweep runs. Captures the generation and the vacancies.
+-- Matches `more` if the server detects data loss and no sweep runs. Captures the generation and the
+-- vacancies.
 local QUIET_MORE = '^%x+ %d+ %d+ %-1 %d+ (%d+) %d+ %d+ %d+ %d+ %d+ (%S+)' -- luacheck: ignore 211 (unused in the view script)
 
 -- Matches `more`, and captures the greatest fencing token.
@@ -89,7 +101,8 @@ local function join_record(stable_generation, revision, number, answer, rest)
   return stable_generation .. ' ' .. revision .. ' ' .. number .. ' ' .. answer .. ' ' .. rest
 end
 
--- Returns the stamp that a field starts with, or '0' if the field is missing or damaged. Lua counts exactly up to 2^53.
+-- Returns the stamp that a field starts with, or '0' if the field is missing or damaged. Lua counts
+-- exactly up to 2^53.
 local function stamp_of(text)
   local digits = text and match(text, '^[1-9]%d*')
   return digits and digits + 0 < 2 ^ 53 and digits or '0'
@@ -100,13 +113,17 @@ local function sanitize_plan(plan)
   return stamp_of(plan) .. ' ' .. (match(plan, ' ([ -~]*)') or '')
 end
 
--- The end of a reply: the receipt without its ticket, and the plan's stamp and header. Damage must not fail a renewal.
+-- Returns the end of a reply: the receipt without its ticket, and the plan's stamp and header. No
+-- lease depends on these, so a damaged field is replaced by a default and does not fail the
+-- renewal.
 local function join_advice(receipt, plan)
   local numbers = receipt and match(receipt, '^%d+ (%d+/%d+/%-?%d+)$') or '0'
   return plan and numbers .. ' p ' .. sanitize_plan(plan) or numbers
 end
 
--- The view's version. It derives from values that released workers maintain too.
+-- Returns the view's version, which tells a worker whether its cached list of owners is outdated.
+-- It is a digest of the table, because workers of earlier releases would not raise a counter. A
+-- grant raises the token, and a release, an eviction or a claim changes the unowned partitions.
 local function join_version(era, generation, token, stamp, free, unknown)
   local version = era .. '/' .. generation .. '/' .. token .. '/' .. stamp_of(stamp)
   if free == '' and unknown == '' then

@@ -1,10 +1,16 @@
--- The fast path. Nearly every request is a plain renewal in a stable group, which writes only the header and the caller's
--- record. Its cost does not depend on the group's size.
+-- The fast path. Nearly every request is a plain renewal in a stable group, which writes only the
+-- header and the caller's record. Its cost does not depend on the group's size.
+--
+-- A group is *stable* while it has nothing to rebalance or to evict. A change of its size starts a
+-- new *generation*, in which each member gets a new *target*: the number of partitions that it
+-- should own. The header and each record carry the generation while they are stable, so one
+-- comparison shows that the caller has nothing to gain or to give up.
 
 -- The key's time to live, in intervals.
 local TTL_INTERVALS, EMPTY_TTL_INTERVALS = 7, 4
 
--- Whether a deadline is ahead. Deadlines are set half an interval ahead, so a more distant one predates a clock step.
+-- Whether a deadline is ahead. Deadlines are set half an interval ahead. A more distant one was set
+-- before the clock stepped back, and counts as passed, or it would last as long as the step.
 local function is_pending(time_left, interval)
   return time_left > 0 and time_left <= interval / 2
 end
@@ -13,8 +19,8 @@ local caller_field = 'w' .. request.worker
 local first_read = try('HMGET', key, 'table', caller_field, 'more', 'stamp', 'v' .. request.worker, 'plan')
 local stored_header, stored_caller, stored_more, stored_stamp, stored_receipt, stored_plan = unpack(first_read)
 
--- Renews the lease and replies, unless any step of main.lua has more to do. This is no function, because Lua would allocate
--- a cell for each variable that the function captures.
+-- Renews the lease and replies, unless any step of main.lua has more to do. This is no function,
+-- because Lua would allocate a cell for each variable that the function captures.
 if request.is_plain and (request.intent == 'stays' or request.intent == 'keeps') and stored_header and stored_caller then
   local terms, era, stable_generation, oldest_answer, members, watermark, answers, last_request, trailer =
     split_header(stored_header)
@@ -23,7 +29,11 @@ if request.is_plain and (request.intent == 'stays' or request.intent == 'keeps')
   local trailer_deadline, refused_summary = split_trailer(trailer)
   -- Only workers on the table's terms learn its era, so the terms need no check.
   local is_current = request.era == era and request.revision == revision + 0 and request.number > number
-  -- Free partitions and pending vacancies do not concern a member that has all of its plan. A rolling update always has some.
+  -- Free partitions and vacancies, which are the shares of members that have left, make the table
+  -- unstable, and a rolling update always has some. But they do not concern a member that owns all
+  -- that the load balancer's plan gives it ('keeps'). It stays on the fast path, unless a sweep for
+  -- expired leases is due or running, a vacancy has timed out, or the table recovers from data
+  -- loss.
   local generation, free = stable_generation, ''
   if request.intent == 'keeps' and not tonumber(generation) and watermark < oldest_answer then
     local current, vacancies = match(stored_more, QUIET_MORE)
@@ -35,13 +45,19 @@ if request.is_plain and (request.intent == 'stays' or request.intent == 'keeps')
       generation, free = format('%09.0f', current + 0), unowned[1]
     end
   end
-  -- A member with a plan need not meet its target. Its record stays unstable, in case it shares by count again.
+  -- A member with a plan need not meet its target, which only has to be of the current generation.
+  -- Its record is not marked as stable for that: if it shares by count again, it must take the slow
+  -- path to be rebalanced.
   local is_settled = caller_generation == stable_generation
     or request.intent == 'keeps' and (match(rest, MEMBER_GENERATION) or 0) + 0 == tonumber(generation)
   local is_stable = is_settled and now < trailer_deadline
+  -- Some lease may have expired once the watermark reaches the oldest answer in any record. And
+  -- half an interval without any request suggests an outage, after which evictions must pause.
   local needs_sweep, needs_grace_period = request.watermark >= oldest_answer, idle < 0 or idle > interval / 2
 
   if is_current and is_stable and not (needs_sweep or needs_grace_period) then
+    -- The key lives for several intervals, so extending it once per interval is enough. That saves
+    -- the other renewals a command.
     local is_first_of_interval = now % interval < idle
     if is_first_of_interval then
       call('PEXPIRE', key, format('%.0f', TTL_INTERVALS * interval / 1000))

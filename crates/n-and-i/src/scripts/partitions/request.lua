@@ -1,7 +1,10 @@
--- The lease table: serves one request from a worker whose group shares by partitions.
+-- The lease table: serves one request from a worker whose group shares by partitions. The table
+-- records which worker owns each partition, and must never give one to two workers. The *caller* is
+-- the worker whose request is being applied.
 --
--- The files of this folder are concatenated into one script, in the order that ../partitions.rs lists. Each uses only the
--- files before it. Start reading at main.lua. expiry.lua explains what happens when a worker crashes.
+-- The files of this folder are concatenated into one script, in the order that ../partitions.rs
+-- lists. Each uses only the files before it. Start reading at main.lua. expiry.lua explains what
+-- happens when a worker crashes.
 --
 -- This file names the inputs. Times are in microseconds of the server's clock.
 local call, try = redis.call, redis.pcall
@@ -18,25 +21,30 @@ local request = {
   worker = ARGV[2],
   -- A sequence number. It is zero-padded, so it compares as text.
   number = ARGV[3],
-  -- The table's epoch and the version of the worker's assignment, as the worker last saw them.
+  -- The table's epoch (its *era*) and the version of the worker's assignment (its *revision*), as
+  -- the worker last saw them.
   era = ARGV[4],
   revision = ARGV[5] + 0,
-  -- The expiry watermark, zero-padded.
+  -- The expiry watermark, zero-padded. The table numbers its answers, and the worker has waited
+  -- long enough to know that all leases from answers up to this one have expired.
   watermark = ARGV[6],
-  -- 'stands by', 'stays', 'claims' or 'leaves'. 'keeps' is short for 'stays' with a plan that lacks nothing.
+  -- 'stands by', 'stays', 'claims' or 'leaves'. 'keeps' is short for 'stays' from a worker that
+  -- owns all partitions that the load balancer's *plan* gives it.
   intent = ARGV[7],
   -- A plain renewal omits the remaining arguments.
   is_plain = not ARGV[8],
 }
 
 local function read_optional_arguments()
-  -- The latest answer that renewed the worker's lease, and the greatest fencing token that the worker knows.
+  -- The latest answer that renewed the worker's lease, and the greatest fencing token that the
+  -- worker knows.
   request.latest_answer = (ARGV[8] or '0') + 0
   request.token = (ARGV[9] or '0') + 0
   -- The partitions that the worker has drained, and those that it was previously assigned.
   request.released = ARGV[10] or ''
   request.previous = ARGV[11] or ''
-  -- The fingerprint of a conflicting group that has not changed for longer than its leases last.
+  -- A worker that is refused, because the group runs on other terms, gets a fingerprint of the
+  -- group's state. It sends that back once it has seen it unchanged for a whole lease.
   request.idle_fingerprint = ARGV[12] or ''
   request.worker_name = ARGV[13] or '-'
   -- The partitions of the worker's plan that it lacks. Without a plan, the worker shares by count.
@@ -46,7 +54,7 @@ local function read_optional_arguments()
   end
   -- Whether a leaving worker keeps running.
   request.is_drained = ARGV[15] == '1'
-  -- An answer since which every healthy worker has renewed, or 0.
+  -- From a standby: an answer since which every healthy worker has renewed. Otherwise 0.
   request.overdue = (ARGV[16] or '0') + 0
 end
 

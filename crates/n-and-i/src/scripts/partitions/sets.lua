@@ -1,7 +1,9 @@
--- Immutable sets of partitions. The text '0-127,130' parses to the sorted, inclusive ranges { 0, 127, 130, 130 }.
+-- Immutable sets of partitions. The text '0-127,130' parses to the sorted, inclusive ranges { 0,
+-- 127, 130, 130 }.
 --
--- A set can have thousands of ranges, and the script blocks the server. So a stored set stays lazy, as text, until a step
--- needs its ranges. To defer sorting, a text may consist of several non-empty sorted lists, separated by ';'.
+-- A set can have thousands of ranges, and the script blocks the server. So a stored set stays lazy,
+-- as text, until a step needs its ranges. To defer sorting, a text may consist of several non-empty
+-- sorted lists, separated by ';'.
 local abs, floor, max, min = math.abs, math.floor, math.max, math.min
 
 -- Sorts disjoint ranges in place, and merges adjacent ones.
@@ -156,7 +158,8 @@ local function spread(ranges, wanted, offset)
   return taken
 end
 
--- Returns the lowest `wanted` partitions in a set's text, and a lazy set of the rest. Parses only the ranges that it takes.
+-- Returns the lowest `wanted` partitions in a set's text, and a lazy set of the rest. Parses only
+-- the ranges that it takes.
 local function take_lowest(text, wanted)
   local lists, taken, rest = {}, {}, {}
   local function read_range(list)
@@ -189,7 +192,8 @@ local function take_lowest(text, wanted)
   return taken, lazy_set(table.concat(rest, ';'))
 end
 
--- Returns a lazy union of `set` and the disjoint sets in `others`. Sorts only the short ones into one list.
+-- Returns a lazy union of `set` and the disjoint sets in `others`. Sorts only the short ones into
+-- one list.
 local function lazy_union(set, others)
   local LONG_TEXT = 1000
   local lists, short = {}, {}

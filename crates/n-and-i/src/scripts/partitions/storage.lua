@@ -1,6 +1,8 @@
--- Loads and saves the table. The steps change it in memory only, so a request can still discard its changes.
+-- Loads and saves the table. The steps change it in memory only, so a request can still discard its
+-- changes.
 
--- The table, and its parts as they were loaded. `loaded` is nil once a new table replaces the stored one.
+-- The table, and its parts as they were loaded. `loaded` is nil once a new table replaces the
+-- stored one.
 local state, loaded
 local key_exists = true
 -- Pending writes, by field name and by worker. `false` deletes.
@@ -26,7 +28,9 @@ local function load_table()
   loaded = { free = state.free, unknown = state.unknown, refused = refused, texts = { free = free, unknown = unknown } }
 end
 
--- Returns the text that the set 'free' or 'unknown' will have once it is saved. An unchanged set keeps its unsorted text.
+-- Returns the text that the set 'free' or 'unknown' will have once it is saved. An unchanged set is
+-- not written again, so that is the text as it was loaded, even if parsing has sorted it since. The
+-- view's version hashes this text, and must match what a reader of the hash computes.
 local function saved_text(name)
   return loaded and state[name] == loaded[name] and loaded.texts[name] or set_text(state[name])
 end
@@ -40,8 +44,10 @@ local function find_record(id)
   if changed_records[id] ~= nil then
     return changed_records[id]
   elseif cached_records[id] == nil then
+    -- renewal.lua has already read the caller's record.
     local line = id == request.worker and stored_caller or id ~= request.worker and call('HGET', key, 'w' .. id)
     cached_records[id] = false
+    -- Without `loaded`, a new table has replaced the stored one, whose records no longer count.
     if loaded and line then
       local record, partitions = layout.decode_record(id, line)
       record.assigned, cached_records[id] = lazy_set(partitions), record
@@ -71,7 +77,9 @@ local function read_latest_answers(first_slot, last_slot)
   return ids, answers
 end
 
--- A worker takes the fast path while both its record and the table are stable in the same generation.
+-- Turns the changed records into pending writes. A record is marked as *stable* if its member owns
+-- exactly its target for the current membership generation. A worker takes the fast path while both
+-- its record and the table are stable in the same generation.
 local function stage_records()
   for id, record in pairs(changed_records) do
     if record then
@@ -80,6 +88,8 @@ local function stage_records()
       changed_fields['w' .. id] = layout.encode_record(record, set_text(record.assigned), is_stable)
     elseif loaded then
       changed_fields['w' .. id] = false
+      -- Delete the worker's receipt, note and part of the plan with it. Only a group with a `stamp`
+      -- field has any.
       if stored_stamp then
         changed_fields['v' .. id], changed_fields['n' .. id], changed_fields['p' .. id] = false, false, false
       end
@@ -87,6 +97,9 @@ local function stage_records()
   end
 end
 
+-- Turns the table into pending writes. It is marked as stable, which opens the fast path, only if
+-- no partition is unowned, no vacancy is open and no sweep is due or running. A server that cannot
+-- detect data loss is never stable, because the fast path lacks the checks that make up for that.
 local function stage_table()
   local is_stable = is_empty(state.free) and is_empty(state.unknown) and #state.vacancies == 0
     and state.sweep_remaining < 0 and state.watermark < state.oldest_answer and state.server ~= NO_SERVER_ID
@@ -103,8 +116,8 @@ local function stage_table()
   end
 end
 
--- Writes in batches, because `unpack` is limited by Lua's stack. Each `call` must spell out its command: `n-and-i inspect`
--- reads the failing source line to name a missing permission.
+-- Writes in batches, because `unpack` is limited by Lua's stack. Each `call` must spell out its
+-- command: `n-and-i inspect` reads the failing source line to name a missing permission.
 local function write_fields()
   local writes, deletes = {}, {}
   for name, value in pairs(changed_fields) do
@@ -127,8 +140,10 @@ end
 local function save_table()
   stage_records()
   stage_table()
-  -- UNLINK frees a large hash in the background, but the ACL may forbid it. A new key must start with HSET instead,
-  -- because Redis checks `maxmemory` only up to a script's first write.
+  -- A new table replaces the whole key. UNLINK frees a large hash in the background. If the ACL
+  -- forbids it, a time to live of 0 deletes the key too. Skip this if there is no key: Redis checks
+  -- `maxmemory` only up to a script's first write, so a full server would let the HSET pass after
+  -- an UNLINK.
   if not loaded and key_exists and is_error(try('UNLINK', key)) then
     call('PEXPIRE', key, '0')
   end
@@ -144,7 +159,9 @@ local function save_table()
   end
 end
 
--- Writes only the refused workers and the token. A refusal must not keep the table alive or change its fingerprint.
+-- Writes only the refused workers and the token. A refused worker waits for the group to go idle,
+-- so its own requests must neither extend the key's time to live nor count as an answer, which
+-- would change the fingerprint that it watches.
 local function save_refusal()
   call('HSET', key, 'refused', layout.encode_refused(state.refused), 'table', layout.encode_header(state),
     'more', layout.replace_token(stored_more, state.token))

@@ -1,6 +1,9 @@
--- Reading. pages.rs parses these replies. Values are separated by single spaces, and may be empty. A tab precedes each text.
+-- Reading the view: the group's workers, their partitions and their notes. A large group is read in
+-- pages, so that renewals can run in between. pages.rs parses these replies. Values are separated
+-- by single spaces, and may be empty. A tab precedes each text.
 
--- A page ends at either limit. They bound how long the script blocks the server, and the reply blocks the connection.
+-- A page ends at either limit. They bound how long the script blocks the server, and the reply
+-- blocks the connection.
 local PAGE_WORKERS, PAGE_BYTES = 100, 65536
 
 local function read_version(state)
@@ -8,11 +11,14 @@ local function read_version(state)
   return layout.encode_version(state, stamp, free, unknown), free, unknown
 end
 
+-- Returns a worker's part of the plan, with its stamp. A worker without a record has none, even if
+-- the script of an earlier release has left its fields behind.
 local function read_part(worker)
   local record, receipt, part = unpack(call('HMGET', key, 'w' .. worker, 'v' .. worker, 'p' .. worker))
   return 'part ' .. decode_receipt(record and receipt).part .. ' ' .. sanitize_text(record and part)
 end
 
+-- Returns the line about the whole group, which only the first page has.
 local function describe_group(state)
   local version, free, unknown = read_version(state)
   local words = { version, layout.without_version(state.terms),
@@ -28,19 +34,24 @@ local function describe_group(state)
     sanitize_text(body) }, '\t')
 end
 
+-- Returns the line about the worker whose id and name are in the text `slot`.
 local function describe_worker(state, slot)
   local id = layout.worker_in_slot(slot)
   local line, receipt, note, part = unpack(call('HMGET', key, 'w' .. id, 'v' .. id, 'n' .. id, 'p' .. id))
   local record, partitions = layout.decode_record(id, line)
+  -- A target from before the latest change of the group's size is outdated.
   local target = record.generation == state.generation and format('%.0f', record.target) or '-'
   return table.concat({ id, record.phase, format('%.0f %.0f %.0f', record.answer, record.last_request, record.token),
     target, partitions, layout.name_in_slot(slot), join_advice(receipt) }, ' ')
     .. '\t' .. sanitize_text(note) .. '\t' .. sanitize_text(part)
 end
 
--- Returns the page below a slot, or the first page. Pages run from the last slot down, like a sweep, so a worker that
--- changes its slot between two pages may be listed twice, but is never missed.
+-- Returns the page below a slot, or the first page. Slots number the workers without gaps: when a
+-- worker is removed, the one in the last slot moves to its slot. Pages therefore run from the last
+-- slot down, so that a worker that moves between two pages may be listed twice, but is never
+-- missed.
 local function read_page(state, below)
+  -- The first line is filled in last, when the number of unread slots is known.
   local lines = { '', not below and describe_group(state) or nil }
   local remaining, bytes, fields = math.min(below or state.slots, state.slots), 0, {}
   for at = 1, math.min(PAGE_WORKERS, remaining) do

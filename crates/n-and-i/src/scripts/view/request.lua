@@ -1,7 +1,12 @@
--- The view: stores notes, plans and commands, or reads the group. It never changes the lease table or the key's time to live.
+-- The view: stores notes, plans and commands, or reads the group. It never changes the lease table
+-- or the key's time to live.
 --
--- ../view.rs concatenates this file, the lease table's layout.lua and codecs.lua, and the other files of this folder.
--- `Notes` in n-and-i-core is the reference implementation.
+-- A *note* is a line that a worker publishes, such as its address. The *plan* says which worker
+-- should own which partitions, and a *command* drains or resumes a worker. No lease depends on any
+-- of them.
+--
+-- ../view.rs concatenates this file, the lease table's layout.lua and codecs.lua, and the other
+-- files of this folder. `Notes` in n-and-i-core is the reference implementation.
 -- luacheck: ignore 211/STANDBY 211/MEMBER 211/LEAVING 211/split_trailer (only the lease script uses these)
 local call, try = redis.call, redis.pcall
 local format, match, sub = string.format, string.match, string.sub
