@@ -1,6 +1,7 @@
 //! State for each key, stored before it is acknowledged.
 //!
-//! [`Shards`] admits requests and holds a hand-off back for them. This module adds the keys:
+//! [`Shards`] admits requests, and gives each a *guard*. While a guard exists, it delays the
+//! *hand-off* of a revoked partition to its next owner. This module adds the keys:
 //!
 //! - `entry` has the rules for one key, as a pure state machine. Read it first.
 //! - `table` holds a worker's entries behind a lock, and unloads the idle ones.
@@ -165,10 +166,13 @@ impl<S: Storage> KeyedState<S> {
     /// already. Errors of the storage go to the calls that they affect.
     pub async fn serve(&self, partition: &Partition) -> Result<(), ShardError> {
         let not_servable = ShardError::NotServable { partition: partition.number() };
+        // Each worker has its own clock object, so this finds a partition of another worker.
         if !partition.time().is(&self.handle().hub.time) {
             return Err(not_servable);
         }
         let window = partition.first_drain_window();
+        // Another worker may have owned the partition since this task started. End the task, so
+        // that a new one starts if the worker still owns the partition.
         if !partition.is_live() || !window.is_open() {
             partition.retire();
             return Ok(());

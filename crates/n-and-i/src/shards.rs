@@ -1,12 +1,13 @@
 //! Serves requests from state in memory, and saves that state before its partition moves.
 //!
-//! A permit keeps other workers out, but a request could still write after the partition's task has
-//! saved, and that write would be lost. So requests reach the state only through guards. After a
-//! revocation, the final save waits for the guards or makes them expire, and only then reads the
-//! state.
+//! A `Permit` for a request keeps other workers out, but a request could still write after the
+//! partition's task has saved, and that write would be lost. So requests reach the state only
+//! through guards. After a revocation, the final save waits for the guards or makes them expire,
+//! and only then reads the state.
 //!
-//! [`tenure`] has the guards' rules, [`saver`] and [`deadlines`] the saves, and [`served`] the
-//! states of all partitions.
+//! A *tenure* is the life of one partition's state, from its load to its final save. [`tenure`] has
+//! the guards' rules, [`saver`] and [`deadlines`] the saves, and [`served`] the states of all
+//! partitions.
 
 mod deadlines;
 mod error;
@@ -154,8 +155,8 @@ impl<S> Shards<S> {
         let saver = Saver::new(hub, &tenure, self.save_timeout);
         let result = if tenure_guard.usage == Usage::LateSave {
             let result = saver.save_late(save).await;
-            // The tenure of a late save serves no requests. End the task, so that the next one
-            // loads what was just saved.
+            // This was a late save, of state that had outlived an earlier lease. Its tenure serves
+            // no requests. End the task, so that the next one loads what was just saved.
             partition.retire();
             result
         } else {
@@ -183,8 +184,8 @@ impl<S> Shards<S> {
     ) -> Result<(), ShardError> {
         let Some(tenure) = self.begin_tenure(partition, state)? else { return Ok(()) };
         let _tenure_guard = self.served.open(&self.handle.hub, &tenure, Usage::WriteThrough)?;
-        // If the process is frozen beyond its lease, the worker drops the task at the next line.
-        // That loses nothing, so it must not be reported as `work dropped`.
+        // If the process is frozen beyond its lease, the worker drops the task at the `await`
+        // below. That loses nothing, so it must not be reported as `work dropped`.
         let _cancel_safe = CancelSafe::begin(partition);
         saver::seal_after(&self.handle.hub, &tenure, partition.ended()).await;
         Ok(())
@@ -196,6 +197,7 @@ impl<S> Shards<S> {
         partition: &Partition,
         state: S,
     ) -> Result<Option<Arc<Tenure<S>>>, ShardError> {
+        // Each worker has its own clock object, so this finds a partition of another worker.
         if !partition.time().is(&self.handle.hub.time) {
             return Err(ShardError::NotServable { partition: partition.number() });
         }

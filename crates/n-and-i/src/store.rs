@@ -5,6 +5,11 @@
 //! protocol can have the group at a time. [`Store`] models that: it passes each request to its
 //! protocol's data, and refuses it while another protocol's data is live. It has no clock. Each
 //! call gets the server's time as `at`, and expiry is a comparison with that.
+//!
+//! A group's *terms* are its interval and partition count. Pairs and the deprecated legacy protocol
+//! *count* the workers that register in each interval, and a *stamp* is a nonce that names one such
+//! counter. The partitions protocol keeps a *table* of leases instead, and beside it the *notes*
+//! that workers publish.
 
 mod legacy;
 mod pairs;

@@ -14,7 +14,8 @@ pub(crate) struct Profile {
     pub(crate) address: Option<Arc<str>>,
     pub(crate) balancing: Option<Balancing>,
     pub(crate) max_partitions: Option<NonZeroU32>,
-    /// Whether a shutdown is announced. With `None`, it is if the worker has an address.
+    /// Whether a shutdown is announced, so that the others expect the partitions before the worker
+    /// releases them. With `None`, it is announced if the worker has an address.
     pub(super) announces_stop: Option<bool>,
 }
 

@@ -29,6 +29,7 @@ pub struct Group {
     pub(super) worker: Arc<str>,
     /// The worker's clock, for a registry that has to measure time as the worker does.
     pub(crate) clock: WorkerClock,
+    /// Set by a registry that migrates the group, to tell the worker so.
     pub(crate) migration: super::Migration,
     pub(crate) purpose: Purpose,
 }
@@ -79,7 +80,8 @@ impl Group {
 
     /// The key prefix, which precedes the group's name.
     pub fn prefix(&self) -> &str {
-        // Split at the last brace, because a scratch group's prefix is a whole tag.
+        // Split at the last brace, because the throwaway group that `scratch` returns has a whole
+        // tag as its prefix.
         self.tag.rsplit_once('{').map_or("", |(prefix, _)| prefix)
     }
 

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 pub(crate) struct Migration(Arc<AtomicBool>);
 
 impl Migration {
+    /// Sets the flag. Nothing clears it, so it lasts as long as the worker.
     pub(crate) fn begin(&self) {
         self.0.store(true, Ordering::Release);
     }

@@ -66,7 +66,8 @@ impl<S: Storage> Jobs<'_, S> {
             while let Poll::Ready(Some(backoff)) = others.poll_next_unpin(cx) {
                 others.extend(backoff.map(|(key, job)| self.work_on(key, job)));
             }
-            // A save that has just ended may have scheduled the next one, and has woken us then.
+            // A save that has just ended may have scheduled the next one, and has then woken this
+            // task.
             if saves.is_empty() && !table.has_scheduled(&self.tenure) {
                 Poll::Ready(())
             } else {
@@ -85,6 +86,7 @@ impl<S: Storage> Jobs<'_, S> {
         })
         .await?;
 
+        // Refuse further changes, so that the saves below are the last.
         self.state.table.seal(&self.tenure);
         // Return just before the drain deadline, at which the task would be cancelled.
         let margin = self.state.handle().hub.group.interval() / MARGINS_PER_INTERVAL;

@@ -3,6 +3,9 @@
 //! One lock covers all partitions, because the capacity is for the whole worker. It is held only
 //! for bookkeeping. Closures, storage calls, wakers and the destructors of values run outside, so
 //! they may be slow, panic, or call back into the state.
+//!
+//! A *job* is a load, a save or a backoff, which the partition's task runs for a key. A key is
+//! *idle* while it has no job and no user, and only then may it be unloaded.
 
 use std::collections::{BTreeMap, HashMap};
 use std::mem;
@@ -20,6 +23,7 @@ use super::storage::Storage;
 use crate::ownership::{DrainWindow, Partition};
 use crate::runtime::Time;
 
+/// The channel on which a waiting call gets its answer.
 pub(super) type Caller = oneshot::Sender<Result<(), StateError>>;
 type Value<S> = Arc<<S as Storage>::Value>;
 

@@ -113,7 +113,8 @@ impl<S: Storage> EditTurn<'_, S> {
         self.submit(changed)
     }
 
-    /// Ends the edit in the table. After the tenure is sealed, the change is left out.
+    /// Ends the edit in the table. If the partition no longer admits calls, because its final saves
+    /// have begun, the change is left out.
     fn submit(&self, mut changed: Option<Arc<S::Value>>) -> Option<SaveResult> {
         let Visit { table, tenure, key } = self.visit;
         let (caller, answer) = oneshot::channel();

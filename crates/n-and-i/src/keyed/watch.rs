@@ -1,4 +1,7 @@
 //! Follows the stored values of one key.
+//!
+//! A watcher keeps its key in memory through a `Visit`. It reads the key's slot in the worker's
+//! table of keys, and listens there for the next load or save.
 
 use std::fmt;
 use std::pin::Pin;

@@ -63,7 +63,7 @@ impl DrainWindow {
     /// moves meanwhile.
     pub(crate) async fn reached(&self, time: impl Fn(Instant) -> Instant) {
         while self.time.now() < time(self.deadline()) {
-            // Listen before reading the deadline, so that no move is missed.
+            // Listen before reading the deadline, so that no change of it is missed.
             let mut listeners = self.finish_by.listen();
             let moved = poll_fn(|cx| {
                 let has_moved =

@@ -3,6 +3,9 @@
 //! Such state stays in its `Shards`, whose type the worker does not know. It may be saved only if
 //! [`Continuity`] proves that no other worker has owned the partition. The worker holds a [`Claim`]
 //! for each such state, and reports the state as lost as soon as that proof can no longer come.
+//!
+//! A *late save* is that save, made by the partition's next task after the partition has come back
+//! to this worker. A *lease table* is the registry's record of owners.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,6 +1,6 @@
 //! A partition task's view of its lease.
 //!
-//! The hub replaces the worker's lease whenever any partition moves, but the task of a retained
+//! The driver replaces the worker's lease whenever any partition moves, but the task of a retained
 //! partition must not notice. So each task has its own [`Life`](life::Life), which follows the
 //! partition from lease to lease, and a [`Partition`] is a handle on that.
 //!
@@ -44,6 +44,7 @@ pub use supervisor::Supervisor;
 /// [`pause`](Partition::pause) between jobs.
 #[doc(alias = "shard")]
 pub struct Partition {
+    /// Registers this clone as a *holder*: someone who could be in the middle of a job.
     holder: Arc<HolderGuard>,
 }
 
@@ -72,7 +73,8 @@ impl Partition {
         self.holder.shared.drain_window(Some(life::FIRST_TENURE))
     }
 
-    /// Makes the task see a revocation, so that it returns and is started again.
+    /// Makes the task see a revocation, so that it returns. If the worker still owns the partition,
+    /// `run_each` starts a new task.
     pub(crate) fn retire(&self) {
         self.holder.shared.update(life::Life::handle_revocation);
     }

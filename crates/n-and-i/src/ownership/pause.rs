@@ -1,4 +1,5 @@
-//! The rule that `pause` follows on a lease, a partition and a task.
+//! What `pause` does on a lease, a partition and a task: it sleeps until a timer fires or the lease
+//! ends, but always yields once.
 
 use std::future::poll_fn;
 use std::pin::Pin;

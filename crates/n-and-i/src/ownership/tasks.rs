@@ -1,4 +1,7 @@
 //! The tasks that a lease covers.
+//!
+//! With pairs, these follow from `(i, n)`. With partitions, they come from the *lease table*, the
+//! registry's record of owners, or are computed from the pair in the deprecated *legacy protocol*.
 
 use std::fmt;
 
@@ -26,8 +29,8 @@ pub(crate) struct Tasks {
 }
 
 impl Tasks {
-    /// Returns the tasks of a share from the pairs machine, or why it has none. A partition count
-    /// selects the legacy protocol.
+    /// Returns the tasks of a *share*, the pairs of the last two intervals, or why it has none. A
+    /// partition count selects the legacy protocol.
     ///
     /// While the group's size changes, a share consists of two different pairs. A worker that
     /// shares by pairs then owns nothing, and a legacy worker owns the partitions that both pairs

@@ -22,7 +22,8 @@ use crate::config::{Config, ConfigError, Group};
 use crate::log_target::TARGET;
 use crate::registry::{Registered, RegistrationError, Registry, Request, random, wire};
 use crate::runtime::{WorkerClock, boot_time};
-/// How many intervals the state of a worker without a driver is kept after its latest request.
+/// How many intervals the state of a worker without a driver is kept after its latest request. Such
+/// a worker builds its own requests, and nothing shows when it has ended.
 const KEPT_INTERVALS: u32 = 10;
 
 /// A registry that migrates a group from another registry or name: see [`Registry::moved_from`].
@@ -201,8 +202,9 @@ impl<R: Registry, O: Registry> Moved<R, O> {
         }
     }
 
-    /// Returns whether the old and the new group are one group in one store. The guard must then be
-    /// left out, or it would occupy the very group that the worker wants to join.
+    /// Returns whether the old and the new *place*, a store and a name in it, are the same. The
+    /// guard must then be left out, or it would occupy the very group that the worker wants to
+    /// join.
     async fn is_same_place(
         &self,
         group: &Group,
@@ -236,8 +238,9 @@ impl<R: Registry, O: Registry> Moved<R, O> {
             return Ok(false);
         }
         let scratch = group.scratch(random()?);
-        // An era names the worker that started it. Ask the old registry under another id, so that
-        // the era names `worker` only if the new registry's request created it.
+        // An era, one lifetime of a lease table, names the worker that started it. Ask the old
+        // registry under another id, so that the era names `worker` only if the new registry's
+        // request created it.
         let other = WorkerId::from_u128(!worker.as_u128());
         let compare = async {
             let created = era_of(&self.new, &scratch, worker).await?;
@@ -328,10 +331,12 @@ impl<R: Registry, O: Registry> Registry for Moved<R, O> {
         // The guard lasts as long as a lease on the group's terms. A lease on other terms could
         // outlast it.
         wire::check_terms(group, &request)?;
-        // An outer `Moved` is comparing its registries. A scratch group has no work to guard.
+        // An outer `Moved` is comparing its registries. The throwaway group with which it does so
+        // has no work to guard.
         if group.is_scratch() {
             return self.new.lease(group, request).await;
         }
+        // Tell the worker that this registry's answers say nothing about owners in the old one.
         group.migration.begin();
         let worker = request.worker;
         let migration = self.migration_of(worker, group);

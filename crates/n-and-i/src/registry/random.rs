@@ -1,4 +1,5 @@
-//! Random identifiers for workers and stamps.
+//! Random numbers for workers' ids, idempotency keys and *stamps*, the nonces that name the
+//! counters of the pairs protocol.
 
 use super::error::RegistrationError;
 

@@ -4,6 +4,10 @@
 //! A reply is one line of words, of which the first names its kind. The private parsers take the
 //! words after it, and return `None` if a word is missing or malformed. `docs/internals/layouts.md`
 //! specifies the replies.
+//!
+//! *Terms* are a group's interval and partition count. The *view* is the list of its workers and
+//! their partitions, and the *plan* is the load balancer's choice of owners. A *stamp* is a version
+//! number.
 
 use std::time::Duration;
 
@@ -217,7 +221,9 @@ fn parse_era<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer> {
     Some(Answer::NewEra { era, number, is_sure: words.next()? == "1" })
 }
 
-/// Parses the refusal by a group with other terms: `<uses counters> <fingerprint> <terms>`.
+/// Parses the refusal by a group with other terms: `<is legacy> <fingerprint> <terms>`. The first
+/// word is 1 only for the legacy protocol, not for pairs. The fingerprint changes with any activity
+/// in that group.
 fn parse_other<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer> {
     let is_older = words.next()? == "1";
     let seen = Seen(u128::from_str_radix(words.next()?, 16).ok()?);

@@ -1,4 +1,6 @@
 //! Reports of failures, for work that runs outside `run_each` and `run_tasks`.
+//!
+//! A report wraps a *streak*: the worker's record of one partition's consecutive failures.
 
 use std::fmt::{self, Display};
 

@@ -17,8 +17,10 @@ pub trait Load {
     /// Returns the amount, in the unit that the whole group uses.
     fn amount(self) -> f64;
 
-    /// Returns whether the amount is time spent, which falls on a faster worker instead of a slower
-    /// one.
+    /// Returns whether the amount is time spent.
+    ///
+    /// Load balancing takes a fall in any other load for a slowdown. That would be wrong for time,
+    /// of which a faster worker also spends less.
     fn is_time(&self) -> bool {
         false
     }

@@ -1,7 +1,8 @@
 //! The record of the partitions whose state cannot be saved at present.
 //!
-//! A move would lose that state, so the driver pins these partitions at each renewal. The first
-//! failed save counts, and so does a save that hangs: its timeout may come after the rebalance.
+//! Moving such a partition to another worker would lose that state. So at each renewal the driver
+//! *pins* these partitions, which keeps a rebalance from revoking them. The first failed save
+//! counts, and so does a save that hangs: its timeout may come after the rebalance.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! Owner lookups for a process that is not a worker.
+//!
+//! A gateway reuses the worker's machinery for lookups: a *hub*, the state that it shares with its
+//! driver, around a core that only caches the group's owners.
 
 use std::fmt;
 use std::sync::Arc;

@@ -3,6 +3,9 @@
 //! A partition could move between that answer and the end of the request. So a local answer comes
 //! with a [`Permit`], which keeps a *hold* in the core. A revoked partition is released only when
 //! its last hold has ended, or its drain deadline has passed.
+//!
+//! The *core* is the sans-IO worker. It lives in the *hub*, the state that handles share with the
+//! driver.
 
 use std::fmt;
 use std::pin::pin;
@@ -209,7 +212,7 @@ impl Permit {
     /// handler.
     pub async fn expired(&self) {
         loop {
-            // Listen before reading the deadline, so that no move is missed.
+            // Listen before reading the deadline, so that no change of it is missed.
             let shortened = self.hub.shortened.listen();
             let deadline = self.deadline();
             if self.hub.time.now() >= deadline {

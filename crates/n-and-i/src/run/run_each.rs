@@ -4,6 +4,10 @@
 //! the others must not be interrupted. Each owned partition therefore has its own future,
 //! [`restart_while_owned`], which runs the user's work until the partition is gone. The loop itself
 //! only starts these futures, and tells the driver whether any work is running.
+//!
+//! The loop and the driver meet in the worker's *hub*. Each call of the work has a *life*, which
+//! tracks its lease on the partition. The *budget* limits how many futures are polled before the
+//! loop yields, so that a driver on the same thread can renew.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Display;
@@ -83,6 +87,7 @@ impl Peers<Partitions> {
         E: Display,
     {
         let hub = Arc::clone(&self.hub);
+        // This loop always reports the end of a drain, so it may have the whole drain timeout.
         hub.set_manual_loop(false);
         hub.enable_partition_tasks();
         let budget = Budget::default();
@@ -260,7 +265,8 @@ impl<'a> PartitionTask<'a> {
         Some(Self { hub, life })
     }
 
-    /// Registers a task that only waits for a restart, and so does not count as running work.
+    /// Registers a task that only waits for a restart. It does not count as running work, so it
+    /// delays no release of its partition.
     fn in_backoff(hub: &'a Hub, number: i32) -> Option<Self> {
         let life = hub.begin_task(number, false)?;
         Some(Self { hub, life })

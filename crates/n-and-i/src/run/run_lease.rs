@@ -4,6 +4,9 @@
 //! ignores the end of its lease. So the loop polls the work itself, checks the drain deadline
 //! before each poll, and drops the work at that deadline. Only then does it acknowledge the change
 //! to the driver, and start the work on the latest lease.
+//!
+//! The loop and the driver meet in the worker's *hub*. The *drain deadline* is the time after which
+//! another worker may be granted the tasks.
 
 use std::future::{pending, poll_fn};
 use std::pin::{Pin, pin};
@@ -76,6 +79,7 @@ impl<S> Peers<S> {
     where
         W: AsyncFnMut(Lease<S>) -> Result<(), E>,
     {
+        // This loop always acknowledges a drain, so it may have the whole drain timeout.
         self.hub.set_manual_loop(false);
         // Start with the lease that the caller may already have read from the stream.
         let mut next = self.delivered.take();
@@ -84,6 +88,7 @@ impl<S> Peers<S> {
                 if !lease.is_live() {
                     continue;
                 }
+                // Requests take this lease's fencing token, so that they do not fence the work off.
                 self.hub.set_lease_in_work(Some(lease.clone().untyped()));
                 // The work is a temporary, so it is dropped at the end of this statement. That must
                 // happen before the acknowledgement below lets its tasks go to others.

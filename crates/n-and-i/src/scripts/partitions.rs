@@ -1,4 +1,7 @@
 //! Requests to the lease table. `partitions/request.lua` reads the arguments that this file writes.
+//!
+//! The *lease table* is the hash in which Redis records which worker owns which partitions. Its
+//! *terms* are the group's interval and partition count.
 
 use n_and_i_core::partitions::{Answer, Request, Says, Seen, Terms};
 
@@ -35,8 +38,8 @@ impl Call {
         let is_plain = wire::is_plain_renewal(request) && request.latest == 0;
         let intent = match request.says {
             Says::StandsBy => "stands by",
-            // A plain renewal omits the plan, so this intent says that the worker has one, and
-            // lacks nothing of it.
+            // A plain renewal omits the load balancer's plan, so this intent says that the worker
+            // has one, and lacks nothing of it.
             Says::Stays if is_plain && request.planned.is_some() => "keeps",
             Says::Stays => "stays",
             Says::Claims => "claims",

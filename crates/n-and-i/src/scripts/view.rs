@@ -1,4 +1,8 @@
 //! Requests for a group's view. `view/main.lua` reads the arguments that this file writes.
+//!
+//! The *view* lists the group's workers, their partitions and their *notes*: the line that each has
+//! published, such as its address. The same script stores notes, the load balancer's plan, and
+//! commands to drain or resume.
 
 mod pages;
 

@@ -45,8 +45,9 @@ impl Deadlines {
 
 /// Returns how little of a lease must be left to conclude that its renewals fail.
 ///
-/// A renewal leaves 7/4 of an interval, and the next follows within a quarter. A registry that must
-/// confirm its renewals costs another quarter. The last eighth allows for slow answers.
+/// A renewal leaves 7/4 of an interval, and the next follows within a quarter. If the registry
+/// cannot detect data loss, a renewal counts only once the next has confirmed it, which costs
+/// another quarter. The last eighth allows for slow answers.
 pub(super) fn lease_at_risk(interval: Duration) -> Duration {
     interval + interval / 8
 }
@@ -56,7 +57,7 @@ pub(super) fn pause_at_risk(interval: Duration) -> Duration {
     interval / 4
 }
 
-/// Chooses the timeout of each save of one tenure.
+/// Chooses the timeout of each save of one partition's state.
 ///
 /// A slow save and a hung one look the same until the timeout. So a save usually gets half of the
 /// drain timeout, which a final save can count on. But a second hang of that length would use up

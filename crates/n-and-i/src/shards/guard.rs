@@ -1,4 +1,7 @@
 //! The only way to a partition's state.
+//!
+//! A *tenure* is the life of one partition's state, from its load to its final save. It counts the
+//! guards of requests, so that the final save can wait for them.
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,6 +23,7 @@ pub struct Shard<S> {
     role: Role,
 }
 
+/// Who has a guard. Only the guards of requests are counted, and expire before the final save.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
     Request,

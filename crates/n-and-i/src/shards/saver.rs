@@ -4,7 +4,9 @@
 //! renewals fail, because an expired lease leaves too little time to save all partitions at once.
 //!
 //! A *tenure* is the life of one partition's state, from its load to its final save. Requests reach
-//! the state only through *guards*.
+//! the state only through *guards*. *Sealing* the tenure makes the remaining guards expire, so that
+//! no write follows the final save. Saves that fail are reported to the worker's *hub*, the state
+//! that its driver reads.
 
 use std::fmt::Display;
 use std::panic::AssertUnwindSafe;
@@ -53,7 +55,8 @@ impl<'a, S> Saver<'a, S> {
         self.save_at_last(deadlines, NEVER, save).await
     }
 
-    /// Saves state that was kept through an outage. The tenure admits no requests.
+    /// Saves state that outlived an expired lease, now that the partition is back without having
+    /// had another owner. The tenure admits no requests.
     pub(super) async fn save_late<W, F, E>(&self, save: W) -> Result<(), E>
     where
         W: FnOnce(Shard<S>) -> F + Clone,
@@ -127,8 +130,8 @@ impl<'a, S> Saver<'a, S> {
         let partition = &self.tenure.partition;
         let has_lease_table = self.hub.lock().worker.is_some();
         if !has_lease_table {
-            // Without a lease table, even a healthy lease is renewed only just before it expires.
-            // So its remaining time is no warning.
+            // Without a lease table, that is in the legacy protocol, even a healthy lease is
+            // renewed only just before it expires. So its remaining time is no warning.
             return match pause {
                 Some(pause) => partition.pause(pause).await,
                 None => partition.ended().await,

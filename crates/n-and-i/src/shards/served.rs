@@ -8,6 +8,10 @@
 //!
 //! A *tenure* is the life of one partition's state, from its load to its final save. Requests reach
 //! the state only through *guards*.
+//!
+//! A *late save* is that save of kept state. A *claim* is the worker's record of one kept state,
+//! and is *settled* once the state is taken for saving or reported as lost. The worker's *hub*,
+//! which its driver shares, has the proof.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -113,7 +117,7 @@ impl<S> Served<S> {
         Ok(tenure_guard)
     }
 
-    /// Frees the kept states that the worker has given up.
+    /// Frees the kept states that the worker has reported as lost.
     pub(super) fn sweep(&self) {
         let mut states = lock(&self.states);
         let settled = states.kept.iter().filter(|(_, kept)| kept.claim.is_settled());

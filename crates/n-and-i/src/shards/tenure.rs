@@ -27,6 +27,7 @@ pub(super) struct Tenure<S> {
     contents: Mutex<TenureContents<S>>,
     /// How many guards of requests exist.
     guards: AtomicUsize,
+    /// Notified when the last guard of a request is dropped.
     unguarded: Event,
 }
 
@@ -70,7 +71,8 @@ impl<S> Tenure<S> {
         // Count the guard first, so that the final save cannot miss one that was issued just before
         // the revocation.
         let shard = Shard::new(self, Role::Request);
-        // Once this handle has seen a lapse, the partition is never live again.
+        // Once this `Partition` has answered that its lease has expired, it is never live again,
+        // even if the lease comes back.
         if self.partition.is_live() { Some(shard) } else { None }
     }
 

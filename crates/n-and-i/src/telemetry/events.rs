@@ -16,7 +16,7 @@ use crate::ownership::{Lease, Reason, StopReason};
 use crate::registry::{RegistrationError, Warning};
 use crate::telemetry::plain::{PlainDuration, optional_duration};
 
-/// A worker's role in a hand-off.
+/// A worker's role in a hand-off, in which a leaving worker passes its tasks to a waiting new one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum HandOffRole {
     StandingBy,
@@ -219,6 +219,8 @@ impl Reporter<'_> {
         tracing::info!(target: TARGET, group = self.0.name(), %partitions, "drain timed out");
     }
 
+    /// Logs that a drained worker pauses its renewals for `delay`, so that workers with other
+    /// parameters can take the group over.
     pub(crate) fn falls_silent(self, delay: Duration) {
         tracing::info!(
             target: TARGET,
@@ -381,7 +383,8 @@ impl Reporter<'_> {
         );
     }
 
-    /// Logs a new epoch, in which the workers reclaim their partitions.
+    /// Logs that the registry has lost its record of the owners, so the workers reclaim their
+    /// partitions.
     pub(crate) fn data_lost(self) {
         tracing::info!(target: TARGET, group = self.0.name(), "registry has lost data");
     }

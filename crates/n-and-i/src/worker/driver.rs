@@ -4,6 +4,10 @@
 //! sends their requests, sleeps until their deadlines, and feeds the results back. There is one
 //! driver for each protocol, [`pairs`] and [`partitions`]. Both pass their leases to the consumer
 //! through a [`Publisher`].
+//!
+//! The *consumer* is the user's code that reads the stream of changes, directly or through a loop
+//! such as `run_each`. The *hub* is the state that the driver shares with it. A *lease table* is
+//! the registry's record of which worker owns which partitions.
 
 mod pairs;
 mod partitions;

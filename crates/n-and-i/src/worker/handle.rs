@@ -1,4 +1,7 @@
 //! Controls a worker from outside its consumer loop.
+//!
+//! A handle only refers to the *hub*, the state that the worker's driver shares with the user's
+//! code. A command is left there, and the driver carries it out when it next runs.
 
 use std::fmt::Display;
 use std::future::poll_fn;

@@ -4,6 +4,10 @@
 //! ownership from any thread. They meet in the [`Hub`], which keeps the core's worker and the
 //! published lease behind one lock. User code can run in a waker or a destructor and call back into
 //! the hub, so neither may run under that lock.
+//!
+//! The *core's worker* is the sans-IO state machine of the partitions protocol. The *consumer* is
+//! the user's code that reads the stream of changes. A *permit* is a request's right to serve a
+//! key.
 
 mod claims;
 mod commands;
@@ -38,7 +42,8 @@ pub(crate) struct Hub {
     pub(crate) mailbox: Mailbox,
     /// Notified when a refresh of the cached owners has ended.
     pub(crate) refreshed: Event,
-    /// Notified when the deadline of a hold may have moved earlier.
+    /// Notified when the deadline of a hold may have moved earlier. A *hold* keeps a revoked
+    /// partition from being released while a permit or a task uses it.
     pub(crate) shortened: Event,
     /// Notified when the worker has stopped.
     pub(crate) stopped: Event,
@@ -58,9 +63,11 @@ pub(crate) struct Hub {
 /// revocation. Wakers, logging and planning run outside it.
 #[derive(Default)]
 pub(crate) struct HubState {
-    /// `None` unless the group has a lease table.
+    /// `None` unless the group has a lease table, in which the registry records the owners. Pairs
+    /// and the legacy protocol have none.
     pub(crate) worker: Option<Box<Worker>>,
-    /// Whether the driver has put the real worker in place of a gateway.
+    /// Whether the driver has put the real worker in place of the gateway, a core that only caches
+    /// owners and stands in until the driver first runs.
     is_started: bool,
     /// A drain that was requested before the start, and whether it is forced.
     early_drain: Option<bool>,
@@ -152,8 +159,9 @@ impl Hub {
 
     /// Returns the drain timeout for a rebalance.
     ///
-    /// A manual loop might never acknowledge a drain, and then every move would take the whole
-    /// timeout. So it gets at most one interval, unless the user has set the timeout.
+    /// A *manual loop*, which reads the stream directly, might never acknowledge a drain, and then
+    /// every move would take the whole timeout. So it gets at most one interval, unless the user
+    /// has set the timeout.
     pub(crate) fn time_to_finish(&self) -> Duration {
         let limit = self.group.time_to_finish();
         let is_manual_loop = self.is_manual_loop.load(Ordering::SeqCst);
@@ -173,7 +181,7 @@ impl Hub {
         drop(replaced);
     }
 
-    /// Records an answer of the registry that is no renewal.
+    /// Marks the worker as ready, after an answer of the registry that is no renewal.
     pub(crate) fn set_ready(&self) {
         self.lock().is_ready = true;
     }

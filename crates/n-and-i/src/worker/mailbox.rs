@@ -1,4 +1,4 @@
-//! The channel between the driver and the consumer.
+//! The channel between the driver and the *consumer*, the user's code that reads the changes.
 //!
 //! The driver must renew on time whatever the consumer does, so it can never wait for room in a
 //! queue. The mailbox therefore holds only the latest change. In the other direction it holds only
@@ -12,6 +12,7 @@ use std::task::{Context, Poll, Waker};
 
 use crate::ownership::{Change, Reason, StopReason};
 
+/// A future of the user's, whose completion stops the worker.
 pub(crate) type Signal = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Carries changes to the consumer, and commands and acknowledgements to the driver. A new change
@@ -68,7 +69,8 @@ impl Mailbox {
             // The consumer has read no lease, so it has nothing to drain.
             change.drain = None;
         }
-        // Notify an idle consumer again only of a lease or of a new, persistent reason.
+        // Notify an idle consumer again only of a lease, or when it learns that there is no
+        // partition for it, which lasts until the group changes.
         let reason = change.reason();
         let should_notify = match state.delivered {
             Some(Err(previous)) => {

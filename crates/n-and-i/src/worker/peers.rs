@@ -1,4 +1,7 @@
 //! The stream of assignment changes.
+//!
+//! The *consumer* is the user's code that reads it. The changes come from the driver, through the
+//! mailbox in the *hub*: the state that the two share.
 
 use std::future::poll_fn;
 use std::pin::Pin;

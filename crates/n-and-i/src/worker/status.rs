@@ -1,4 +1,6 @@
 //! A snapshot of a worker's health.
+//!
+//! It is read from the *hub*, the state that the worker's driver shares with the user's code.
 
 use std::fmt;
 use std::sync::Arc;

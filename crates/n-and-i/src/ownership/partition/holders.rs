@@ -8,7 +8,8 @@ use slab::Slab;
 
 use super::probe::loops::Loops;
 
-/// Every clone of a `Partition`, and every supervisor of its work.
+/// Every clone of a `Partition`, and every supervisor, which polls the partition's work and drops
+/// it at the drain deadline.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Holders(Slab<Holder>);
 
@@ -70,7 +71,7 @@ impl Holder {
         self.loops.suspect_sharing();
     }
 
-    /// Records that the holder waits in `live()` after all.
+    /// Records that a holder that saw the lease end has not quit, but waits in `live()`.
     pub(super) fn forget_end(&mut self) {
         self.saw_end = false;
     }

@@ -1,5 +1,8 @@
 //! The life of one run of work on one partition, as a pure state machine.
 //!
+//! A *run* is one call of the user's work. Its *holders* are its clones of the `Partition` and its
+//! supervisors: all who could be in the middle of a job. "Task" below means any of them.
+//!
 //! A lease that expires in an outage often comes back, and restarting the work would lose its
 //! state. So the work is kept through such a *lapse*, for as long as no job of it could overlap
 //! with another owner. A *tenure* is a span in which no other worker can have owned the partition.

@@ -10,6 +10,10 @@
 //!
 //! No other module inspects wakers or addresses, and work that never calls `live()` does not depend
 //! on this one.
+//!
+//! The answer matters during a *lapse*, when the lease has expired but its drain window is still
+//! open. Work may outlive that window only if it runs no job. A *holder* is one clone of the
+//! `Partition`, or the *supervisor*, which polls the work through the probe.
 
 pub(super) mod loops;
 
@@ -33,7 +37,7 @@ thread_local! {
 /// A probe's poll in progress, through which `live()` calls inside the work report to the probe.
 #[derive(Clone, Copy)]
 struct Polling {
-    /// The address of the life that the work belongs to.
+    /// The address of the work's `SharedLife`, which tells its partition task from others.
     life: usize,
     /// The address of the waker with which the work is polled.
     waker: usize,

@@ -7,7 +7,8 @@ use n_and_i_core::partitions::worker::Hold;
 
 use super::shared::SharedLife;
 
-/// The tasks by partition number. A task's *hold* keeps its revoked partition from being released.
+/// The tasks by partition number. A task's *life* tracks its lease on the partition. Its *hold*
+/// keeps its revoked partition from being released.
 #[derive(Default)]
 pub(crate) struct Running {
     lives: BTreeMap<i32, Arc<SharedLife>>,

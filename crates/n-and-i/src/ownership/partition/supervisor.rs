@@ -4,6 +4,10 @@
 //! deadline for it: it checks the state before each poll, and has the work dropped once another
 //! worker may own the partition. The supervisor is itself a [`Holder`], which counts as busy unless
 //! the [`Probe`] shows that the work waits for nothing beside `live()`.
+//!
+//! The *life* is the state machine of one run of the work, and a *holder* is anyone who could be in
+//! the middle of a job. Work is *lapsed* while its lease has expired but its drain window is open.
+//! It is *suspended*, kept but not polled, if it only waited in `live()` when that window closed.
 
 use std::fmt;
 use std::future::{pending, poll_fn};
@@ -33,8 +37,8 @@ impl Supervisor {
             let changed = pin!(self.0.shared.changed.listen());
             let timeout = pin!(self.timeout());
             let mut alarm = pin!(first_of(changed, timeout));
-            // The alarm comes first, so that work which yields is not polled again in the same
-            // turn.
+            // The alarm is a change of state or a deadline. It comes first, so that work which
+            // yields is not polled again in the same turn.
             let end = poll_fn(|cx| match alarm.as_mut().poll(cx) {
                 Poll::Ready(()) => Poll::Ready(None),
                 Poll::Pending => self.poll_work(cx, &mut probe, work.as_mut()).map(Some),

@@ -4,6 +4,9 @@
 //! It makes one call at a time: when the schedule says so, or when a new runner or a `Reloader`
 //! requests one. It waits until the runners have applied a result before it answers the requests
 //! and makes the next call.
+//!
+//! A *runner* is the future that runs the tasks of one partition. A *load* is one call of the
+//! user's function, and the *schedule* decides when to load which partitions.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -42,7 +45,8 @@ pub(super) struct Loader<K, V> {
     hub: Arc<Hub>,
     subscriptions: Arc<Subscriptions<K, V>>,
     partition_count: i32,
-    /// A source may return all tasks in every load, so only the first foreign key is logged.
+    /// A source may return all tasks in every load, so only the first key of a partition that was
+    /// not asked for is logged.
     has_logged_foreign_key: bool,
 }
 

@@ -3,6 +3,9 @@
 //! A request may need several calls of the loader, because failing partitions load separately. So
 //! each request keeps the set of partitions that it still waits for. It is answered when that set
 //! is empty, or when a call fails for one of them.
+//!
+//! A *load* is a call of the user's loader, which lists the tasks of some partitions. A request
+//! comes from a `Reloader`, or from a new *runner*: the future that runs one partition's tasks.
 
 use futures_channel::oneshot;
 

@@ -1,4 +1,8 @@
 //! The future of one run of a task.
+//!
+//! A *run* is one call of the user's work on one task. The *budget* limits how many runs are polled
+//! before the loop yields. A *receipt* tells the loader, by being dropped, that the list which
+//! started this run is applied.
 
 use std::fmt::Display;
 use std::future::poll_fn;

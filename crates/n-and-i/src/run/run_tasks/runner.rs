@@ -1,8 +1,10 @@
 //! Runs the tasks of one partition, as its [`Roster`] decides.
 //!
-//! The roster is pure, so the runner does its I/O. It passes in the loaded lists, the ends of runs,
-//! the timers and the turns under the rate limit, and carries out the commands that come back. It
-//! also reports failures. A runner lives as long as the worker owns the partition without a break.
+//! A *run* is one call of the user's work on one task. The *roster* is the pure state machine that
+//! says which run to start, stop or cancel, and the runner does its I/O. The runner passes in the
+//! loaded lists, the ends of runs, the timers and the turns under the rate limit, and carries out
+//! the commands that come back. It also reports failures. A runner lives as long as the worker owns
+//! the partition without a break.
 
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Display};
@@ -34,10 +36,11 @@ use crate::worker::Hub;
 /// What all runners of a worker share.
 pub(super) struct RunnerContext<E> {
     hub: Arc<Hub>,
-    /// The budget for all runners together. A runner charges it after its own poll, not before, so
-    /// that each gets to do some work and a busy partition cannot starve another.
+    /// The budget for all runners together, which limits their work before `run_tasks` yields. A
+    /// runner charges it after its own poll, not before, so that each gets to do some work and a
+    /// busy partition cannot starve another.
     pub(super) budget: Budget,
-    /// `None` without a rate limit.
+    /// Queues the runners for each start of a task. `None` without a rate limit.
     pacer: Option<Mutex<Pacer<Waker>>>,
     /// The first error of a task during shutdown, which `run_tasks` returns.
     shutdown_error: Mutex<Option<E>>,
@@ -85,7 +88,8 @@ pub(super) struct Runner<'a, K, V, E> {
     timer: Option<(Instant, BoxFuture<'static, ()>)>,
     /// The lease of each run, through which the runner tells the run to end.
     leases: BTreeMap<K, Arc<TaskLease>>,
-    /// The consecutive failures of each task. The worker reports a streak until it is dropped.
+    /// The consecutive failures of each task. The worker reports such a *streak* until it is
+    /// dropped.
     failing_tasks: BTreeMap<K, Streak>,
     /// A list has arrived since the worker gained the partition.
     has_loaded: bool,
@@ -337,7 +341,7 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
             streak.for_bad_input()
         } else {
             // The tasks from the last list keep running here. The next owner would need a
-            // successful load to start them, so a move could stop them for good.
+            // successful load to start them, so moving the partition could stop them for good.
             streak.beside_running_work()
         };
         self.failing_load = Some(streak);

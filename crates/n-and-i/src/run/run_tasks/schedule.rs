@@ -13,7 +13,9 @@
 //! | as the probe | the round ends, and is retried with backoff |
 //! | after a success | its halves become *suspects*, which are loaded separately until they succeed |
 //!
-//! Requested loads run between the calls of a round.
+//! A *call* is one call of the user's loader, for a batch of partitions. A *request* asks for a
+//! load now, because of a `Reloader` or a new partition. Requested loads run between the calls of a
+//! round.
 
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,8 @@
 //! The channels from the loader to the runners.
 //!
+//! The *loader* calls the user's source, which lists the tasks. Each *runner* runs the tasks of one
+//! partition.
+//!
 //! A worker can lose a partition and regain it while a load is under way. That load may be older
 //! than what the owner in between has seen, so it must not be applied. Each runner therefore has
 //! its own channel, and the loader picks the channels before it loads. The old result then goes to

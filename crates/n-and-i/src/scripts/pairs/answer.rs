@@ -3,6 +3,10 @@
 //! A reply is one line of words, of which the first names its kind. The private parsers take the
 //! words after it, and return `None` if a word is missing or malformed. `docs/internals/layouts.md`
 //! specifies the replies.
+//!
+//! In a *hand-off*, a leaving worker passes its *place*, which is its index and its tasks, to a new
+//! one. A *stamp* is a nonce that names an interval's counter, and *terms* are a group's interval
+//! and partition count.
 
 use std::time::Duration;
 
@@ -70,7 +74,7 @@ fn parse_news<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<HandOffRe
     Some(HandOffReply { at, news })
 }
 
-/// Parses the slot that a leaving worker has released, as `Call::release` wrote it.
+/// Parses the place that a leaving worker has released, as `Call::release` wrote it.
 fn parse_place<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Place> {
     let interval = parse_number(words)?;
     let stamp = parse_stamp(words.next()?)?;

@@ -64,6 +64,8 @@ impl Pages {
         self.remaining
     }
 
+    /// Returns whether a page is from the same *era*, one lifetime of the table, as the first. If
+    /// not, the table was replaced between them, as after data loss.
     pub(super) fn is_of_same_era(&self, page: &str) -> bool {
         split_page(page).is_some_and(|(era, ..)| era == self.era)
     }

@@ -4,6 +4,9 @@
 //! order in which workers register. A worker therefore keeps its index from one interval to the
 //! next, as long as the index is below the previous interval's count. Any other worker gets the
 //! lowest index that nobody has or may still keep.
+//!
+//! A *stamp* is a nonce that names one interval's count. A reply has the previous interval's stamp
+//! only if that count cannot have lost writes.
 
 use std::collections::BTreeMap;
 

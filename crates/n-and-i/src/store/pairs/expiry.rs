@@ -5,7 +5,8 @@ use n_and_i_core::ServerTime;
 use crate::config::Terms;
 
 /// The TTL of keys in intervals, from an interval's first registration. The data of interval `N` is
-/// needed until `N + 2` begins, plus one gap for drain windows.
+/// needed until `N + 2` begins, plus one gap, the timing slack of less than half an interval, for
+/// drain windows.
 const KEPT_INTERVALS: u64 = 3;
 
 /// Returns the number of the interval that contains `at`.

@@ -1,9 +1,13 @@
-//! Hand-offs: leaving workers offer their slots (places) to standbys.
+//! Hand-offs: leaving workers offer their places to standbys.
 //!
 //! With pairs, a change of the group's size pauses every worker. A rolling update avoids that if
 //! each new worker takes over the index of an old one. So a new worker first *stands by* in a
 //! queue. A leaving worker announces its stop, finishes its work, and releases its place. The first
 //! standby then gets the place, and registers under the old worker's id.
+//!
+//! A *place*, or slot, is a worker's index with its tasks. It is valid only under the *stamp* of
+//! its interval: the nonce that names that interval's counter, and changes if the counter loses
+//! writes.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,5 +1,8 @@
 //! The metrics of a worker that balances by load. Partition numbers are values, never labels, which
 //! bounds the series.
+//!
+//! The *placer* is the core's load balancer in one worker. It follows a *plan*, the stored list of
+//! which worker should own which partitions.
 
 use ::metrics::{Counter, Gauge, Unit, counter, describe_counter, describe_gauge, gauge};
 use n_and_i_core::partitions::PartitionSet;
@@ -76,7 +79,8 @@ impl PlacementMeter {
         meter
     }
 
-    /// Reads the placer, without calling the recorder.
+    /// Reads the placer. The caller holds the lock of the core's worker, so this must not call the
+    /// user's metrics recorder.
     pub(crate) fn read(placer: &Placer) -> Readings {
         let mut hottest: Vec<(u16, f64)> = Vec::new();
         for (partition, load) in placer.loads().filter(|&(_, load)| load > 0.0) {

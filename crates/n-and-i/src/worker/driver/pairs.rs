@@ -2,8 +2,9 @@
 //!
 //! Each worker registers once per interval, and the registry counts the registrations. The core's
 //! [`Machine`] derives the worker's pair `(i, n)` from the replies. In a *hand-off*, a worker that
-//! shuts down passes its place in the count to a standby, so that the other workers' pairs stay as
-//! they are.
+//! shuts down passes its *place*, which is its index and its tasks, to a *standby*: a new worker
+//! that waits for one. The other workers' pairs then stay as they are. The *consumer* is the user's
+//! code that reads the worker's changes.
 //!
 //! This future is most of an idle worker's memory. So it pins its request and its timer in place
 //! instead of boxing them, and uses blocks to drop values before it waits.
@@ -54,8 +55,9 @@ pub(super) fn drive<R: Registry, T: Runtime>(
                         sleep.set(None);
                         wake_at = time;
                     } else if matches!(output, Output::Expire(_)) && machine.lease().is_some() {
-                        // The machine already has the next lease, and its `Yield` follows.
-                        // Publishing this expiry would stop the tasks that both leases cover.
+                        // The machine already has the next lease, and the `Yield` that announces it
+                        // follows. Publishing this expiry would stop the tasks that both leases
+                        // cover.
                     } else if state.handle_output(&mut parts.publisher, output) {
                         in_flight.set(None);
                     }
@@ -133,7 +135,7 @@ pub(super) fn drive<R: Registry, T: Runtime>(
         }
         if let Some((id, left)) = state.id().zip(left) {
             parts.publisher.set_polled(false);
-            // Offer the slot to a successor. This is best effort, so a timeout or a forced stop
+            // Offer the place to a successor. This is best effort, so a timeout or a forced stop
             // cancels it.
             let release = pin!(parts.registry.release(&hub.group, id, left));
             let limit = pin!(parts.runtime.sleep(hub.group.timing().gap_length()));
@@ -178,8 +180,8 @@ const NEVER: Instant = Instant::from_nanos(u64::MAX);
 struct DriverState {
     /// Assigned with the first request. Non-zero, so that the `Option` takes no extra space.
     id: Option<NonZeroU128>,
-    /// Assigned with a request, if the registry recognizes repeats. Kept while the worker owns
-    /// tasks.
+    /// The key by which the registry recognizes a repeated registration, if it can. Assigned with a
+    /// request, and kept while the worker owns tasks.
     key: Option<IdempotencyKey>,
     pending: Option<PendingRequest>,
     /// Whether the request in flight is a hand-off message.

@@ -3,6 +3,9 @@
 //! The driver waits for one event: a command, an answer or the timer. It feeds the event to the
 //! core, and carries out the core's outputs. [`io`] has the requests and the timer, [`leases`] what
 //! the consumer sees, and [`reports`] the load reports and the telemetry.
+//!
+//! The *core* is the sans-IO worker of `n-and-i-core`. It lives behind the lock of the *hub*, the
+//! state that the driver shares with the user's code, the *consumer*.
 
 mod io;
 mod leases;
@@ -71,7 +74,8 @@ pub(super) async fn drive<R: Registry, T: Runtime>(
     }
 }
 
-/// Serves the lookups of a gateway until its last clone is dropped.
+/// Serves the lookups of a gateway, a process that finds owners but is no worker, until its last
+/// clone is dropped.
 pub(crate) async fn serve_gateway(
     registry: impl Registry,
     runtime: &impl Runtime,
@@ -132,6 +136,7 @@ impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
             DriverEvent::Command(Command::Stop) => self.step(now, |worker| worker.handle_stop(now)),
             other => self.step(now, |worker| other.apply(now, worker)),
         }
+        // The event may have decided whether state that outlived its lease can still be saved.
         self.io.hub.review_claims(now);
     }
 
@@ -192,7 +197,9 @@ impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
                 return;
             }
             let planned = planning.map(Planning::run);
-            // Ended holds and a finished plan are inputs too, whose outputs need another round.
+            // A hold keeps a revoked partition from being released while work may run on it. The
+            // end of a hold and a finished load-balancing plan are inputs too, whose outputs need
+            // another round.
             outputs = self.io.feed(|worker| {
                 for hold in ended {
                     worker.end_hold(now, hold);

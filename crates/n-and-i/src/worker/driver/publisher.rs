@@ -3,6 +3,9 @@
 //! A state machine reports its lease after every renewal, but the consumer should hear only of
 //! changes. The [`Publisher`] remembers what it published last. It extends that lease in place
 //! while the tasks stay the same, and otherwise revokes it and posts a [`Change`].
+//!
+//! The *consumer* is the user's code that reads those changes. They reach it through the *hub*, the
+//! state that it shares with the driver.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -198,7 +201,7 @@ impl Publisher {
     /// Makes the worker idle. Returns the previous lease, if any.
     pub(super) fn own_nothing(&mut self, reason: Reason) -> Option<Lease<()>> {
         let before = self.lease.take();
-        // Notify an idle consumer again only of a new, persistent reason.
+        // Notify an idle consumer again only of a new reason that may last.
         let is_persistent = matches!(reason, Reason::Starting | Reason::NoPartition);
         if before.is_some() || (is_persistent && self.idle != Some(reason)) {
             self.idle = Some(reason);

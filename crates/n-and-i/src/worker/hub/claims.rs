@@ -4,6 +4,10 @@
 //! late only if the partition comes back, and the registry's answers prove that it had no other
 //! owner meanwhile. The driver reviews the claims after every event. Each claim is *settled*
 //! exactly once: redeemed for a save, or rejected and logged as lost.
+//!
+//! The *hub* is the state that the driver shares with the user's code. Its `Continuity` collects
+//! the proof from the answers. A *break* is a moment before which another worker may have owned a
+//! partition.
 
 use std::sync::Arc;
 
@@ -16,7 +20,8 @@ use crate::ownership::Claim;
 use crate::telemetry::metrics;
 
 impl Hub {
-    /// Records the answer to a lease request. Call this before the core acts on it.
+    /// Records the answer to a lease request. Call this before the core's worker acts on it,
+    /// because the proof needs the lease as it was before the answer.
     pub(crate) fn record_answer(&self, now: Instant, number: u64, answer: &Answer) {
         let mut state = self.lock();
         let HubState { lease, continuity, .. } = &mut *state;
@@ -53,7 +58,7 @@ impl Hub {
         is_proven && claim.settle()
     }
 
-    /// Reports the states as lost whose claims have become hopeless.
+    /// Reports the states as lost whose proof can no longer come, or whose worker stops.
     pub(crate) fn review_claims(&self, now: Instant) {
         let is_stopping = self.mailbox.is_stopping();
         let mut state = self.lock();

@@ -3,6 +3,10 @@
 //! A lookup runs on the caller's task, but only the driver talks to the registry. So a lookup reads
 //! the core's cache of owners under the lock. If the cache needs a refresh, the core returns a
 //! [`Ticket`] for it. The lookup then wakes the driver, and waits until that refresh has ended.
+//!
+//! The *hub* is the state that the driver shares with the user's code, including the *core*, the
+//! sans-IO worker. A *permit* is a request's right to serve a key here. It keeps a *hold* in the
+//! core, which delays the release of a revoked partition.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -18,7 +22,8 @@ use super::{Hub, HubState};
 use crate::registry::LookupError;
 use crate::runtime::{first_of, poll_while};
 
-/// How long a refresh waits before it fails, once lookups are closed.
+/// How long a refresh waits before it fails, once lookups are closed: the driver has ended, or the
+/// group records no owners.
 const CLOSED_PAUSE: Duration = Duration::from_millis(100);
 
 /// The errors that lookups return. The core knows only whether a refresh has failed, not why.
@@ -56,8 +61,8 @@ impl Hub {
         let Owner::Local(mut hold) = owner else { return None };
         // The lease's token rises with each grant, while running work keeps the token that it
         // started with. A request with a greater token would fence that work off, so prefer the
-        // work's token. Without known work, take the lease's, under which a manual loop may be
-        // working.
+        // work's token. Without known work, take the lease's, under which a consumer that reads the
+        // stream itself may be working.
         hold.share_token([work.token().unwrap_or(lease_token), lease_token]);
         Some(hold)
     }

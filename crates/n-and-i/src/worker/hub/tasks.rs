@@ -4,6 +4,9 @@
 //! A revoked partition must not go to another worker while its task still runs. So the core emits a
 //! *hold* for each revoked partition, and releases the partition when that hold ends. The hub keeps
 //! each hold with the partition's task, and ends it when the task ends.
+//!
+//! The *consumer* is the user's loop, and the *hub* is the state that it shares with the driver. A
+//! task's *life* tracks its lease on the partition, across the worker's successive leases.
 
 use std::sync::Arc;
 
@@ -14,7 +17,8 @@ use super::{Hub, HubState, UntypedLease};
 use crate::ownership::{Running, SharedLife};
 
 impl Hub {
-    /// Tracks drains per partition from now on.
+    /// Makes the driver release each revoked partition when its own task has ended, instead of all
+    /// together when the consumer acknowledges the change.
     pub(crate) fn enable_partition_tasks(&self) {
         self.lock().running.get_or_insert_default();
         self.mailbox.notify_driver();
@@ -31,6 +35,7 @@ impl Hub {
         loop {
             let lease = self.lease_on(number)?;
             if is_working {
+                // The consumer may have acknowledged that no work runs. That is about to be untrue.
                 self.mailbox.retract();
             }
             let mut state = self.lock();

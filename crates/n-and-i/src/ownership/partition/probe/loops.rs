@@ -3,6 +3,10 @@
 //! Several loops can borrow one `Partition`, so one pending `live()` does not prove that the handle
 //! is idle. A loop counts as being in a job from when `live()` returns `true` to it until it waits
 //! in `live()` again.
+//!
+//! A *handle* is one clone of a `Partition`. The *probe* polls the partition's work with a waker of
+//! its own, to see what the work waits for. While any handle is busy, the work must not outlive an
+//! expired lease's drain window.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,7 @@
 //! One request to the registry: a registration, or a part of a hand-off.
+//!
+//! A *registration* counts the worker in the current interval. In a *hand-off*, a leaving worker
+//! passes its index to a new one.
 
 use n_and_i_core::{HandOff, HandOffReply, ServerTime, Stamp, WorkerId};
 
@@ -47,9 +50,10 @@ pub(super) fn send<R: Registry>(
                 // In a block, so that the future does not keep a copy of the request while it
                 // waits.
                 {
-                    // A repeat gets a new stamp too. If the counter was lost between the two
-                    // copies, the same stamp would make the recreated counter look like the lost
-                    // one.
+                    // The stamp is a nonce, which names the interval's counter if this request
+                    // creates it. A repeat gets a new stamp too. If the counter was lost between
+                    // the two copies, the same stamp would make the recreated counter look like the
+                    // lost one.
                     let stamp = Stamp::from_u128(random()?);
                     let request = Request::new(group, stamp, not_after).with_worker(sender.worker);
                     registry.register(match sender.key {

@@ -4,6 +4,10 @@
 //! one is in flight at a time. A *view request* reads or publishes who owns what, for lookups and
 //! load balancing, and several can be in flight. [`Io`] starts both, and turns whatever completes
 //! next into a [`DriverEvent`].
+//!
+//! The *core* is the sans-IO worker, behind the lock of the *hub*: the state that the driver shares
+//! with the user's code. A *gateway* is a process that only looks up owners, and sends only view
+//! requests.
 
 use std::future::poll_fn;
 use std::task::{Context, Poll};
@@ -54,9 +58,10 @@ pub(super) struct CoreSnapshot {
     pub(super) is_stopped: bool,
     /// The number of the lease request whose answer the core awaits.
     pub(super) in_flight: Option<u64>,
-    /// The number of the view request that refreshes the cached owners.
+    /// The number of the view request that refreshes the cache of owners, which lookups read.
     lookup_in_flight: Option<u64>,
-    /// Changes whenever the deadline of a permit may have moved earlier.
+    /// Changes whenever the deadline of a permit, a request's right to serve a key, may have moved
+    /// earlier. Those who wait for such a deadline must then be woken.
     shortenings: u64,
 }
 
@@ -198,6 +203,7 @@ impl<'a, R: Registry, T: Runtime> Io<'a, R, T> {
             Output::AskView { number, request } => {
                 let registry = self.registry;
                 let mut group = self.hub.group.clone();
+                // During a migration, the registry may have to send a lookup to the old store.
                 group.purpose.is_lookup = self.state.lookup_in_flight == Some(number);
                 // The `async` block defers the call until the first poll. A lease request is sent
                 // before that, so it never queues behind a view request of the same step.

@@ -1,9 +1,10 @@
 //! Keeps the consumer's [`Lease`] in step with the lease of the core's worker.
 //!
-//! The core is behind a lock, but `Lease::is_live` and `may_finish` must not wait for one. So the
-//! consumer's lease has copies of the deadlines, which this module updates after every input. A
-//! superseded lease still needs updates while its *drain window* is open, in which jobs that have
-//! started may finish.
+//! The *consumer* is the user's code that reads the stream of changes, and the *core* is the
+//! sans-IO worker. The core is behind a lock, but `Lease::is_live` and `may_finish` must not wait
+//! for one. So the consumer's lease has copies of the deadlines, which this module updates after
+//! every input. A superseded lease still needs updates while its *drain window* is open, in which
+//! jobs that have started may finish.
 //!
 //! The core releases a revoked partition when the last *hold* on it ends. A hold stands for work
 //! that may still run on the partition. This module keeps the holds until that work has ended.
@@ -115,7 +116,8 @@ impl Leases {
     }
 
     /// Copies the core's deadlines to the consumer's leases. Replaces a lease that the consumer has
-    /// seen expire.
+    /// seen expire, because it must never become live again. `may_own` is false while a migration
+    /// waits for the old group to end.
     pub(super) fn renew(
         &mut self,
         publisher: &mut Publisher,
@@ -134,8 +136,8 @@ impl Leases {
 
     /// Tells the consumer that it owns nothing, and lets its lease drain.
     pub(super) fn own_nothing(&mut self, publisher: &mut Publisher, reason: partitions::Reason) {
-        // A shutdown always gets the whole drain timeout. In a rebalance, a manual loop may get
-        // less.
+        // A shutdown always gets the whole drain timeout. In a rebalance, a consumer that reads the
+        // stream itself may get less, because it might never acknowledge the drain.
         let timeout = match reason {
             partitions::Reason::Stopped => publisher.hub.group.time_to_finish(),
             _ => publisher.hub.time_to_finish(),

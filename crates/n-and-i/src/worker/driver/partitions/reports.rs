@@ -1,5 +1,9 @@
 //! Passes loads and failures to the core's worker, and turns its diagnostics about placement and
 //! drains into log events and metrics.
+//!
+//! The *core* is the sans-IO worker, which decides where partitions go. The user's work leaves its
+//! reports in the *hub*, the state that it shares with the driver. A *drain* here takes the whole
+//! worker out of service.
 
 use n_and_i_core::Instant;
 use n_and_i_core::partitions::worker::{Diagnostic, DrainStep, Purpose};
