@@ -162,7 +162,7 @@ impl Comparison {
 
 #[test]
 fn balancing_is_never_much_worse_than_sharing_by_count() {
-    search(20, generate, Comparison::check);
+    search(24, generate, Comparison::check);
 }
 
 #[test]
