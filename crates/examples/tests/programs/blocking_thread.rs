@@ -17,7 +17,7 @@ use n_and_i_test_support::{
 use rustix::process::Signal;
 use tokio::runtime::Runtime;
 
-use super::{said, share};
+use super::said;
 
 /// The example's interval is fixed, so a retry does not lengthen it.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -42,6 +42,18 @@ fn start(redis: &str, job_millis: u32) -> (Process, PipeWriter) {
 fn leave((process, keyboard): &mut (Process, PipeWriter)) {
     writeln!(keyboard).unwrap();
     assert!(process.end().success(), "it leaves in order");
+}
+
+/// Waits until these share all partitions, according to their latest lines.
+fn share(processes: &[&Process]) {
+    eventually("the partitions are shared", || {
+        let latest = processes.iter().map(|process| {
+            said(process, "owns").last()?.strip_suffix(" partitions")?.parse::<usize>().ok()
+        });
+        let owned: Vec<_> = latest.collect::<Option<_>>()?;
+        let is_fair = owned.iter().all(|owned| owned.abs_diff(251 / processes.len()) <= 1);
+        (is_fair && owned.iter().sum::<usize>() == 251).then_some(())
+    });
 }
 
 fn jobs(process: &Process) -> Vec<Job> {

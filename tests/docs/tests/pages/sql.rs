@@ -15,6 +15,13 @@ fn quoted(start: &str, end: &str) -> &'static str {
     between(PAGE, start, end)
 }
 
+/// Returns the conditions of the page's table for one partition, and for all of a worker.
+fn conditions(database: &str) -> [&'static str; 2] {
+    let row = quoted(&format!("| in {database} "), "\n");
+    let mut cells = row.split('|').skip(1).map(|cell| between(cell, "`", "`"));
+    [cells.next().unwrap(), cells.next().unwrap()]
+}
+
 fn between(page: &'static str, start: &str, end: &str) -> &'static str {
     let (_, rest) = page.split_once(start).unwrap_or_else(|| panic!("no {start:?}"));
     rest.split_once(end).unwrap_or_else(|| panic!("no {end:?} after {start:?}")).0
@@ -40,11 +47,14 @@ async fn postgres_finds_the_partitions_of_names_numbers_and_uuids() {
         assert_eq!(row.get::<i32, _>(0), config.partition_of(url), "{url}");
     }
 
-    let condition = quoted("| in PostgreSQL | `", "`");
-    let select = AssertSqlSafe(format!("SELECT id FROM feeds WHERE {condition} ORDER BY id"));
-    let rows = sqlx::query(select).bind([3, 7, 12]).fetch_all(&mut database).await.unwrap();
-    let ids: Vec<i32> = rows.iter().map(|row| row.get(0)).collect();
-    assert_eq!(ids, [7, 258]);
+    let [for_one, for_all] = conditions("PostgreSQL").map(|condition| {
+        sqlx::query(AssertSqlSafe(format!("SELECT id FROM feeds WHERE {condition} ORDER BY id")))
+    });
+    for select in [for_one.bind(7), for_all.bind([3, 7, 12])] {
+        let rows = select.fetch_all(&mut database).await.unwrap();
+        let ids: Vec<i32> = rows.iter().map(|row| row.get(0)).collect();
+        assert_eq!(ids, [7, 258]);
+    }
 
     check_uuids(&mut database, "id", |id| config.partition_of(id)).await;
     check_uuids(&mut database, "id.to_string()", |id| config.partition_of(id.to_string())).await;
@@ -95,9 +105,12 @@ fn sqlite_finds_the_partitions_of_numbers() {
     database
         .execute_batch("CREATE TABLE feeds (id); INSERT INTO feeds VALUES (3), (4), (263)")
         .unwrap();
-    let select = format!("SELECT id FROM feeds WHERE {}", quoted("| in SQLite | `", "`"));
-    let mut statement = database.prepare(&select).unwrap();
-    let rows = statement.query_map([format!("{:?}", [3, 7, 12])], |row| row.get(0)).unwrap();
+    let [mut for_one, mut for_all] = conditions("SQLite").map(|condition| {
+        database.prepare(&format!("SELECT id FROM feeds WHERE {condition}")).unwrap()
+    });
+    let rows = for_one.query_map([12], |row| row.get(0)).unwrap();
+    assert_eq!(rows.collect::<Result<Vec<i32>, _>>().unwrap(), [263]);
+    let rows = for_all.query_map([format!("{:?}", [3, 7, 12])], |row| row.get(0)).unwrap();
     assert_eq!(rows.collect::<Result<Vec<i32>, _>>().unwrap(), [3, 263]);
 }
 
