@@ -1,9 +1,9 @@
 //! Process tree management: adopting orphans, reaping and killing.
 //!
 //! A partition may be released only when all processes of its program are gone, even those whose
-//! parent has exited. So on Linux this process becomes a subreaper: orphans become its children
-//! instead of init's, and it can find them, kill them and wait for them. Elsewhere, only the
-//! program's process group can be tracked.
+//! parent has exited. So on Linux this process becomes a subreaper, which adopts orphans in place
+//! of init. It can then find, kill and reap the orphans. Elsewhere, only the program's process
+//! group can be tracked.
 
 use std::collections::{HashMap, HashSet};
 use std::fs;

@@ -25,8 +25,8 @@ pub struct Lease {
     /// tasks earlier. Never before `ends`.
     ///
     /// The lease was renewed last by the registration in some interval `K`. The deadline is the
-    /// start of `K + 2` by the server's clock, but at most `1.5 · (1 - g / 4) · T` after the worker
-    /// sent that registration, where `T` is the interval and `g` the gap.
+    /// start of `K + 2` by the server's clock. It is capped at `1.5 · (1 - g / 4) · T` after the
+    /// worker sent that registration, where `T` is the interval and `g` the gap.
     pub drain_until: Instant,
 }
 

@@ -3,8 +3,8 @@
 //! A drain helps if the program is gone or slow to restart. But if one of its partitions crashes
 //! it, the drain hands that partition to the next worker, whose program crashes in turn. A drain
 //! also ends the worker's probation. So a program that crashes twice within ten minutes while it
-//! has partitions keeps them through its backoff and its start. What moves then is up to failover,
-//! which tries a partition on another worker before it moves the rest.
+//! has partitions keeps them through its backoff and its start. Failover then decides which
+//! partitions move. It tries one on another worker before it moves the rest.
 //!
 //! An exit with code 0 is no crash. Some programs exit regularly, for example to free memory, and
 //! other workers should serve their partitions during a slow start.

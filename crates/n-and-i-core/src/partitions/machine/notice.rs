@@ -59,9 +59,10 @@ impl Notice {
         }
         // If the group has not shrunk, a standby has replaced this worker.
         let has_successor = renewed.members >= before;
-        // The last member has no successor to wait for, so its shutdown goes ahead at once. If it
-        // only drains, it keeps its partitions for the notice period: the `Worker` may cancel the
-        // drain on learning that it was the last, and then no work is interrupted.
+        // The last member has no successor to wait for, so its shutdown goes ahead at once. A last
+        // member that only drains keeps its partitions for the notice period. The `Worker` may
+        // cancel the drain once it learns that no other member is left, and then no work is
+        // interrupted.
         let is_last = renewed.members == 0 && self.stops;
         let period = if is_last {
             Duration::ZERO

@@ -230,9 +230,9 @@ impl Machine {
             self.phase = MachinePhase::Member;
             self.outbox.report(Diagnostic::TookOver);
         }
-        // A worker that is drained or leaving takes nothing. Nor does one that has resumed since it
-        // sent this request: the registry gives no fresh fencing token to a worker that leaves, so
-        // its work would run under an outdated one.
+        // A worker that is drained or leaving takes nothing. The same goes for a worker that asked
+        // to leave in this request, and has resumed since. The registry gives a leaving worker no
+        // fresh fencing token, so the work would run under an outdated token.
         if !self.phase.takes_partitions() || self.exchange.sent_intent() == Says::Leaves {
             self.holdings.decline(granted);
             return false;

@@ -144,9 +144,9 @@ impl Table {
         Answer::NewEra { era: self.era, number: self.answers, is_sure: self.server.is_some() }
     }
 
-    /// Returns whether the caller knows of a write that the table lacks: an answer that the table
-    /// has not given yet, or a later renewal or revision (version of its assignment) than the
-    /// caller's record has.
+    /// Returns whether the caller knows of a write that the table lacks. The request then names an
+    /// answer that the table has not given yet, or a later renewal or revision than the caller's
+    /// record has. A revision is the version of a worker's assignment.
     pub(super) fn is_rolled_back(&self, caller: Option<&WorkerRecord>, request: &Request) -> bool {
         let confirmed = if self.server.is_some() { 0 } else { request.latest };
         request.over >= self.answers
