@@ -1,13 +1,14 @@
 //! The partitions protocol: its messages, and the state machines of the worker and the registry.
 //!
-//! The registry keeps a lease [`Table`] that assigns partitions to workers. Each worker's
-//! [`Machine`] sends a [`Request`] four times per interval, and its lease lasts two intervals from
-//! when the last successful request was sent. So a worker keeps its partitions through an outage of
-//! 1.4 intervals. [The rules](mod@crate::rules::partitions) explain why no partition has two
-//! owners.
+//! The *registry*, the store that the workers share, keeps a lease [`Table`] that assigns
+//! partitions to workers. Each worker's [`Machine`] sends a [`Request`] four times per interval,
+//! and its lease lasts two intervals from when the last successful request was sent. So a worker
+//! keeps its partitions through an outage of 1.4 intervals. [The
+//! rules](mod@crate::rules::partitions) explain why no partition has two owners.
 //!
-//! To embed a worker, use [`Worker`]. It adds holds, load balancing, drains and owner lookups to
-//! the `Machine`. A caller that drives the `Machine` alone must do the following itself:
+//! To embed a worker, use [`Worker`]. Beyond what the `Machine` does, it tracks the running jobs,
+//! balances load, obeys an operator's commands and looks up owners. A caller that drives the
+//! `Machine` alone must do the following itself:
 //!
 //! - **Read [`Machine::lease`] after every input**, and compare [`Lease::ends`] with the clock
 //!   before each task. A renewal extends the lease without an output.

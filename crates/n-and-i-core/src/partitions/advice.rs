@@ -1,5 +1,5 @@
-//! What a registry stores for workers to follow: the plan, each worker's part of it, and drain
-//! commands.
+//! What a registry stores for workers to follow: the plan of load balancing, each worker's part of
+//! it, and operators' commands that take a worker out of service or put it back.
 //!
 //! Each write gets a *stamp*: the registry's time in microseconds, or the previous stamp plus one
 //! if that is greater. So a stamp does not repeat after data loss. The registry parses no text, and
@@ -20,7 +20,8 @@ use crate::worker_id::WorkerId;
 pub struct Advice {
     /// The plan's header.
     pub plan: Stamped,
-    /// The stamp of the worker's part of the plan; 0 for none.
+    /// The stamp of the worker's part of the plan; 0 for none. The worker reads its part again when
+    /// this changes.
     pub part: u64,
     /// The latest command to the worker. An eviction deletes it, and so does a new era (epoch) of
     /// the lease table.
@@ -36,12 +37,13 @@ pub struct Stamped {
     pub text: String,
 }
 
-/// An operator's command. A worker obeys each stamp once.
+/// An operator's command to one worker. Every renewal repeats it, so the worker obeys it only if
+/// the stamp is new.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Command {
     /// Identifies the command.
     pub stamp: u64,
-    /// Whether to drain or to resume.
+    /// `true` takes the worker out of service, and `false` puts it back.
     pub drain: bool,
 }
 

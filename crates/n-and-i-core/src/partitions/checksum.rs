@@ -2,7 +2,8 @@
 
 use core::fmt::{self, Write};
 
-/// FNV-1a. It detects every change of a single character.
+/// An FNV-1a hash, which detects every change of a single byte. It protects the stored lease table
+/// against damage, and condenses the table's state into a `ViewVersion`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Checksum(u64);
 

@@ -2,8 +2,8 @@
 //!
 //! There is one kind of [`Request`], which joins, renews, releases and leaves. Each repeats all
 //! that the registry has not acknowledged, so a lost request needs no special retry. An [`Answer`]
-//! carries the assignment only if the worker's *revision*, the version of its assignment, is
-//! outdated.
+//! carries the *assignment*, the set of partitions that the worker owns, only if the worker's
+//! *revision*, the version of its assignment, is outdated.
 
 use core::fmt;
 use core::num::ParseIntError;
@@ -17,7 +17,9 @@ use super::version::ViewVersion;
 use crate::time::ServerTime;
 use crate::worker_id::WorkerId;
 
-/// An epoch of the lease table. A new era starts whenever the registry has lost data.
+/// An epoch, or one lifetime, of the registry's lease table. A new era starts whenever the registry
+/// has lost data, the table has expired, or the group's parameters change. The fields only serve to
+/// tell eras apart.
 #[doc(alias = "epoch")]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Era {
@@ -66,46 +68,53 @@ pub struct Request {
     pub era: Option<Era>,
     /// The revision of the assignment that the worker holds; 0 for none.
     pub revision: u64,
-    /// The expiry watermark; 0 for none. By the worker's clock, every lease renewed by the answer
-    /// with this number, or by an earlier answer, has expired.
+    /// The *expiry watermark*, which is the [number of an answer](Renewed::number); 0 for none. By
+    /// the sender's clock, every lease that this answer or an earlier one renewed has expired. So
+    /// the registry evicts the workers that have had no later answer.
     #[doc(alias = "watermark")]
     pub over: u64,
-    /// The number of the answer that last renewed the lease, from which the registry infers a
-    /// rollback. 0 before the era's first renewal, or if the registry detects data loss by itself.
+    /// The number of the answer that last renewed the sender's lease. If the registry has only
+    /// recorded an earlier one, it has lost writes. 0 before the era's first renewal, or if the
+    /// registry detects data loss by itself.
     pub latest: u64,
     /// The greatest fencing token that the worker has seen; 0 if the registry cannot have lost it.
+    /// The registry issues only greater ones, so that tokens keep rising after data loss.
     pub token: i64,
     /// The worker's intent.
     #[doc(alias = "intent")]
     pub says: Says,
-    /// The drained partitions that the worker releases.
+    /// The partitions that the worker releases, because no work runs on them any more.
     #[doc(alias = "released")]
     pub returns: PartitionSet,
     /// The previously assigned partitions. In a [claim](Says::Claims), the worker still holds a
     /// lease on them. Otherwise its lease has expired, and it prefers to get them back.
     #[doc(alias = "previous")]
     pub had: PartitionSet,
-    /// The fingerprint of a conflicting group that has been inactive until all of its leases
-    /// expired. If the fingerprint still matches, the worker takes over the group's name.
+    /// The fingerprint from [`Answer::Occupied`], once it has stayed the same for so long that the
+    /// conflicting group's leases have expired. If it still matches, the worker takes over the
+    /// group's name.
     #[doc(alias = "takeover")]
     pub silent: Option<Seen>,
-    /// The partitions that the worker's plan assigns to it and that it lacks. The registry grants
-    /// those that are free and no others, and revokes none. `None` asks for an even share by count.
+    /// The partitions that the plan of load balancing assigns to the worker, and that it lacks. The
+    /// registry grants those that are free and no others, and revokes none. `None` asks for an even
+    /// share of the partitions instead.
     pub planned: Option<PartitionSet>,
-    /// Whether a worker that [leaves](Says::Leaves) keeps running. It then keeps its record, and
-    /// its share is not reserved for a successor.
+    /// Whether a worker that [leaves](Says::Leaves) keeps running, as one does that is *drained*,
+    /// or taken out of service. The registry then keeps its record, and its share is not reserved
+    /// for a successor.
     pub is_drained: bool,
-    /// The number of an answer since which every healthy worker has renewed; 0 for none. A standby
-    /// that asks to [join](Says::Stays) keeps waiting while a worker has not, because it may soon
-    /// replace that worker.
+    /// From a standby, the number of an answer since which every healthy worker has renewed;
+    /// otherwise 0. A worker that has not may have crashed. While there is one, the registry keeps
+    /// the standby waiting even if it asks to [join](Says::Stays), so that it can take that
+    /// worker's place.
     pub overdue: u64,
     /// The parameters by which the sender times its lease. A registry must apply the request on
-    /// these terms, or fail it. `None` in a hand-made request, which takes those of the group that
-    /// it is sent for.
+    /// these terms, or fail it. A [`Machine`](super::Machine) always sets them. With `None`, the
+    /// registry uses those of the group that the request is sent for.
     pub terms: Option<Terms>,
     /// The number of the sender's latest successful request, or 0, and the time since its answer by
-    /// the sender's clock. [`Table::answer`](super::Table::answer) keeps time with it. `None` in a
-    /// hand-made request.
+    /// the sender's clock. [`Table::answer`](super::Table::answer) advances the table's time by it
+    /// if the clock that it is given is behind. `None` unless a `Machine` has built the request.
     pub elapsed: Option<(u64, Duration)>,
 }
 
@@ -149,7 +158,9 @@ pub enum Says {
     Leaves,
 }
 
-/// A fingerprint of a conflicting group's data, which changes while that group is active.
+/// A fingerprint of the data of a conflicting group, one that uses the same name with other
+/// parameters or another protocol. It changes while that group is active, so a refused worker can
+/// tell when the group has stopped.
 #[doc(alias = "fingerprint")]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Seen(pub u128);
@@ -161,8 +172,8 @@ pub struct Seen(pub u128);
 pub enum Answer {
     /// The lease was renewed.
     Renewed(Renewed),
-    /// The request did not name the current era. The lease was not renewed, and the worker must
-    /// retry.
+    /// The request did not name the current era. The lease was not renewed, and the worker must ask
+    /// again with this era.
     NewEra {
         /// The current era.
         era: Era,
@@ -180,7 +191,8 @@ pub enum Answer {
     Occupied {
         /// The parameters of the conflicting group.
         terms: Terms,
-        /// Whether that group runs the incompatible legacy protocol.
+        /// Whether that group runs the deprecated legacy protocol, which derives each worker's
+        /// partitions from its index instead of leasing them.
         is_older: bool,
         /// The fingerprint of that group's data.
         seen: Seen,
@@ -233,21 +245,22 @@ pub struct Renewed {
     /// The assignment, or `None` if the worker already holds the current revision.
     #[doc(alias = "assignment")]
     pub has: Option<Granted>,
-    /// The number of revoked partitions, including those already draining. The worker chooses which
-    /// to release.
+    /// How many partitions the worker must release, including those that it is already giving up.
+    /// The worker chooses which.
     #[doc(alias = "revoke")]
     pub give: u32,
-    /// Whether another grant is pending, so that the worker should poll faster.
+    /// Whether the worker still lacks partitions that it is due, so that it should poll faster.
     pub more: bool,
-    /// Whether the worker is a standby.
+    /// Whether the worker is a standby, which waits to replace a member.
     #[doc(alias = "standby")]
     pub waits: bool,
-    /// Whether the table is recovering: unclaimed partitions stay reserved until the leases of
-    /// earlier eras expire.
+    /// Whether the table is recovering from data loss. Partitions that no worker has
+    /// [claimed](Says::Claims) then stay unowned until the leases of earlier eras have expired.
     #[doc(alias = "recovering")]
     pub is_filling: bool,
     /// The number of members in the group, including *vacancies*: shares of departed members that
-    /// are reserved for a successor. A drained worker gets 0 if only vacancies are left.
+    /// are reserved for a successor. A [drained](Request::is_drained) worker gets 0 if only
+    /// vacancies are left, so that it can tell that nobody does the work.
     pub members: u32,
     /// The number of workers recently refused for conflicting parameters, and the parameters of one
     /// of them.
@@ -255,10 +268,10 @@ pub struct Renewed {
     /// The version of the group's view (its list of workers and partitions) after this request, or
     /// `None` if the registry offers no view.
     pub version: Option<ViewVersion>,
-    /// The number of the worker's stored note, the text that it publishes; 0 for none. If its
-    /// latest note has another, the worker publishes it again.
+    /// The number of the worker's stored note, the text that it publishes; 0 for none. If that is
+    /// not the number of its latest note, the worker publishes that note again.
     pub note: u64,
-    /// The header of the plan of load balancing, and what the registry holds for this worker.
+    /// The latest news of the plan of load balancing, and of operators' commands to this worker.
     pub advice: Advice,
 }
 

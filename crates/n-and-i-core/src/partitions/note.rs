@@ -14,7 +14,8 @@ pub struct Note {
 impl Note {
     /// The maximum length of the text, in bytes.
     pub const MAX_LEN: usize = 65_536;
-    /// The greatest sequence number. Lua's floating-point numbers represent it exactly.
+    /// The greatest sequence number. It is small enough for Redis's Lua script, which has only
+    /// floating-point numbers, to represent it exactly.
     pub const MAX_NUMBER: u64 = 999_999_999_999_999;
 
     /// Creates a note. It replaces only notes with a lower `number`, so a delayed duplicate is

@@ -2,8 +2,8 @@
 //!
 //! The registry cannot notify anyone. So a service's request for a moving partition waits until the
 //! next owner has polled for the grant, and until the request's receiver has refreshed its cached
-//! owners. Both poll eagerly during a change, and this module keeps that from overloading the
-//! registry.
+//! owners. Both poll *eagerly*, that is, faster than usual, during a change of owners. This module
+//! keeps that from overloading the registry.
 
 use core::time::Duration;
 
@@ -14,11 +14,12 @@ const PAUSE_PER_WORKER: Duration = Duration::from_millis(1);
 /// What the pause between two eager polls depends on.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pace {
+    /// The group's interval. A worker renews its lease four times in each.
     pub(crate) interval: Duration,
     /// How many workers may be polling too.
     pub(crate) workers: u32,
     pub(crate) round_trips: RoundTrips,
-    /// The time since the change began.
+    /// The time since the poller learned that partitions are moving.
     pub(crate) waited: Duration,
 }
 
@@ -51,8 +52,9 @@ impl RoundTrips {
         self.latest = round_trip;
     }
 
-    /// A busy registry delays every answer. A single slow one is more likely a stall of this
-    /// process, which is busiest just when partitions move, and should not prolong the wait.
+    /// Returns the shorter round trip, as a measure of how busy the registry is. A busy registry
+    /// delays every answer. A single slow answer is more likely a stall of this process, which is
+    /// busiest just when partitions move, and should not prolong the wait.
     fn shorter(self) -> Duration {
         self.latest.min(self.previous)
     }

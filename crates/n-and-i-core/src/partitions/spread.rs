@@ -9,12 +9,13 @@ use alloc::vec::Vec;
 
 use super::set::PartitionSet;
 
-/// Groups with more partitions keep contiguous runs. Redis blocks while its script parses a set,
-/// range by range.
+/// The greatest partition count at which partitions are spread. Larger groups get contiguous runs,
+/// because Redis blocks while its script parses a set, and a scattered set has many ranges to
+/// parse.
 pub(crate) const MAX_SPREAD_PARTITIONS: u32 = 4_096;
 
 /// Returns up to `count` evenly spaced `candidates`, for a worker that owns `owned` to take or to
-/// give up.
+/// give up. `owned` only shifts the pattern, so that different workers pick differently.
 pub(super) fn pick(candidates: &PartitionSet, count: u32, owned: &PartitionSet) -> PartitionSet {
     if count == 0 {
         return PartitionSet::new();

@@ -9,7 +9,8 @@ use crate::timing::Timing;
 #[doc(alias = "parameters")]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Terms {
-    /// The interval `T` in milliseconds.
+    /// The interval `T` in milliseconds, from which all timing derives. A lease lasts two
+    /// intervals.
     pub interval_millis: u32,
     /// How many partitions there are, at most 65,536; 0 if the group shares by pairs.
     pub partitions: u32,

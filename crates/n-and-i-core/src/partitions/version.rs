@@ -13,8 +13,8 @@ use super::checksum::Checksum;
 pub struct ViewVersion(Checksum);
 
 impl ViewVersion {
-    /// Returns the version in the renewals of a store whose schema predates views, plans and
-    /// drains.
+    /// Returns the version that the PostgreSQL adapter puts into renewals if the database's schema
+    /// is too old to offer views, load balancing or operators' commands.
     ///
     /// No view has this version. So a worker that needs a view keeps asking for it. Its requests
     /// fail, which shows the operator the problem, and succeed as soon as the schema is upgraded.

@@ -23,7 +23,7 @@ use crate::worker_id::WorkerId;
 #[non_exhaustive]
 pub enum ViewRequest {
     /// Stores a note, if the worker is in the lease table and has no note with the same or a
-    /// greater number.
+    /// greater number. This changes the view's version, so that readers refresh their cached views.
     Publish {
         /// The author.
         worker: WorkerId,
@@ -31,26 +31,30 @@ pub enum ViewRequest {
         note: Note,
     },
     /// Stores a note like `Publish`, but keeps the view's version, so that no cached view is
-    /// outdated.
+    /// outdated. This suits news that can wait until the view is next read, such as a routine
+    /// report of load.
     Report {
         /// The author.
         worker: WorkerId,
         /// The note.
         note: Note,
     },
-    /// Changes the plan, by compare-and-set on its *stamp*, which identifies the latest write.
-    /// Keeps the view's version.
+    /// Changes the *plan*, which says which worker should own which partitions. This is a
+    /// compare-and-set on the plan's *stamp*, which identifies its latest write. Keeps the view's
+    /// version.
     Propose(Proposal),
-    /// Stores a command, by compare-and-set on the group's latest command. So of two operators who
-    /// have read the same view, only one succeeds. Keeps the view's version.
+    /// Stores an operator's command to a worker, by compare-and-set on the group's latest command.
+    /// So of two operators who have read the same view, only one succeeds. Keeps the view's
+    /// version.
     Command {
-        /// The [era](View::era) in which the command applies.
+        /// The [era](View::era) of the view that the operator has read. In any other era, the
+        /// registry refuses the command.
         era: Era,
         /// The [stamp of the group's latest command](View::command_stamp).
         expected: u64,
         /// The recipient, which must be in the lease table.
         worker: WorkerId,
-        /// Whether to drain or to resume.
+        /// `true` takes the worker out of service, and `false` puts it back.
         drain: bool,
     },
     /// Reads one worker's *part* of the plan, which lists the partitions that it should own.
@@ -85,7 +89,8 @@ pub enum ViewReply {
         /// Its stamp.
         stamp: u64,
     },
-    /// The proposal or command is outdated, or a duplicate. Nothing has changed.
+    /// The proposal or command is outdated or a duplicate, or the command's recipient is not in the
+    /// lease table. Nothing has changed.
     Conflict {
         /// The stamp of the current plan, or of the group's latest command.
         stamp: u64,
@@ -110,11 +115,12 @@ pub struct View {
     pub version: ViewVersion,
     /// The group's parameters.
     pub terms: Terms,
-    /// The time of the read.
+    /// The time of the read, by the registry's clock.
     pub at: ServerTime,
     /// The time of the group's latest lease request.
     pub last_request: ServerTime,
-    /// Whether the registry can tell by itself that it has lost writes.
+    /// Whether the registry can tell by itself that it has lost writes. If not, workers act on a
+    /// grant or a renewal only once a later answer has confirmed it.
     pub detects_data_loss: bool,
     /// How many shares of departed members are reserved for a successor.
     pub vacancies: u32,
@@ -123,16 +129,17 @@ pub struct View {
     /// Partitions that may still be leased from an earlier era, that is, from before a data loss or
     /// an expiry of the table.
     pub unknown: PartitionSet,
-    /// The parameters of each recently refused worker.
+    /// The parameters of each worker that was recently refused because they differ from the
+    /// group's.
     pub refused: Vec<Terms>,
     /// The workers, in the table's order. No partition is listed for two of them.
     pub workers: Vec<WorkerView>,
-    /// The lease table's epoch.
+    /// The current lifetime, or epoch, of the lease table. Data loss starts a new one.
     pub era: Era,
     /// The header of the *plan*, which says which worker should own which partitions. The header is
     /// short, and every renewal carries it.
     pub plan: Stamped,
-    /// The rest of the plan, which no renewal carries.
+    /// The rest of the plan, for the worker that computes the next one. No renewal carries it.
     pub plan_body: String,
     /// The stamp of the latest command to any worker; 0 for none.
     pub command_stamp: u64,
@@ -159,8 +166,8 @@ impl View {
         }
     }
 
-    /// Returns whether the group has been idle for six intervals, so that the listed workers own
-    /// nothing.
+    /// Returns whether the group has sent no request for six intervals. A lease lasts only two, so
+    /// the listed workers then own nothing.
     pub const fn has_expired(&self) -> bool {
         self.micros_since(self.last_request) > 6 * self.terms.micros()
     }
@@ -189,21 +196,23 @@ pub struct WorkerView {
     pub name: Option<String>,
     /// The worker's role in the group.
     pub phase: Phase,
-    /// Whether the worker has sent no request for an interval, or a standby for a quarter. Redis
-    /// estimates this.
+    /// Whether the worker has sent no request for an interval, or a standby for a quarter. For a
+    /// worker that is no standby, Redis only estimates this, from how many answers the others have
+    /// had since.
     pub is_silent: bool,
-    /// The fencing token of the latest grant.
+    /// The fencing token of the latest grant of partitions to this worker.
     pub token: i64,
     /// How many partitions a member should own; `None` until its first request after a membership
     /// change. It has no meaning in the other phases.
     pub target: Option<u32>,
-    /// The assigned partitions, including those that are draining.
+    /// The assigned partitions, including those that the worker is giving up but has not released
+    /// yet.
     pub partitions: PartitionSet,
     /// The latest note, if the worker has published one.
     pub note: Option<Note>,
-    /// The worker's part of the plan.
+    /// The worker's part of the plan, which lists the partitions that it should own.
     pub part: Stamped,
-    /// The latest command to the worker.
+    /// An operator's latest command to the worker.
     pub command: Option<Command>,
 }
 
@@ -230,8 +239,9 @@ impl WorkerView {
 pub enum Phase {
     /// The worker waits to replace a member.
     Standby,
-    /// The worker shares the partitions.
+    /// The worker is due a share of the partitions.
     Member,
-    /// The worker drains its partitions and gets no new ones.
+    /// The worker gives up its partitions and gets no new ones, because it shuts down or was taken
+    /// out of service.
     Leaving,
 }

@@ -1,8 +1,9 @@
-//! A complete worker as one state machine: its lease, its holds, load balancing, drains and owner
-//! lookups.
+//! A complete worker as one state machine. It keeps its lease, tracks the running jobs, balances
+//! load, obeys an operator's commands and looks up owners.
 //!
-//! Work runs under a [`Hold`]. The worker hands a partition to the next owner only when its last
-//! hold has ended, or its drain deadline has passed.
+//! Each job runs under a [`Hold`], which marks its partition as in use. The worker hands a
+//! partition to the next owner only when its last hold has ended, or the time for its jobs to
+//! finish (the drain timeout) has run out.
 //!
 //! ```
 //! use std::time::Duration;
