@@ -10,8 +10,8 @@
 //! steps, with the same names, in the same order.
 //!
 //! The *terms* are the group's interval and partition count. An *era* is one lifetime of the table.
-//! A *revision* is the version of one worker's assignment. A *vacancy* is the share of a departed
-//! member, reserved for a successor.
+//! A *revision* is the version of one worker's *assignment*, the set of its partitions. A *vacancy*
+//! is the share of a departed member, reserved for a successor.
 
 mod assignment;
 mod era;
@@ -133,12 +133,16 @@ impl Table {
 
         let mut caller =
             self.records.remove(&request.worker).unwrap_or_else(|| self.admit(request));
-        // Read this first, because `record_request` overwrites the marker.
+        // Whether the caller, if it is a standby, already has an entry in the queue of workers that
+        // wait to replace a member. `NOT_QUEUED` in `last_request` marks one that has none. Read it
+        // now, because `record_request` overwrites that field.
         let is_queued = caller.last_request != NOT_QUEUED;
         self.record_request(&mut caller, request, at);
         self.apply_intent(&mut caller, request, is_queued);
         self.claim(&mut caller, request);
         self.release(&mut caller, request);
+        // Evict nobody in the grace period after an outage, while the workers are still
+        // reconnecting.
         if !expiry::is_pending(self.grace_until, at, self.terms) {
             // Put the caller's record back for the *sweep*, which evicts expired workers. An
             // eviction may promote the caller from standby to member, or move it to another index
@@ -166,7 +170,8 @@ impl Table {
 
     /// Builds the reply to a renewal, which carries the assignment only if the caller's revision is
     /// outdated. It demands no *surplus* (partitions beyond the caller's even share) back while the
-    /// table recovers from data loss, nor from a worker with a plan, which rebalances by itself.
+    /// table recovers from data loss, nor from a worker that follows a plan of load balancing,
+    /// which rebalances by itself.
     fn build_reply(&self, caller: &WorkerRecord, request: &Request) -> Answer {
         let is_recovering = !self.unknown.is_empty();
         let target = if caller.phase == Phase::Member { caller.target.count } else { 0 };
@@ -199,8 +204,8 @@ impl Table {
             waits: caller.phase == Phase::Standby,
             is_filling: is_recovering,
             // Vacancies count as members, because a successor is expected to fill them. But a
-            // drained worker reads this number to learn whether anyone still does the work. If only
-            // vacancies remain, report 0.
+            // drained worker, one that is out of service, reads this number to learn whether anyone
+            // still does the work. If only vacancies remain, report 0.
             members: if request.is_drained && self.is_deserted() { 0 } else { self.members },
             refused: self.refused(),
             ..Renewed::default()

@@ -2,8 +2,8 @@
 //!
 //! Every partition is in exactly one set: `free`, one worker's `assigned`, or `unknown`, which
 //! means that a lease from before a data loss may still cover it. The table never takes a partition
-//! from a live worker. Its reply revokes the surplus, and the worker releases that after draining
-//! it.
+//! from a live worker. Its reply says how many the worker has too many, and the worker releases
+//! those once their jobs have finished. The *caller* is the worker whose request is being applied.
 //!
 //! A member's *target* is how many partitions it should own. A change of the group's size starts a
 //! new *generation*, and each member gets its new target with its next request. So no request has
@@ -27,7 +27,8 @@ impl Table {
         }
     }
 
-    /// Frees the partitions that the caller has drained.
+    /// Frees the partitions that the caller releases. Raising the revision, the version of its
+    /// assignment, makes the reply list what it still owns.
     pub(super) fn release(&mut self, caller: &mut WorkerRecord, request: &Request) {
         let released = caller.assigned.intersection(&request.returns);
         if !released.is_empty() {
@@ -38,8 +39,9 @@ impl Table {
     }
 
     /// Sets how many partitions a member should own in this generation. The targets add up to the
-    /// partition count. The remainder goes to members that already own an extra partition, where
-    /// possible, so that few partitions move.
+    /// partition count. The remainder of the division goes, one *extra* partition each, to members
+    /// that already own more than the rounded-down share, where possible, so that few partitions
+    /// move.
     pub(super) fn assign_target(&mut self, member: &mut WorkerRecord) {
         if member.target.generation == self.generation {
             return;
@@ -47,9 +49,9 @@ impl Table {
         let base = self.terms.partitions / self.members;
         let remainder = self.terms.partitions % self.members;
         self.targets_assigned += 1;
-        // Count the members that will still get a target after this one. A *vacancy*, the reserved
-        // place of a departed member, from an earlier generation sends no request, so it cannot be
-        // relied on to take an extra partition.
+        // Count the members that will still get a target after this one. Leave out the *vacancies*
+        // (reserved places of departed members) whose target is outdated. They count as members,
+        // but send no requests, so they cannot be relied on to take an extra partition.
         let outdated = self
             .vacancies
             .iter()
@@ -67,8 +69,9 @@ impl Table {
             MemberTarget { generation: self.generation, count: base + u32::from(has_extra) };
     }
 
-    /// Returns the free partitions of the caller's plan, or else enough for its target, preferring
-    /// its previous ones.
+    /// Chooses the free partitions to grant. A caller that follows a plan of load balancing gets
+    /// those that it asks for. Any other gets enough to reach its target, preferably those that it
+    /// had before its lease expired.
     fn pick_free(&self, caller: &WorkerRecord, request: &Request) -> PartitionSet {
         if let Some(planned) = &request.planned {
             return self.free.intersection(planned);
@@ -79,8 +82,9 @@ impl Table {
         preferred.union(&others)
     }
 
-    /// Returns up to `wanted` candidates: evenly spaced ones, or the lowest if the group has very
-    /// many partitions.
+    /// Returns up to `wanted` candidates. They are evenly spaced, so that tasks with consecutive
+    /// ids get different owners. A group with very many partitions gets the lowest instead, because
+    /// scattered sets would be too costly for the registry.
     fn pick(&self, candidates: &PartitionSet, wanted: u32, caller: &WorkerRecord) -> PartitionSet {
         if self.terms.partitions > MAX_SPREAD_PARTITIONS {
             candidates.lowest(wanted)
@@ -99,7 +103,8 @@ impl Table {
         }
         // Revision 0 means that the caller holds no version of its assignment, for example because
         // its lease expired before it was evicted. It starts its work anew, so it needs a new token
-        // even without a new grant. A claim continues an unbroken lease, and keeps its token.
+        // even without a new grant. A claim after data loss also has revision 0, but continues an
+        // unbroken lease, and keeps its token.
         let starts_afresh = request.revision == 0 && request.says != Says::Claims;
         if !granted.is_empty() || starts_afresh {
             let millis = i64::try_from(at.as_micros() / 1_000).unwrap_or(i64::MAX);

@@ -7,7 +7,7 @@
 //!
 //! The *terms* are the group's interval and partition count. A worker with other terms would time
 //! leases wrongly, or map tasks to other partitions. So it is refused until no lease on the old
-//! terms can be live (rule 10).
+//! terms can be live (rule 10). The *caller* is the worker whose request is being applied.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -25,7 +25,8 @@ const MAX_REFUSED: usize = 50;
 
 impl Table {
     /// Returns an empty table whose partitions are free at once. Use it only if no lease can be
-    /// live.
+    /// live, for example when a group of another protocol has had the name and has stopped for a
+    /// whole lease.
     #[doc(alias = "empty")]
     pub fn vacant(terms: Terms, request: &Request, at: ServerTime, server: Option<u128>) -> Self {
         let mut table = Self::start_era(request.terms.unwrap_or(terms), request, at, server, 0);
@@ -34,8 +35,9 @@ impl Table {
     }
 
     /// Whether the table has been idle for six intervals, or for three if all workers have left.
-    /// Until then, workers that reconnect keep their partitions. A clock step can expire a live
-    /// table, so delete only [abandoned](Self::is_abandoned) ones.
+    /// Until then, workers that reconnect keep their partitions. Afterwards, the next request on
+    /// the same terms starts a new era. A clock step can expire a live table, so delete only
+    /// [abandoned](Self::is_abandoned) ones.
     pub fn has_expired(&self, at: ServerTime) -> bool {
         let intervals = if self.records.is_empty() { 3 } else { 6 };
         at.as_micros().saturating_sub(self.last_request.as_micros())
@@ -60,6 +62,8 @@ impl Table {
         server: Option<u128>,
     ) -> Option<Answer> {
         let at = times.clock;
+        // Adopt the caller's fencing token, in case the table has lost it. Later grants must exceed
+        // it.
         self.token = self.token.max(request.token);
         self.expire_refusals(times.table);
         if self.terms != terms {
@@ -99,7 +103,8 @@ impl Table {
         Some(Answer::Occupied { terms: self.terms, is_older: false, seen: self.fingerprint() })
     }
 
-    /// Returns an empty table in which any partition may still be leased from an earlier era.
+    /// Returns an empty table in which any partition may still be leased from an earlier era. Its
+    /// grants will have greater fencing tokens than `token`.
     pub(super) fn start_era(
         terms: Terms,
         request: &Request,
@@ -148,6 +153,7 @@ impl Table {
     /// answer that the table has not given yet, or a later renewal or revision than the caller's
     /// record has. A revision is the version of a worker's assignment.
     pub(super) fn is_rolled_back(&self, caller: Option<&WorkerRecord>, request: &Request) -> bool {
+        // Only a registry that cannot detect data loss by its server's identity compares renewals.
         let confirmed = if self.server.is_some() { 0 } else { request.latest };
         request.over >= self.answers
             || caller.is_some_and(|caller| {
@@ -156,7 +162,7 @@ impl Table {
     }
 
     /// Returns whether another server than the era's first now answers, as after a restart or a
-    /// failover.
+    /// failover. Always false for a registry that cannot tell servers apart.
     pub(super) fn may_have_lost_writes(&self, server: Option<u128>) -> bool {
         self.server.is_some() && server != self.server
     }

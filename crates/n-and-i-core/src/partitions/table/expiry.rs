@@ -2,10 +2,12 @@
 //!
 //! The registry's clock can step, so the surviving workers decide when a lease has expired. A
 //! worker that receives answer N waits out a lease on its own clock, and then reports N as the
-//! expiry watermark. A sweep evicts every worker whose latest answer is at or below the watermark.
+//! expiry watermark. A *sweep*, a pass over all records, evicts every worker whose latest answer is
+//! at or below the watermark.
 //!
-//! A *standby* is a worker that waits to replace a member. A *vacancy* is the share of a departed
-//! member, reserved for a successor. A *slot* is a worker's index in the table's list of workers.
+//! The *caller* is the worker whose request is being applied. A *standby* is a worker that waits to
+//! replace a member. A *vacancy* is the share of a departed member, reserved for a successor. A
+//! *slot* is a worker's index in the table's list of workers.
 
 use super::state::Table;
 use crate::partitions::messages::Request;
@@ -17,9 +19,9 @@ use crate::worker_id::WorkerId;
 /// How many records one request checks. This bounds the time for which it blocks the store.
 const SWEEP_BATCH: usize = 200;
 
-/// Returns whether a deadline is ahead. Deadlines are set half an interval ahead. A more distant
-/// one was set before the clock stepped back, and counts as passed, or it would last as long as the
-/// step.
+/// Returns whether the deadline of a vacancy or a grace period is still ahead. Both are set half an
+/// interval ahead. A more distant one was set before the clock stepped back, and counts as passed,
+/// or it would last as long as the step.
 pub(super) fn is_pending(deadline: ServerTime, at: ServerTime, terms: Terms) -> bool {
     let remaining = deadline.as_micros().saturating_sub(at.as_micros());
     (1..=terms.micros() / 2).contains(&remaining)
@@ -44,13 +46,14 @@ impl Table {
         self.last_request = at;
     }
 
-    /// Whether the member count consists only of vacancies.
+    /// Returns whether no member is left, so that the member count consists only of vacancies.
     pub(super) const fn is_deserted(&self) -> bool {
         self.vacancies.len() == self.members as usize
     }
 
     /// Shrinks the group by the vacancies that no newcomer has filled in time. A group without
-    /// members keeps them, so that the first worker of a cold start takes only one share.
+    /// members keeps them, so that when a stopped group starts again, its first worker takes only
+    /// one share, and not all partitions.
     pub(super) fn expire_vacancies(&mut self, at: ServerTime) {
         let before = self.vacancies.len();
         if self.is_deserted() {
@@ -64,9 +67,10 @@ impl Table {
         }
     }
 
-    /// Returns whether some worker has not renewed since the answer that the caller, a standby, has
-    /// named (rule 13). `oldest_answer` dates from the latest sweep, so that worker may have
-    /// renewed since.
+    /// Returns whether some worker may be *overdue*: it has not renewed since the answer that the
+    /// caller, a standby, has named, and so may have crashed (rule 13). This goes by
+    /// `oldest_answer`, the oldest of all workers' latest answers at the last sweep, so that worker
+    /// may have renewed since.
     pub(super) const fn may_be_overdue(&self, request: &Request) -> bool {
         request.overdue > 0 && self.oldest_answer <= request.overdue
     }
@@ -94,6 +98,7 @@ impl Table {
     /// It runs from the last slot down. `remove_worker` fills a gap with the worker from the last
     /// slot, so a sweep in the other direction would miss that worker.
     pub(super) fn evict_expired(&mut self, caller: WorkerId, at: ServerTime) {
+        // No lease can have expired before the watermark reaches the oldest answer in any record.
         if self.sweep.is_none() && self.watermark < self.oldest_answer {
             return;
         }

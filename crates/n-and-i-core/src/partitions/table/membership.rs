@@ -6,7 +6,8 @@
 //! target to one. If there is no standby, it leaves a *vacancy*, which keeps the target for the
 //! next newcomer for half an interval (rule 9 in `rules/partitions.md`).
 //!
-//! A drained worker stays in the leaving phase until it joins again.
+//! A *drained* worker, which is out of service but keeps running, stays in the leaving phase until
+//! it joins again.
 //!
 //! The *caller* is the worker whose request is being applied. A *revision* is the version of a
 //! worker's assignment.
@@ -18,8 +19,8 @@ use crate::partitions::view::Phase;
 use crate::time::ServerTime;
 use crate::worker_id::WorkerId;
 
-/// Replaces a standby's `last_request` while it has no entry in the queue. Its next request adds
-/// one.
+/// The value of a standby's `last_request` while it has no entry in the queue of standbys, because
+/// it is new or was skipped as unresponsive. Its next request adds an entry.
 pub(super) const NOT_QUEUED: ServerTime = ServerTime::from_micros(0);
 /// The greatest revision that a new record takes from its request's number. It leaves room to grow
 /// within the nine digits that Redis stores.
@@ -35,9 +36,9 @@ impl Table {
             answer: 0,
             last_request: NOT_QUEUED,
             // Exceed the caller's revision, so that the reply carries the assignment. An evicted
-            // worker may send 0, so also use its request number, which keeps rising. If a rollback
-            // then restores its earlier record, the worker is ahead of the table, which reveals the
-            // loss.
+            // worker may send 0, so also use its request number, which keeps rising. The new
+            // revision thus tends to exceed that of its earlier record. If a failover restores that
+            // record, the worker is ahead of the table, which reveals the data loss.
             revision: (request.revision + 1).max(request.number.min(MAX_INITIAL_REVISION)),
             token: request.token,
             phase: Phase::Standby,
@@ -46,7 +47,8 @@ impl Table {
         }
     }
 
-    /// Renews the caller's lease, which now counts from this answer.
+    /// Renews the caller's lease: it can now be evicted only once the leases of this answer have
+    /// expired.
     pub(super) fn record_request(
         &self,
         caller: &mut WorkerRecord,
@@ -58,8 +60,9 @@ impl Table {
         caller.last_request = at;
     }
 
-    /// Moves the caller to the phase that it asks for. A standby joins at once if it is needed or
-    /// cannot be queued.
+    /// Moves the caller to the phase that it asks for. A worker that asks to stand by joins at once
+    /// if there is a vacancy or no member, or if it cannot be queued. `is_queued` says whether it
+    /// already has an entry in the queue.
     pub(super) fn apply_intent(
         &mut self,
         caller: &mut WorkerRecord,
@@ -86,8 +89,8 @@ impl Table {
         }
     }
 
-    /// Queues the caller. Returns false if the table is recovering from data loss, or already has
-    /// one standby per member.
+    /// Queues the caller as a standby. Returns false, so that it joins instead, if the table is
+    /// recovering from data loss, or already has one standby per member.
     fn enqueue_standby(&mut self, worker: WorkerId) -> bool {
         // A worker that joins or leaves is not removed from the queue. Drop such entries from the
         // front now, or they would count against the queue's limit.
@@ -114,7 +117,8 @@ impl Table {
         }
     }
 
-    /// Passes the caller's target on. The caller keeps its partitions until it releases them.
+    /// Ends the caller's membership. Its target goes to a standby, to a vacancy or to the other
+    /// members. The caller keeps its partitions until it releases them.
     fn leave(&mut self, caller: &mut WorkerRecord, request: &Request) {
         self.assign_target(caller);
         caller.phase = Phase::Leaving;
@@ -130,8 +134,8 @@ impl Table {
         }
     }
 
-    /// Makes the first responsive standby a member with this target. Returns false if there is
-    /// none.
+    /// Makes the first responsive standby a member with this target. A standby is responsive if its
+    /// latest request is within a quarter of an interval of `at`. Returns false if there is none.
     pub(super) fn promote_standby(&mut self, target: MemberTarget, at: ServerTime) -> bool {
         let quarter = self.terms.micros() / 4;
         while let Some(successor) = self.standbys.pop_front() {
@@ -151,7 +155,8 @@ impl Table {
         false
     }
 
-    /// Changes the member count and starts a generation, in which every member gets a new target.
+    /// Changes the member count, and starts a new *generation*. That outdates all targets, and each
+    /// member gets a new one with its next request.
     pub(super) fn resize(&mut self, change: i32) {
         self.members = self.members.saturating_add_signed(change);
         self.generation += 1;

@@ -2,10 +2,10 @@
 //! table.
 //!
 //! A *note* is a line that a worker publishes, such as its address. The *plan* says which worker
-//! should own which partitions, with one *part* for each worker, and a *command* drains or resumes
-//! a worker. No lease depends on any of them, and workers of earlier releases update the table
-//! without them. So they are stored apart, and whatever the table has outdated is dropped before
-//! each use.
+//! should own which partitions, with one *part* for each worker, and an operator's *command* takes
+//! a worker out of service or puts it back. No lease depends on any of them, and workers of earlier
+//! releases update the table without them. So they are stored apart, and each use first drops what
+//! belongs to a departed worker or to an earlier table.
 
 mod text;
 
@@ -35,13 +35,17 @@ pub struct Notes {
     /// Rises with each note that `Publish` stores, which changes the view's version. `Report`
     /// leaves it as it is.
     stamp: u64,
+    /// The plan's short header, which every renewal carries.
     plan: Stamped,
+    /// The rest of the plan, for the worker that computes the next one.
     plan_body: String,
+    /// Identifies the latest command to any worker; 0 for none. A new command must name it, so that
+    /// only one of two concurrent commands is stored.
     command_stamp: u64,
     by_worker: BTreeMap<WorkerId, WorkerNotes>,
 }
 
-/// Everything that is deleted with a worker.
+/// What is stored for one worker, until it leaves the table.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 struct WorkerNotes {
     note: Option<Note>,
@@ -124,8 +128,8 @@ impl Notes {
         self.by_worker.get(&worker).cloned().unwrap_or_default()
     }
 
-    /// Stores a note, unless its worker is not in the table or has a newer one. Returns whether it
-    /// did.
+    /// Stores a note, unless its worker is not in the table or has one with the same or a greater
+    /// number. Returns whether it did.
     fn publish(&mut self, table: &Table, worker: WorkerId, note: &Note) -> bool {
         let is_new =
             table.records.contains_key(&worker) && note.number() > self.note_number(worker);
@@ -154,6 +158,7 @@ impl Notes {
         ViewReply::Accepted { stamp }
     }
 
+    /// Stores a command in place of the worker's previous one.
     fn command(&mut self, worker: WorkerId, drain: bool, at: ServerTime) -> ViewReply {
         let stamp = next_stamp(self.command_stamp, at);
         self.command_stamp = stamp;
@@ -161,14 +166,17 @@ impl Notes {
         ViewReply::Accepted { stamp }
     }
 
-    /// Returns the view's version. It is a digest of the table, because workers of earlier releases
-    /// would not raise a counter. Every change of owner shows in it: a grant raises the token, and
-    /// a release, an eviction or a claim changes the unowned partitions.
+    /// Returns the view's version. It is a digest of the table rather than a counter, because
+    /// workers of earlier releases also change the table, and would not raise a counter. Every
+    /// change of owner shows in it: a grant raises the token, and a release, an eviction or a claim
+    /// after data loss changes the unowned partitions.
     fn version(&self, table: &Table) -> ViewVersion {
         let Table { era, generation, token, free, unknown, .. } = table;
         ViewVersion::of(format_args!("{era}/{generation}/{token}/{}/{free}/{unknown}", self.stamp))
     }
 
+    /// Returns a snapshot of the group at time `at`: the table's workers, each with its note, its
+    /// part of the plan and its command.
     fn view(&self, table: &Table, at: ServerTime) -> View {
         let refused = table.refused.iter().filter(|(.., deadline)| at < *deadline);
         let view = View {

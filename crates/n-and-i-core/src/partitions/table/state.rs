@@ -59,20 +59,25 @@ use crate::worker_id::WorkerId;
 pub struct Table {
     pub(super) terms: Terms,
     pub(super) era: Era,
-    /// The server that started the era (this lifetime of the table), or `None` if it cannot detect
-    /// data loss.
+    /// The identity of the server that started the era (this lifetime of the table). Another
+    /// identity means that writes may have been lost. `None` if the registry cannot tell servers
+    /// apart.
     pub(super) server: Option<u128>,
-    /// The number of the latest answer.
+    /// The number of the latest answer to any worker.
     pub(super) answers: u64,
-    /// The expiry watermark: leases from this answer and earlier ones have expired.
+    /// The expiry watermark: a worker has reported that the leases renewed by the answer with this
+    /// number, and by earlier ones, have expired.
     pub(super) watermark: u64,
-    /// The greatest fencing token.
+    /// The greatest fencing token that was issued, or that a worker has reported.
     pub(super) token: i64,
+    /// When the table last served a worker. A long gap suggests an outage, and a longer one expires
+    /// the table.
     pub(super) last_request: ServerTime,
     /// The end of the grace period, which suspends evictions after an outage.
     ///
-    /// `check_overdue` also stores here when it last started a sweep. A past time suspends nothing,
-    /// and a field of its own would have changed the format that every release reads.
+    /// `check_overdue` also stores here when it last started a sweep of the records, to limit how
+    /// often it does. A past time suspends nothing, and a field of its own would have changed the
+    /// format that every release reads.
     pub(super) grace_until: ServerTime,
 
     pub(super) records: BTreeMap<WorkerId, WorkerRecord>,
@@ -82,7 +87,8 @@ pub struct Table {
     /// No record's latest answer is before this one. So no sweep is needed until the watermark
     /// reaches it.
     pub(super) oldest_answer: u64,
-    /// How many slots the current sweep has yet to check, and the oldest answer that it has found.
+    /// How many slots the current sweep has yet to check, and the oldest answer that it has found,
+    /// which becomes `oldest_answer` at its end. `None` between sweeps.
     pub(super) sweep: Option<(usize, u64)>,
     /// The queue of *standbys*, the workers that wait to replace a member. It may still list
     /// workers that have joined or gone.
@@ -94,7 +100,7 @@ pub struct Table {
     /// the numbers of partitions that the members should own.
     pub(super) generation: u64,
     /// How many members have a target in this generation, and how many of those targets include an
-    /// extra partition.
+    /// *extra* partition, one of those left over when the partitions are divided by `members`.
     pub(super) targets_assigned: u32,
     pub(super) extras_assigned: u32,
     /// The targets of members that left gracefully, each reserved for a successor until a deadline.
@@ -102,7 +108,8 @@ pub struct Table {
 
     /// Partitions without an owner.
     pub(super) free: PartitionSet,
-    /// Partitions that may still be leased from an earlier era.
+    /// Partitions that may still be leased from an earlier era. Their holders can claim them, but
+    /// nobody is granted one until those leases have expired.
     pub(super) unknown: PartitionSet,
 
     /// Workers that were refused for their other parameters, the latest first, and when each entry
@@ -121,7 +128,8 @@ pub(super) struct WorkerRecord {
     /// it.
     pub(super) answer: u64,
     pub(super) last_request: ServerTime,
-    /// The version of `assigned`.
+    /// The version of `assigned`. An answer lists the partitions only if the worker names another
+    /// version.
     pub(super) revision: u64,
     /// The fencing token of the latest grant.
     pub(super) token: i64,

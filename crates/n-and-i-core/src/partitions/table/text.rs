@@ -1,7 +1,7 @@
 //! The table as text: a line for the group, one for each worker, and a checksum.
 //!
-//! To keep the text short, times and counters are delta-encoded against the group's, and derived
-//! values are omitted.
+//! To keep the text short, most times and counters are written as their difference from the group's
+//! latest value, and derived values are omitted.
 //!
 //! A worker's *slot* is the position of its line among the workers' lines.
 
@@ -20,16 +20,18 @@ use crate::partitions::view::Phase;
 use crate::time::ServerTime;
 use crate::worker_id::WorkerId;
 
+/// The version of the format, which is the first word of the text.
 const VERSION: u32 = 1;
 
-/// The length of a worker's id as text, which tells it from a slot number in the standby queue.
+/// The length of a worker's id as text. An entry in the queue of standbys (workers that wait to
+/// replace a member) is an id or a slot, and the parser tells them apart by this length.
 const WORKER_ID_DIGITS: usize = 32;
 
-/// The error from parsing a [`Table`].
+/// The error from parsing a [`Table`] or its [`Notes`](super::Notes).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub enum InvalidTable {
-    /// A newer release wrote the text. Refuse the worker, and leave the text unchanged.
+    /// A newer release wrote the text. Fail the worker's request, and leave the text unchanged.
     Later {
         /// The version of the text.
         version: u32,
@@ -95,7 +97,8 @@ const fn after(near: u64, difference: i64) -> u64 {
     near.wrapping_sub(difference.cast_unsigned())
 }
 
-/// Such as `1 5000 12 …`. [`Table::from_str`] parses it on any platform and in any later release.
+/// Writes the stored form, which begins with the format's version, the interval and the partition
+/// count: `1 5000 12 …`. [`Table::from_str`] parses it on any platform and in any later release.
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut text = ChecksumWriter { out: f, sum: Checksum::EMPTY };
@@ -111,6 +114,7 @@ impl fmt::Display for Table {
 }
 
 impl Table {
+    /// Writes the first line, with the fields in the order in which `from_str` reads them.
     fn write_group(&self, text: &mut impl Write) -> fmt::Result {
         let last_request = self.last_request.as_micros();
         let Terms { interval_millis, partitions } = self.terms;
@@ -127,7 +131,8 @@ impl Table {
             let until = before(last_request, until.as_micros());
             format!("{until}:{}:{count}", before(self.generation, *generation))
         });
-        // Write a standby's slot, or its id if its record is gone.
+        // Write a standby's slot, which is shorter than its id. The queue may still list a worker
+        // whose record is gone, and which so has only an id.
         let standbys = self.standbys.iter().map(|worker| match self.records.get(worker) {
             Some(record) => record.slot.to_string(),
             None => worker.to_string(),
@@ -140,6 +145,7 @@ impl Table {
         write!(text, " {} {} {} {}", list(sweep), list(vacancies), list(standbys), list(refused))
     }
 
+    /// Writes one worker's line, with the fields in the order in which `read_records` reads them.
     fn write_record(
         &self,
         text: &mut impl Write,
@@ -225,7 +231,8 @@ impl Table {
         }
     }
 
-    /// Whether every partition is in exactly one set.
+    /// Returns whether every partition is in exactly one set: a worker's, `free` or `unknown`.
+    /// Otherwise it could get two owners or none, so the text counts as damaged.
     fn is_complete(&self) -> bool {
         let mut is_listed = vec![false; self.terms.partitions as usize];
         let assigned = self.records.values().map(|record| &record.assigned);
@@ -245,6 +252,7 @@ const fn damaged(part: &'static str) -> InvalidTable {
     InvalidTable::Damaged { part }
 }
 
+/// Parses a worker's id, which is hexadecimal.
 fn read_worker(text: &str) -> Option<WorkerId> {
     u128::from_str_radix(text, 16).ok().map(WorkerId::from_u128)
 }
@@ -269,7 +277,7 @@ impl<'a> Words<'a> {
         text.parse().map_err(|_| damaged(part))
     }
 
-    /// Parses a list of items whose parts are separated by colons.
+    /// Parses a comma-separated list. `read` parses one item from its colon-separated parts.
     fn list<T, C: FromIterator<T>>(
         &mut self,
         part: &'static str,

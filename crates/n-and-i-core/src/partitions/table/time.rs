@@ -1,10 +1,14 @@
 //! The table's own time, which never goes back although each worker may supply another clock.
 //!
-//! The table takes a jump in time for an outage, and suspends evictions. If requests alternate
-//! between two clocks, every request is a jump. So the table follows the clock that is furthest
-//! ahead. Standing still until the other clocks catch up would prolong those suspensions, and the
-//! time for which a departed member's share stays reserved. So their workers advance the time by
-//! what they have measured.
+//! A store without a clock times each request by the wall clock of the *caller*, the worker that
+//! sent it. The table takes a jump in time for an outage, and suspends evictions. If requests
+//! alternated between two clocks, every request would be a jump. So the table follows the clock
+//! that is furthest ahead.
+//!
+//! When that clock's worker is gone, the table's time must not stand still until the other clocks
+//! catch up. Evictions would stay suspended for that long, and a departed member's share reserved.
+//! So a worker whose clock is behind advances the table's time by what it has measured since its
+//! previous answer.
 
 use super::state::Table;
 use crate::partitions::messages::Request;
@@ -13,8 +17,9 @@ use crate::time::ServerTime;
 /// When a request is applied.
 #[derive(Clone, Copy)]
 pub(super) struct RequestTimes {
-    /// The caller's reading. Eras (the table's epochs), answer numbers and fencing tokens use it,
-    /// because they must outlast data loss.
+    /// The clock as the caller has read it. Eras (the table's epochs), answer numbers and fencing
+    /// tokens derive from it, because they must not repeat after data loss, which also loses the
+    /// table's time.
     pub(super) clock: ServerTime,
     /// The table's time, for all deadlines.
     pub(super) table: ServerTime,

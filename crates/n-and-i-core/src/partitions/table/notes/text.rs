@@ -1,7 +1,9 @@
 //! The stored form of [`Notes`]: three lines for the group, and three for each worker.
 //!
-//! The group's lines have the counters, the plan's header and the plan's body. A worker's lines
-//! have its drain command, the note that it has published, and its part of the plan.
+//! The group's first line has the lease table's era (epoch), and the stamps that identify the
+//! latest published note and the latest command. The other two have the header and the body of the
+//! plan of load balancing. A worker's lines have its id and an operator's latest command to it, the
+//! note that it has published, and its part of the plan.
 
 use alloc::borrow::ToOwned;
 use core::fmt;
@@ -35,6 +37,7 @@ impl FromStr for Notes {
     }
 }
 
+/// Parses what `Display` writes, or returns `None` if the text is damaged.
 fn parse(lines: &mut Lines<'_>) -> Option<Notes> {
     let Some(header) = lines.next() else { return Some(Notes::default()) };
     let mut words = header.split(' ');
@@ -59,6 +62,8 @@ fn parse(lines: &mut Lines<'_>) -> Option<Notes> {
     Some(notes)
 }
 
+/// Parses the next line as a number, a space and a text. For a note, the number is its sequence
+/// number.
 fn parse_stamped(lines: &mut Lines<'_>) -> Option<Stamped> {
     let (stamp, text) = lines.next()?.split_once(' ')?;
     Some(Stamped { stamp: stamp.parse().ok()?, text: text.to_owned() })
