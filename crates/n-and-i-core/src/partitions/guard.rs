@@ -1,9 +1,12 @@
-//! The rules of a move to another registry or name, which `Registry::moved_from` follows.
+//! The rules of a *move*: the migration of a group to another registry or name. The new workers
+//! must own nothing while an old worker still can, although the old workers know nothing of the
+//! move. `Registry::moved_from` follows these rules.
 //!
-//! Each new worker also joins a guard group under the old name, with parameters (*terms*) that no
-//! service uses. The old registry admits either the guards or the old workers, never both. A worker
-//! renews its [`Guard`] before each of its own requests, so the guard outlasts the lease that the
-//! request earns. A [`Locator`] tells owner lookups which registry to believe.
+//! So each new worker keeps a stand-in, its *guard*, under the old name. The guards form a group
+//! with parameters (*terms*) that no service uses, so the old registry admits either the guards or
+//! the old workers, never both. A worker renews its [`Guard`] before each of its own requests, so
+//! the guard outlasts the lease that the request earns. A [`Locator`] tells owner lookups which
+//! registry to believe.
 //!
 //! Wrap each request of the worker in a [`Check`], and perform [steps](Step) until one ends the
 //! check:
@@ -84,16 +87,18 @@ pub use step::{Blocked, Progress, Step};
 #[doc(alias("migration", "moved_from"))]
 pub struct Guard {
     terms: Terms,
+    /// The guard's own lease in the old registry.
     membership: GuardMembership,
     stage: MoveStage,
-    /// Whether the new registry has refused the latest request.
+    /// Whether the new registry has refused the latest request, because a group with other terms
+    /// has the name there.
     is_refused: bool,
-    /// Whether the latest answer was withheld from the worker, and did not ask it to release
-    /// partitions.
-    /// While the old group runs, the worker is not told its assignment, so it could not choose any
-    /// to release. Unless this is set, its next request therefore releases all of them.
+    /// Whether the waiting worker's partitions in the new registry can stay as they are, because
+    /// the latest answer demanded none back. While the old group runs, the worker is not told which
+    /// partitions it has, so it could not choose any to release. Unless this is set, its next
+    /// request therefore releases all of them.
     is_settled: bool,
-    /// Whether the new registry's latest assignment was empty.
+    /// Whether the new registry's latest list of the worker's partitions was empty.
     is_unassigned: bool,
 }
 
@@ -117,15 +122,17 @@ enum MoveStage {
 /// fails or times out.
 #[derive(Clone, Debug)]
 pub struct Check {
-    /// `None` for a registration of the pairs protocol.
+    /// The worker's lease request, or `None` for a registration of the pairs protocol.
     request: Option<Request>,
     state: CheckState,
+    /// Whether the old registry's latest answer in this check rules out leases of old workers.
     verdict: Verdict,
     /// The number of the latest request to the old registry, which its answer is matched with.
     asked: u64,
     /// The guard's `is_settled` when the check began.
     was_settled: bool,
-    /// Whether the worker must not learn of its assignment.
+    /// Whether to remove the worker's partitions from the new registry's answer, because it may not
+    /// use them.
     withholds: bool,
 }
 
@@ -136,9 +143,10 @@ enum CheckState {
     New,
     /// Waits to learn whether the old and the new place are the same.
     Comparing,
-    /// Renews the guard in the old registry. A check sleeps at most once.
+    /// Renews the guard in the old registry. `may_sleep` is false once the check has slept, which
+    /// it does at most once.
     Renewing { may_sleep: bool },
-    /// Waits until a silent old group can be taken over.
+    /// Waits until an old group that has stopped renewing can be taken over.
     Sleeping { until: Instant },
     /// The verdict is final, and the next step ends the check.
     Decided,
@@ -255,8 +263,8 @@ impl Guard {
             if request.terms.is_some_and(|terms| terms != self.terms) {
                 return Some(Step::Fail(Blocked::OtherTerms));
             }
-            // Take the flag, so that after a lost answer the next request releases everything
-            // again.
+            // Clear `is_settled` until this request's answer sets it again. If that answer is lost,
+            // it may have demanded partitions back, so the next request must release all.
             let was_settled = mem::take(&mut self.is_settled);
             if self.steps_aside(request) {
                 let request = request.clone();
@@ -275,7 +283,7 @@ impl Guard {
         // terms too, and this guard would keep them out of the old registry.
         let is_refused = self.is_refused && holds_nothing(request);
         // Workers that are refused under the old name may be a rollback of the move. A drained
-        // worker does no work, so its guard must not keep them out.
+        // worker is out of service and does no work, so its guard must not keep them out.
         let is_drained = request.is_drained && request.says == Says::Leaves && self.is_unassigned;
         is_refused || (is_drained && self.membership.is_contested())
     }
@@ -298,14 +306,16 @@ impl Guard {
         None
     }
 
+    /// Starts to renew the guard. The verdict is `Wait` until an answer to this renewal says
+    /// otherwise.
     fn start_renewal(&mut self, now: Instant, check: &mut Check, may_sleep: bool) {
         self.membership.handle_renewal(now);
         check.verdict = Verdict::Wait;
         check.state = CheckState::Renewing { may_sleep };
     }
 
-    /// Returns the guard's next request to the old registry. Once there is none, it sleeps for an
-    /// imminent takeover, or decides.
+    /// Returns the guard's next request to the old registry. Once there is none, the check sleeps
+    /// if the old group can be taken over in a moment, and is otherwise decided.
     fn renew(&mut self, now: Instant, check: &mut Check, may_sleep: bool) -> Option<Step> {
         if let Some(request) = self.membership.poll_request(now) {
             check.asked = request.number;
@@ -318,7 +328,8 @@ impl Guard {
         self.decide(check)
     }
 
-    /// Advances the stage by the old registry's verdict.
+    /// Makes the check's verdict final, and advances the move's stage by it. Returns a report if
+    /// the stage has changed.
     fn decide(&mut self, check: &mut Check) -> Option<Step> {
         check.state = CheckState::Decided;
         match (self.stage, check.verdict) {
@@ -334,8 +345,9 @@ impl Guard {
         }
     }
 
-    /// Returns the step that ends the check: the worker's request passes, passes without effect on
-    /// what the worker owns, or fails.
+    /// Returns the step that ends the check. If no old worker can hold a lease, the worker's
+    /// request passes. Otherwise it fails, unless it is a lease request from before the takeover,
+    /// which passes with its grants withheld.
     fn conclude(&self, check: &mut Check) -> Step {
         match (check.verdict, check.request.clone()) {
             (Verdict::Clear { .. }, None) => Step::Register,
@@ -358,8 +370,9 @@ impl Guard {
         }
     }
 
-    /// Keeps a waiting worker a member of the new group, so that it can start at once, but
-    /// withholds every grant.
+    /// Lets a request pass to the new registry, but withholds every grant from the worker. So a
+    /// waiting worker stays a member of the new group, and can start at once when the old group
+    /// ends.
     fn ask_for_nothing(&self, check: &mut Check, mut request: Request) -> Step {
         check.withholds = true;
         waiting::rewrite(&mut request, self.terms, check.was_settled);

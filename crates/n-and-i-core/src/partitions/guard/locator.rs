@@ -17,20 +17,25 @@ pub enum Location {
 
 /// The state machine that finds the real owners during a move.
 ///
-/// The new registry assigns partitions to workers that still wait, so its view is wrong until the
-/// takeover. Send each request of a lookup to the old registry first, and pass the reply to
-/// [`locate`](Self::locate). Placement, notes and commands always use the new registry.
+/// The new registry assigns partitions to the new workers while they still wait for the old group
+/// to end. So its view is wrong until they take over. Send each request of a lookup to the old
+/// registry first, and pass the reply to [`locate`](Self::locate). All other view requests, such as
+/// those of load balancing, always use the new registry.
 #[derive(Clone, Debug, Default)]
 pub struct Locator {
-    /// The latest view in the old registry, so that an unchanged version needs no further read.
+    /// The version of the old registry's latest view, and who that view listed. While the version
+    /// is unchanged, the view need not be read again.
     latest: Option<(ViewVersion, Occupant)>,
 }
 
 /// Who uses the group's name in the old registry.
 #[derive(Clone, Copy, Debug)]
 enum Occupant {
+    /// The old workers, which still own the partitions.
     OldGroup,
+    /// The guards, so the new workers have taken over.
     Guards,
+    /// No live group with partitions, or the registry did not answer.
     Nobody,
 }
 
@@ -55,15 +60,16 @@ impl Locator {
             }
             Some(ViewReply::Version(version)) => match self.latest {
                 Some((known, occupant)) if known == *version => occupant,
-                // An unknown version makes the reader ask for the view.
+                // Only the view shows who has the name now. Pass on the old registry's version,
+                // which is new to the reader and so makes it ask for the view.
                 _ => return Location::Old,
             },
             _ => Occupant::Nobody,
         };
         match occupant {
             Occupant::OldGroup => Location::Old,
-            // The old group may share by pairs or be unreachable. No owner is better than a wrong
-            // one.
+            // The old group may still run, but share by pairs or be unreachable. The old registry's
+            // reply then names no owner, which is better than the new registry's wrong one.
             Occupant::Nobody if is_waiting => Location::Old,
             Occupant::Guards | Occupant::Nobody => Location::New,
         }
@@ -71,6 +77,7 @@ impl Locator {
 }
 
 impl Occupant {
+    /// Returns who a view of the old registry lists. `terms` are those of the new group.
     fn of(view: &View, terms: Terms) -> Self {
         if view.has_expired() || view.workers.is_empty() {
             Self::Nobody
@@ -85,8 +92,10 @@ impl Occupant {
 /// Returns whether a view lists guards instead of owners, for a reader that is configured with this
 /// interval.
 ///
-/// The store has no marker for a guard, and a move may change the interval. So an interval that is
-/// no multiple of 10 ms counts too, unless it is the reader's own or a worker has published a note
+/// The store does not mark guards, so they are recognized by their parameters: one partition, and
+/// an interval 1 ms longer than the new group's. A move may change the interval, and then the
+/// reader's is not the new group's. So any other interval that is no multiple of 10 ms counts too.
+/// The exceptions are the reader's own interval, and a group in which a worker has published a note
 /// (such as its address), which guards never do.
 pub(crate) fn shows_guards(view: &View, own_interval_millis: u32) -> bool {
     let interval = view.terms.interval_millis;

@@ -27,15 +27,18 @@ pub(super) struct GuardMembership {
     machine: Machine,
     /// When the latest request was sent.
     sent: Instant,
-    /// The longest interval that was seen in the old registry, in milliseconds.
+    /// The longest interval of any group that was seen under the old name, in milliseconds. The old
+    /// workers' leases last two of those at most.
     longest_interval: u32,
-    /// The guards' epoch, and when this guard learned of it.
+    /// The current lifetime (era) of the guards' table, and when this guard learned of it. Data
+    /// loss starts a new one. `None` before the guard is first told of one, and after a refusal.
     era: Option<(Era, Instant)>,
     /// Until when the latest `Clear` keeps old workers out.
     clear_until: Instant,
     /// The greatest fencing token that the old registry has granted to this guard.
     token: i64,
-    /// Whether the latest answer showed workers with other parameters, running or refused.
+    /// Whether the latest answer showed workers with other parameters under the old name: either
+    /// they have refused the guard, or the guards keep them out.
     is_contested: bool,
 }
 
@@ -61,7 +64,8 @@ impl GuardMembership {
         self.machine.handle_hurry(now);
     }
 
-    /// Returns the next request of this renewal.
+    /// Returns the next request of this renewal, which takes several if the guard must first learn
+    /// the era. The machine's other outputs are of no use to a guard, and are dropped.
     pub(super) fn poll_request(&mut self, now: Instant) -> Option<Request> {
         loop {
             if let Output::Ask(request) = self.machine.poll_output()? {
@@ -99,13 +103,15 @@ impl GuardMembership {
     /// Returns when to ask again, if an old group that has stopped renewing can be taken over
     /// within a sixteenth of an interval.
     ///
-    /// A worker with pairs renews its guard once per interval. By then the old group's keys would
-    /// have expired, which looks like data loss and costs two more intervals.
+    /// The worker's next request may come too late for that: with pairs, it renews its guard only
+    /// once per interval. If the old group's data has expired by then, that looks like data loss,
+    /// and the guard must wait two more intervals.
     pub(super) fn imminent_takeover(&self, now: Instant) -> Option<Instant> {
         if self.era.is_some() {
             return None;
         }
         let soon = Duration::from_millis(self.machine.terms().interval_millis.into()) / 16;
+        // A refused machine schedules a request for when the old group's leases will have expired.
         self.machine.poll_timeout().filter(|&deadline| deadline < now.saturating_add(soon))
     }
 
@@ -114,8 +120,9 @@ impl GuardMembership {
         if let Some(granted) = &renewed.has {
             self.token = self.token.max(granted.token);
         }
-        // A renewal with revision 0 withholds the assignment: the old registry is itself the target
-        // of an earlier move, and still waits for that to finish. So it proves nothing.
+        // Revision 0 in a renewal means that another guard has withheld the assignment: the old
+        // registry is itself the target of an earlier move, and still waits for that to finish.
+        // Such a renewal does not prove that no old worker has a lease.
         let is_member = renewed.revision != 0 && now < self.machine.leased_until();
         // A registry that recovers from data loss does not know of the old workers' leases. There
         // are none all the same if this guard has kept them out without a gap, or has waited for a
@@ -129,8 +136,8 @@ impl GuardMembership {
         Verdict::Clear { token: self.token }
     }
 
-    /// Returns whether every lease from before this epoch has expired, on clocks that differ by up
-    /// to 1 part in 64.
+    /// Returns whether every lease from before this era has expired, on clocks that differ by up to
+    /// 1 part in 64.
     fn has_outwaited_old_leases(&self) -> bool {
         let lease = 2 * Duration::from_millis(self.longest_interval.into());
         self.era.is_some_and(|(_, since)| self.sent >= since.saturating_add(lease + lease / 64))

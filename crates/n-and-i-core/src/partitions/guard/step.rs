@@ -23,14 +23,16 @@ pub enum Step {
     /// [`Guard::handle_old_answer`](super::Guard::handle_old_answer).
     AskOld(Request),
     /// Wait for at most a sixteenth of an interval, until an old group that has stopped renewing
-    /// can be taken over. Polling sooner is safe, and leaves the takeover to a later check.
+    /// can be taken over. Then poll the next step. Polling sooner is safe, and leaves the takeover
+    /// to a later check.
     SleepUntil(Instant),
     /// An event to log or ignore.
     Report(Progress),
     /// Send this request to the new registry in place of the worker's own, and pass the answer
     /// through [`Guard::handle_new_answer`](super::Guard::handle_new_answer).
     AskNew(Request),
-    /// Send the registration of the pairs protocol to the new registry.
+    /// Send the worker's request, a registration of the pairs protocol, to the new registry
+    /// unchanged.
     Register,
     /// Fail the worker's request as not executed.
     Fail(Blocked),
@@ -52,10 +54,11 @@ pub enum Progress {
 pub enum Blocked {
     /// The old group has not ended yet. Retry with backoff.
     OldGroupRuns,
-    /// The guard no longer rules out a lease of an old worker. Retry with backoff.
+    /// The worker has taken over before, but the guard no longer rules out a lease of an old
+    /// worker. Retry with backoff.
     OldGroupIsBack,
-    /// The guard was created with other terms than the worker's machine, so it might not outlast
-    /// the lease.
+    /// The guard was created with other parameters than the worker's machine, so its lease in the
+    /// old registry might not outlast the worker's in the new one.
     OtherTerms,
 }
 
