@@ -3,7 +3,9 @@
 //! A worker may use a partition only while no other worker can, although requests get lost and the
 //! registry may lose its data. So the worker times its lease on its own clock, from when it sent
 //! the request, and drops every partition when that time is up. It releases a partition only after
-//! its *consumer*, the code that does the work, has drained it.
+//! its *consumer*, the code that does the work, has *drained* it, that is, has finished the jobs on
+//! it. A drained *worker* is something else: one that was taken out of service, and keeps running
+//! without partitions.
 //!
 //! This file has the inputs, outputs and getters. Each submodule keeps one part of the state, and
 //! `rules` has the transitions that involve several parts. "Rule 5" and the like refer to [the
@@ -54,11 +56,11 @@ pub use output::{Diagnostic, Lease, Output, Reason};
 /// | kind | methods | |
 /// |---|---|---|
 /// | inputs | [`handle_answer`], [`handle_failure`], [`handle_timeout`], [`handle_hurry`], [`handle_finished`], [`handle_finished_on`], [`handle_plan`], [`handle_drain`], [`handle_resume`], [`handle_leave`], [`handle_stop`] | take the current time, which must not decrease |
-/// | outputs | [`poll_output`] | drain until `None` after every input |
+/// | outputs | [`poll_output`] | call until it returns `None`, after every input |
 /// | deadline | [`poll_timeout`] | when to call `handle_timeout` at the latest |
 /// | getters | [`lease`], [`finish_by`], [`in_flight`], [`is_stopped`] | |
 ///
-/// Inputs may be handled at any time, even before you have drained the outputs of earlier ones.
+/// Inputs may be handled at any time, even before you have polled the outputs of earlier ones.
 /// Calling `handle_timeout` early, late or twice does no harm.
 ///
 /// [`handle_answer`]: Machine::handle_answer
@@ -83,10 +85,12 @@ pub struct Machine {
     worker: WorkerId,
     terms: Terms,
     durations: Durations,
+    /// The most partitions that the worker holds at once, or `None` for no limit.
     max_partitions: Option<NonZeroU32>,
 
     phase: MachinePhase,
-    /// Set while a worker that has announced its departure still works. Its phase is `Drained`.
+    /// Set while the worker has announced its departure, but keeps working until the others are
+    /// ready to take its partitions. Its phase is then `Drained`, even if it is going to shut down.
     notice: Option<Notice>,
     /// The group's size at the latest renewal.
     members: u32,
@@ -97,16 +101,23 @@ pub struct Machine {
     must_claim: bool,
     /// The reason to report while the worker owns nothing.
     idle_reason: Reason,
-    /// When the lease would have expired, once the machine has stopped.
+    /// Set when the machine stops: when its lease would have expired.
     final_expiry: Instant,
 
+    /// The request in flight, or the wait for the next one.
     exchange: Exchange,
+    /// What the worker repeats in its requests, so that the registry can detect data loss.
     era: KnownEra,
     lease: LeaseTimer,
+    /// The partitions that are assigned to the worker, by stage from grant to release.
     holdings: Holdings,
+    /// The partitions that load balancing wants the worker to own.
     plan: OwnPlan,
+    /// The partitions that the consumer wants to keep through a rebalance.
     pins: Pins,
+    /// Times the leases of the other workers, so that the registry can evict crashed ones.
     expiry: ExpiryTracker,
+    /// Pauses the renewals of a drained worker that keeps workers with other parameters out.
     silence: Silence,
     /// The state of the faster polls while partitions move. `None` if the worker never polls
     /// faster.
@@ -121,7 +132,7 @@ enum MachinePhase {
     Standby { until: Instant },
     /// Takes its share of the partitions.
     Member,
-    /// Gives up its share, but keeps renewing, and can resume.
+    /// Is out of service: gives up its share, but keeps renewing, and can resume.
     Drained,
     /// Shuts down: drains and releases its partitions, and then stops.
     Leaving,
@@ -187,8 +198,8 @@ impl Machine {
         self.terms
     }
 
-    /// Returns the lease, or `None` if the worker owns nothing. Every renewal extends its
-    /// deadlines.
+    /// Returns the lease, or `None` if the worker owns nothing, or the lease is too near its expiry
+    /// for a job to start. Every renewal extends its deadlines.
     pub fn lease(&self) -> Option<Lease> {
         let ends = self.lease.open_until(&self.durations)?;
         let active = self.holdings.active();
@@ -212,8 +223,8 @@ impl Machine {
         }
     }
 
-    /// Returns the drain deadline of the [revoked partitions](Machine::giving), or `None` if none
-    /// is draining. A renewal can extend the deadline.
+    /// Returns when work on the [revoked partitions](Machine::giving) must have ended, or `None` if
+    /// there are none. This is never after the lease expires, so a renewal can extend it.
     #[doc(alias = "drain_deadline")]
     pub fn finish_by(&self) -> Option<Instant> {
         self.holdings.drain_deadline().map(|deadline| deadline.min(self.leased_until()))
@@ -240,8 +251,8 @@ impl Machine {
     /// Handles the answer to request `number`, or ignores it if that request is no longer in
     /// flight. An [invalid](Answer::check) answer counts as a failure.
     ///
-    /// Read `now` after the answer has arrived. An earlier time makes other workers' leases seem to
-    /// expire too soon.
+    /// Read `now` after the answer has arrived. The worker times the other workers' leases from
+    /// then, so with an earlier time it could have them evicted too soon.
     pub fn handle_answer(&mut self, now: Instant, number: u64, answer: Answer) {
         let now = self.advance(now);
         if self.exchange.awaits(now, number) {
@@ -364,11 +375,12 @@ impl Machine {
     }
 }
 
-/// What the [`Worker`](crate::partitions::Worker) needs to keep its holds in step with the machine.
-/// A hold stands for one job that runs on a partition.
+/// What the [`Worker`](crate::partitions::Worker) needs to decide whether a job may start or go on.
 impl Machine {
-    /// Applies the deadlines of the lease and the drain. Unlike [`Machine::handle_timeout`], it
-    /// neither starts a scheduled renewal nor times a request out.
+    /// Applies the deadlines of the lease and of the revoked partitions. The `Worker` calls this
+    /// before each input, so that its jobs see an expiry even if that input renews the lease.
+    /// Unlike [`Machine::handle_timeout`], it neither starts a scheduled renewal nor times a
+    /// request out.
     pub(crate) fn handle_tick(&mut self, now: Instant) {
         self.advance(now);
     }

@@ -1,4 +1,5 @@
-//! The worker's timeouts and delays, all derived from the interval `T`.
+//! The worker's timeouts and delays, all derived from the group's interval `T`. A lease lasts
+//! `2·T`.
 
 use core::time::Duration;
 
@@ -13,8 +14,8 @@ const LARGE_GROUP: u32 = 100;
 /// 2^64 divided by the golden ratio. Multiplying by it scatters consecutive numbers.
 const JITTER_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// How many intervals a refused, drained worker waits between requests: an hour at an interval of
-/// five seconds.
+/// How many intervals a [superseded](FailureKind::Superseded) worker waits between requests: an
+/// hour at an interval of five seconds.
 const SUPERSEDED_INTERVALS: u32 = 720;
 
 /// How often the retry delay doubles. After transient failures it thus stays short enough for many
@@ -56,7 +57,8 @@ impl Durations {
         }
     }
 
-    /// Returns the delay between the requests of a worker that expects a grant.
+    /// Returns the delay between the requests of a worker that expects partitions, or waits to
+    /// replace a member.
     pub(super) fn poll(&self, members: u32) -> Duration {
         if members > LARGE_GROUP { self.renewal / 2 } else { self.renewal / 4 }
     }
@@ -90,6 +92,7 @@ pub(super) enum FailureKind {
     Transient,
     /// An error that is likely to last, such as a wrong password or a refusal.
     Persistent,
-    /// Another group has refused a drained worker, which has no use for the name.
+    /// A group with other terms has taken the name, and this worker is out of service. It has no
+    /// use for the name, and asks only rarely so as not to win it back after data loss.
     Superseded,
 }

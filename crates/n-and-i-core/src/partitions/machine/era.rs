@@ -12,8 +12,8 @@ use crate::partitions::messages::{Era, Renewed, Request};
 pub(super) struct KnownEra {
     id: Option<Era>,
     detects_data_loss: bool,
-    /// The revision (version) of the assignment that the worker holds. The registry sends the
-    /// assignment only if its own revision differs.
+    /// The *revision* that the worker holds: the version of its *assignment*, the set of its
+    /// partitions. The registry sends the assignment only if its own revision differs.
     revision: Option<u64>,
     /// The number of the latest answer that renewed the lease.
     latest_renewal: Option<u64>,
@@ -39,6 +39,8 @@ impl KnownEra {
         self.latest_renewal.is_some()
     }
 
+    /// Starts over in a new era, in which the revision and the answer numbers of the previous one
+    /// mean nothing.
     pub(super) const fn enter(&mut self, id: Era, detects_data_loss: bool) {
         *self = Self { id: Some(id), detects_data_loss, ..Self::new() };
     }
@@ -48,7 +50,8 @@ impl KnownEra {
         self.id = None;
     }
 
-    /// Makes the registry send the full assignment again.
+    /// Makes the registry send the full assignment again, after the worker has dropped its
+    /// partitions at the end of its lease.
     pub(super) const fn forget_revision(&mut self) {
         self.revision = None;
     }
@@ -72,6 +75,8 @@ impl KnownEra {
         if !self.detects_data_loss {
             request.latest = self.latest_renewal.unwrap_or(0);
         }
+        // Without a revision, the era may be new, and its table may not know the latest token. A
+        // registry that cannot detect data loss may have lost the token at any time.
         if self.revision.is_none() || !self.detects_data_loss {
             request.token = token;
         }

@@ -17,24 +17,31 @@ use crate::time::Instant;
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Exchange {
     state: RequestState,
+    /// The sequence number of the latest request.
     number: u64,
-    /// The time of the input that triggered the request, which is never after the actual send.
+    /// The time of the input that triggered the request. This is never after the actual send, so it
+    /// is safe to time the lease from it.
     sent_at: Instant,
     times_out_at: Instant,
+    /// How long a request may take.
     timeout: Duration,
     consecutive_failures: u32,
     /// The number of the latest request that renewed the lease, or 0, and when its answer arrived.
     renewed: (u64, Instant),
-    /// Whether the worker's intent or plan has changed since it sent the request.
+    /// Whether the worker's intent or plan has changed since it sent the request, so that another
+    /// must follow.
     is_outdated: bool,
-    /// The parts of the request that a renewal acknowledges.
+    /// What the request asked for: to stand by, to stay, to claim partitions or to leave.
     sent_intent: Says,
+    /// The version of the worker's partitions that the request named.
     sent_revision: u64,
+    /// The partitions that the request released.
     sent_released: PartitionSet,
-    /// Whether the request named the partitions to grant, instead of asking for a share by count.
+    /// Whether the request named the partitions to grant, instead of asking for an even share.
     sent_plan: bool,
 }
 
+/// Where the worker is in its cycle of sending a request and waiting for the next.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum RequestState {
     /// In flight, but the caller has not polled the request yet.
@@ -87,8 +94,8 @@ impl Exchange {
     }
 
     /// Returns the number of the latest request that renewed the lease, and the time from its
-    /// answer to the current request. A store without a clock keeps time with
-    /// [these](Request::elapsed).
+    /// answer to the current request. The request [carries both](Request::elapsed), so that a store
+    /// without a clock of its own can tell how much time has passed.
     pub(super) fn elapsed(&self) -> (u64, Duration) {
         let (number, answered_at) = self.renewed;
         (number, self.sent_at.saturating_duration_since(answered_at))
@@ -175,8 +182,11 @@ impl Exchange {
         self.consecutive_failures = 0;
     }
 
-    /// Schedules a retry with backoff, but no later than a `last_retry` that is still to be sent.
-    /// Returns the diagnostic to report.
+    /// Ends a failed request, and schedules a retry with backoff. Returns the diagnostic to report.
+    ///
+    /// `last_retry` is the latest time at which a request can still renew the lease without
+    /// interrupting the work. The retry comes no later, unless the failed request was that last
+    /// one.
     pub(super) fn fail(
         &mut self,
         now: Instant,
@@ -200,6 +210,7 @@ impl Exchange {
         Diagnostic::Failed { attempt: self.consecutive_failures, delay }
     }
 
+    /// Sets when the next request is due.
     pub(super) const fn schedule(&mut self, at: Instant) {
         self.state = RequestState::Scheduled(at);
     }
@@ -211,6 +222,7 @@ impl Exchange {
         }
     }
 
+    /// Abandons the request in flight or the scheduled one, because the worker stops.
     pub(super) const fn cancel(&mut self) {
         self.state = RequestState::Idle;
     }

@@ -15,22 +15,26 @@ use core::time::Duration;
 use crate::partitions::messages::{Request, Seen};
 use crate::time::Instant;
 
-/// Bounds the queue of answers. Skipping an answer only delays the watermark, which is safe.
+/// How many answers are timed per lease at most, which bounds their queue. Skipping an answer only
+/// delays the watermark, which is safe.
 const SAMPLES_PER_LEASE: u32 = 16;
 
 /// Tracks which leases have certainly expired, in this group (rule 4 in `rules/partitions.md`) and
 /// in a conflicting group (rule 10).
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct ExpiryTracker {
+    /// The length of a lease in this group.
     lease: Duration,
-    /// A sample of this era's answer numbers with their arrival times, oldest first.
+    /// A sample of the answers' numbers with their arrival times, oldest first. The watermark has
+    /// not reached these yet.
     answers: VecDeque<(u64, Instant)>,
     /// Every lease renewed by this answer or an earlier one has expired.
     watermark: Option<u64>,
     /// The fingerprint of the conflicting group, and since when it has been unchanged.
     conflict: Option<(Seen, Instant)>,
-    /// The longest lease that may still be running. A conflicting group's leases can outlast its
-    /// table.
+    /// The length of the longest lease that may still be running. After a refusal that may be a
+    /// conflicting group's, whose workers can still hold leases when the registry has lost its
+    /// data.
     longest_lease: Duration,
 }
 
@@ -50,7 +54,8 @@ impl ExpiryTracker {
         self.answers.front().map(|&(_, at)| at.saturating_add(self.wait()))
     }
 
-    /// Returns the latest sampled answer that had arrived by `time`, or else the watermark.
+    /// Returns the latest sampled answer that had arrived by `time`, or else the watermark. A
+    /// standby sends this to ask whether some worker has not renewed since then.
     pub(super) fn latest_answer_by(&self, time: Instant) -> Option<u64> {
         let sample = self.answers.iter().rfind(|&&(_, at)| at <= time);
         sample.map(|&(number, _)| number).or(self.watermark)
@@ -85,8 +90,8 @@ impl ExpiryTracker {
         self.answers.clear();
     }
 
-    /// Records a conflicting group. Returns when its leases will have expired if its fingerprint
-    /// stays the same.
+    /// Records a refusal by a conflicting group whose leases last `lease`. Returns when its leases
+    /// will have expired if its fingerprint stays the same.
     pub(super) fn record_conflict(
         &mut self,
         now: Instant,
@@ -103,6 +108,7 @@ impl ExpiryTracker {
         since.saturating_add(self.wait())
     }
 
+    /// Forgets the conflicting group, because the registry no longer refuses the worker.
     pub(super) const fn clear_conflict(&mut self) {
         self.conflict = None;
     }

@@ -3,7 +3,8 @@
 //! The registry knows only which partitions are assigned to the worker. The worker must tell more
 //! apart, because it may not use every assigned partition: a grant may not be safe yet, or the
 //! partition may be on its way out. An answer can still list a partition that the worker has
-//! drained, and must not put it back to work. So the worker keeps one set for each stage.
+//! *drained* (finished its tasks on), and must not put it back to work. So the worker keeps one set
+//! for each stage.
 //!
 //! Some registries cannot detect that a failover has lost their latest writes. Their grants are
 //! *unconfirmed* until a later answer shows that they have survived. All other grants are active at
@@ -34,9 +35,11 @@ pub(super) struct Holdings {
     released: PartitionSet,
     /// Active when the lease expired. The worker asks to get these back (rule 6).
     previous: PartitionSet,
-    /// The fencing token of the latest grant. As in the messages, tokens count up from 0.
+    /// The fencing token of the latest grant, or 0 before the first.
     token: i64,
+    /// How long tasks may keep running on a revoked partition.
     drain_timeout: Duration,
+    /// When the draining partitions are released, even if their tasks have not finished.
     drain_deadline: Option<Instant>,
 }
 
@@ -88,8 +91,8 @@ impl Holdings {
         !self.is_in_use() && !self.has_pending_release()
     }
 
-    /// Adopts an assignment. New partitions await confirmation unless the registry detects data
-    /// loss.
+    /// Adopts an *assignment*: the registry's list of all partitions that the worker owns. New
+    /// partitions await confirmation unless the registry detects data loss.
     pub(super) fn accept(&mut self, now: Instant, granted: &Granted, detects_data_loss: bool) {
         let usable = self.reconcile(&granted.partitions);
         self.token = granted.token;
@@ -114,8 +117,8 @@ impl Holdings {
         }
     }
 
-    /// Releases the new partitions of an assignment without a drain, since the consumer never saw
-    /// them.
+    /// Replaces `accept` for a departing worker, which takes no more partitions. Releases the new
+    /// ones of the assignment without a drain, since the consumer never saw them.
     pub(super) fn decline(&mut self, granted: &Granted) {
         let usable = self.reconcile(&granted.partitions);
         // A departing worker keeps working for a moment after it has announced its departure. So
@@ -125,8 +128,8 @@ impl Holdings {
         self.released = self.released.union(&usable.difference(&self.active));
     }
 
-    /// Releases the new partitions of an assignment that are outside the plan. Call it before
-    /// `accept`, which then skips them.
+    /// Releases the new partitions of an assignment that are outside `planned`, those that load
+    /// balancing wants the worker to own. Call it before `accept`, which then skips them.
     pub(super) fn decline_unplanned(&mut self, granted: &Granted, planned: &PartitionSet) {
         let unused = self.reconcile(&granted.partitions).difference(&self.active);
         self.released = self.released.union(&unused.difference(planned));
@@ -146,15 +149,18 @@ impl Holdings {
         excess > 0
     }
 
-    /// Drops the draining and released partitions that are no longer assigned. Returns the rest of
-    /// the assignment.
+    /// Drops the draining and released partitions that are no longer assigned. Returns the
+    /// partitions of `assigned` that the worker may use: those that are neither draining nor
+    /// released.
     fn reconcile(&mut self, assigned: &PartitionSet) -> PartitionSet {
         self.draining = self.draining.intersection(assigned);
         self.released = self.released.intersection(assigned);
         assigned.difference(&self.draining).difference(&self.released)
     }
 
-    /// Activates the grants that arrived at least `delay` before a successful request was sent.
+    /// Activates the grants that an answer confirms: those that arrived at least `delay` before its
+    /// request was sent at `sent_at`. A failover can lose only writes that are more recent than
+    /// `delay`.
     pub(super) fn confirm(&mut self, sent_at: Instant, delay: Duration) {
         while let Some((arrived_at, grant)) = self.unconfirmed.front()
             && sent_at >= arrived_at.saturating_add(delay)
@@ -230,8 +236,8 @@ impl Holdings {
         self.released = self.released.difference(partitions);
     }
 
-    /// Drops the unconfirmed and released partitions, which the worker does not claim back after
-    /// the registry has lost its data.
+    /// Drops the unconfirmed and released partitions. After the registry has lost its data, the
+    /// worker claims back only those that the consumer may be working on.
     pub(super) fn retain_in_use(&mut self) {
         self.unconfirmed.clear();
         self.released = PartitionSet::new();
@@ -246,7 +252,8 @@ impl Holdings {
         }
     }
 
-    /// Fills in the partitions that the worker releases, and those that it claims or wants back.
+    /// Fills in the partitions that the worker releases, and either those that it still leases and
+    /// claims after data loss, or those that it wants back after its lease has expired.
     pub(super) fn write_to(&self, request: &mut Request) {
         request.returns = self.released.clone();
         if request.says == Says::Claims {
@@ -257,8 +264,9 @@ impl Holdings {
     }
 }
 
-/// Returns `count` partitions to give up: evenly spaced ones, or the highest if the group has very
-/// many partitions.
+/// Returns up to `count` partitions to give up. They are evenly spaced, so that tasks with
+/// consecutive ids get different owners. A group with very many partitions gives up the highest
+/// instead, because scattered sets would be too costly for the registry.
 fn pick(candidates: &PartitionSet, count: u32, partition_count: u32) -> PartitionSet {
     if partition_count > MAX_SPREAD_PARTITIONS {
         candidates.highest(count)

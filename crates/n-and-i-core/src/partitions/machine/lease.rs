@@ -27,8 +27,10 @@ pub(super) struct LeaseTimer {
 /// The time that the latest valid renewal covers.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct LeasePeriod {
+    /// When the renewal's request was sent.
     start: Instant,
     end: Instant,
+    /// Whether tasks may start.
     is_open: bool,
 }
 
@@ -100,11 +102,14 @@ impl LeaseTimer {
         if is_too_soon { None } else { self.unconfirmed.replace(next) }
     }
 
+    /// Forgets the renewal that awaits confirmation. The registry has lost writes, which may
+    /// include it.
     pub(super) const fn discard_unconfirmed(&mut self) {
         self.unconfirmed = None;
     }
 
-    /// Closes an open lease that has reached its drain window, and returns its age.
+    /// Closes an open lease that has reached its drain window. If it does, returns the time since
+    /// the lease's start, for the diagnostic.
     pub(super) fn close_if_due(&mut self, now: Instant, durations: &Durations) -> Option<Duration> {
         let period = self.current.as_mut()?;
         if !period.is_open || now < period.closes_at(durations) {
@@ -114,13 +119,15 @@ impl LeaseTimer {
         Some(now.saturating_duration_since(period.start))
     }
 
-    /// Shortens the lease to at most `length` from its start.
+    /// Shortens the lease to at most `length` from its start. This is for when a conflicting group
+    /// has taken the name, and may start work before the full lease would end.
     pub(super) fn truncate(&mut self, length: Duration) {
         if let Some(period) = &mut self.current {
             period.end = period.end.min(period.start.saturating_add(length));
         }
     }
 
+    /// Ends the lease at once.
     pub(super) fn clear(&mut self) {
         *self = Self::default();
     }

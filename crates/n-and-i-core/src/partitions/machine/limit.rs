@@ -13,8 +13,9 @@ use crate::partitions::set::PartitionSet;
 use crate::time::Instant;
 
 impl Machine {
-    /// Limits how many partitions the worker holds at once, including those that still drain. The
-    /// rest of its share stays unowned, because sharing by count gives no other worker more for it.
+    /// Limits how many partitions the worker holds at once, including revoked ones that are still
+    /// in use. Without load balancing, the rest of its even share stays unowned, because no other
+    /// worker's share grows to make up for it.
     #[must_use]
     pub fn with_max_partitions(self, max: NonZeroU32) -> Self {
         Self { max_partitions: Some(max), ..self }
@@ -30,8 +31,9 @@ impl Machine {
         self.max_partitions.map_or(u32::MAX, |max| max.get().saturating_sub(self.holdings.count()))
     }
 
-    /// Returns how many partitions would stay unowned by count if all members had this worker's
-    /// limit.
+    /// Estimates how many partitions the members have no room for if they share by count. It
+    /// assumes that all of them have this worker's limit. Returns 0 for a worker that is departing
+    /// or has no limit.
     pub(crate) fn beyond_limits(&self) -> u32 {
         let is_in_group = self.phase.takes_partitions() && self.members > 0;
         match self.max_partitions {
@@ -43,8 +45,8 @@ impl Machine {
         }
     }
 
-    /// Makes a standby, which waits to replace a member, join at once, because the members have no
-    /// room for some partitions.
+    /// Makes a standby, which waits to replace a member, join at once. Call this when the members
+    /// have no room for some partitions, since the standby is then needed in addition to them.
     pub(crate) fn end_standby(&mut self, now: Instant) {
         if matches!(self.phase, MachinePhase::Standby { .. }) {
             self.phase = MachinePhase::Member;
@@ -65,7 +67,8 @@ impl Machine {
         }
     }
 
-    /// Returns whether the worker is full, although its share by count may be larger.
+    /// Returns whether the worker is at its limit while the group has too few members to hold all
+    /// partitions. Its share by count may then exceed the limit, so it must ask for no more.
     pub(crate) fn refuses_share(&self) -> bool {
         self.beyond_limits() > 0 && self.room() == 0
     }

@@ -15,9 +15,10 @@ use crate::time::Instant;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Notice {
     ends_at: Instant,
-    /// The group's size before the announcement, until the registry has acknowledged it.
+    /// The group's size before the announcement, from which `handle_renewal` tells whether the
+    /// group has shrunk. `None` once the registry has acknowledged the announcement.
     members_before: Option<u32>,
-    /// Whether the worker shuts down afterwards, rather than staying drained.
+    /// Whether the worker shuts down afterwards, rather than running on out of service.
     pub(super) stops: bool,
 }
 
@@ -37,6 +38,7 @@ impl Notice {
         Self { ends_at: now.saturating_add(renewal), members_before: Some(members), stops: false }
     }
 
+    /// Returns when the worker must revoke its partitions.
     pub(super) const fn ends_at(&self) -> Instant {
         self.ends_at
     }
@@ -60,9 +62,9 @@ impl Notice {
         // If the group has not shrunk, a standby has replaced this worker.
         let has_successor = renewed.members >= before;
         // The last member has no successor to wait for, so its shutdown goes ahead at once. A last
-        // member that only drains keeps its partitions for the notice period. The `Worker` may
-        // cancel the drain once it learns that no other member is left, and then no work is
-        // interrupted.
+        // member that only goes out of service keeps its partitions for the notice period. The
+        // `Worker` may cancel that departure once it learns that no other member is left, and then
+        // no work is interrupted.
         let is_last = renewed.members == 0 && self.stops;
         let period = if is_last {
             Duration::ZERO

@@ -16,6 +16,7 @@ pub(super) struct MachineOutbox {
     reports: VecDeque<Diagnostic>,
     /// The partitions that the caller was last told it owns, or why it owns none.
     ownership: Result<PartitionSet, Reason>,
+    /// When the caller was last told to call `handle_timeout`.
     deadline: Option<Instant>,
 }
 
@@ -44,8 +45,9 @@ impl MachineOutbox {
             (Some(lease), Ok(announced)) => lease.partitions != *announced,
             (None, &Err(announced)) => {
                 // `Starting` and `Rebalancing` pass quickly, and an output for each step between
-                // them would be noise. But a consumer must learn when the worker will stay idle,
-                // and when it has recovered from an expiry or a drain.
+                // them would be noise. But the caller must learn when the worker will stay idle,
+                // and when it is back after an expired lease or from being out of service
+                // (`Drained`).
                 let was_lasting = matches!(announced, Reason::Expired | Reason::Drained);
                 let is_lasting = matches!(reason, Reason::NoPartition | Reason::Drained);
                 announced != reason && (was_lasting || is_lasting)

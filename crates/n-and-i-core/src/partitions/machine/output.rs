@@ -16,7 +16,8 @@ pub enum Output {
     /// The worker now owns exactly these partitions. A renewal produces no output: read
     /// [`Machine::lease`](super::Machine::lease) for the current deadlines.
     ///
-    /// Revoked partitions may drain until [`Machine::finish_by`](super::Machine::finish_by).
+    /// Work on the partitions that are no longer listed may go on until
+    /// [`Machine::finish_by`](super::Machine::finish_by).
     Own(Lease),
     /// The worker no longer owns any partition.
     Expire(Reason),
@@ -39,7 +40,7 @@ pub struct Lease {
     pub token: i64,
     /// No task may start at or after this instant, unless the lease is renewed.
     pub ends: Instant,
-    /// The deadline for running tasks, unless the lease is renewed.
+    /// Running tasks must have ended by this instant, unless the lease is renewed.
     pub drain_until: Instant,
 }
 
@@ -49,15 +50,17 @@ pub struct Lease {
 pub enum Reason {
     /// The worker has not owned a partition yet.
     Starting,
-    /// A rebalance revoked all of the worker's partitions. It will be granted others soon.
+    /// The worker expects partitions soon, for example after it has joined, or after a rebalance
+    /// has revoked all that it had.
     Rebalancing,
-    /// There are more workers than partitions, or the plan assigns none to this worker.
+    /// There are more workers than partitions, or the plan of load balancing assigns none to this
+    /// worker.
     NoPartition,
     /// The lease expired before it was renewed.
     Expired,
     /// The worker was asked to stop.
     Stopped,
-    /// The worker is drained, and owns nothing until it is resumed.
+    /// The worker is *drained*: it was taken out of service, and owns nothing until it is resumed.
     Drained,
 }
 
@@ -78,22 +81,23 @@ pub enum Diagnostic {
     HandedOver,
     /// The registry has lost data since its previous answer.
     NewEra,
-    /// The lease expired.
+    /// The lease was not renewed in time, so no task may start. Running tasks may still finish
+    /// until [`Lease::drain_until`].
     LeaseExpired {
         /// The time since the last successful renewal was sent.
         after: Duration,
     },
-    /// A group with other parameters or another protocol holds the name. The worker owns nothing
-    /// while that group runs.
+    /// A group with other parameters or another protocol uses this group's name. The worker owns
+    /// nothing while that group runs.
     Refused {
         /// The parameters that the machine was created with.
         own: Terms,
         /// The parameters of the conflicting group.
         group: Terms,
     },
-    /// The worker is drained, the group has no member, and workers with other parameters are
-    /// refused. The worker pauses its renewals, so that they can take over. Resuming or leaving
-    /// ends the pause.
+    /// The worker is out of service and the group has no member, yet its renewals keep out workers
+    /// with other parameters. So it pauses its renewals, and they can take over. Resuming or
+    /// leaving ends the pause.
     FallsSilent {
         /// The parameters of one refused worker.
         refused: Terms,

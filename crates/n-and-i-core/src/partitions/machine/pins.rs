@@ -26,14 +26,16 @@ impl Machine {
         self.pins.partitions = partitions;
     }
 
-    /// Returns how many partitions the worker keeps beyond its share, because they are pinned.
+    /// Returns how many partitions the worker keeps beyond its share, because they are pinned. The
+    /// `Worker` reports each change of this number.
     pub(crate) fn postponed_moves(&self) -> u32 {
-        // A drain, a shutdown or an expiry may have taken the partitions since the latest
-        // rebalance.
+        // Pins do not hold when the worker goes out of service, shuts down or loses its lease. If
+        // that has happened since the latest rebalance, fewer partitions are left.
         self.pins.postponed.min(self.holdings.active().len())
     }
 
-    /// Revokes unpinned partitions until `surplus` are on their way out, or none is left.
+    /// Revokes unpinned partitions until the `surplus` that the registry demands is met, counting
+    /// earlier revocations, or until only pinned ones are left.
     pub(super) fn revoke_surplus(&mut self, now: Instant, surplus: u32) {
         let pinned = self.holdings.active().intersection(&self.pins.partitions);
         let shortfall = self.holdings.revoke(now, surplus, &pinned, self.terms.partitions);
@@ -43,8 +45,9 @@ impl Machine {
     /// Revokes the unpinned partitions outside `planned`.
     pub(super) fn revoke_unplanned(&mut self, now: Instant, planned: &PartitionSet) {
         let pinned = self.holdings.active().intersection(&self.pins.partitions);
-        // Only this worker asks for the partitions of its plan. If pins filled its limit, those
-        // would have no owner for as long as the pins last. So pins get only the room that is left.
+        // Only this worker asks for the partitions of its plan. If pinned partitions used up its
+        // `max_partitions`, the planned ones would have no owner for as long as the pins last. So
+        // keep only as many pinned ones as fit beside the plan.
         let limit = self.max_partitions.map_or(u32::MAX, u32::from);
         let spared = pinned.difference(planned).lowest(limit.saturating_sub(planned.len()));
         self.pins.postponed = spared.len();

@@ -1,8 +1,8 @@
 //! The partitions that a plan assigns to the worker (rule 11 in `rules/partitions.md`).
 //!
 //! Without a plan, the registry gives each member an even share: the workers *share by count*. A
-//! plan names each worker's partitions instead. The registry does not enforce it. The worker asks
-//! for the planned partitions, and gives up the others by itself.
+//! *plan*, which load balancing computes, names each worker's partitions instead. The registry does
+//! not enforce it. The worker asks for the planned partitions, and gives up the others by itself.
 
 use crate::partitions::messages::Renewed;
 use crate::partitions::set::PartitionSet;
@@ -10,15 +10,16 @@ use crate::partitions::set::PartitionSet;
 /// The worker's part of the plan, and whether the registry's state lets the worker follow it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct OwnPlan {
+    /// The partitions that the worker should own, or `None` without a plan.
     partitions: Option<PartitionSet>,
     /// Whether the registry has lost data, and still waits for the leases from before to expire.
     is_recovering: bool,
     /// Whether any renewal has carried the version of a *view*, the snapshot of the group from
     /// which plans are computed.
     had_view: bool,
-    /// Whether the worker ignores the plan and shares by count. A registry that stops offering a
-    /// view was rolled back to a release without plans. It would grant again whatever the worker
-    /// releases, in an endless loop.
+    /// Whether the worker ignores the plan and shares by count. If the registry stops offering a
+    /// view, its software was downgraded to a version that ignores plans. It would grant again
+    /// whatever the worker releases, in an endless loop.
     is_suspended: bool,
 }
 
@@ -28,8 +29,9 @@ impl OwnPlan {
         if self.is_suspended { None } else { self.partitions.as_ref() }
     }
 
-    /// Returns the only partitions to keep. A recovering table does not rebalance, so the worker
-    /// then keeps all.
+    /// Returns the only partitions that the worker may keep, or `None` if it must revoke none for
+    /// the plan. That is so while it shares by count, and while the registry recovers from data
+    /// loss, during which nothing is rebalanced.
     pub(super) fn enforced(&self) -> Option<&PartitionSet> {
         if self.is_recovering { None } else { self.wanted() }
     }

@@ -9,7 +9,9 @@
 //!
 //! The *consumer* is the code that does the work. A *standby* is a worker that waits to replace a
 //! member. A worker that follows no plan of load balancing shares *by count*, and its *surplus* is
-//! what it owns beyond an even share.
+//! what it owns beyond an even share. A *drained worker* was taken out of service, and keeps
+//! running without partitions. A *drained partition* is a revoked one on which the consumer has
+//! finished its tasks.
 
 use core::mem;
 use core::time::Duration;
@@ -27,8 +29,9 @@ use crate::time::Instant;
 impl Machine {
     // ---- time ----
 
-    /// Applies the drain and lease deadlines that have passed. Returns `now`, but no earlier than
-    /// the latest request.
+    /// Applies the deadlines that have passed: those of the revoked partitions, of an announced
+    /// departure and of the lease. Returns the time that the input must use: `now`, or the time of
+    /// the latest request if that is later.
     pub(super) fn advance(&mut self, now: Instant) -> Instant {
         let now = now.max(self.exchange.sent_at());
         if self.holdings.drain_deadline().is_some_and(|deadline| now >= deadline) {
@@ -61,8 +64,9 @@ impl Machine {
             self.stop();
         } else if was_claiming && self.exchange.is_in_flight() {
             // Abandon the claim in flight. A claim keeps the old fencing token, which is right only
-            // for an unbroken lease. Now another worker may own the partitions in between, with a
-            // greater token. The new request asks for a fresh one.
+            // for an unbroken lease. This lease has expired, so another worker may own the
+            // partitions, with a greater token, before the claim arrives. The new request asks for
+            // a fresh token.
             self.queue_request(now);
         }
     }
@@ -122,22 +126,25 @@ impl Machine {
         request
     }
 
-    /// Returns the number of an answer since which every healthy worker must have renewed, or
-    /// `None` if the standby need not check for overdue workers now (rule 13).
+    /// For a standby that is about to join, returns the number of an answer since which every
+    /// healthy worker must have renewed. Returns `None` if the worker is no standby, or has no
+    /// reason to delay joining (rule 13).
     ///
     /// A restarted worker should inherit the place of its crashed predecessor, which may not be
     /// evicted yet when the standby times out. So the registry keeps the standby waiting while any
-    /// worker's latest answer is this old.
+    /// worker is *overdue*, that is, has had no answer after this one.
     fn overdue_answer(&self, now: Instant) -> Option<u64> {
         let MachinePhase::Standby { until } = self.phase else { return None };
         let Durations { renewal, lease, .. } = self.durations;
-        // Start one renewal before the timeout, so that the registry has checked its records in
-        // time. Stop one lease after it, by when a crashed worker has been evicted.
+        // Start asking one renewal period before the standby times out, so that the registry has
+        // checked its records in time. Stop one lease after the timeout, by when a crashed worker
+        // has been evicted.
         let checks = until.saturating_sub(renewal)..until.saturating_add(lease);
         if !self.was_standby || !checks.contains(&now) {
             return None;
         }
-        // Take an answer from two renewals before that. A healthy worker has renewed since.
+        // Take an answer from at least two renewal periods before the checks start. A healthy
+        // worker has renewed since.
         self.expiry.latest_answer_by(checks.start.saturating_sub(2 * renewal))
     }
 
@@ -145,6 +152,8 @@ impl Machine {
 
     /// Applies an answer that renews the lease, and decides when to send the next request.
     pub(super) fn apply_renewal(&mut self, now: Instant, renewed: &Renewed) {
+        // Whether the worker was at its limit of partitions, and so asked for none. Read this
+        // before the renewal changes the member count.
         let was_refusing = self.plan.wanted().is_none() && self.refuses_share();
         self.record_renewal(now, renewed);
         let has_declined = match &renewed.has {
@@ -155,6 +164,8 @@ impl Machine {
         if has_joined && matches!(self.phase, MachinePhase::Standby { .. }) {
             self.phase = MachinePhase::Member;
         }
+        // A worker that has announced its departure keeps its partitions until the notice ends, so
+        // it does not rebalance.
         if let Some(mut notice) = self.notice {
             let periods = NoticePeriods {
                 for_members: self.durations.renewal,
@@ -169,17 +180,17 @@ impl Machine {
             return self.finish_leaving(now);
         }
         self.lease.open(now, &self.durations);
-        // The registry does not know yet that the worker is drained. This also happens after data
-        // loss, where the claim has made it a member again.
+        // A drained worker must ask again at once if this request did not say that it leaves. That
+        // also happens after data loss, where the claim has made it a member again.
         let must_leave = self.is_drained() && self.exchange.sent_intent() != Says::Leaves;
         // A release usually goes out at once. But if the request named what to grant and the worker
-        // still had to decline some, the registry is of a release that ignores plans. It would
-        // grant the same partitions again, so an immediate release would be a busy loop.
+        // still had to decline some, the registry runs an older version that ignores such lists. It
+        // would grant the same partitions again, so releasing them at once would be a busy loop.
         let is_futile = has_declined && self.exchange.sent_plan();
         let must_release = self.holdings.has_pending_release() && !is_futile;
-        // A full worker sends an empty plan, and the answer to a plan never demands a surplus. If
-        // the group has grown so that the even share fits the limit, ask again by count to learn
-        // how many partitions the new members are due.
+        // A worker at its limit asks for an empty list of partitions, and the answer to a list
+        // never demands a surplus. If the group has grown so that the even share fits the limit,
+        // ask again by count to learn how many partitions the new members are due.
         let may_have_surplus = was_refusing && self.beyond_limits() == 0;
         if must_release || must_leave || may_have_surplus || self.exchange.is_outdated() {
             self.queue_request(now);
@@ -195,8 +206,8 @@ impl Machine {
         }
     }
 
-    /// Returns how long a drained worker pauses its renewals for refused workers, if it does
-    /// (rule 12).
+    /// Returns how long a drained worker must pause its renewals, so that workers with other terms
+    /// can take the group's name over (rule 12). Returns `None` if it keeps nobody out.
     fn fall_silent(&mut self, renewed: &Renewed) -> Option<Duration> {
         let is_idle = self.is_drained() && self.holdings.is_handed_over();
         let (refused, delay) = self.silence.handle_renewal(renewed, is_idle, &self.durations)?;
@@ -223,8 +234,8 @@ impl Machine {
         }
     }
 
-    /// Adopts the assignment of an answer, and releases the new partitions that the worker cannot
-    /// use. Returns whether it has declined any for lack of room.
+    /// Adopts the partitions that an answer assigns to the worker, and releases the new partitions
+    /// that the worker cannot use. Returns whether it has declined any for lack of room.
     fn apply_assignment(&mut self, now: Instant, granted: &Granted) -> bool {
         if matches!(self.phase, MachinePhase::Standby { .. }) && !granted.partitions.is_empty() {
             self.phase = MachinePhase::Member;
@@ -248,8 +259,9 @@ impl Machine {
         has_declined
     }
 
-    /// Activates the grants that a later answer has confirmed as not rolled back, and revokes the
-    /// partitions outside the plan, or else the surplus by count.
+    /// Activates the earlier grants that this answer shows to have survived, if the registry can
+    /// lose writes unnoticed. Then revokes the partitions outside the plan, or without a plan the
+    /// `surplus` that the registry demands.
     fn rebalance(&mut self, now: Instant, surplus: u32) {
         self.holdings.confirm(self.exchange.sent_at(), self.durations.confirmation);
         match self.plan.enforced().cloned() {
@@ -303,8 +315,9 @@ impl Machine {
         number: u64,
         detects_data_loss: bool,
     ) {
-        // Back off if new eras follow each other without a renewal, or the worker would retry in a
-        // tight loop.
+        // `next_advance` is set if the worker has recently had an answer in the known era. If that
+        // era has brought no renewal, the registry keeps announcing eras. Back off then, or the
+        // worker would retry in a tight loop.
         let is_repeated = !self.era.has_renewed() && self.expiry.next_advance().is_some();
         if self.era.id() != Some(era) {
             if self.era.id().is_some() {
@@ -328,7 +341,9 @@ impl Machine {
         self.queue_request(now);
     }
 
-    /// Waits for a conflicting group of the same name to go silent (rule 10).
+    /// Handles a refusal: a group with other `terms` or another protocol uses the name. The worker
+    /// keeps asking, and takes over once that group's `fingerprint` has stayed the same for a
+    /// lease, which shows that it has stopped (rule 10).
     pub(super) fn apply_conflict(&mut self, now: Instant, terms: Terms, fingerprint: Seen) {
         let theirs = Durations::new(terms);
         self.era.forget_id();
@@ -355,7 +370,8 @@ impl Machine {
         }
     }
 
-    /// Schedules a retry, or stops a leaving worker that has nothing left to hand over.
+    /// Schedules a retry, or stops a leaving worker that has nothing left to hand over. That is so
+    /// once it has released everything, or its lease has expired.
     pub(super) fn fail(&mut self, now: Instant, failure: FailureKind) {
         if self.phase == MachinePhase::Leaving
             && (self.holdings.is_handed_over() || self.lease.end().is_none())
@@ -382,8 +398,9 @@ impl Machine {
     /// Starts the shutdown: revokes every partition, and tells the registry.
     pub(super) fn start_leaving(&mut self, now: Instant) {
         if self.is_drained() {
-            // A request in flight says that the worker is drained, so the registry keeps its
-            // record. Its answer must not pass for the acknowledgement of the shutdown.
+            // A request in flight says that the worker is drained, so the registry keeps the
+            // worker's record. Make another request follow, so that this one's answer does not pass
+            // for the acknowledgement of the shutdown.
             self.exchange.mark_outdated();
         }
         self.phase = MachinePhase::Leaving;
@@ -395,7 +412,8 @@ impl Machine {
         }
     }
 
-    /// Stops once the registry has acknowledged that the worker leaves.
+    /// Ends the shutdown of a worker that has released all partitions. It stops if the request just
+    /// answered told the registry of the shutdown, and otherwise sends one that does.
     fn finish_leaving(&mut self, now: Instant) {
         if self.exchange.sent_intent() != Says::Leaves || self.exchange.is_outdated() {
             return self.queue_request(now);

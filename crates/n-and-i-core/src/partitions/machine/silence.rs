@@ -2,9 +2,10 @@
 //! `rules/partitions.md`).
 //!
 //! Workers with other terms (another interval or partition count) are refused until the group has
-//! sent no request for a whole lease. A drained worker owns nothing, but keeps renewing. If only
-//! drained workers were left, they would keep the new workers out forever, and nobody would do the
-//! work. So a drained worker that sees refused workers and no member pauses its renewals.
+//! sent no request for a whole lease. A *drained* worker, one that was taken out of service, owns
+//! nothing but keeps renewing. If only drained workers were left, they would keep the new workers
+//! out forever, and nobody would do the work. So a drained worker that sees refused workers and no
+//! member pauses its renewals.
 
 use core::time::Duration;
 
@@ -12,9 +13,9 @@ use super::durations::Durations;
 use crate::partitions::messages::Renewed;
 use crate::partitions::terms::Terms;
 
-/// The length of the first silence, in intervals. A refused worker waits for two, and may take one
-/// to notice the silence and one to act on it. The fifth allows for other drained workers, which
-/// fall silent only at their next renewal.
+/// The length of the first silence, in intervals. A refused worker waits out a lease of two
+/// intervals. It may need a third to notice the silence, and a fourth to act on it. The fifth
+/// allows for other drained workers, which fall silent only at their next renewal.
 const SILENT_INTERVALS: u32 = 5;
 /// How often the silence doubles while nobody takes over.
 const MAX_DOUBLINGS: u8 = 2;
@@ -28,14 +29,16 @@ pub(super) struct Silence {
 
 impl Silence {
     /// Handles a renewal. If only this worker and other drained ones keep refused workers out,
-    /// returns the refused workers' terms and how long to stay silent.
+    /// returns the refused workers' terms and how long to stay silent. `is_idle` says whether this
+    /// worker is drained and has released all partitions.
     pub(super) fn handle_renewal(
         &mut self,
         renewed: &Renewed,
         is_idle: bool,
         durations: &Durations,
     ) -> Option<(Terms, Duration)> {
-        // A recovering table does not know all members yet.
+        // After data loss, the registry may not know all members yet, so a count of 0 means
+        // nothing.
         if renewed.is_filling {
             return None;
         }

@@ -1,5 +1,8 @@
 //! The inputs that change what a running worker should own: plans (rule 11 in
 //! `rules/partitions.md`), drain and resume (rule 12), and announced departures (rule 14).
+//!
+//! To *drain* a worker is to take it out of service while it keeps running. To drain a partition is
+//! to let the *consumer*, the code that does the work, finish its jobs on it.
 
 use super::notice::Notice;
 use super::output::Reason;
@@ -8,9 +11,9 @@ use crate::partitions::set::PartitionSet;
 use crate::time::Instant;
 
 impl Machine {
-    /// Follows a plan: revokes the partitions outside `planned`, and acquires the others as they
-    /// become free. `None` shares by count, which gives each member equally many partitions.
-    /// Partitions that are out of range are ignored, and so is an unchanged plan.
+    /// Follows a plan of load balancing: revokes the partitions outside `planned`, and acquires the
+    /// others as they become free. `None` shares by count, which gives each member equally many
+    /// partitions. Partitions that are out of range are ignored, and so is an unchanged plan.
     ///
     /// No plan can give a partition two owners. But a partition that is in no member's plan stays
     /// unowned.
@@ -39,10 +42,10 @@ impl Machine {
         }
     }
 
-    /// Revokes every partition and gives up the worker's share, until [`Machine::handle_resume`].
-    /// The worker keeps renewing, so it stays in the group's view, unless it would [keep other
-    /// workers out](super::Diagnostic::FallsSilent). Does nothing if the worker is drained or shuts
-    /// down.
+    /// Takes the worker out of service: revokes every partition and gives up its share, until
+    /// [`Machine::handle_resume`]. The worker keeps renewing, so the registry still lists it,
+    /// unless it would [keep other workers out](super::Diagnostic::FallsSilent). Does nothing if
+    /// the worker is drained or shuts down.
     #[doc(alias = "cordon")]
     pub fn handle_drain(&mut self, now: Instant) {
         let now = self.advance(now);
@@ -56,9 +59,13 @@ impl Machine {
 
     /// Like [`handle_drain`](Machine::handle_drain), but revokes the partitions only a quarter of
     /// an interval after the registry has acknowledged the drain. By then the other members have
-    /// renewed, and poll for the partitions. If a standby (a worker that waits to replace a member)
-    /// takes over, only a [`Worker`](crate::partitions::Worker) with an address waits, for two of
-    /// the standby's polls.
+    /// renewed and poll for the partitions, so those are unowned only briefly.
+    ///
+    /// If a standby (a worker that waits to replace a member) takes over instead, this worker
+    /// revokes as soon as it learns of that. The exception is a
+    /// [`Worker`](crate::partitions::Worker) with an address, because requests that are forwarded
+    /// to it would stall while its partitions have no owner. It keeps working for two of the
+    /// standby's polls, so that the standby is ready first.
     pub fn handle_announced_drain(&mut self, now: Instant) {
         let now = self.advance(now);
         if !self.give_notice(now) {
@@ -80,8 +87,8 @@ impl Machine {
     }
 
     /// Announces a departure, and starts the notice period in which the worker keeps working.
-    /// Returns false, and changes nothing, if the worker has nothing to hand over or nobody to hand
-    /// it to.
+    /// Returns false, and changes nothing, if the worker is already departing, owns nothing, or is
+    /// the only member.
     fn give_notice(&mut self, now: Instant) -> bool {
         if !self.phase.takes_partitions() || self.members < 2 || self.lease().is_none() {
             return false;
@@ -89,14 +96,15 @@ impl Machine {
         self.phase = MachinePhase::Drained;
         self.idle_reason = Reason::Drained;
         self.notice = Some(Notice::new(now, self.members, self.durations.renewal));
-        // Keep only the active partitions. The consumer has not seen the grants that still await
-        // confirmation, so they can be released without a drain.
+        // Keep only the active partitions. Grants that still await confirmation by a later answer
+        // have not reached the consumer, so they are released at once.
         self.holdings.revoke_except(now, &self.holdings.active().clone());
         self.announce_change(now);
         true
     }
 
-    /// Revokes the partitions once the notice period has ended, or the lease has.
+    /// Revokes the partitions once the notice period of an announced departure has ended, or the
+    /// lease no longer lets jobs start.
     pub(super) fn end_notice_if_due(&mut self, now: Instant) {
         let is_open = self.lease.open_until(&self.durations).is_some_and(|end| now < end);
         match self.notice.take_if(|notice| now >= notice.ends_at() || !is_open) {
@@ -106,7 +114,8 @@ impl Machine {
         }
     }
 
-    /// Makes a drained worker a member again. Does nothing for any other worker.
+    /// Makes a drained worker a member again. Does nothing for any other worker, or during an
+    /// announced shutdown.
     #[doc(alias = "uncordon")]
     pub fn handle_resume(&mut self, now: Instant) {
         let now = self.advance(now);
@@ -118,9 +127,11 @@ impl Machine {
         }
     }
 
-    /// Returns whether the worker was told to drain. Its [revoked partitions](Machine::giving) may
-    /// still be in use, and after an announcement it keeps its [lease](Machine::lease) for a
-    /// moment.
+    /// Returns whether the worker was told to drain, or has announced a shutdown and still works.
+    /// This is true from the command on: its [revoked partitions](Machine::giving) may still be in
+    /// use, and after an announcement it keeps its [lease](Machine::lease) for a moment. In
+    /// contrast, [`Worker::is_drained`](crate::partitions::Worker::is_drained) is true only once
+    /// all partitions are released.
     pub fn is_drained(&self) -> bool {
         self.phase == MachinePhase::Drained
     }
