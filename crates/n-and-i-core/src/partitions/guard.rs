@@ -1,12 +1,12 @@
-//! The rules of a *move*: the migration of a group to another registry or name. The new workers
-//! must own nothing while an old worker still can, although the old workers know nothing of the
-//! move. `Registry::moved_from` follows these rules.
+//! The rules of a *move*, the migration of a group to another registry or name, which
+//! `Registry::moved_from` follows.
 //!
-//! So each new worker keeps a stand-in, its *guard*, under the old name. The guards form a group
-//! with parameters (*terms*) that no service uses, so the old registry admits either the guards or
-//! the old workers, never both. A worker renews its [`Guard`] before each of its own requests, so
-//! the guard outlasts the lease that the request earns. A [`Locator`] tells owner lookups which
-//! registry to believe.
+//! The new workers must own nothing while an old worker still can, although the old workers know
+//! nothing of the move. So each new worker keeps a stand-in, its *guard*, under the old name. The
+//! guards form a group with parameters (*terms*) that no service uses, so the old registry admits
+//! either the guards or the old workers, never both. A worker renews its [`Guard`] before each of
+//! its own requests, so the guard outlasts the lease that the request earns. A [`Locator`] tells
+//! owner lookups which registry to believe.
 //!
 //! Wrap each request of the worker in a [`Check`], and perform [steps](Step) until one ends the
 //! check:

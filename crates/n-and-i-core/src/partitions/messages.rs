@@ -99,14 +99,13 @@ pub struct Request {
     /// registry grants those that are free and no others, and revokes none. `None` asks for an even
     /// share of the partitions instead.
     pub planned: Option<PartitionSet>,
-    /// Whether a worker that [leaves](Says::Leaves) keeps running, as one does that is *drained*,
-    /// or taken out of service. The registry then keeps its record, and its share is not reserved
-    /// for a successor.
+    /// Whether a worker that [leaves](Says::Leaves) is *drained*: it is out of service, but keeps
+    /// running. The registry then keeps its record, and does not reserve its share for a successor.
     pub is_drained: bool,
-    /// From a standby, the number of an answer since which every healthy worker has renewed;
-    /// otherwise 0. A worker that has not may have crashed. While there is one, the registry keeps
-    /// the standby waiting even if it asks to [join](Says::Stays), so that it can take that
-    /// worker's place.
+    /// The number of an answer since which every healthy worker has renewed; 0 for none. A
+    /// [standby](Says::StandsBy) sends it when its wait is about to end. While some worker has not
+    /// renewed since, and so may have crashed, the registry keeps the standby waiting even if it
+    /// asks to [join](Says::Stays). The standby can then take that worker's place.
     pub overdue: u64,
     /// The parameters by which the sender times its lease. A registry must apply the request on
     /// these terms, or fail it. A [`Machine`](super::Machine) always sets them. With `None`, the

@@ -38,13 +38,14 @@ impl Table {
     /// Applies a request to the stored table, and returns the answer.
     ///
     /// - `kept` is the stored table: `None` before the first request and after data loss.
-    /// - `terms` apply only to a hand-made request. A machine's request carries [its
-    ///   own](Request::terms).
+    /// - `terms` apply only to a request without [terms of its own](Request::terms). A request from
+    ///   a [`Machine`](super::Machine) always has them.
     /// - `at` is the store's clock, or the worker's wall clock if the store has none. The workers'
     ///   clocks need not agree: the table's time does not go back for a machine's request.
-    /// - `server` must change whenever the registry may have lost writes. Pass `None` if the
-    ///   registry cannot detect that. A failover must then take longer than the clock skew between
-    ///   the servers.
+    /// - `server` identifies the running server, and must change whenever the registry may have
+    ///   lost writes, as in a restart or a failover. Pass `None` if the registry cannot detect
+    ///   that. The answers are then numbered by `at`, so a failover must take longer than the clock
+    ///   skew between the servers, or numbers could repeat.
     pub fn answer(
         kept: &mut Option<Self>,
         terms: Terms,

@@ -33,7 +33,7 @@ pub struct Locator {
 enum Occupant {
     /// The old workers, which still own the partitions.
     OldGroup,
-    /// The guards, so the new workers have taken over.
+    /// The guards, which keep the old workers out.
     Guards,
     /// No live group with partitions, or the registry did not answer.
     Nobody,

@@ -54,8 +54,8 @@ pub enum Progress {
 pub enum Blocked {
     /// The old group has not ended yet. Retry with backoff.
     OldGroupRuns,
-    /// The worker has taken over before, but the guard no longer rules out a lease of an old
-    /// worker. Retry with backoff.
+    /// The worker has already taken over or holds partitions, but the guard no longer rules out a
+    /// lease of an old worker. Retry with backoff.
     OldGroupIsBack,
     /// The guard was created with other parameters than the worker's machine, so its lease in the
     /// old registry might not outlast the worker's in the new one.

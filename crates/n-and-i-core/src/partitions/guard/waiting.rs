@@ -12,9 +12,9 @@ use crate::partitions::{Answer, PartitionSet, Request, Says, Terms};
 /// registry grants the right number again.
 ///
 /// The worker *is settled* if the previous [`withhold`] found no surplus. It then releases nothing,
-/// or only what is outside its plan if it follows one of load balancing. Its request must then not
-/// make the registry issue a fencing token, because each new token makes the group look changed,
-/// which outdates plans and cached owners.
+/// or with load balancing only what is outside its plan. Its request must then not make the
+/// registry issue a fencing token, because each new token makes the group look changed, which
+/// outdates plans and cached owners.
 pub(super) fn rewrite(request: &mut Request, terms: Terms, is_settled: bool) {
     let all = PartitionSet::all(terms.partitions);
     if !is_settled || request.says == Says::Leaves {
@@ -41,8 +41,8 @@ pub(super) fn withhold(answer: &mut Answer) -> bool {
     let Answer::Renewed(renewed) = answer else { return false };
     // A registry never answers with revision 0. If it is 0 already, an inner guard has withheld the
     // answer: the new registry is itself the target of another move that still waits. That guard
-    // must see revision 0 in the requests to know that the worker holds nothing, so do not count as
-    // settled, for which `rewrite` would send 1.
+    // must see revision 0 in the requests to know that the worker holds nothing, but `rewrite`
+    // sends 1 for a settled worker. So this worker does not count as settled.
     let is_settled = renewed.revision != 0 && renewed.give == 0;
     renewed.revision = 0;
     renewed.has = None;

@@ -32,9 +32,9 @@ pub(super) struct ExpiryTracker {
     watermark: Option<u64>,
     /// The fingerprint of the conflicting group, and since when it has been unchanged.
     conflict: Option<(Seen, Instant)>,
-    /// The length of the longest lease that may still be running. After a refusal that may be a
-    /// conflicting group's, whose workers can still hold leases when the registry has lost its
-    /// data.
+    /// The length of the longest lease that may still be running. After a refusal, this covers the
+    /// conflicting group's leases too. They run on even if the registry loses that group's data and
+    /// admits this worker.
     longest_lease: Duration,
 }
 
@@ -55,7 +55,8 @@ impl ExpiryTracker {
     }
 
     /// Returns the latest sampled answer that had arrived by `time`, or else the watermark. A
-    /// standby sends this to ask whether some worker has not renewed since then.
+    /// worker that waits to replace a member sends this number, to ask whether some member has not
+    /// renewed since and may have crashed.
     pub(super) fn latest_answer_by(&self, time: Instant) -> Option<u64> {
         let sample = self.answers.iter().rfind(|&&(_, at)| at <= time);
         sample.map(|&(number, _)| number).or(self.watermark)

@@ -128,7 +128,7 @@ impl Holdings {
         self.released = self.released.union(&usable.difference(&self.active));
     }
 
-    /// Releases the new partitions of an assignment that are outside `planned`, those that load
+    /// Releases the new partitions of an assignment that are outside `planned`, which is what load
     /// balancing wants the worker to own. Call it before `accept`, which then skips them.
     pub(super) fn decline_unplanned(&mut self, granted: &Granted, planned: &PartitionSet) {
         let unused = self.reconcile(&granted.partitions).difference(&self.active);

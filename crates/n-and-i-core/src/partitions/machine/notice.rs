@@ -18,7 +18,8 @@ pub(super) struct Notice {
     /// The group's size before the announcement, from which `handle_renewal` tells whether the
     /// group has shrunk. `None` once the registry has acknowledged the announcement.
     members_before: Option<u32>,
-    /// Whether the worker shuts down afterwards, rather than running on out of service.
+    /// Whether the worker shuts down afterwards, instead of staying out of service until it is
+    /// resumed.
     pub(super) stops: bool,
 }
 

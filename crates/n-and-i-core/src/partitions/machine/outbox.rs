@@ -16,7 +16,7 @@ pub(super) struct MachineOutbox {
     reports: VecDeque<Diagnostic>,
     /// The partitions that the caller was last told it owns, or why it owns none.
     ownership: Result<PartitionSet, Reason>,
-    /// When the caller was last told to call `handle_timeout`.
+    /// The deadline for `handle_timeout` that the caller was last told.
     deadline: Option<Instant>,
 }
 

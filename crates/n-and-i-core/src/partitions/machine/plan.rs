@@ -29,9 +29,9 @@ impl OwnPlan {
         if self.is_suspended { None } else { self.partitions.as_ref() }
     }
 
-    /// Returns the only partitions that the worker may keep, or `None` if it must revoke none for
-    /// the plan. That is so while it shares by count, and while the registry recovers from data
-    /// loss, during which nothing is rebalanced.
+    /// Returns the planned partitions if the worker must give up all others. Returns `None` while
+    /// it shares by count, and while the registry recovers from data loss, during which nothing is
+    /// rebalanced.
     pub(super) fn enforced(&self) -> Option<&PartitionSet> {
         if self.is_recovering { None } else { self.wanted() }
     }

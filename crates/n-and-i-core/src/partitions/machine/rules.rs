@@ -180,8 +180,9 @@ impl Machine {
             return self.finish_leaving(now);
         }
         self.lease.open(now, &self.durations);
-        // A drained worker must ask again at once if this request did not say that it leaves. That
-        // also happens after data loss, where the claim has made it a member again.
+        // A drained worker must ask again at once if this request did not say that it leaves. The
+        // request may be older than the drain, or a claim after data loss, which has made the
+        // worker a member again.
         let must_leave = self.is_drained() && self.exchange.sent_intent() != Says::Leaves;
         // A release usually goes out at once. But if the request named what to grant and the worker
         // still had to decline some, the registry runs an older version that ignores such lists. It

@@ -2,8 +2,9 @@
 //!
 //! Every partition is in exactly one set: `free`, one worker's `assigned`, or `unknown`, which
 //! means that a lease from before a data loss may still cover it. The table never takes a partition
-//! from a live worker. Its reply says how many the worker has too many, and the worker releases
-//! those once their jobs have finished. The *caller* is the worker whose request is being applied.
+//! from a live worker. Its reply says how many partitions the worker must give up, and the worker
+//! releases them once their jobs have finished. The *caller* is the worker whose request is being
+//! applied.
 //!
 //! A member's *target* is how many partitions it should own. A change of the group's size starts a
 //! new *generation*, and each member gets its new target with its next request. So no request has
@@ -39,8 +40,8 @@ impl Table {
     }
 
     /// Sets how many partitions a member should own in this generation. The targets add up to the
-    /// partition count. The remainder of the division goes, one *extra* partition each, to members
-    /// that already own more than the rounded-down share, where possible, so that few partitions
+    /// partition count. If the partitions do not divide evenly, some members get one *extra*
+    /// partition. Where possible, those are members that already own one, so that few partitions
     /// move.
     pub(super) fn assign_target(&mut self, member: &mut WorkerRecord) {
         if member.target.generation == self.generation {

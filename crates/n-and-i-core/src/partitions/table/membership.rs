@@ -47,8 +47,8 @@ impl Table {
         }
     }
 
-    /// Renews the caller's lease: it can now be evicted only once the leases of this answer have
-    /// expired.
+    /// Renews the caller's lease by recording this answer's number. The caller is evicted only once
+    /// another worker reports that the leases up to that number have expired.
     pub(super) fn record_request(
         &self,
         caller: &mut WorkerRecord,

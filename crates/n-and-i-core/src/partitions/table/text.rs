@@ -132,7 +132,7 @@ impl Table {
             format!("{until}:{}:{count}", before(self.generation, *generation))
         });
         // Write a standby's slot, which is shorter than its id. The queue may still list a worker
-        // whose record is gone, and which so has only an id.
+        // whose record is gone. That one has no slot, so write its id.
         let standbys = self.standbys.iter().map(|worker| match self.records.get(worker) {
             Some(record) => record.slot.to_string(),
             None => worker.to_string(),

@@ -1,7 +1,7 @@
 //! The table's own time, which never goes back although each worker may supply another clock.
 //!
 //! A store without a clock times each request by the wall clock of the *caller*, the worker that
-//! sent it. The table takes a jump in time for an outage, and suspends evictions. If requests
+//! sent it. The table treats a jump in time as an outage, and suspends evictions. If requests
 //! alternated between two clocks, every request would be a jump. So the table follows the clock
 //! that is furthest ahead.
 //!
