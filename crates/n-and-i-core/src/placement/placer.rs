@@ -1,11 +1,15 @@
 //! One worker's side of placement, as a sans-IO state machine.
 //!
-//! A worker publishes its *note* ([`author`]) with the loads that it has measured ([`meter`]), and
-//! follows its *part* of the group's plan ([`follower`]). When the plan is stale, workers compete
-//! for the *turn* to compute the next one ([`planning`]), so that only the winner pays for reading
-//! the *view*, the snapshot of the whole group.
+//! The group's *plan* assigns partitions to workers by load. A worker publishes a *note* about
+//! itself ([`author`]) with the loads that it has measured ([`meter`]). It follows its *part* of
+//! the plan, which lists the partitions that it should own ([`follower`]). When the plan is stale,
+//! workers compete for the *turn* to compute the next one ([`planning`]), so that only the winner
+//! pays for reading the *view*, the snapshot of the whole group.
 //!
-//! This module orders their requests, sends one at a time, and backs off after failures.
+//! Without a plan, a worker *shares by count*: each member gets equally many partitions.
+//!
+//! This module orders the requests that all this takes, sends one at a time, and backs off after
+//! failures.
 
 mod author;
 mod follower;
@@ -38,29 +42,34 @@ const SAMPLES_PER_PERIOD: u32 = 16;
 /// Publishes a worker's note, follows the group's plan, and computes the next plan when it wins the
 /// turn.
 ///
-/// It runs beside the worker's [`Machine`](crate::partitions::Machine), and needs no timer because
-/// renewals drive it. After each `handle_*` call, pass [`planned`](Self::planned) to the machine,
-/// and call the `poll_*` methods.
+/// It runs beside the worker's [`Machine`](crate::partitions::Machine), which keeps the lease. It
+/// needs no timer, because the renewals of that lease drive it. After each `handle_*` call, pass
+/// [`planned`](Self::planned) to the machine, and call the `poll_*` methods.
 #[derive(Clone, Debug)]
 pub struct Placer {
     id: WorkerId,
     periods: Periods,
+    /// Whether the worker has load balancing turned on.
     follows_plans: bool,
     author: Author,
     meter: LoadMeter,
     follower: Follower,
+    /// When `handle_sample` was last called.
     sampled_at: Option<Instant>,
     /// How much of the current report period has been sampled.
     sampled: Duration,
     /// The next request of an attempt to plan.
     queued: Option<(RequestKind, ViewRequest)>,
+    /// The request whose reply is awaited.
     in_flight: Option<RequestKind>,
     /// How many requests have failed since the last success.
     failures: u32,
     /// Whether requests may be sent. After a failure, only a later renewal allows that again.
     is_ready: bool,
+    /// When the backoff after a failed request ends.
     retry_at: Instant,
-    /// Whether the worker has an address, and has not yet tried to publish it.
+    /// Whether the worker has an address, and has not yet sent any request. It then sends one even
+    /// to a registry that seems to store no notes, so that the operator gets an error.
     must_probe: bool,
 }
 
@@ -76,7 +85,8 @@ enum RequestKind {
 }
 
 impl Placer {
-    /// Creates the machine. A worker without a `weight` follows no plan, and only publishes its
+    /// Creates the placer. `terms` are the group's parameters, and `weight` is the worker's
+    /// relative capacity. A worker without a `weight` follows no plan, and only publishes its
     /// address and failures.
     pub fn new(
         id: WorkerId,
@@ -102,15 +112,16 @@ impl Placer {
         }
     }
 
-    /// Publishes the worker's limit, which planners respect. Give the machine the
-    /// [same limit](crate::partitions::Machine::with_max_partitions).
+    /// Publishes the most partitions that the worker takes, which planners respect. Give the
+    /// worker's `Machine` the [same limit](crate::partitions::Machine::with_max_partitions).
     #[must_use]
     pub fn with_max_partitions(mut self, max: NonZeroU32) -> Self {
         self.author.max_partitions = Some(max);
         self
     }
 
-    /// Returns how many partitions the plan leaves unowned, because every member is at its limit.
+    /// Returns how many partitions the plan leaves unowned, because every member is at its limit of
+    /// partitions.
     pub const fn without_room(&self) -> u32 {
         self.follower.without_room()
     }
@@ -135,7 +146,7 @@ impl Placer {
         &self.follower.too_hot
     }
 
-    /// Returns whether the plan says that this worker has slowed down.
+    /// Returns whether the plan says that this worker [has slowed down](Diagnostic::SlowedDown).
     pub const fn is_slow(&self) -> bool {
         self.follower.is_slow
     }
@@ -148,16 +159,19 @@ impl Placer {
         })
     }
 
-    /// Handles a renewal. `is_leaving` says whether the worker is leaving or drained.
+    /// Handles the reply to a renewal of the worker's lease, which shows whether to publish the
+    /// note, read the part, or plan. `is_leaving` says whether the worker is shutting down, or an
+    /// operator has taken it out of service.
     pub fn handle_renewal(&mut self, now: Instant, renewed: &Renewed, is_leaving: bool) {
-        // A renewal without a version means that the registry stores no notes or plans, so requests
-        // would fail. A worker with an address still tries once, so that the error tells the
-        // operator why nobody can look it up.
+        // A renewal without a version of the view means that the registry stores no notes or plans,
+        // so requests would fail. A worker with an address still tries once, so that the error
+        // tells the operator why nobody can look it up.
         self.is_ready = now >= self.retry_at && (renewed.version.is_some() || self.must_probe);
-        // An unsent bid for the turn is a compare-and-set on the plan's header as of the previous
-        // renewal. It is made again below if it is still due.
+        // Drop an unsent bid for the turn. It is a compare-and-set on the plan's header as of the
+        // previous renewal, which may have changed. It is made again below if it is still due.
         self.queued.take_if(|(kind, _)| matches!(kind, RequestKind::TakeTurn));
-        // A drained worker needs its note too, because operators resume it by its address.
+        // A worker that is out of service needs its note too, because operators name it by its
+        // address to put it back. So this comes before the check of `is_leaving`.
         self.author
             .handle_renewal(renewed.note, matches!(self.in_flight, Some(RequestKind::Publish)));
         self.author.list_unreachable(now, self.periods.interval);
@@ -170,12 +184,13 @@ impl Placer {
         let is_failing = self.author.failing().iter().any(Failing::is_acute);
         let was_planned = self.follower.mode == Some(Mode::Planned);
         let turn = self.follower.handle_renewal(now, renewed, is_failing);
-        // Publish the set that the worker now follows, or that it follows none. If the mode changed
-        // because this worker's note was damaged and had lost its weight, this also repairs the
-        // note. A `Loud` note changes the view's version, so that planners react.
+        // The worker has started or stopped following the plan, and its note must say so. If the
+        // mode changed because this worker's note was damaged and had lost its weight, this also
+        // repairs the note. A `Loud` note changes the view's version, so that planners react.
         if was_planned != (self.follower.mode == Some(Mode::Planned)) {
             self.author.schedule(Urgency::Loud);
         }
+        // Begin an attempt to plan only if none is under way.
         if self.queued.is_none()
             && matches!(self.in_flight, None | Some(RequestKind::Publish | RequestKind::ReadPart))
         {
@@ -188,13 +203,13 @@ impl Placer {
     }
 
     /// Takes the worker's own note from a current view, and publishes it again if its address is
-    /// damaged. Renewals show only the note's number.
+    /// damaged. Renewals show only the note's sequence number, so they cannot reveal damaged text.
     pub fn handle_stored_note(&mut self, stored: &Note) {
         self.author.handle_stored(stored);
     }
 
-    /// Sets the members that this worker's requests fail to reach. After a later renewal, the
-    /// worker publishes them in its note.
+    /// Sets the members to which this worker fails to forward the application's requests. After a
+    /// later renewal, the worker publishes them in its note.
     pub(crate) fn set_unreachable(&mut self, members: impl Iterator<Item = WorkerId>) {
         self.author.unreachable = members.take(Note::MAX_UNREACHABLE).collect();
     }
@@ -206,8 +221,10 @@ impl Placer {
         self.meter.is_time = records_time;
     }
 
-    /// Handles a sample. `loads` must list every owned partition, with the amount recorded since
-    /// the previous sample. `failures` must list all current failures.
+    /// Handles a sample of the worker's loads and failures. The samples of one period, which is at
+    /// most a minute, add up to one report in the worker's note. `loads` must list every owned
+    /// partition, with the amount recorded since the previous sample. `failures` must list all
+    /// current failures.
     pub fn handle_sample(
         &mut self,
         now: Instant,
@@ -229,14 +246,16 @@ impl Placer {
         if self.sampled + time / 2 >= self.periods.report {
             self.sampled = Duration::ZERO;
             self.meter.end_period(self.periods.report);
+            // Report each period only if the note has figures that change: loads for planners, or
+            // counts of failures.
             if self.follower.mode.is_some() || !self.author.failing().is_empty() {
                 self.author.schedule(Urgency::Quiet);
             }
         }
     }
 
-    /// Handles the reply to the request in flight. A view makes it plan, which takes milliseconds
-    /// in a large group.
+    /// Handles the reply to the request in flight. If the reply is a view, this call computes the
+    /// next plan, which takes milliseconds in a large group.
     pub fn handle_reply(&mut self, now: Instant, reply: ViewReply) {
         let Some(kind) = self.in_flight.take() else { return };
         match (kind, reply) {
@@ -246,6 +265,8 @@ impl Placer {
             (RequestKind::ReadPart, ViewReply::Part(stored)) => {
                 if let Some(part) = self.follower.handle_part(stored.stamp, &stored.text) {
                     self.meter.inherit(part);
+                    // The note repeats the new set of partitions, which shows planners that this
+                    // worker follows its part.
                     self.author.schedule(Urgency::Quiet);
                 }
             }
@@ -271,7 +292,8 @@ impl Placer {
                     self.follower.report(Diagnostic::Planned { moves });
                 }
             }
-            // Another worker was faster, or the registry has lost the group.
+            // Another worker won the compare-and-set, or the registry has lost the group. Send
+            // nothing until the next renewal has shown the new state.
             _ => self.is_ready = false,
         }
         self.failures = 0;
@@ -325,11 +347,14 @@ impl Placer {
         self.follower.diagnostics.pop_front()
     }
 
+    /// Returns the request that publishes the worker's note with its current loads, if one is due.
     fn poll_note(&mut self) -> Option<ViewRequest> {
         self.author.poll_request(self.id, || self.meter.report(self.follower.followed()))
     }
 
-    /// Returns whether the request in flight reads a view to plan from.
+    /// Returns whether the request in flight reads a view to plan from. `Worker` then does not pass
+    /// the reply to `handle_reply`, which would plan at once. It calls `prepare_plan` and
+    /// `handle_planned` when the computation cannot delay a renewal.
     pub(crate) const fn awaits_view(&self) -> bool {
         matches!(self.in_flight, Some(RequestKind::ReadView))
     }
@@ -347,7 +372,8 @@ impl Placer {
         Planning { view, planner: self.id }
     }
 
-    /// Ends the request that read the view, and queues the proposal.
+    /// Takes the result of the job from `prepare_plan`. Ends the request that read the view, and
+    /// queues the request that stores the new plan, if there is one.
     pub(crate) fn handle_planned(&mut self, Planned(result): Planned) {
         self.in_flight = None;
         self.queued = None;

@@ -1,13 +1,14 @@
 //! Decides what the worker's note says, and when to publish it.
 //!
 //! A *note* is the text that a worker stores about itself in the registry. Others read it in the
-//! *view*, the snapshot of the whole group. A note that changes the view's version makes lookups
-//! refresh and planners run. That is right for an address or a new failure, but too expensive for
-//! every load report. So a note is published with one of two urgencies.
+//! *view*, the snapshot of the whole group. A note that changes the view's version makes the other
+//! workers read the view again, to look up the owners of partitions or to compute a new *plan*,
+//! which assigns partitions by load. That is right for an address or a new failure, but too
+//! expensive for every load report. So a note is published with one of two urgencies.
 //!
-//! The registry may also lose a note, as in a failover. So notes are numbered, each reply to a
-//! renewal has the number of the stored note, and the worker publishes again if that is not what it
-//! expects.
+//! The registry may also lose a note, as when a replica takes over from its server. So notes are
+//! numbered, each reply to a lease renewal has the number of the stored note, and the worker
+//! publishes again if that is not what it expects.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -21,6 +22,7 @@ use crate::placement::report::{Failing, MAX_FAILING, Report};
 use crate::time::Instant;
 use crate::worker_id::WorkerId;
 
+/// Whether other workers must notice a note at once.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Urgency {
     /// Planners see the note when they next read the view.
@@ -29,9 +31,11 @@ pub(super) enum Urgency {
     Loud,
 }
 
+/// The content of the worker's note apart from its loads, and the state of its publication.
 #[derive(Clone, Debug)]
 pub(super) struct Author {
     address: Option<String>,
+    /// The worker's relative capacity, if it has load balancing turned on.
     weight: Option<NonZeroU32>,
     pub(super) max_partitions: Option<NonZeroU32>,
     failing: Vec<Failing>,
@@ -39,11 +43,12 @@ pub(super) struct Author {
     pub(super) unreachable: Vec<WorkerId>,
     /// The unreachable members that the note lists.
     listed_unreachable: Vec<WorkerId>,
-    /// When that list may change again.
+    /// When `listed_unreachable` may change again.
     relist_at: Instant,
     /// The number of the latest note that was sent.
     number: u64,
-    /// What `acknowledged` was at the previous renewal.
+    /// What `acknowledged` was at the previous renewal. The next renewal must show at least this
+    /// number, or the registry has lost a note.
     settled: u64,
     /// The number of the latest note that the registry has acknowledged.
     acknowledged: u64,
@@ -68,6 +73,7 @@ impl Author {
         }
     }
 
+    /// Returns the failures that the note lists.
     pub(super) fn failing(&self) -> &[Failing] {
         &self.failing
     }
@@ -78,7 +84,8 @@ impl Author {
     }
 
     /// Publishes again if a renewal shows that the registry has lost the note. `stored` is the
-    /// number of the stored note, or zero if there is none.
+    /// number of the stored note, or zero if there is none. `is_publishing` says whether a note is
+    /// in flight, which would repair a loss anyway.
     ///
     /// Renewals and notes travel independently. The registry may answer a renewal, then store a
     /// note, and the note's reply may still arrive first. So a renewal that lacks the latest note
@@ -88,8 +95,12 @@ impl Author {
         let has_settings = self.address.is_some() || self.weight.or(self.max_partitions).is_some();
         let has_content =
             has_settings || !self.failing.is_empty() || !self.listed_unreachable.is_empty();
+        // The first note was acknowledged only since the previous renewal, so this renewal may have
+        // been answered before it was stored.
         let may_overtake_first = self.settled == 0 && self.acknowledged > 0;
         let is_missing = stored == 0 && has_content && !may_overtake_first;
+        // The stored note is older than one that was acknowledged earlier, or has a number that
+        // this worker has not sent.
         let is_wrong = stored > 0 && !(self.settled..=self.number).contains(&stored);
         if !is_publishing && (is_missing || is_wrong) {
             self.schedule(Urgency::Loud);
@@ -100,7 +111,8 @@ impl Author {
         self.number = self.number.max(stored);
     }
 
-    /// Brings the note's list of unreachable members up to date, at most once per `interval`.
+    /// Brings the note's list of unreachable members up to date, at most once per `interval`. So a
+    /// flapping connection does not cause a stream of notes.
     pub(super) fn list_unreachable(&mut self, now: Instant, interval: Duration) {
         if now >= self.relist_at && self.listed_unreachable != self.unreachable {
             self.listed_unreachable.clone_from(&self.unreachable);
@@ -109,18 +121,25 @@ impl Author {
         }
     }
 
-    /// Publishes again if the stored note does not have the worker's address.
+    /// Publishes again if the worker's own note, as found in a view, does not have its address.
+    /// Renewals show only the note's number, so they cannot reveal such damage.
     pub(super) fn handle_stored(&mut self, stored: &Note) {
         if stored.address != self.address {
             self.schedule(Urgency::Loud);
         }
     }
 
+    /// Handles the registry's reply to a note. `stored` is the number of the note that it now has.
     pub(super) const fn handle_published(&mut self, stored: u64) {
         self.acknowledged = stored;
     }
 
-    /// Keeps the worst persistent failure of each partition.
+    /// Replaces the failures that the note lists, and makes a note due if the failing partitions or
+    /// their kinds of failure have changed.
+    ///
+    /// Only failures that have repeated often enough count, and one for each partition. Work that
+    /// is down as a whole comes first, because only that is a reason to move the partition. Then
+    /// comes work that runs again, and then a failure of only some tasks (`is_partial`).
     pub(super) fn set_failures(&mut self, failures: impl IntoIterator<Item = Failing>) {
         let persistent =
             failures.into_iter().filter(|failure| failure.count >= Failing::PERSISTENT);
@@ -143,7 +162,8 @@ impl Author {
         self.failing = failing;
     }
 
-    /// Returns the next note.
+    /// Returns the next note: the loads from `report`, with the worker's address, settings and
+    /// failures. Returns `None` if the text or the number is beyond what a note allows.
     pub(super) fn compose(&self, report: Report) -> Option<partitions::Note> {
         let unreachable = self.listed_unreachable.clone();
         let mut text = Note { address: self.address.clone(), unreachable }.encode();

@@ -1,14 +1,15 @@
 //! Decides which partitions a worker asks for, and when it tries to plan.
 //!
-//! A worker's *part* is the section of the plan that lists its partitions. Each reply to a renewal
-//! carries the plan's header, and the *stamp* of the worker's part. A stamp identifies a write, and
-//! is zero if nothing is stored. From these, the worker sees whether to read its part again, and
-//! whether the plan is stale.
+//! The group's *plan* assigns partitions to workers by load. A worker's *part* is the section of
+//! the plan that lists its partitions. Each reply to a lease renewal carries the plan's header, and
+//! the *stamp* of the worker's part. A stamp identifies a write, and is zero if nothing is stored.
+//! From these, the worker sees whether to read its part again, and whether the plan is stale.
 //!
 //! No worker is the leader. Whoever finds the plan stale bids for the *turn*, by a compare-and-set
-//! on the header, and the winner plans. If the winner fails, the turn is free again after half an
-//! interval. Work must not depend on any of this, so a worker that gets no plan in time shares by
-//! count.
+//! on the header, and the winner reads the *view*, the registry's snapshot of the group, and plans.
+//! If the winner fails, the turn is free again after half an interval. Work must not depend on any
+//! of this, so a worker that gets no plan in time *shares by count*: it lets the registry give each
+//! member equally many partitions.
 
 use alloc::collections::VecDeque;
 use alloc::string::ToString;
@@ -27,21 +28,25 @@ const SMALL_GROUP: u32 = 32;
 /// Beyond this many members the pause grows faster, because their renewals already keep the
 /// registry busy.
 const LARGE_GROUP: u32 = 250;
-/// How many diagnostics wait for a caller that does not poll them.
+/// The most diagnostics in the queue, so that it stays bounded if the caller never polls it.
 const MAX_DIAGNOSTICS: usize = 32;
 /// How many intervals a worker waits for a plan before it shares by count.
 const INTERVALS_TO_WAIT: u32 = 3;
 
+/// What one worker knows of the plan.
 #[derive(Clone, Debug)]
 pub(super) struct Follower {
+    /// The group's parameters.
     terms: Terms,
     header: Header,
     /// The header's stamp, and when this worker first saw it.
     stamp: u64,
     seen_at: Instant,
+    /// When the latest renewal was handled.
     renewed_at: Instant,
     /// For how long renewals have shown that the worker needs a plan, without one arriving.
     waited: Duration,
+    /// Whether the worker was a member at the latest renewal, and not a standby or leaving.
     was_member: bool,
     /// Whether the latest renewal made the worker a member.
     has_joined: bool,
@@ -49,20 +54,25 @@ pub(super) struct Follower {
     read_part: u64,
     /// The stamp of the part in the registry.
     stored_part: u64,
+    /// The part that was last read. `None` if there is none, or it is damaged.
     part: Option<Part>,
-    /// How the worker shares partitions. It lags behind the header until the part has been read.
+    /// Whether the worker follows the plan or shares by count, or `None` before it does either. It
+    /// lags behind the header until the part has been read.
     pub(super) mode: Option<Mode>,
     /// The partitions to ask for, or `None` to share by count.
     pub(super) planned: Option<PartitionSet>,
+    /// The partitions of the followed part whose load exceeds every worker's fair share.
     pub(super) too_hot: PartitionSet,
+    /// Whether the followed part says that this worker has slowed down.
     pub(super) is_slow: bool,
+    /// Events for logs and metrics, oldest first.
     pub(super) diagnostics: VecDeque<Diagnostic>,
 }
 
 impl Follower {
     pub(super) fn new(terms: Terms, follows_plans: bool) -> Self {
-        // Start with an empty set. Partitions that the worker took by count would move again as
-        // soon as the plan arrives.
+        // A worker that expects a plan asks for no partitions until it has one. Partitions that the
+        // worker took by count would move again as soon as the plan arrives.
         let awaits_plan =
             follows_plans && terms.partitions > 1 && !is_too_large(0, terms.partitions);
         Self {
@@ -91,15 +101,21 @@ impl Follower {
         if self.mode == Some(Mode::Planned) { self.planned.clone() } else { None }
     }
 
+    /// Returns how many partitions the plan leaves unowned, because every member is at its limit.
     pub(super) const fn without_room(&self) -> u32 {
         self.header.without_room
     }
 
+    /// Returns whether the group follows a plan, and the registry has a part for this worker other
+    /// than the one that it last read.
     pub(super) fn must_read_part(&self) -> bool {
         self.header.mode == Some(Mode::Planned) && self.stored_part != self.read_part
     }
 
-    /// Returns the proposal that takes the turn to plan, if the worker should try that.
+    /// Updates the partitions to ask for from the reply to a renewal. Returns the proposal that
+    /// takes the turn to plan, if the worker should try that.
+    ///
+    /// `is_failing` says whether the worker has a failure that is a reason to move a partition.
     pub(super) fn handle_renewal(
         &mut self,
         now: Instant,
@@ -127,10 +143,13 @@ impl Follower {
             return None;
         };
         if is_too_large(renewed.members, self.terms.partitions) {
+            // Disregard the stored plan, so that the worker does not read its part.
             self.header.mode = None;
             self.share_by_count(ByCount::TooLarge);
             return None;
         } else if renewed.is_filling {
+            // The registry is recovering from data loss, and no plan can be made until it knows who
+            // owns what. Keep the present set.
             return None;
         }
         let lacks_plan =
@@ -144,6 +163,7 @@ impl Follower {
         match self.header.mode {
             Some(Mode::ByCount(reason)) => self.share_by_count(reason),
             _ if self.waited > INTERVALS_TO_WAIT * interval => self.share_by_count(ByCount::NoPlan),
+            // A standby has no share in the plan, so it asks for nothing.
             Some(Mode::Planned) if !is_member => self.planned = Some(PartitionSet::new()),
             _ => self.follow(),
         }
@@ -153,22 +173,24 @@ impl Follower {
         if now.saturating_duration_since(self.seen_at) < self.pause(renewed, is_stale) {
             return None;
         }
+        // The bid replaces the header, so it repeats what the other workers need meanwhile. It has
+        // no version, so the plan still counts as outdated if this worker fails to replace it.
         let Header { mode, without_room, .. } = self.header;
         let taken = Header { mode, without_room, is_taken: true, ..Header::default() };
         Proposal::new(self.stamp, taken.encode(), None, [].into()).ok()
     }
 
     /// Returns whether the worker should read the view without taking the turn. A new member of a
-    /// small group does that once, to save a round trip while its predecessor's partitions are
-    /// idle.
+    /// small group does that once, because the partitions of the member that it replaces may have
+    /// no owner until it has a part. That saves them a round trip.
     pub(super) fn may_skip_turn(&self, renewed: &Renewed) -> bool {
         let lacks_part = self.header.mode == Some(Mode::Planned) && self.stored_part == 0;
         self.has_joined && lacks_part && renewed.members <= SMALL_GROUP
     }
 
-    /// Follows the worker's first part while it is still being proposed, so that the worker can ask
-    /// for its partitions sooner. If the proposal loses, the stored part replaces it. Returns the
-    /// part if it is followed.
+    /// Follows the worker's first part, given as `text`, from the plan that it has just computed
+    /// and the registry has yet to accept. The worker can then ask for its partitions sooner. If
+    /// the proposal loses, the stored part replaces it. Returns the part if it is followed.
     pub(super) fn anticipate(&mut self, text: &str) -> Option<Part> {
         let is_first = self.stored_part == 0 && self.planned.as_ref()?.is_empty();
         if !is_first {
@@ -198,7 +220,12 @@ impl Follower {
         is_new
     }
 
-    /// Returns how long a header must have stood before this worker tries to plan.
+    /// Returns how long the header must have stayed unchanged before this worker tries to plan.
+    ///
+    /// A taken turn expires after half an interval. A stale plan is replaced at once in a small
+    /// group. A provisional plan, whose planner is waiting for a timer, is redone after half an
+    /// interval. Any other is redone twice per load report, because new loads do not make a plan
+    /// stale.
     fn pause(&self, renewed: &Renewed, is_stale: bool) -> Duration {
         let Periods { interval, report } = Periods::new(self.terms);
         // Reading the view costs the registry in proportion to the group's size, so large groups
@@ -217,8 +244,9 @@ impl Follower {
         }
     }
 
-    /// Empties the set of a worker that leaves or is drained. The plan gives its partitions to
-    /// others, so it must not ask for them again when it resumes.
+    /// Handles a renewal of a worker that shuts down, or that an operator has taken out of service.
+    /// The plan gives its partitions to others, so this empties the set that the worker asks for.
+    /// If it is put back into service, it counts as having just joined.
     pub(super) fn handle_leaving(&mut self) {
         self.was_member = false;
         self.waited = Duration::ZERO;
@@ -246,6 +274,7 @@ impl Follower {
         }
         match self.header.mode {
             Some(Mode::ByCount(reason)) => self.share_by_count(reason),
+            // The new plan has left this worker's part as it was, so there is nothing to wait for.
             Some(Mode::Planned) if self.part.is_some() && !self.must_read_part() => {
                 self.waited = Duration::ZERO;
             }
@@ -300,8 +329,9 @@ impl Follower {
     fn report_arrivals(&mut self, part: &Part) {
         let explained = part.causes.values().fold(PartitionSet::new(), |all, set| all.union(set));
         let others = part.partitions.difference(&explained);
-        // A worker that has shared by count has no previous set. The first plan starts from what it
-        // owns, so report only the partitions that arrive for load or a failure.
+        // A worker that has shared by count has no previous set to compare with. The first plan
+        // starts from what it owns, so the `others` are mostly not new to it. Report only the
+        // partitions that arrive for load or a failure.
         let before = self.planned.clone().unwrap_or_else(|| others.clone());
         for (&cause, set) in part.causes.iter().chain([(&Cause::Membership, &others)]) {
             let partitions = set.difference(&before);
@@ -311,6 +341,7 @@ impl Follower {
         }
     }
 
+    /// Stops following the plan, and reports the reason unless it has done so already.
     fn share_by_count(&mut self, reason: ByCount) {
         self.planned = None;
         self.too_hot = PartitionSet::new();

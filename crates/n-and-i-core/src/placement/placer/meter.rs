@@ -1,5 +1,6 @@
 //! Turns a worker's samples into smoothed loads.
 //!
+//! A *sample* is the amount of load that each partition has recorded since the previous one.
 //! Samples add up over a *period*, the time between two load reports, and then update each
 //! partition's moving average. The average must survive a move, or the planner would lose sight of
 //! a hot partition whenever it has moved it. So the next owner's *part*, the section of the plan
@@ -16,9 +17,11 @@ use crate::placement::load::Load;
 use crate::placement::part::Part;
 use crate::placement::report::{Report, Unit};
 
+/// Measures the loads of one worker's partitions.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LoadMeter {
     unit: Unit,
+    /// Whether the amounts are time spent. The meter only passes this on in its reports.
     pub(super) is_time: bool,
     owned: BTreeMap<u16, Gauge>,
     /// The loads with which partitions start when this worker comes to own them.
@@ -32,11 +35,12 @@ struct Gauge {
     /// What was recorded in the current period, and over how long.
     amount: f64,
     time: Duration,
-    /// Whether the partition has had a failure on record in the current period.
+    /// Whether the partition has counted as failing at any sample of the current period.
     has_failed: bool,
 }
 
 impl LoadMeter {
+    /// Returns the smoothed load of each owned partition that has one.
     pub(super) fn loads(&self) -> impl Iterator<Item = (u16, Load)> {
         self.owned
             .iter()
@@ -44,14 +48,17 @@ impl LoadMeter {
             .filter(|(_, load)| load.is_known())
     }
 
-    /// Remembers the loads of the partitions that the part announces, until they arrive.
+    /// Remembers the loads that the part carries, until the worker owns their partitions. Forgets
+    /// those of partitions that the part no longer lists.
     pub(super) fn inherit(&mut self, part: &Part) {
         self.awaited
             .extend(part.loads.iter().map(|(partition, load)| (*partition, (part.unit, *load))));
         self.awaited.retain(|partition, _| part.partitions.contains(*partition));
     }
 
-    /// Adds the amounts that the owned partitions have recorded within `time`.
+    /// Adds a sample: the amounts that the partitions have recorded within `time`. A partition that
+    /// `amounts` does not list counts as no longer owned. `failing` has the partitions whose work
+    /// has failed and not yet recovered.
     pub(super) fn add(
         &mut self,
         unit: Unit,
@@ -83,14 +90,15 @@ impl LoadMeter {
             .extend(before.into_iter().map(|(partition, gauge)| (partition, (unit, gauge.load))));
     }
 
-    /// Returns the load with which a partition starts here, unless that is in another unit.
+    /// Returns the load with which a partition starts on this worker. It is unknown if none is
+    /// remembered, or only one in another unit.
     fn awaited(&self, partition: u16) -> Load {
         let entry = self.awaited.get(&partition).filter(|(unit, _)| *unit == self.unit);
         entry.map_or(Load::UNKNOWN, |(_, load)| *load)
     }
 
-    /// Updates the averages. A partition that was measured for less than a quarter of the period
-    /// keeps its samples for the next one.
+    /// Updates the averages with the period's samples. A partition that was measured for less than
+    /// a quarter of the period keeps its samples for the next one.
     pub(super) fn end_period(&mut self, period: Duration) {
         for gauge in self.owned.values_mut().filter(|gauge| gauge.time >= period / 4) {
             let amount = mem::take(&mut gauge.amount);
@@ -105,8 +113,9 @@ impl LoadMeter {
         }
     }
 
-    /// Returns a report with the heaviest loads, and the mean of the others. It includes the
-    /// `planned` partitions that have not arrived, so that their loads survive a loss of the plan.
+    /// Returns the loads for the worker to publish: the heaviest [`MAX_LOADS`], and the mean of the
+    /// others. `planned` is the worker's part. The report includes those of its partitions that
+    /// have not arrived, so that their loads survive a loss of the plan.
     pub(super) fn report(&self, planned: Option<PartitionSet>) -> Report {
         let is_missing = |partition: &u16| !self.owned.contains_key(partition);
         let missing = planned.iter().flat_map(PartitionSet::iter).filter(is_missing);

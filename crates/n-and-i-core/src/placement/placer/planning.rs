@@ -1,10 +1,12 @@
-//! The computation of a plan, as a job that borrows nothing.
+//! The computation of a *plan*, which assigns partitions to workers by load, as a job that borrows
+//! nothing.
 //!
-//! Planning takes milliseconds in a large group. A driver can run the job outside its lock, so that
-//! the worker's renewals do not wait for it.
+//! Planning takes milliseconds in a large group. Code that keeps the worker behind a lock can run
+//! the job outside that lock, so that the renewals of the worker's lease do not wait for it.
 //!
-//! The job starts from the *view*, the registry's snapshot of the group. Its result is a proposal,
-//! with a *part* (a list of partitions to own) for each worker whose part changes.
+//! The job starts from the *view*, the registry's snapshot of the group. Its result is a
+//! *proposal*, the request to store the plan, with a *part* (a list of partitions to own) for each
+//! worker whose part changes.
 
 use alloc::string::String;
 
@@ -19,6 +21,7 @@ use crate::worker_id::WorkerId;
 #[must_use = "the worker takes no part in load balancing until it gets the result"]
 pub struct Planning {
     pub(super) view: View,
+    /// The worker that computes the plan.
     pub(super) planner: WorkerId,
 }
 
@@ -27,21 +30,26 @@ pub struct Planning {
 #[must_use = "pass it to `Worker::handle_planned`"]
 pub struct Planned(pub(super) Option<Proposed>);
 
+/// A computed plan that the registry has yet to accept.
 #[derive(Debug)]
 pub(super) struct Proposed {
     pub(super) proposal: Proposal,
     pub(super) outline: Outline,
-    /// The planner's part, as it will be stored.
+    /// The planner's own part, as it will be stored. A new member follows it without waiting for
+    /// the registry's reply.
     pub(super) own_part: Option<String>,
 }
 
-/// What the planner remembers of its proposal.
+/// What the planner remembers of its proposal, to update its own state and to log once the registry
+/// has accepted it.
 #[derive(Clone, Debug)]
 pub(super) struct Outline {
     pub(super) header: Header,
     /// Whether the proposal changes the planner's own part.
     pub(super) has_part: bool,
+    /// How many partitions change their owner.
     pub(super) moves: usize,
+    /// Whether the stored plan was damaged.
     pub(super) replaces_damaged: bool,
 }
 
@@ -51,6 +59,8 @@ impl Planning {
         Planned(self.propose())
     }
 
+    /// Returns `None` while the registry recovers from data loss, or if the plan is too large to
+    /// store.
     fn propose(&self) -> Option<Proposed> {
         let NextPlan { header, body, parts, moves, replaces_damaged } = next_plan(&self.view)?;
         let own = parts.iter().find(|(worker, _)| *worker == self.planner).map(|(_, text)| text);
