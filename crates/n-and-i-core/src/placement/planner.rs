@@ -1,15 +1,17 @@
 //! Computes the next owners of a group's partitions from their loads, the workers' weights and the
 //! current owners.
 //!
-//! 1. Partitions that need an owner go, heaviest first, to the worker that is least busy with them.
-//! 2. A worker outside a tolerance band around its fair share sheds or takes partitions, unless
-//!    noise explains the difference.
+//! 1. Partitions that need an owner go, heaviest first, to the worker that then has the least load
+//!    per unit of weight.
+//! 2. A worker outside a tolerance band around its *fair share*, a part of the group's load in
+//!    proportion to its weight, sheds or takes partitions, unless noise explains the difference.
 //! 3. If no single move helps such a worker, it exchanges a heavy partition for lighter ones.
-//! 4. Among a worker's equally heavy partitions, evenly spaced ones move.
+//! 4. Among a worker's equally heavy partitions, those that move have evenly spaced numbers, so
+//!    that tasks with consecutive ids stay spread over the workers.
 //!
-//! Steps 2 and 3 only ever lower the sum of `load² / weight` over the workers, so constant load
-//! reaches a fixed point. Their work per plan is bounded, and the next plan continues where one has
-//! stopped.
+//! Steps 2 and 3 only ever lower the sum of `load² / weight` over the workers, so under constant
+//! load the moves come to an end. Their work per plan is bounded, and the next plan continues from
+//! the result.
 
 mod assignment;
 mod balance;
@@ -27,7 +29,8 @@ use demand::Demand;
 pub(super) use demand::lasting;
 pub use problem::{Move, Outcome, Partition, Reason, Worker};
 
-/// A partition is too hot above this multiple of the biggest worker's fair share.
+/// A partition is *too hot* if its load exceeds this multiple of the biggest worker's fair share.
+/// It then overloads whichever worker owns it.
 const TOO_HOT: f64 = 1.1;
 
 /// Gives each partition an owner, and evens out the load with few moves. Accepts any input, and is
@@ -38,7 +41,8 @@ pub fn plan(workers: &[Worker], partitions: &[Partition]) -> Outcome {
 }
 
 /// Returns the owners and the moves of a [`plan`] that gives no worker more partitions than its
-/// entry in `limits`. The limits must leave room for all partitions.
+/// entry in `limits`. A worker without an entry has no limit. The limits must leave room for all
+/// partitions.
 pub(super) fn plan_within(
     workers: &[Worker],
     limits: &[usize],
@@ -57,8 +61,8 @@ pub(super) fn plan_within(
     assignment.finish()
 }
 
-/// Returns each partition's fraction of the group's work. Idle partitions count a little, and all
-/// count the same if none has a load.
+/// Returns each partition's fraction of the group's work, for rules that move partitions before the
+/// planner runs. Idle partitions count a little, and all count the same if none has a load.
 pub(super) fn fractions(partitions: &[Partition]) -> Vec<f64> {
     let mut costs = demand::rates(partitions);
     demand::add_base_cost(&mut costs);
@@ -67,8 +71,11 @@ pub(super) fn fractions(partitions: &[Partition]) -> Vec<f64> {
 }
 
 /// Returns the partitions whose lasting load (what no burst explains) alone exceeds the biggest
-/// worker's fair share by over 10 %, in ascending order. With fewer partitions than workers, only
-/// as many workers count as there are partitions.
+/// worker's fair share by over 10 %, in ascending order. No move can even out their load, so
+/// operators are told.
+///
+/// With fewer partitions than workers, some workers must stay empty. The fair share then counts
+/// only as many of the biggest workers as there are partitions.
 pub fn too_hot(workers: &[Worker], partitions: &[Partition]) -> Vec<usize> {
     let capacities = demand::descending(workers.iter().map(|worker| worker.capacity()));
     let Some(biggest) = capacities.first() else {

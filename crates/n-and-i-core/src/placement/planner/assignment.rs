@@ -1,11 +1,13 @@
-//! The assignment under construction, indexed for the planner's searches.
+//! The assignment under construction, indexed for the planner's searches for moves that even out
+//! the load.
 //!
 //! It starts from the current owners, and places the partitions that need an owner. The searches
 //! then keep asking for the idlest or busiest worker, and for a worker's partition nearest to some
 //! cost. So the workers stay sorted by how busy they are, and each worker's partitions by cost.
 //!
-//! A partition's *cost* is its load as the planner counts it. A *closed* worker gets further
-//! partitions only if nobody else can take them, and a *pinned* partition stays with its owner.
+//! A partition's *cost* is its load as the planner counts it, and a worker is as *busy* as the cost
+//! of its partitions per unit of weight. A *closed* worker gets further partitions only if nobody
+//! else can take them, and a *pinned* partition stays with its owner.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -13,15 +15,17 @@ use alloc::vec::Vec;
 use super::demand::Demand;
 use super::problem::{Move, Partition, Reason, Worker};
 
+/// Which worker gets which partition. Workers and partitions are named by their index.
 pub(super) struct Assignment<'a> {
     pub(super) partitions: &'a [Partition],
     pub(super) costs: &'a [f64],
+    /// One bin for each worker.
     pub(super) bins: Vec<Bin>,
     /// The workers, idlest first.
     pub(super) ranking: Vec<usize>,
     /// Each partition's next owner.
     pub(super) owners: Vec<usize>,
-    /// Why each partition first moved.
+    /// Why each partition first moved within this plan, or `None` if it has not moved.
     pub(super) reasons: Vec<Option<Reason>>,
 }
 
@@ -29,13 +33,14 @@ pub(super) struct Assignment<'a> {
 pub(super) struct Bin {
     /// The cost of its partitions per unit of weight.
     pub(super) busy: f64,
-    /// The reciprocal of its weight.
+    /// The reciprocal of its weight: how much `busy` grows per unit of cost.
     pub(super) per_cost: f64,
     pub(super) is_closed: bool,
     /// How many partitions it has, and may have.
     count: usize,
     limit: usize,
-    /// Its partitions that are neither pinned nor negligible, lightest first.
+    /// Its partitions that balancing may move, lightest first. That leaves out the pinned ones, and
+    /// those so light that moving them would relieve nobody.
     pub(super) movable: Vec<usize>,
 }
 
@@ -47,8 +52,9 @@ impl Bin {
 }
 
 impl<'a> Assignment<'a> {
-    /// Keeps the current owners where allowed, and places the other partitions. There must be a
-    /// worker.
+    /// Leaves each partition with its current owner, unless it has none or must avoid that worker,
+    /// and places the others. `limits` has the most partitions for each worker. `workers` must not
+    /// be empty.
     pub(super) fn new(
         workers: &[Worker],
         limits: &[usize],
@@ -101,7 +107,8 @@ impl<'a> Assignment<'a> {
         assignment
     }
 
-    /// Moves a movable partition.
+    /// Moves a partition from its owner's `movable` list to the worker `to`, and keeps the lists
+    /// and the ranking sorted.
     pub(super) fn shift(&mut self, partition: usize, to: usize, reason: Reason) {
         let from = self.owners[partition];
         let costs = self.costs;
@@ -121,7 +128,8 @@ impl<'a> Assignment<'a> {
         self.reasons[partition].get_or_insert(reason);
     }
 
-    /// Returns the owners, and how they differ from the current ones.
+    /// Returns the owners, and how they differ from the current ones. A partition that has moved
+    /// away and back again is no move.
     pub(super) fn finish(self) -> (Vec<usize>, Vec<Move>) {
         let moves = self.owners.iter().enumerate().filter_map(|(partition, &to)| {
             let from = self.current_owner(partition);
@@ -140,14 +148,19 @@ impl<'a> Assignment<'a> {
         self.partitions[partition].owner.filter(|&owner| owner < self.bins.len())
     }
 
+    /// Gives a partition its first owner in this assignment. It leaves `movable` and `ranking`
+    /// alone, which `new` builds afterwards.
     fn assign(&mut self, partition: usize, worker: usize) {
         self.owners[partition] = worker;
         self.bins[worker].count += 1;
         self.bins[worker].busy += self.costs[partition] * self.bins[worker].per_cost;
     }
 
-    /// Returns the allowed worker that is least busy with the partition. Falls back on the current
-    /// owner, then on a closed worker, then on an avoided one.
+    /// Returns the worker that would be least busy after taking the partition, among those that
+    /// have room, are not closed, and are not in the partition's `avoid` list. Falls back on the
+    /// current owner, then on a closed worker, then on an avoided one.
+    ///
+    /// `is_avoided` is only a buffer, which saves an allocation per call.
     fn best_home(&self, partition: usize, is_avoided: &mut Vec<bool>) -> usize {
         is_avoided.clear();
         is_avoided.resize(self.bins.len(), false);

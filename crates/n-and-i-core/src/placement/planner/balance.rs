@@ -1,9 +1,11 @@
 //! The local search that brings workers back to their fair share.
 //!
 //! An optimal assignment is expensive to find, and would move most partitions. So the search starts
-//! from the current one, and corrects only the workers that are outside their tolerance. It moves
-//! single partitions for as long as that helps, and only then tries exchanges, which cost several
-//! moves. A budget of steps bounds its time, so the result does not depend on the machine's speed.
+//! from the current one, and corrects only the workers that are outside their *tolerance*, a band
+//! around their fair share of the load. It moves single partitions for as long as that helps, and
+//! only then tries to exchange a heavy partition for lighter ones, which costs several moves. Its
+//! time is bounded by a budget of steps, not by a clock, so that the result does not depend on the
+//! machine's speed.
 //!
 //! A worker is as *busy* as its load per unit of weight, and the *level* is how busy all workers
 //! would be if they were even.
@@ -17,9 +19,10 @@ use super::transfer::{self, Transfer, WorkerPair};
 /// nanoseconds.
 const BASE_BUDGET: usize = 200_000;
 const BUDGET_PER_PARTITION: usize = 150;
-/// What a move is charged, for keeping the assignment sorted.
+/// The steps that each move takes from the budget, for the work of keeping the assignment sorted.
 const STEPS_PER_MOVE: usize = 40;
-/// How many partners' offers a worker compares.
+/// How many possible transfers, each with a different other worker, are compared before the best
+/// one is made.
 const OFFERS: usize = 4;
 
 #[derive(Clone, Copy)]
@@ -30,10 +33,13 @@ enum Search {
     Exchange,
 }
 
+/// The state of one search. Workers are named by their index.
 struct Balancer<'a, 'b> {
     assignment: &'a mut Assignment<'b>,
     level: f64,
+    /// Each worker's thresholds for its distance from the level.
     tolerances: &'a [Tolerance],
+    /// The steps that are left.
     budget: usize,
 }
 
@@ -65,6 +71,8 @@ impl Balancer<'_, '_> {
         } else {
             (Reason::Underloaded, -1.0, tolerance.below)
         };
+        // An exchange interrupts several partitions, so it also needs a distance from the level
+        // that noise cannot explain (`certain`).
         let mut limit = match search {
             Search::Single => band,
             Search::Exchange => band.max(tolerance.certain),
@@ -75,7 +83,8 @@ impl Balancer<'_, '_> {
             self.apply(transfer, reason);
             has_moved = true;
             match search {
-                // Once a correction has begun, go on until the worker is well inside its band.
+                // Once a correction has begun, go on until the worker is well inside its band. At
+                // the edge, it would soon cross it again.
                 Search::Single => limit = tolerance.settled,
                 // After an exchange, single moves may help again, and they are cheaper.
                 Search::Exchange => break,
@@ -84,23 +93,29 @@ impl Balancer<'_, '_> {
         has_moved
     }
 
-    /// Returns the best transfer among the first few partners that offer one. An overloaded worker
-    /// asks the idlest workers first, and an underloaded one the busiest.
+    /// Returns the best transfer between `worker` and one other worker, among the first [`OFFERS`]
+    /// that are found. An overloaded worker tries the idlest workers first, and an underloaded one
+    /// the busiest.
     fn find(&mut self, worker: usize, reason: Reason, search: Search) -> Option<Transfer> {
         let assignment = &*self.assignment;
         let ranking = &assignment.ranking;
         let bins = &assignment.bins;
         let margin = self.tolerances[worker].margin;
+        // A receiver may become busier than the donor was, as long as it stays within the tolerance
+        // for steady load.
         let ceiling = self.level * (1.0 + STEADY);
         let offers = ranking.iter().zip(ranking.iter().rev()).map_while(|(&idle, &busy)| {
             let (from, to) =
                 if reason == Reason::Overloaded { (worker, idle) } else { (busy, worker) };
+            // The workers are sorted, so once the gap is too small to be worth a move, it is for
+            // all further ones too.
             if self.budget == 0 || bins[from].busy - bins[to].busy <= margin {
                 return None;
             }
             let pair = WorkerPair { assignment, from, to, margin, ceiling };
             let mut work = 1;
             let offer = match search {
+                // A closed worker takes no further partitions.
                 _ if bins[to].is_closed => None,
                 Search::Single => pair.single(&mut work),
                 Search::Exchange => pair.exchange(&mut work),
@@ -111,6 +126,7 @@ impl Balancer<'_, '_> {
         transfer::best(offers.flatten().take(OFFERS))
     }
 
+    /// Moves the transfer's partition to the receiver, and any returned ones to the donor.
     fn apply(&mut self, transfer: Transfer, reason: Reason) {
         self.budget = self.budget.saturating_sub(STEPS_PER_MOVE * (1 + transfer.returned.len()));
         let from = self.assignment.owners[transfer.partition];

@@ -3,9 +3,10 @@
 //!
 //! Balancing the measured loads as they are would go wrong in three ways. Idle partitions would
 //! weigh nothing, and could pile up on one worker, so each gets a base cost. A burst would look
-//! like a hot partition, so unless loads differ by more than noise, only their lasting part is
-//! trusted. And one partition above the fair share would make all other workers look idle, so it is
-//! left out of the fair level.
+//! like a hot partition, so unless loads differ by more than noise, only their *lasting* part,
+//! which exceeds that noise, is trusted. And one partition above the fair share would make all
+//! other workers look idle, so it is left out of the *level*, the cost per unit of weight that each
+//! worker should have.
 
 use alloc::vec::Vec;
 
@@ -15,12 +16,13 @@ use crate::placement::load::Load;
 /// Each partition also costs this fraction of the mean load, so that idle partitions are spread
 /// too.
 const BASE_COST: f64 = 0.02;
-/// A partition below this fraction of the mean load is idle.
+/// A partition below this fraction of the mean load counts as idle, and balancing does not move it.
 const IDLE: f64 = 0.1;
 /// By how many standard errors a load must exceed zero to be more than a burst. A load that jumps
 /// to a new steady level takes three load reports to pass this test.
 pub(super) const LASTING: f64 = 2.5;
 
+/// The loads as the planner counts them.
 pub(super) struct Demand {
     /// The cost of each partition, which is positive and finite.
     pub(super) costs: Vec<f64>,
@@ -28,15 +30,19 @@ pub(super) struct Demand {
     pub(super) variances: Vec<f64>,
     /// The fair cost per unit of weight.
     pub(super) level: f64,
-    /// Partitions up to this cost stay where they are, because moving them would relieve nobody.
+    /// Partitions up to this cost stay where they are, because moving them would relieve nobody. It
+    /// is zero if there is no load at all or a worker is new, so that idle partitions are then
+    /// spread too.
     pub(super) negligible: f64,
     /// Whether the costs differ by more than noise, so that any imbalance is worth correcting.
     pub(super) is_reliable: bool,
-    /// Whether a worker has joined or changed its weight.
+    /// Whether a worker has joined or changed its weight. It must get its share even if the loads
+    /// are noisy.
     pub(super) has_new_worker: bool,
 }
 
 impl Demand {
+    /// Computes the costs and the level for one plan.
     pub(super) fn new(workers: &[Worker], partitions: &[Partition]) -> Self {
         let mut costs = rates(partitions);
         let is_reliable = is_skewed(partitions, workers.len());
@@ -44,8 +50,9 @@ impl Demand {
         let has_orphan = partitions
             .iter()
             .any(|partition| partition.owner.is_none_or(|owner| owner >= workers.len()));
-        // Partitions have to be placed now, but their loads may differ only by recent bursts.
-        // Placing them by those would be uneven as soon as the bursts end.
+        // A new worker or a partition without an owner means that partitions have to be placed now.
+        // But their loads may differ only by recent bursts. Placing them by those would be uneven
+        // as soon as the bursts end.
         if !is_reliable && (has_new_worker || has_orphan) {
             spread_bursts(&mut costs, partitions);
         }
@@ -57,7 +64,8 @@ impl Demand {
         let average = mean(costs.iter().copied());
         let base = add_base_cost(&mut costs);
         let level = fair_level(workers, partitions, &costs);
-        // Cap the costs, so that one too-hot partition does not make all others look idle.
+        // Cap each cost at the level. Otherwise one very heavy partition would raise the mean so
+        // far that all others count as idle.
         let idle = base + IDLE * mean(costs.iter().map(|cost| (cost - base).min(level)));
         let negligible = if average > 0.0 && !has_new_worker { idle } else { 0.0 };
         Self { costs, variances, level, negligible, is_reliable, has_new_worker }
@@ -71,7 +79,8 @@ pub(super) fn rates(partitions: &[Partition]) -> Vec<f64> {
     partitions.iter().map(|partition| rate(partition.load)).collect()
 }
 
-/// Adds the cost that even an idle partition has, and returns it.
+/// Adds the cost that even an idle partition has to each rate, and returns that base cost. If all
+/// rates are zero, it is one, so that all partitions cost the same.
 pub(super) fn add_base_cost(rates: &mut [f64]) -> f64 {
     let average = mean(rates.iter().copied());
     let base = if average > 0.0 { BASE_COST * average } else { 1.0 };
@@ -86,28 +95,32 @@ pub(in crate::placement) fn lasting(load: Load) -> f64 {
     (load.rate() - LASTING * load.error()).max(0.0)
 }
 
+/// Returns the values, greatest first.
 pub(super) fn descending(values: impl Iterator<Item = f64>) -> Vec<f64> {
     let mut values: Vec<f64> = values.collect();
     values.sort_unstable_by(|a, b| b.total_cmp(a));
     values
 }
 
+/// Returns the loads of the partitions that have been measured.
 fn known_loads(partitions: &[Partition]) -> impl Iterator<Item = Load> {
     partitions.iter().map(|partition| partition.load).filter(|load| load.is_known())
 }
 
+/// Returns the mean, or zero without any values.
 fn mean(values: impl Iterator<Item = f64>) -> f64 {
     let (sum, count) = values.fold((0.0, 0.0), |(sum, count), value| (sum + value, count + 1.0));
     sum / f64::max(count, 1.0)
 }
 
 /// Tests whether loads vary much more between partitions than over time, as an analysis of variance
-/// does.
+/// does. If so, the differences are real, and not noise.
 ///
-/// Leaves out the heaviest partitions, so that neither a few bursts nor a few busy partitions speak
-/// for all others.
+/// Leaves out the heaviest partitions, one for every two `workers`, so that neither a few bursts
+/// nor a few busy partitions speak for all others.
 fn is_skewed(partitions: &[Partition], workers: usize) -> bool {
     let mut loads: Vec<Load> = known_loads(partitions).collect();
+    // The bits of a load sort by its rate.
     loads.sort_unstable_by_key(|load| load.to_bits());
     loads.truncate(loads.len().saturating_sub(workers.div_ceil(2)));
     let average = mean(loads.iter().map(|load| load.rate()));
@@ -132,9 +145,9 @@ fn spread_bursts(rates: &mut [f64], partitions: &[Partition]) {
     }
 }
 
-/// Raises the loads that clearly stand out by one standard error, because the average of a new hot
-/// spot lags behind its true load. Also halves their error, which reflects the rise more than
-/// noise. That quarters the variance.
+/// Adds one standard error to each load whose lasting part is above the mean, because the average
+/// of a new hot spot lags behind its true load. Also halves that load's error, which reflects the
+/// rise more than noise. That quarters the variance.
 fn anticipate_hot_spots(rates: &mut [f64], variances: &mut [f64], partitions: &[Partition]) {
     let average = mean(known_loads(partitions).map(Load::rate));
     for ((rate, variance), Partition { load, .. }) in
@@ -173,6 +186,7 @@ fn fair_level(workers: &[Worker], partitions: &[Partition], costs: &[f64]) -> f6
         cost -= heavy;
         capacity -= big;
     }
+    // If no worker is open, or the open ones have nothing to share, use the mean over all workers.
     if cost > 0.0 && capacity > 0.0 {
         cost / capacity
     } else {

@@ -1,17 +1,22 @@
 //! Turns limits on the number of partitions into fair shares that the workers can reach.
+//!
+//! The planner gives each worker a share of the load in proportion to its weight. A worker may also
+//! have a *limit*, the most partitions that it takes.
 
 use alloc::vec::Vec;
 
 use super::problem::Worker;
 
-/// The mean of the adjusted weights, which sets their precision.
+/// The mean of the adjusted weights. Weights are integers, so they are scaled up to this size to
+/// express fractions of a share.
 const MEAN_WEIGHT: u64 = 64;
 
 /// Lowers the weight of each worker whose limit is below its share by weight, and passes the rest
 /// on to the others.
 ///
-/// Otherwise such a worker would always look idle, and would collect the hottest partitions.
-/// Returns `None` if no limit is that low.
+/// Otherwise such a worker would always be below its share of the load. It cannot take more
+/// partitions, so the planner would give it the hottest ones instead. Returns `None` if no worker's
+/// limit is below its share.
 pub(super) fn adjust_weights(
     workers: &[Worker],
     limits: &[usize],

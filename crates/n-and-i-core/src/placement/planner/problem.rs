@@ -1,4 +1,5 @@
-//! The planner's input and output.
+//! The input and output of the planner, which assigns partitions to workers so that each carries a
+//! *fair share* of the load, in proportion to its weight.
 
 use alloc::vec::Vec;
 
@@ -9,15 +10,15 @@ use crate::placement::load::Load;
 pub struct Worker {
     /// Its relative capacity. Zero counts as one.
     pub weight: u32,
-    /// Whether it has joined or changed its weight since the last plan. Then even an idle group is
-    /// rebalanced.
+    /// Whether it has joined or changed its weight since the last plan. The planner then also moves
+    /// idle partitions, which it otherwise leaves alone, so that the worker gets its share.
     pub is_new: bool,
     /// Whether to give it no further partitions, except those that would otherwise have no owner.
     pub is_closed: bool,
 }
 
 impl Worker {
-    /// Returns an established, healthy worker.
+    /// Returns a worker that is neither new nor closed.
     pub const fn new(weight: u32) -> Self {
         Self { weight, is_new: false, is_closed: false }
     }
@@ -42,6 +43,7 @@ pub struct Partition {
 }
 
 impl Partition {
+    /// Returns whether the partition has to move away from `owner`.
     pub(super) fn must_leave(&self, owner: usize) -> bool {
         !self.is_pinned && self.avoid.contains(&owner)
     }
@@ -54,7 +56,7 @@ pub struct Outcome {
     pub owners: Vec<usize>,
     /// The partitions whose owner changes, in ascending order.
     pub moves: Vec<Move>,
-    /// The result of [`too_hot`](super::too_hot).
+    /// The partitions that are [too heavy](super::too_hot) for any worker's fair share.
     pub too_hot: Vec<usize>,
 }
 
@@ -76,7 +78,7 @@ pub struct Move {
 pub enum Reason {
     /// It had no owner.
     Unowned,
-    /// It must avoid its owner.
+    /// Its owner is among the workers that it must [avoid](Partition::avoid).
     Avoided,
     /// A worker had more than its fair share.
     Overloaded,

@@ -1,20 +1,25 @@
 //! Chooses which of a worker's equally heavy partitions move.
 //!
-//! Among equally heavy partitions, the search takes those with neighbouring numbers. While loads
-//! are unknown or zero, all are equal, so a new worker would get a contiguous range. Consecutive
-//! ids fall into consecutive partitions, so a table with only a few rows would have all of its
-//! tasks on one worker. This step exchanges the chosen partitions for evenly spaced ones.
+//! Among equally heavy partitions, the planner's search for moves takes those with neighbouring
+//! numbers. While loads are unknown or zero, all are equal, so a new worker would get a contiguous
+//! range. Consecutive ids fall into consecutive partitions, so an application with only a few
+//! tasks, such as the rows of a small table, would have all of them on one worker. This step
+//! exchanges the chosen partitions for evenly spaced ones.
 
 use alloc::vec::Vec;
 
 use super::assignment::Assignment;
 use crate::partitions::spread::{self, MAX_SPREAD_PARTITIONS};
 
-/// Replaces the partitions that move by evenly spaced ones of the same owner and cost. Every
-/// worker's load and the number of moves stay the same.
+/// Replaces the partitions that move by evenly spaced ones of the same owner and *cost*, which is
+/// the load as the planner counts it. Every worker's load and the number of moves stay the same.
+///
+/// It updates only the assignment's `owners` and `reasons`, so it must be the planner's last step.
 pub(super) fn spread_moves(assignment: &mut Assignment<'_>) {
     let partitions = assignment.partitions;
     let costs = assignment.costs;
+    // Larger groups keep contiguous ranges, because Redis blocks while it parses a set of
+    // partitions, range by range.
     if partitions.len() > MAX_SPREAD_PARTITIONS as usize {
         return;
     }
@@ -32,8 +37,8 @@ pub(super) fn spread_moves(assignment: &mut Assignment<'_>) {
     }
 }
 
-/// Takes back the moves of `equals`, which belong to `owner`, and gives each receiver as many
-/// evenly spaced ones.
+/// Chooses anew which of `equals`, equally heavy partitions of `owner`, move. Each receiver gets as
+/// many of them as before, but evenly spaced ones.
 fn spread_among(assignment: &mut Assignment<'_>, owner: usize, mut equals: Vec<usize>) {
     let mut moves = Vec::new();
     for &index in &equals {
@@ -44,7 +49,9 @@ fn spread_among(assignment: &mut Assignment<'_>, owner: usize, mut equals: Vec<u
     }
     moves.sort_by_key(|&(receiver, _)| receiver);
     for received in moves.chunk_by(|a, b| a.0 == b.0) {
-        // Remove from the back, so that the remaining positions stay valid.
+        // The lowest partition, `equals[0]`, shifts the pattern, so that different owners do not
+        // give up neighbouring partitions. Remove from the back, so that the remaining positions
+        // stay valid.
         let positions = spread::positions(equals.len(), received.len(), equals[0]).rev();
         for (at, &(receiver, reason)) in positions.zip(received) {
             let index = equals.remove(at);

@@ -6,11 +6,11 @@
 //!
 //! # Derivation
 //!
-//! A worker of weight `w` is as *busy* as the sum of its partitions' costs, divided by `w`. The
-//! fair *level* is about the sum of all costs, divided by the sum of all weights, `W`. Take the
-//! errors of the costs to be independent, so that their variances add up: to `v` for the worker's
-//! partitions, and to `V` for all. Dividing a quantity by `w` divides its variance by `w²`. So the
-//! distance `busy - level` has the variance
+//! A partition's *cost* is its load as the planner counts it. A worker of weight `w` is as *busy*
+//! as the sum of its partitions' costs, divided by `w`. The fair *level* is about the sum of all
+//! costs, divided by the sum of all weights, `W`. Take the errors of the costs to be independent,
+//! so that their variances add up: to `v` for the worker's partitions, and to `V` for all. Dividing
+//! a quantity by `w` divides its variance by `w²`. So the distance `busy - level` has the variance
 //!
 //! ```text
 //! v / w² + V / W²
@@ -43,8 +43,8 @@ use crate::placement::load::square_root;
 
 /// The tolerance under steady load, as a fraction of the fair share.
 pub(super) const STEADY: f64 = 0.08;
-/// Fluctuating load widens the tolerance up to these fractions. Too little load does less harm than
-/// too much.
+/// Fluctuating load widens the tolerance up to these fractions above and below the fair share. The
+/// lower side is wider, because too little load does less harm than too much.
 const MAX_ABOVE: f64 = 0.1;
 const MAX_BELOW: f64 = 0.2;
 /// A distance of this many standard errors of a typical worker practically never occurs by chance.
@@ -58,11 +58,11 @@ pub(super) struct Tolerance {
     pub(super) above: f64,
     /// The deficit at which the worker takes partitions.
     pub(super) below: f64,
-    /// The distance that noise cannot explain. Only that justifies an exchange, which takes several
-    /// moves.
+    /// The distance that noise cannot explain. Only that justifies exchanging a heavy partition for
+    /// lighter ones, which takes several moves.
     pub(super) certain: f64,
-    /// The distance at which a correction ends. A worker left at the edge of its band would soon
-    /// cross it again.
+    /// The distance at which a correction ends. Unless the noise is high, it is well below `above`
+    /// and `below`, because a worker left at one of those thresholds would soon cross it again.
     pub(super) settled: f64,
     /// The least improvement that is worth a move.
     pub(super) margin: f64,
@@ -70,8 +70,8 @@ pub(super) struct Tolerance {
 
 /// Returns each worker's tolerance.
 pub(super) fn of_workers(assignment: &Assignment<'_>, demand: &Demand) -> Vec<Tolerance> {
-    // In the terms of the derivation, these are `v / w`. `median` is `m`, `capacity` is `W`,
-    // `total` is `V`, and `per_cost` is `1 / w`.
+    // In the terms of the derivation, `variances` holds each worker's `v / w`. `median` is `m`,
+    // `capacity` is `W`, `total` is `V`, and `per_cost` is `1 / w`.
     let mut variances = vec![0.0; assignment.bins.len()];
     for (variance, &owner) in demand.variances.iter().zip(&assignment.owners) {
         variances[owner] += variance * assignment.bins[owner].per_cost;
@@ -86,8 +86,8 @@ pub(super) fn of_workers(assignment: &Assignment<'_>, demand: &Demand) -> Vec<To
         let chance = LASTING * LASTING * distance_variance
             + BEYOND_CHANCE * BEYOND_CHANCE * typical * typical;
         let certain = square_root(chance).max(STEADY * level);
-        // Two typical standard errors, as a fraction of the level. Noise must not keep a new worker
-        // from getting its full share.
+        // `noise` widens the thresholds by two typical standard errors, as a fraction of the level.
+        // It is zero while a worker is new, or that worker would stop short of its full share.
         let noise = if demand.has_new_worker { 0.0 } else { 2.0 * typical / level };
         let margin = level * (MIN_MARGIN + noise).min(MAX_ABOVE);
         if demand.is_reliable || demand.has_new_worker {
@@ -95,8 +95,9 @@ pub(super) fn of_workers(assignment: &Assignment<'_>, demand: &Demand) -> Vec<To
             let below = level * (STEADY + noise).min(MAX_BELOW);
             Tolerance { above, below, certain, settled: margin.max(STEADY / 2.0 * level), margin }
         } else {
-            // A load that has only just emerged from the noise is still underestimated by its
-            // average. So correct all the way to the level.
+            // The loads differ by no more than noise, so act only beyond `certain`. A load that has
+            // only just risen that far is still underestimated by its moving average. So a
+            // correction then goes all the way to the level.
             Tolerance { above: certain, below: certain, certain, settled: 0.0, margin }
         }
     });

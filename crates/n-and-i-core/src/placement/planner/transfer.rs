@@ -1,16 +1,17 @@
 //! Finds the partitions to move between two workers.
 //!
 //! The planner lowers the sum of `cost² / weight` over the workers, which is least when all are
-//! equally busy. Let the donor and the receiver have the weights `d` and `r`, and differ in cost
-//! per weight by `gap`. Moving a cost `c` then lowers that sum by
+//! equally busy. Let the *donor*, which gives a partition, and the *receiver* have the weights `d`
+//! and `r`, and differ in cost per weight by `gap`. Moving a cost `c` then lowers that sum by
 //!
 //! ```text
 //! 2 · c · (gap - c · (1/d + 1/r) / 2)
 //! ```
 //!
-//! The outer bracket is the *relief*, and must exceed a margin. The decrease is greatest at the
-//! *ideal* cost `gap / (1/d + 1/r)`, and falls off on both sides of it. So the search looks for a
-//! partition, or an exchange, whose cost is near the ideal.
+//! The factor after `2 · c` is the *relief*. It must exceed a margin, because each move interrupts
+//! work. The decrease is greatest at the *ideal* cost `gap / (1/d + 1/r)`, and falls off on both
+//! sides of it. So the search looks for a partition, or an *exchange* of one partition for lighter
+//! ones, whose net cost is near the ideal.
 //!
 //! A partition's *cost* is its load as the planner counts it. A worker is as *busy* as its cost per
 //! weight.
@@ -28,26 +29,32 @@ const MOST_OF_IDEAL: f64 = 1.25;
 
 /// One partition for the receiver, and possibly lighter ones in return.
 pub(super) struct Transfer {
+    /// The partition that moves to the receiver, `to`.
     pub(super) partition: usize,
     pub(super) to: usize,
+    /// The receiver's partitions that move to the donor.
     pub(super) returned: Vec<usize>,
-    /// Half the decrease in the sum of `cost² / weight`, per partition moved.
+    /// The score by which transfers are compared: half the decrease in the sum of `cost² / weight`,
+    /// per partition moved.
     pub(super) gain: f64,
 }
 
-/// A donor and a less busy receiver. Its searches add the steps that they take to `work`.
+/// A donor (`from`) and a less busy receiver (`to`). The methods add an estimate of their steps to
+/// `work`, which the caller takes from the plan's budget of computing time.
 pub(super) struct WorkerPair<'a> {
     pub(super) assignment: &'a Assignment<'a>,
     pub(super) from: usize,
     pub(super) to: usize,
-    /// The least improvement that is worth a move.
+    /// The least relief that is worth a move.
     pub(super) margin: f64,
-    /// The receiver may end up busier than the donor was only below this level.
+    /// How busy the receiver may become in any case. Beyond that, it must not end up busier than
+    /// the donor was.
     pub(super) ceiling: f64,
 }
 
 impl WorkerPair<'_> {
-    /// Returns the best move of one partition.
+    /// Returns the best move of one partition, if any is worthwhile: the allowed partition just
+    /// below or just above the ideal cost.
     pub(super) fn single(&self, work: &mut usize) -> Option<Transfer> {
         if self.receiver().room() == 0 {
             return None;
@@ -77,7 +84,8 @@ impl WorkerPair<'_> {
 
     /// Returns the best exchange of one partition for lighter ones.
     pub(super) fn exchange(&self, work: &mut usize) -> Option<Transfer> {
-        // A closed worker takes no further partitions, so it can take none in return.
+        // A *closed* worker, such as one whose work fails, takes no further partitions. So it can
+        // take none in return.
         if self.donor().is_closed {
             return None;
         }
@@ -101,7 +109,7 @@ impl WorkerPair<'_> {
             return None;
         }
         *work += 4 + self.receiver().movable.len();
-        // A receiver at its limit must return at least one partition.
+        // A receiver at its limit of partitions must return at least one partition.
         let is_overfull = |returned: &[usize]| returned.is_empty() && self.receiver().room() == 0;
         // Return the heaviest partitions that fit, so that few move.
         for &other in self.receiver().movable.iter().rev() {
@@ -128,7 +136,8 @@ impl WorkerPair<'_> {
             / (self.donor().per_cost + self.receiver().per_cost)
     }
 
-    /// Returns the gain from transferring `cost`, if that is worthwhile.
+    /// Returns `cost` times the relief from transferring it. Returns `None` if the relief does not
+    /// exceed the margin, or if the receiver would become too busy.
     fn gain(&self, cost: f64) -> Option<f64> {
         let donor = self.donor();
         let receiver = self.receiver();
@@ -137,7 +146,7 @@ impl WorkerPair<'_> {
         if relief > self.margin && fits { Some(cost * relief) } else { None }
     }
 
-    /// Returns whether the partition may move to the worker.
+    /// Returns whether the worker is not among those that the partition must avoid.
     fn allows(&self, partition: usize, worker: usize, work: &mut usize) -> bool {
         let avoid = &self.assignment.partitions[partition].avoid;
         *work += 1 + avoid.len() / 8;
