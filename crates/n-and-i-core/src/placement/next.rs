@@ -1,11 +1,12 @@
-//! The pure function from a view, the registry's snapshot of a group, to the next plan.
+//! The pure function from a view, the registry's snapshot of a group, to the next *plan*, which
+//! assigns partitions to workers by load.
 //!
 //! All of its memory is in the stored plan, so it does not matter which worker runs it. The steps:
 //!
 //! 1. [`mode`] decides whether the group can follow a plan at all.
 //! 2. A [`Draft`] starts from the previous plan, adjusted to the present members.
-//! 3. [`slowdown`] and [`failover`] close workers to further work, and move partitions or *pin*
-//!    them to their owners.
+//! 3. [`slowdown`] and [`failover`] deal with slow workers and failing work. They may *close* a
+//!    worker to further partitions, move partitions, or *pin* them to their owners.
 //! 4. The numeric planner places the unowned partitions, and balances those that are not pinned.
 //! 5. [`parts`] finds the workers whose *part*, their own section of the plan, has changed.
 
@@ -26,13 +27,14 @@ use crate::partitions::View;
 use crate::worker_id::WorkerId;
 use draft::Draft;
 
-/// How many moves a plan remembers.
+/// How many of the latest moves a plan keeps, for operators to see.
 const HISTORY: usize = 32;
 
-/// What a planner proposes.
+/// What the planning worker asks the registry to store.
 pub(super) struct NextPlan {
+    /// The few fields that every worker gets with each renewal of its lease.
     pub(super) header: Header,
-    /// The body, which is all that the next planner needs, if it has changed.
+    /// The encoded plan for the next planner to read, or `None` if the stored one is still right.
     pub(super) body: Option<String>,
     /// The parts that have changed.
     pub(super) parts: Vec<(WorkerId, String)>,
@@ -44,8 +46,8 @@ pub(super) struct NextPlan {
 
 /// Computes the next plan.
 ///
-/// Returns `None` while the lease table recovers from data loss. Some workers have not yet said
-/// what they own, and a plan would move their partitions needlessly.
+/// Returns `None` while the registry recovers from data loss. Some workers have not yet said what
+/// they own, and a plan would move their partitions needlessly.
 pub(super) fn next_plan(view: &View) -> Option<NextPlan> {
     if !view.unknown.is_empty() {
         return None;
@@ -54,6 +56,8 @@ pub(super) fn next_plan(view: &View) -> Option<NextPlan> {
     let mut plan = census.plan.clone();
     let mode = mode::decide(&census, &mut plan);
     let version = Some(view.version.to_string());
+    // New members have only a short time to announce that they follow plans. While one has yet to
+    // do so, the next plan should come soon.
     let is_provisional = !plan.unannounced.is_empty();
     let mut next = NextPlan {
         header: Header { mode, version, is_provisional, ..Header::default() },
@@ -63,6 +67,8 @@ pub(super) fn next_plan(view: &View) -> Option<NextPlan> {
         replaces_damaged: census.is_damaged,
     };
     if mode != Some(Mode::Planned) {
+        // Without a plan to follow, the registry decides who owns what. So drop the state that is
+        // valid only while plans decide that.
         plan.shares.clear();
         plan.baselines = Baselines::default();
         plan.incidents.trials.clear();
@@ -73,7 +79,8 @@ pub(super) fn next_plan(view: &View) -> Option<NextPlan> {
     Some(next)
 }
 
-/// Gives each partition an owner, and records the result in `plan` and `next`.
+/// Gives each partition an owner, as far as the members' limits leave room, and records the result
+/// in `plan` and `next`.
 fn assign(census: &Census<'_>, plan: &mut Plan, next: &mut NextPlan) {
     let mut draft = Draft::new(census);
     slowdown::detect(census, &mut plan.baselines, &mut draft);

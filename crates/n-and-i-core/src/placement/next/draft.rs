@@ -1,4 +1,4 @@
-//! The next plan while it is being made.
+//! The next *plan*, which assigns partitions to workers by load, while it is being made.
 //!
 //! The numeric planner knows workers only by index, and nothing of their history. A draft
 //! translates in both directions, and carries the previous plan over so that few partitions move:
@@ -30,22 +30,29 @@ use crate::worker_id::WorkerId;
 /// The planner's input: the members in the order of the census (the decoded view), and then the
 /// vacancies.
 pub(super) struct Draft {
+    /// The id of each entry in `workers`. A vacancy has that of the departed member, or a
+    /// placeholder.
     ids: Vec<WorkerId>,
     pub(super) workers: Vec<Worker>,
     /// The most partitions that each worker can have.
     limits: Vec<usize>,
+    /// Each partition's load, and its owner so far as an index into `workers`.
     pub(super) partitions: Vec<Partition>,
     /// Each partition's owner before this plan.
     previous: Vec<Option<WorkerId>>,
-    /// Whether a member is new, even as the successor of another.
+    /// Whether any member had no share in the previous plan. Unlike a worker's `is_new`, this
+    /// includes a successor that inherits a share and has its predecessor's weight.
     pub(super) has_newcomer: bool,
     /// Each partition's fraction of the group's work.
     costs: Vec<f64>,
-    /// The partitions that have moved before the planner runs.
+    /// The partitions that the rules for failing work and slow workers have moved, before the
+    /// planner runs.
     relocated: BTreeMap<u16, Cause>,
 }
 
 impl Draft {
+    /// Starts a draft from the previous plan. Partitions that no member or vacancy takes over, or
+    /// that exceed a member's limit, have no owner yet.
     pub(super) fn new(census: &Census<'_>) -> Self {
         let partitions = census.partitions();
         let previous = vec![None; partitions.len()];
@@ -73,16 +80,16 @@ impl Draft {
         draft
     }
 
-    /// Gives each member its previous share, or that of one predecessor. Returns the shares that
-    /// are left.
+    /// Gives each member its previous share, or that of one predecessor. Returns the shares of the
+    /// departed members that have no successor.
     fn add_members<'a>(&mut self, census: &Census<'_>, shares: &'a [Share]) -> Vec<&'a Share> {
         let mut left: BTreeMap<_, _> = shares.iter().map(|share| (share.worker, share)).collect();
         let mut own: Vec<_> =
             census.members.iter().map(|member| left.remove(&member.view.id)).collect();
         self.has_newcomer = own.iter().any(Option::is_none);
-        // The lease table may have granted a successor some partitions before this plan. The
-        // successor then inherits the share that those belong to. With any other share, they would
-        // move a second time.
+        // The registry may have granted a successor some partitions before this plan. The successor
+        // then inherits the share that those belong to. With any other share, they would move a
+        // second time.
         for (share, member) in own.iter_mut().zip(&census.members) {
             if share.is_none()
                 && let Some(owned) = member.view.partitions.last()
@@ -98,16 +105,18 @@ impl Draft {
             let weight = member.report.weight.map(u32::from).or(before).unwrap_or(1);
             let mut worker = Worker::new(weight);
             worker.is_new = before != Some(weight);
+            // A member that is overdue with its renewals may have crashed, so it gets nothing more.
             worker.is_closed = member.view.is_silent;
             self.add(member.view.id, worker, share);
         }
         departed.collect()
     }
 
-    /// Reserves a share for each vacancy. Balancing waits until the vacancies are filled or have
-    /// expired.
+    /// Reserves a share for each of `count` vacancies. If there is a vacancy, it also pins all
+    /// owned partitions, so that balancing waits until the vacancies are filled or have expired.
     fn add_vacancies(&mut self, count: usize, departed: &[&Share]) {
-        // The latest departures come last, and their vacancies expire last.
+        // `departed` is in the order of departure. If there are fewer vacancies than that, the
+        // oldest have expired, so keep the last shares.
         for share in &departed[departed.len().saturating_sub(count)..] {
             let mut vacancy = Worker::new(share.weight);
             vacancy.is_closed = true;
@@ -125,9 +134,9 @@ impl Draft {
         }
     }
 
-    /// Appends a worker with its share. The partitions of a vacancy are pinned, and so are those of
-    /// a *silent* member, which is overdue with its renewals. If a partition is in two shares, the
-    /// first one keeps it.
+    /// Appends a worker with its share. If the worker is closed, its partitions are pinned. At this
+    /// stage that means a vacancy, or a member that is overdue with its renewals. If a partition is
+    /// in two shares, the first one keeps it.
     fn add(&mut self, id: WorkerId, worker: Worker, share: Option<&Share>) {
         for partition in share.iter().flat_map(|share| share.partitions.iter()) {
             if let Some(entry) = self.partitions.get_mut(usize::from(partition))
@@ -143,6 +152,8 @@ impl Draft {
 
     /// Returns the partitions whose owner differs from the previous plan, each with its cause.
     pub(super) fn moves(&self, census: &Census<'_>, outcome: &Outcome) -> Vec<Move> {
+        // A move counts as caused by load only if the planner has taken the partition from one
+        // worker, and given it to another that is not new.
         let mut causes = vec![Cause::Membership; self.partitions.len()];
         for step in outcome.moves.iter().filter(|step| step.from.is_some()) {
             if !self.workers[step.to].is_new {
@@ -161,10 +172,11 @@ impl Draft {
         all.filter(|change| change.from != Some(change.to)).collect()
     }
 
-    /// Returns the new shares.
+    /// Returns the new shares. The first `members` of the draft's workers are members, and the
+    /// others vacancies.
     ///
-    /// The vacancies come first. A member that leaves later then follows them, so the next draft
-    /// finds the departed members in the order of their departure.
+    /// In the result the vacancies come first. A member that leaves later is then listed after
+    /// them, so the next draft finds the departed members in the order of their departure.
     pub(super) fn into_shares(self, members: usize, outcome: &Outcome) -> Vec<Share> {
         let mut sets = vec![Vec::new(); self.ids.len()];
         for (partition, owner) in (0..=u16::MAX).zip(&outcome.owners) {

@@ -1,4 +1,5 @@
-//! Decides whether a group follows a plan or shares by count.
+//! Decides whether a group follows a *plan*, which assigns partitions by load, or *shares by
+//! count*, which gives each member equally many.
 //!
 //! A plan works only if every member follows it. Otherwise some partitions would be wanted by two
 //! workers, and others by none. So the whole group falls back on sharing by count if a member does
@@ -13,14 +14,17 @@ use crate::placement::header::Mode;
 use crate::placement::periods::{Periods, elapsed};
 use crate::placement::plan::Plan;
 
-/// How many intervals a member has to acknowledge a new part.
+/// How many intervals a member has to acknowledge a new part, by owning its partitions or by
+/// listing them in its note.
 const INTERVALS_TO_FOLLOW: u64 = 3;
-/// For how many periods of load reports the group shares by count after a member has failed to do
-/// that.
+/// For how many periods of load reports the group shares by count after a member has failed to
+/// acknowledge its part in time.
 const SUSPENDED_PERIODS: u32 = 10;
 
-/// Returns the group's mode, and updates the plan's grace periods. Returns `None` to postpone the
-/// decision.
+/// Returns the group's mode, or `None` to postpone the decision until more notes have arrived.
+///
+/// Also updates two timers in `plan`: since when each member has lacked a weight (`unannounced`),
+/// and since when planning is suspended because a member ignored its part (`suspended_at`).
 pub(super) fn decide(census: &Census<'_>, plan: &mut Plan) -> Option<Mode> {
     let now = census.view.at.as_micros();
     let periods = Periods::new(census.view.terms);
@@ -29,7 +33,7 @@ pub(super) fn decide(census: &Census<'_>, plan: &mut Plan) -> Option<Mode> {
     if census.is_too_large() {
         return Some(Mode::ByCount(ByCount::TooLarge));
     }
-    // The plan is gone, but notes show that there was one.
+    // The plan is gone, as after data loss, but notes still list the partitions that it assigned.
     let is_rebuilding = plan.shares.is_empty()
         && census.members.iter().any(|member| member.report.planned.is_some());
     // Before the first plan, a member that owns partitions without having published a weight must
@@ -44,6 +48,8 @@ pub(super) fn decide(census: &Census<'_>, plan: &mut Plan) -> Option<Mode> {
         let since = census.plan.unannounced.get(&view.id).copied().unwrap_or(now);
         // A stamp identifies a write, so zero means that no part is stored for the member.
         let took_by_count = is_first_plan && view.part.stamp == 0 && !view.partitions.is_empty();
+        // A group that already shares by count for this reason grants no grace period. It would
+        // follow a plan for that long, and then fall back again.
         let was_mixed = census.mode == Some(Mode::ByCount(ByCount::MixedGroup));
         if was_mixed || took_by_count || elapsed(since, now) >= periods.interval / 2 {
             plan.unannounced.clear();
@@ -51,6 +57,7 @@ pub(super) fn decide(census: &Census<'_>, plan: &mut Plan) -> Option<Mode> {
         }
         plan.unannounced.insert(view.id, since);
     }
+    // The stamp of a part is also the time of its write, in microseconds.
     let is_stuck = |member: &DecodedWorker<'_>| {
         ignores_part(member)
             && now.saturating_sub(member.view.part.stamp)

@@ -17,7 +17,11 @@ use crate::placement::part::Part;
 use crate::placement::plan::{Move, Plan};
 use crate::worker_id::WorkerId;
 
-/// Returns the parts that differ from the stored ones, which also repairs damaged parts.
+/// Returns the encoded parts that differ from the stored ones, which also repairs damaged parts. If
+/// the group has not followed a plan until now, it returns all parts.
+///
+/// `moves` are the moves of this plan. `too_hot` has the partitions whose load exceeds every
+/// worker's fair share.
 pub(super) fn changed(
     census: &Census<'_>,
     plan: &Plan,
@@ -28,6 +32,7 @@ pub(super) fn changed(
         too_hot.iter().filter_map(|index| u16::try_from(*index).ok()).collect();
     let sets: BTreeMap<_, _> =
         plan.shares.iter().map(|share| (share.worker, &share.partitions)).collect();
+    // A part need not list the third cause, a change of membership, which is the default.
     let causes = [Cause::Load, Cause::Failure].map(|cause| {
         let affected = moves.iter().filter(|change| change.cause == cause);
         (cause, affected.map(|change| change.partition).collect::<PartitionSet>())
@@ -42,8 +47,9 @@ pub(super) fn changed(
         if census.mode == Some(Mode::Planned) && member.part.as_ref().is_some_and(is_current) {
             return None;
         }
-        // Loads and causes are included only for the partitions that the worker does not own yet,
-        // and for no more of them than fit in a part.
+        // The worker continues to measure from an arriving partition's earlier load, and logs the
+        // cause of its move. It needs neither for the partitions that it owns already. Include no
+        // more of the others than fit in a part.
         let arriving = set.difference(&member.view.partitions);
         let arriving = arriving.lowest(u32::try_from(MAX_LOADS).unwrap_or(u32::MAX));
         let loads = arriving

@@ -3,9 +3,12 @@
 //! Work that records what it has done records less on a slow worker, and balancing would answer
 //! with more work. But demand falls partition by partition, or everywhere. So if nearly all loads
 //! of one worker fall below their *baselines*, which are their averages over the last hours, the
-//! worker gets no more than it would by count. `docs/internals/placement-rules.md` has the rules.
+//! worker is in a *slowdown*. It then gets no more than its share *by count*, the number of
+//! partitions that it would have by weight alone. `docs/internals/placement-rules.md` has the
+//! rules.
 //!
-//! A *period* is the time between two load reports. The *floor* is the ratio of load to baseline
+//! A *period* is the time between two load reports. A member's *trend* is the range, from `low` to
+//! `high`, that holds most of its partitions' ratios of load to baseline. The *floor* is the ratio
 //! that the group's best member still reaches on most of its partitions, and at most one.
 
 mod trend;
@@ -24,33 +27,41 @@ use crate::placement::report::Unit;
 use crate::worker_id::WorkerId;
 use trend::{Trend, Trends};
 
-/// A slowdown begins when a member's ratios of load to baseline fall below this fraction of the
-/// group's.
+/// A slowdown begins when the top of a member's trend falls below this fraction of the floor.
 const BEGINS: f64 = 0.85;
-/// A slowdown ends above this fraction. The gap keeps it from ending and beginning by noise.
+/// A slowdown ends above this fraction of the floor. The gap to [`BEGINS`] keeps it from ending and
+/// beginning by noise.
 const ENDS: f64 = 0.95;
-/// Operators are told of a slowdown below this fraction. A milder one still protects the worker.
+/// Operators are told of a slowdown below this fraction of a typical other member's ratio. A milder
+/// one limits the worker's partitions all the same.
 const IS_REPORTED: f64 = 0.7;
-/// If loads are time spent, they fall on a faster machine too. Only a hang takes them below this
-/// fraction.
+/// Replaces [`IS_REPORTED`] if loads are time spent. Those fall on a faster machine too, but only a
+/// hang takes them below this fraction. Likewise, a partition with less than this fraction of its
+/// baseline counts as having no work.
 const IS_HUNG: f64 = 0.05;
-/// Within this many periods, the smoothed loads of a hung worker decay below [`IS_HUNG`].
+/// Within this many periods, the smoothed loads of a hung worker decay below [`IS_HUNG`]. A worker
+/// whose time spent is still higher by then has become faster.
 const PERIODS_TO_HANG: u32 = 12;
+/// For how many periods a slowdown must last before partitions move away or operators are told.
 /// Workers report at different times, so a fall everywhere looks like a slowdown for a period.
 const CONFIRMING_PERIODS: u32 = 3;
-/// A partition is hot if it is more than this fraction of a fair share.
+/// A partition is *hot*, and among the first to leave a slow member, if its baseline exceeds this
+/// fraction of that member's fair share of all baselines.
 const HOT: f64 = 0.125;
 /// The time constant of the baselines. It is long enough to notice a decline of 1 % a minute.
 const MEMORY: Duration = Duration::from_secs(3 * 3_600);
 
-/// Updates the baselines and the slowdowns. Closes the slow members to further work, and makes
-/// their partitions count with the loads that they would have on a healthy member.
+/// Updates the baselines and the slowdowns. In the `draft` of the next plan, closes the slow
+/// members to further partitions, and makes their partitions count with the loads that they would
+/// have on a healthy member.
 pub(super) fn detect(census: &Census<'_>, baselines: &mut Baselines, draft: &mut Draft) {
     let now = census.view.at.as_micros();
+    // The loads are only numbers of tasks, which do not fall when a worker is slow.
     if census.unit != Unit::Recorded {
         *baselines = Baselines::default();
         return;
     }
+    // There are no baselines yet, or the stored list is damaged.
     if baselines.rates.len() != draft.partitions.len() {
         let rates = alloc::vec![0.0; draft.partitions.len()];
         *baselines = Baselines { rates, started_at: now, updated_at: now, slowdowns: [].into() };
@@ -84,7 +95,7 @@ fn slowdowns(
 ) -> BTreeMap<WorkerId, Slowdown> {
     let now = census.view.at.as_micros();
     // A baseline outlasts its load by hours, so it does not show that there is work to do now. The
-    // previous plan has the partition's latest load.
+    // partition's latest load, which the previous plan has, does.
     let was_busy = |partition: u16| {
         let baseline = baselines.rates.get(usize::from(partition)).copied().unwrap_or(0.0);
         let latest = census.plan.loads.get(&partition).map_or(0.0, |load| load.rate());
@@ -94,9 +105,10 @@ fn slowdowns(
     let slow = all.filter_map(|(index, (member, trend))| {
         let known = baselines.slowdowns.get(&member.view.id).copied();
         let new = Slowdown { since: now, seen_at: now, is_reported: false };
-        // A member that has never recorded a load may be idle, or hung from its start. One
-        // partition that was busy until it came to this member is evidence enough of a hang. `shed`
-        // may take that partition away again, so only the member's first load ends the slowdown.
+        // A member that has never recorded a load still reports numbers of tasks. It may be idle,
+        // or hung from its start. One partition that was busy until it came to this member is
+        // evidence enough of a hang. `shed` may take that partition away again, so only the
+        // member's first load ends the slowdown.
         let has_never_recorded =
             member.report.unit != Unit::Recorded && !member.report.loads.is_empty();
         let ongoing = Slowdown { seen_at: now, ..known.unwrap_or(new) };
@@ -107,7 +119,9 @@ fn slowdowns(
             Some(_) if has_never_recorded => ongoing,
             None if has_never_recorded && member.view.partitions.iter().any(was_busy) => new,
             Some(_) if high < ENDS * trends.floor => ongoing,
-            // The smoothed loads of a worker that has recovered are still rising.
+            // The loads are back, but their smoothed values are still rising, and would make the
+            // worker look less busy than it is. So a confirmed slowdown goes on for a few more
+            // periods.
             Some(known)
                 if is_lasting(census, known)
                     && elapsed(known.seen_at, now) < confirmation(census) =>
@@ -126,8 +140,9 @@ fn slowdowns(
     slow.collect()
 }
 
-/// Ends the slowdown of each member whose time spent has levelled off, and takes its loads for the
-/// new normal.
+/// Ends the slowdown of each member that has in fact become faster, and makes its loads the
+/// baselines. Such a member records time spent, and after [`PERIODS_TO_HANG`] its loads are still
+/// too high for a hang.
 #[expect(clippy::cast_possible_truncation, reason = "a load is an `f32`")]
 fn adopt_speedups(census: &Census<'_>, baselines: &mut Baselines, draft: &Draft, trends: &Trends) {
     let patience = PERIODS_TO_HANG * Periods::new(census.view.terms).report;
@@ -148,15 +163,18 @@ fn adopt_speedups(census: &Census<'_>, baselines: &mut Baselines, draft: &Draft,
     }
 }
 
+/// Returns whether the member with this index is in a slowdown, even an unconfirmed one.
 fn is_slow(census: &Census<'_>, slowdowns: &BTreeMap<WorkerId, Slowdown>, member: usize) -> bool {
     census.members.get(member).is_some_and(|member| slowdowns.contains_key(&member.view.id))
 }
 
-/// Returns whether the loads have been low for longer than staggered reports can explain.
+/// Returns whether the slowdown is *confirmed*: the loads have been low for longer than staggered
+/// reports can explain.
 fn is_lasting(census: &Census<'_>, slowdown: Slowdown) -> bool {
     elapsed(slowdown.since, slowdown.seen_at) >= confirmation(census)
 }
 
+/// Returns the length of [`CONFIRMING_PERIODS`] in this group.
 fn confirmation(census: &Census<'_>) -> Duration {
     CONFIRMING_PERIODS * Periods::new(census.view.terms).report
 }
@@ -173,6 +191,7 @@ fn update(census: &Census<'_>, baselines: &mut Baselines, draft: &Draft, trends:
     let age = elapsed(baselines.started_at, now).min(MEMORY);
     for (baseline, partition) in baselines.rates.iter_mut().zip(&draft.partitions) {
         let trend = partition.owner.and_then(|owner| *trends.members.get(owner)?);
+        // Nearly all loads of the owner have risen, and clearly more than those of the group.
         let has_risen = trend.is_some_and(|trend| BEGINS * trend.low > trends.ceiling);
         let is_slow =
             partition.owner.is_some_and(|owner| is_slow(census, &baselines.slowdowns, owner));
@@ -192,10 +211,12 @@ fn update(census: &Census<'_>, baselines: &mut Baselines, draft: &Draft, trends:
     }
 }
 
-/// Moves the partitions that a slow member has beyond its share by count.
+/// Moves the partitions that a member has beyond its share by count to healthy members, once its
+/// slowdown is confirmed.
 ///
-/// Hot partitions go first, and then the lowest baselines: those partitions may never have run at
-/// full speed, and the others are the evidence of the slowdown.
+/// Hot partitions go first, and then those with the lowest baselines, which may never have run at
+/// full speed. The partitions with higher baselines stay, because their fall is the evidence of the
+/// slowdown.
 pub(super) fn shed(census: &Census<'_>, baselines: &Baselines, draft: &mut Draft) {
     let slowdown = |member: usize| baselines.slowdowns.get(&census.members[member].view.id);
     let (slow, mut targets): (Vec<_>, Vec<_>) =

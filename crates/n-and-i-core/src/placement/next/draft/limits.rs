@@ -1,8 +1,10 @@
 //! Keeps each worker within its limit of partitions.
 //!
-//! A worker may publish a limit, and failover adds a bound of its own. The numeric planner needs
-//! room for every partition. If the limits leave too little, the partitions that do not fit go to
-//! an imaginary extra worker, which means that they stay unowned.
+//! A [`Draft`] is the next assignment of partitions while it is being made. A worker may publish a
+//! limit, and *failover*, which moves failing work to healthy workers, adds a bound of its own. The
+//! numeric planner, which balances the load, needs room for every partition. If the limits leave
+//! too little, the partitions that do not fit go to an imaginary extra worker, which means that
+//! they stay unowned.
 //!
 //! A worker's *fair count* is the number of partitions that it would have by weight alone. A
 //! *vacancy* stands for the expected successor of a departed member.
@@ -13,12 +15,14 @@ use super::Draft;
 use crate::placement::census::{Census, DecodedWorker};
 use crate::placement::planner::{self, Outcome, Worker};
 
-/// Failover fills no worker beyond this multiple of its fair count. Two is the least that lets one
-/// of two equal workers take over from the other.
+/// Failover fills no worker beyond this multiple of its fair count, which bounds how much work it
+/// can pile on one healthy worker. Two is the least that lets one of two equal workers take over
+/// from the other.
 const MAX_FAIR_COUNTS: usize = 2;
 
 impl Draft {
-    /// Reads the members' limits, and takes from each member the partitions beyond its limit.
+    /// Reads the members' limits, and leaves the partitions beyond a member's limit without an
+    /// owner, for the planner to place.
     pub(super) fn apply_limits(&mut self, census: &Census<'_>) {
         let limit = |worker: &DecodedWorker<'_>| {
             worker.report.max_partitions.map_or(usize::MAX, |max| max.get() as usize)
@@ -61,7 +65,9 @@ impl Draft {
         bounded.collect()
     }
 
-    /// Keeps the planner within the [bounded rooms](Self::bounded_rooms) too.
+    /// Lowers the limits to the [bounded rooms](Self::bounded_rooms), so that balancing also fills
+    /// no worker beyond twice its fair count. Failover calls this while any worker has failures on
+    /// record.
     pub(crate) fn bound_planner(&mut self) {
         let rooms = self.bounded_rooms();
         let unowned = self.partitions.iter().filter(|partition| partition.owner.is_none()).count();
@@ -73,11 +79,11 @@ impl Draft {
         }
     }
 
-    /// Runs the planner. In the outcome, a partition that nobody has room for has an owner beyond
-    /// the last worker.
+    /// Runs the planner. In the outcome, a partition that nobody has room for has the index of the
+    /// imaginary extra worker as its owner, which is one beyond the last worker.
     ///
-    /// Those are the lightest of the partitions without an owner. So no running work makes way for
-    /// other work.
+    /// The partitions that are left over are the lightest of those that had no owner. So no running
+    /// work makes way for other work.
     pub(crate) fn solve(&mut self) -> Outcome {
         let room = self.rooms().into_iter().fold(0, usize::saturating_add);
         let all = (0..=u16::MAX).zip(&self.partitions);

@@ -1,7 +1,9 @@
-//! Questions about a draft, and moves that are decided before the planner runs.
+//! What the rules for failing work and slow workers ask of a draft, and how they move partitions in
+//! it. They run before the *planner*, which balances the load.
 //!
-//! A *draft* is the next plan while it is being made. It names workers by index. A *closed* worker
-//! receives further partitions only if nobody else can take them.
+//! A *draft* is the next assignment of partitions to workers while it is being made. It names
+//! workers by index. A *closed* worker receives further partitions only if nobody else can take
+//! them.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -11,6 +13,7 @@ use crate::partitions::PartitionSet;
 use crate::placement::diagnostic::Cause;
 
 impl Draft {
+    /// Returns the worker that the draft gives the partition to so far, which need not own it yet.
     pub(crate) fn owner(&self, partition: u16) -> Option<usize> {
         self.partitions.get(usize::from(partition))?.owner
     }
@@ -26,6 +29,8 @@ impl Draft {
         sorted
     }
 
+    /// Returns whether a worker still has to get its share of the load, as after it has joined or
+    /// changed its weight.
     pub(crate) fn has_new_worker(&self) -> bool {
         self.workers.iter().any(|worker| worker.is_new)
     }
@@ -39,7 +44,8 @@ impl Draft {
         counts
     }
 
-    /// Returns how many partitions a worker would have by count and weight, rounded up.
+    /// Returns how many partitions a worker would have if they were divided by weight, regardless
+    /// of their load. Rounds up.
     pub(crate) fn fair_count(&self, worker: usize) -> usize {
         self.fair_counts()[worker]
     }
@@ -53,18 +59,20 @@ impl Draft {
         counts.map(|count| usize::try_from(count).unwrap_or(usize::MAX)).collect()
     }
 
-    /// Returns the fraction of the group's work that a worker should have.
+    /// Returns the fraction of the group's work that a worker should have by its weight.
     pub(crate) fn fair_share(&self, worker: usize) -> f64 {
         self.workers[worker].capacity()
             / self.workers.iter().map(|worker| worker.capacity()).sum::<f64>()
     }
 
-    /// Returns the fraction of the group's work that a worker lacks for its fair share.
+    /// Returns the fraction of the group's work that a worker lacks for its fair share. It is
+    /// negative if the worker has more.
     pub(crate) fn shortfall(&self, worker: usize) -> f64 {
         self.fair_share(worker) - self.carried()[worker]
     }
 
-    /// Puts open workers before closed ones, and then the least busy first.
+    /// Sorts workers by how suitable they are for further work: open ones before closed ones, and
+    /// then by least work per unit of weight.
     pub(crate) fn sort_by_preference(&self, workers: &mut [usize]) {
         let carried = self.carried();
         workers.sort_by_key(|&index| {
@@ -74,8 +82,9 @@ impl Draft {
         });
     }
 
-    /// Returns a new owner for each partition: the least busy of the `targets`, and an open one if
-    /// there is any. Leaves out the partitions that no target has [room](Self::bounded_rooms) for.
+    /// Chooses a new owner for each partition, without moving it: the one of the `targets` that
+    /// would then have the least work per unit of weight, and an open one if there is any. Leaves
+    /// out the partitions that no target has [room](Self::bounded_rooms) for.
     pub(crate) fn distribute(&self, partitions: &[u16], targets: &[usize]) -> Vec<(u16, usize)> {
         let mut carried = self.carried();
         let mut rooms = self.bounded_rooms();
@@ -109,7 +118,7 @@ impl Draft {
         }
     }
 
-    /// Leaves the planner only the partitions that have no owner.
+    /// Keeps the planner from moving any partition that has an owner. It still places the others.
     pub(crate) fn pin_all(&mut self) {
         for partition in &mut self.partitions {
             partition.is_pinned |= partition.owner.is_some();

@@ -7,7 +7,7 @@
 //!
 //! A worker with failures is a *suspect*. After a successful trial it is on *probation*: it is
 //! *closed* to further work, except for *probes*, partitions that test whether it has been
-//! repaired.
+//! repaired. A `member` is a worker's index in the group.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -17,22 +17,25 @@ use crate::partitions::PartitionSet;
 use crate::placement::incidents::Suspect;
 use crate::placement::periods::elapsed;
 
-/// Long enough for three quick failures and their report. Restart delays do not depend on the
-/// interval.
+/// The shortest trial. It is long enough for work that fails at once to fail three times on its
+/// target, and so be reported. It is a fixed time, because restart delays do not depend on the
+/// group's interval.
 pub(super) const MIN_TRIAL: Duration = Duration::from_secs(15);
+/// The longest trial, however slowly the work fails.
 const MAX_TRIAL: Duration = Duration::from_secs(1_920);
 /// The factor by which the batch grows after a successful trial.
 const GROWTH: u16 = 8;
-/// The longest wait after a miss. The missed trial was undone, so the work waits where it was.
+/// The longest wait for the next trial after a miss. Meanwhile the failing work stays with the
+/// worker that it was on.
 const MAX_BACKOFF: Duration = Duration::from_secs(3_840);
-/// The longest wait of a member that [is stranded](Failover::is_stranded).
+/// The longest wait for the next trial of a member that [is stranded](Failover::is_stranded).
 const MAX_BACKOFF_IF_STRANDED: Duration = Duration::from_secs(240);
 /// Workers recover from a shared outage up to a restart delay apart. For this long, a difference
 /// between them is no reason for a trial.
 const AFTER_OUTAGE: Duration = Duration::from_secs(120);
 
 impl Failover<'_> {
-    /// Returns the member's record, and opens one if there is none.
+    /// Returns the member's record as a suspect, and opens one if there is none.
     pub(super) fn suspect(&mut self, member: usize) -> &mut Suspect {
         let new = Suspect { trial_length: whole_seconds(MIN_TRIAL), ..Suspect::default() };
         self.incidents.suspects.entry(self.evidence.members[member].id).or_insert(new)
@@ -50,6 +53,7 @@ impl Failover<'_> {
             let health = &self.evidence.members[member];
             let id = health.id;
             let failing = health.failing.len();
+            // `None` if no trial of this member runs. Otherwise whether that trial is a probe.
             let is_probe = self.incidents.trials.get(&id).map(|trial| trial.is_probe);
             if health.unhealthy.is_empty() && is_probe.is_none() {
                 continue;
@@ -60,6 +64,8 @@ impl Failover<'_> {
             let length = health.onset.min(MAX_TRIAL) * 5 / 2 + self.periods.interval;
             let length = whole_seconds(length.clamp(MIN_TRIAL, MAX_TRIAL));
             let suspect = self.suspect(member);
+            // Over twice as many partitions fail as when the latest trial began, which suggests a
+            // new fault.
             let has_spread = failing > 2 * u32::from(suspect.failing);
             let starts_over = match is_probe {
                 // No trial runs. A backoff must not delay the answer to a new fault, or keep the
@@ -69,8 +75,11 @@ impl Failover<'_> {
                         || has_newcomer
                         || (has_spread && suspect.misses > 0)
                 }
-                // The long trial of a slow failure must not hold up a worker that has broken since.
+                // Failing work is on trial elsewhere. If that trial is long because its work fails
+                // slowly, and the worker has since broken in a way that shows quickly, give the
+                // trial up. It would delay the rescue of the other work.
                 Some(false) => has_spread && 2 * length < suspect.trial_length,
+                // A probe runs. Its failure counts against the probation instead.
                 Some(true) => false,
             };
             if starts_over {
@@ -104,13 +113,15 @@ impl Failover<'_> {
             let Suspect { since, wait, misses, .. } = *self.suspect(member);
             // Failing work records little load, so balancing would send more. The member is closed
             // until a miss has shown that it is not at fault. That also goes for a member whose
-            // healthier peers are full: they can run no trial, but balancing could still exchange
-            // their busiest work for failing work.
+            // healthier peers have no room: they can run no trial, but balancing could still
+            // exchange their busiest work for failing work.
             let may_be_at_fault =
                 !targets.is_empty() || (has_healthier && self.is_failing_below_share(member));
             if may_be_at_fault && misses == 0 {
                 self.draft.workers[member].is_closed = true;
             }
+            // There is no healthier member, as in a shared outage, or none has room. Each plan
+            // renews the wait below, so it counts from when a target appears.
             if targets.is_empty() {
                 self.postpone(member, AFTER_OUTAGE);
                 continue;
@@ -124,12 +135,12 @@ impl Failover<'_> {
     }
 
     /// Returns whether all of the group's work fails on the member, and too slowly for a short
-    /// trial to notice.
+    /// trial to notice. Its backoff is then kept short.
     ///
     /// The member may then have got the work by a trial that only seemed to succeed, and the
-    /// previous owner may recover at any time. The bound of twice a worker's fair number of
-    /// partitions does not prevent this in a group with one partition, or with two workers.
-    /// Frequent trials cost nothing here, because no work runs.
+    /// previous owner may recover at any time. Trials fill no worker beyond twice its fair number
+    /// of partitions, but that can be all of them in a group with one partition, or with two
+    /// workers. Frequent trials cost nothing here, because no work runs.
     fn is_stranded(&self, member: usize) -> bool {
         let health = &self.evidence.members[member];
         health.failing.len() == self.census.view.terms.partitions && health.onset > MIN_TRIAL / 2
@@ -142,7 +153,8 @@ impl Failover<'_> {
         suspect.failing = u16::try_from(failing.len()).unwrap_or(u16::MAX);
         let batch = usize::from(suspect.batch);
         let misses = usize::from(suspect.misses);
-        // The partition or the target may have caused a miss, so the next trial takes others.
+        // The partition or the target may have caused a miss, so each miss moves on to the next
+        // partition and, for a batch of one, to the next target.
         let turn = misses % failing.len();
         failing.rotate_left(turn);
         failing.truncate(batch.max(1));
@@ -154,7 +166,9 @@ impl Failover<'_> {
         self.start_trial(member, &moves, false);
     }
 
-    /// Applies the verdict of a trial, in which the `recovered` partitions have run elsewhere.
+    /// Applies the verdict of a trial that moved failing work away from the member. After a
+    /// success, the member is on probation and its next batch is larger. After a miss, it backs
+    /// off. `recovered` has the partitions that have run on their targets.
     pub(super) fn end_evacuation(
         &mut self,
         member: usize,
@@ -165,11 +179,12 @@ impl Failover<'_> {
         if has_succeeded {
             suspect.batch = suspect.batch.max(1).saturating_mul(GROWTH);
             self.begin_probation(member, recovered);
-            // Work that recovers on another worker does not fail because it is concentrated.
+            // A probation is lifted if the other workers seem to fail under the extra work. This
+            // work has recovered on another worker, which speaks against that. So reset that timer.
             self.incidents.harmful_since = None;
         } else {
-            // A trial may take a healthy worker down for its length, so the backoff is a multiple
-            // of that length.
+            // Work that crashes its program may take a healthy target down for the length of a
+            // trial. So the backoff starts at that length, and quadruples with each miss.
             let backoff = seconds(suspect.trial_length)
                 .saturating_mul(4_u32.saturating_pow(suspect.misses.into()));
             suspect.batch = 1;
@@ -180,8 +195,8 @@ impl Failover<'_> {
         }
     }
 
-    /// Keeps a trial's target from becoming a suspect because the trial's `partition` has failed on
-    /// it.
+    /// Keeps `member`, the target of a trial, from being blamed because the trial's `partition` has
+    /// failed on it.
     ///
     /// The partition may have taken the target's other work down, as by crashing their program.
     /// That work gets time to restart before the target starts a trial of its own.
@@ -205,7 +220,7 @@ impl Failover<'_> {
 /// Returns whether the suspect's fault is over, so that its next failure is a new incident.
 ///
 /// A pause in the reports does not show that. Work that returns from a trial or after a probation
-/// needs as long as a trial to be reported again.
+/// needs as long as a trial to be reported again. So the pause must be longer than that.
 fn has_recovered(suspect: &Suspect, now: u64) -> bool {
     elapsed(suspect.failed_at, now) > seconds(suspect.trial_length).max(AFTER_OUTAGE) + MIN_TRIAL
 }

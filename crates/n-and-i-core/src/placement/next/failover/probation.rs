@@ -1,14 +1,16 @@
 //! Keeps work away from a worker that was at fault, and gives it back in steps.
 //!
 //! A worker without work reports no failures, so only work can show whether it has been repaired.
-//! After a wait it gets one partition as a *probe*, then four more, and then its share. A failed
-//! probe is a *strike*, which doubles the wait. So is a relapse right after the probation.
+//! During its *probation*, after a wait it gets one partition as a *probe*, then four more, and
+//! then its share of the load. A failed probe is a *strike*, which doubles the wait. So is a
+//! relapse right after the probation.
 //!
 //! Meanwhile the other workers carry its share, perhaps beyond their capacity. So the wait is
 //! bounded, and a probation that seems to make the others fail is lifted.
 //!
 //! A probe is a *trial*: a move that is undone if the work fails on its target. Trials also move
-//! failing work away from a worker, and one that is undone then is a *miss*.
+//! failing work away from a worker, and one that is undone then is a *miss*. A `member` is a
+//! worker's index in the group.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -20,7 +22,7 @@ use crate::placement::incidents::Probation;
 
 /// The wait before the first probe. It doubles with each further strike.
 const FIRST_WAIT: Duration = Duration::from_secs(120);
-/// Bounds the wait at 16 minutes.
+/// The most strikes that count. A probation begins with one, so the longest wait is 16 minutes.
 const MAX_STRIKES: u8 = 4;
 /// How many partitions return before the worker gets its share: one, and then the others.
 const PROBES: usize = 5;
@@ -30,7 +32,8 @@ impl Failover<'_> {
     /// run elsewhere.
     pub(super) fn begin_probation(&mut self, member: usize, recovered: &PartitionSet) {
         // A worker can pass its probes and still fail at its full share, as when it lacks memory.
-        // Its `Suspect` record then still has the strikes, so it relapses ever less often. The
+        // Its record of failures then still has the strikes of the last probation. The new
+        // probation continues from them, so that the worker waits longer after each relapse. The
         // record of a worker that has recovered in between has started over, without strikes.
         let new = Probation {
             strikes: self.suspect(member).strikes.min(MAX_STRIKES - 1) + 1,
@@ -47,7 +50,8 @@ impl Failover<'_> {
         probation.probes = candidates.into_iter().take(PROBES).collect();
     }
 
-    /// Keeps the planner from giving work to the members on probation.
+    /// Keeps the planner, which balances the load afterwards, from giving work to the members on
+    /// probation.
     pub(super) fn close_probationers(&mut self) {
         for id in self.incidents.probations.keys() {
             self.draft.workers[self.evidence.indices[id]].is_closed = true;
@@ -58,12 +62,17 @@ impl Failover<'_> {
     pub(super) fn start_probes(&mut self) {
         for (id, probation) in self.incidents.probations.clone() {
             let member = self.evidence.indices[&id];
-            // Planners of earlier releases store up to eight strikes.
+            // Clamp the strikes, because a worker of an earlier release may have stored up to
+            // eight.
             let wait = FIRST_WAIT * (1 << (probation.strikes.clamp(1, MAX_STRIKES) - 1));
-            // A probe shows nothing while the work fails on its present owner too.
+            // The probe waits while most work fails on the present owner of a probe partition,
+            // because a failure would then say nothing about this member.
             let mut owners = probation.probes.iter().filter_map(|probe| self.draft.owner(probe));
-            // A full member can take no probe, so its own work has to show that it has recovered.
+            // A member at its limit of partitions can take no probe, so its own work has to show
+            // that it has recovered. Until then, the probation goes on.
             let room = self.draft.rooms()[member];
+            // The probe also waits while a trial of the member runs, or the member is overdue with
+            // its renewals.
             let is_busy = self.incidents.trials.contains_key(&id)
                 || (room == 0 && self.is_failing_below_share(member))
                 || owners.any(|owner| owner != member && self.evidence.is_mostly_unhealthy(owner))
@@ -80,10 +89,11 @@ impl Failover<'_> {
                 self.start_trial(member, &moves, true);
                 continue;
             }
-            // Failover fills no worker beyond twice its fair number of partitions. That can leave a
-            // broken member with too much of its work to be probed. Ending its probation would give
-            // it back all that was rescued, so its own work must recover first. After a miss,
-            // though, that work has failed elsewhere too, and shows nothing.
+            // No probe is possible, which normally ends the probation. But trials fill no worker
+            // beyond twice its fair number of partitions. That can leave a broken member with too
+            // much of its work to be probed. Ending its probation would give it back all that was
+            // rescued, so its own work must recover first. After a miss, though, that work has
+            // failed elsewhere too, and shows nothing.
             let is_still_broken =
                 self.is_failing_below_share(member) && self.suspect(member).misses == 0;
             if !is_still_broken {
@@ -92,8 +102,10 @@ impl Failover<'_> {
         }
     }
 
-    /// Returns the moves of those `candidates` that run on a member with at least two partitions
-    /// more. So a member's only partition is never put at risk.
+    /// Returns the moves that would probe `member`, heaviest partition first.
+    ///
+    /// A candidate qualifies if it runs without failures, is in no trial, and its owner has at
+    /// least two partitions more than `member`. So a worker's only partition is never put at risk.
     fn probes(&self, member: usize, candidates: &PartitionSet) -> Vec<(u16, usize)> {
         let mut counts = self.draft.counts();
         let mut moves = Vec::new();
@@ -131,7 +143,8 @@ impl Failover<'_> {
         }
     }
 
-    /// Applies the verdict of a probe. The second success in a row ends the probation.
+    /// Applies the verdict of a probe. A failure is a strike, and restarts the wait. The second
+    /// success in a row ends the probation.
     pub(super) fn end_probe(&mut self, member: usize, has_succeeded: bool) {
         let id = self.evidence.members[member].id;
         let Some(probation) = self.incidents.probations.get_mut(&id) else { return };
@@ -146,8 +159,8 @@ impl Failover<'_> {
         }
     }
 
-    /// Ends each probation during which more work has begun to fail elsewhere than it keeps away
-    /// from its member.
+    /// Ends each probation that does lasting harm: the work that has begun to fail on other members
+    /// since it started exceeds the work that it keeps away from its own member.
     ///
     /// The concentration of work may be the cause, as when a worker runs out of memory well below
     /// twice its share. Giving the work back then loses less, even if the member is still broken.
@@ -166,7 +179,8 @@ impl Failover<'_> {
             self.incidents.harmful_since = None;
             return;
         }
-        // Workers that a trial has overloaded recover by themselves once it is undone.
+        // Workers that a trial has overloaded recover by themselves once it is undone. So the harm
+        // counts only if it outlasts the longest trial, plus time for the work to restart.
         let since = *self.incidents.harmful_since.get_or_insert(self.now);
         let longest_trial =
             self.incidents.suspects.values().map(|suspect| suspect.trial_length).max();
@@ -184,11 +198,13 @@ impl Failover<'_> {
         let health = &self.evidence.members[member];
         let Some(probation) = self.incidents.probations.remove(&health.id) else { return };
         let worker = &mut self.draft.workers[member];
+        // A member that is overdue with its renewals gets no work, whatever its probation.
         worker.is_closed = self.census.members[member].view.is_silent;
         // The planner gives a new worker its share at once, even in an idle group.
         worker.is_new = true;
         let suspect = self.suspect(member);
-        // The record stays until the member has shown that it can run that share.
+        // Keep the member's record of failures alive, with the strikes, as if it had just failed.
+        // If it cannot run its full share, the next probation then continues from those strikes.
         suspect.strikes = probation.strikes;
         suspect.failed_at = now;
         suspect.batch = 1;

@@ -1,4 +1,5 @@
-//! Runs a trial: moves a batch, watches it, and moves back what fails.
+//! Runs a *trial*, which finds out whether a worker is at fault for failing work: moves a batch of
+//! partitions, watches it, and moves back what fails.
 //!
 //! Workers report failures, but not successes. So a partition has passed if it has been on its
 //! target for the trial's length without a report. Each trial tests one worker, the *suspect*. An
@@ -13,7 +14,8 @@ use crate::placement::diagnostic::Cause;
 use crate::placement::incidents::Trial;
 
 impl Failover<'_> {
-    /// Moves each partition to the member beside it, as a trial of `suspect`.
+    /// Starts a trial of the member `suspect`. Each of the `moves` is a partition and its target.
+    /// The trial remembers the partition's present owner, so that the move can be undone.
     pub(super) fn start_trial(&mut self, suspect: usize, moves: &[(u16, usize)], is_probe: bool) {
         let mut trial =
             Trial { arrived_at: None, size: moves.len(), is_probe, partitions: [].into() };
@@ -24,6 +26,7 @@ impl Failover<'_> {
             self.draft.relocate(partition, to, if is_probe { Cause::Load } else { Cause::Failure });
         }
         self.incidents.trials.insert(self.evidence.members[suspect].id, trial);
+        // Ask for the next plan soon, which will see whether the batch has arrived.
         self.is_pending = true;
     }
 
@@ -53,13 +56,16 @@ impl Failover<'_> {
         }
     }
 
-    /// Moves the trial's failed partitions back, and returns them.
+    /// Takes the partitions that have failed on their targets out of the trial, and returns them.
     ///
-    /// A partition's `home` is the worker that owned it before the trial.
+    /// Each moves back to its `home`, the worker that owned it before the trial, unless that worker
+    /// has left or has no room.
     fn undo_failures(&mut self, trial: &mut Trial) -> PartitionSet {
         let mut failed = Vec::new();
         trial.partitions.retain(|&partition, home| {
-            // If the target has left without a successor, the partition can show nothing.
+            // If the target has left without a successor, the partition can show nothing, and drops
+            // out of the trial without having passed. An index beyond the members is a place
+            // reserved for a successor.
             let members = self.evidence.members.len();
             let owner = self.draft.owner(partition).filter(|owner| *owner < members);
             let Some(owner) = owner else { return false };
@@ -67,7 +73,8 @@ impl Failover<'_> {
                 return true;
             }
             if let Some(&home) = self.evidence.indices.get(home) {
-                // An undo only restores what was, so just the worker's own limit applies.
+                // An undo only restores what was. So it respects the worker's own limit of
+                // partitions, but not the tighter bound on what a trial may add to a worker.
                 if self.draft.rooms()[home] > 0 {
                     self.draft.relocate(partition, home, Cause::Failure);
                 }
@@ -80,7 +87,8 @@ impl Failover<'_> {
     }
 
     /// Returns whether the trial has run for its length. The time counts from the arrival of the
-    /// whole batch, because the previous owners may take long to drain.
+    /// whole batch, because the previous owners may take long to finish their work in flight and
+    /// release the partitions.
     fn has_ended(&mut self, suspect: usize, trial: &mut Trial) -> bool {
         let has_arrived = |partition: &u16| {
             let owner =
@@ -97,15 +105,16 @@ impl Failover<'_> {
         self.has_elapsed(*trial.arrived_at.get_or_insert(self.now), length)
     }
 
-    /// Keeps the planner, which runs next, from working against failover.
+    /// Keeps the planner, which balances the load next, from working against the trials. It does
+    /// not move a *pinned* partition.
     pub(super) fn restrict_balancing(&mut self) {
-        // The planner avoids the workers that are closed to further work. If most are closed and a
-        // healthy one leaves, it would put all of that worker's partitions on the few that are
-        // open.
+        // The planner avoids the workers that are closed to further work, as suspects may be. If
+        // most are closed and a healthy one leaves, it would put all of that worker's partitions on
+        // the few that are open. So bound how many partitions it gives to any worker.
         if !self.incidents.suspects.is_empty() {
             self.draft.bound_planner();
         }
-        // Work that runs despite a failure might not start elsewhere.
+        // Work that runs despite a failure might not start elsewhere, so it stays where it is.
         for health in &self.evidence.members {
             health.running.iter().for_each(|partition| self.draft.pin(partition));
         }

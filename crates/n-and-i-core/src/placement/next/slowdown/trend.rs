@@ -1,20 +1,24 @@
 //! Compares each member's loads with their *baselines*, the earlier loads of the same partitions. A
 //! slow worker records less load on all of its partitions, and would otherwise look idle.
 //!
-//! Only quantiles of the ratios are compared, so the test needs no model of the noise. Noisier
-//! loads need a deeper fall to count as a slowdown.
+//! A *ratio* is a partition's load divided by its baseline. A member has a *slowdown* if nearly all
+//! of its ratios are below those of another member. Only quantiles of the ratios are compared, so
+//! the test needs no model of the noise. Noisier loads need a deeper fall to count as a slowdown.
 
 use alloc::vec;
 use alloc::vec::Vec;
 
 use crate::placement::planner::{self, Partition};
 
-/// The fraction of a member's ratios at each end that does not count.
+/// The fraction of a member's lowest ratios, and of its highest, that its trend leaves out.
 const OUTLIERS: f64 = 0.2;
-/// How many typical partitions it takes to show a trend, and to be sure enough to tell an operator.
+/// The least total weight of a member's samples with which a slowdown can begin. A partition with
+/// at least the median baseline weighs one.
 const SIGNIFICANT: f64 = 2.5;
+/// The least total weight with which operators are told of a slowdown.
 const CERTAIN: f64 = 3.5;
-/// Lower ratios count as this one, because they only tell how long ago a load has ended.
+/// Lower ratios are raised to this value. A smoothed load decays towards zero after its work has
+/// ended, so differences below it only tell how long ago that was.
 const LOWEST_RATIO: f64 = 0.01;
 
 /// The trend of each member, and the range of trends that is normal for the group.
@@ -22,7 +26,8 @@ pub(super) struct Trends {
     /// `None` for a member without any baseline.
     pub(super) members: Vec<Option<Trend>>,
     /// The highest `low` of any member with a significant trend, and at most one. Below that, a
-    /// member has fallen behind the group.
+    /// member has fallen behind the group. It is zero if no trend is significant, so that no member
+    /// falls behind.
     pub(super) floor: f64,
     /// The lowest `high` of any member with a significant trend, and at least one. Above that, a
     /// member has risen beyond the group.
@@ -34,7 +39,7 @@ pub(super) struct Trends {
 pub(super) struct Trend {
     pub(super) low: f64,
     pub(super) high: f64,
-    /// The median ratio without the part of each load that bursts explain, and at most one.
+    /// The median of the samples' `steady` ratios, without the partitions that weigh little.
     steady: f64,
     /// Whether the member has enough busy partitions to begin a slowdown.
     pub(super) is_significant: bool,
@@ -46,6 +51,7 @@ pub(super) struct Trend {
 #[derive(Clone)]
 struct Sample {
     ratio: f64,
+    /// The ratio without the part of the load that bursts explain, and at most one.
     steady: f64,
     /// The baseline in relation to the median one, and at most one. So neither one hot partition
     /// nor many idle ones decide a member's trend.
@@ -53,6 +59,8 @@ struct Sample {
 }
 
 impl Trends {
+    /// Computes the trends of the workers whose index is below `members`. `baselines` has an entry
+    /// for each partition, which is zero if it has no baseline yet.
     pub(super) fn new(members: usize, partitions: &[Partition], baselines: &[f32]) -> Self {
         let mut busy: Vec<_> = baselines.iter().copied().filter(|rate| *rate > 0.0).collect();
         busy.sort_unstable_by(f32::total_cmp);
@@ -75,8 +83,9 @@ impl Trends {
         Self { members, floor, ceiling }
     }
 
-    /// Returns the steady ratio of a typical other member. It is low if demand has fallen on most
-    /// members, or comes in bursts, as with periodic jobs. Then a member's low loads are no news.
+    /// Returns the median `steady` ratio of the other members. Operators are told of a slowdown
+    /// only if the member is far below it. The median is low if demand has fallen on most members,
+    /// or comes in bursts, as with periodic jobs. Then a member's low loads are no news.
     pub(super) fn typical_except(&self, member: usize) -> f64 {
         let others = self.members.iter().enumerate().filter(|(index, _)| *index != member);
         let significant =
@@ -86,6 +95,7 @@ impl Trends {
 }
 
 impl Trend {
+    /// Returns the trend of one member's samples, or `None` if there are none.
     fn of(mut samples: Vec<Sample>) -> Option<Self> {
         samples.sort_unstable_by(|a, b| a.ratio.total_cmp(&b.ratio));
         let total: f64 = samples.iter().map(|sample| sample.weight).sum();
