@@ -3,14 +3,16 @@
 //! Sharing by count gives each worker equally many partitions, however busy they are, and leaves
 //! work on a worker where it keeps failing. Placement improves on that without a leader:
 //!
-//! 1. Each worker stores a *note* in the registry, with its address, loads and failures.
+//! 1. Each worker stores a *note* in the registry (Redis or PostgreSQL), with its address, loads
+//!    and failures.
 //! 2. Any worker may read the *view*, which is a snapshot of the group's leases, notes and plan,
 //!    and compute the next *plan*. A compare-and-set decides whose plan counts.
-//! 3. Each worker reads its *part* of the plan, and asks the lease table for those partitions.
+//! 3. Each worker reads its *part* of the plan, and asks for those partitions when it renews its
+//!    lease.
 //!
-//! All of this is advice. Only the lease table grants ownership, so a wrong or damaged plan never
-//! gives a partition two owners. [`Placer`] is one worker's side, and
-//! `docs/internals/placement-rules.md` lists the rules.
+//! All of this is advice. Only the *lease table*, the registry's record of who owns what, grants
+//! ownership, so a wrong or damaged plan never gives a partition two owners. [`Placer`] is one
+//! worker's side, and `docs/internals/placement-rules.md` lists the rules.
 
 mod addresses;
 mod baselines;

@@ -3,9 +3,12 @@
 //! Requests for a partition go to the address in its owner's *note*, the text that each worker
 //! publishes about itself. A wrong address does not affect the leases, so the group looks healthy
 //! while requests fail. Three mistakes can be detected: an address that names no host, one that
-//! several workers publish, and one that other workers report as unreachable.
+//! several workers publish, and one that other workers report as unreachable. `n-and-i inspect`
+//! reports all three.
 //!
-//! A *silent* worker is overdue with its requests to the registry, and may have crashed.
+//! The *view* is the registry's snapshot of the group. A *member* is a worker that shares the
+//! partitions, and is neither a standby nor leaving. A *silent* worker is overdue with its requests
+//! to the registry, and may have crashed.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -45,8 +48,8 @@ pub struct SharedAddress<'a> {
 }
 
 impl<'a> SharedAddress<'a> {
-    /// For how many intervals two members must overlap. By then, a crashed worker is silent or
-    /// evicted.
+    /// For how many of the group's intervals two members must have run side by side before their
+    /// shared address is confirmed. By then, a crashed predecessor would be silent or evicted.
     pub const OVERLAP_INTERVALS: u32 = 3;
 
     /// Returns the shared addresses of a group, in alphabetical order.
@@ -69,7 +72,8 @@ impl<'a> SharedAddress<'a> {
     }
 }
 
-/// The address of a member that renews, but that other workers say they cannot reach.
+/// The address of a member that keeps renewing its lease, but that other workers say they cannot
+/// reach.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct UnreachableAddress<'a> {
@@ -103,15 +107,17 @@ impl<'a> UnreachableAddress<'a> {
     }
 }
 
-/// Returns whether a worker is a member that renews, so that its address should lead to it.
+/// Returns whether a worker is a member that keeps renewing its lease, so that its address should
+/// lead to it.
 pub(crate) fn is_active_member(worker: &WorkerView) -> bool {
     worker.phase == Phase::Member && !worker.is_silent
 }
 
 /// Returns whether the worker has certainly run for [`SharedAddress::OVERLAP_INTERVALS`].
 ///
-/// The view has no start times. But a fencing token is the time of a grant in milliseconds, so the
-/// worker has run at least since then.
+/// The view has no start times. But the worker's fencing token is the time, in milliseconds, at
+/// which it was last granted partitions. So it has run at least since then. A token of zero tells
+/// nothing.
 fn is_established(view: &View, worker: &WorkerView) -> bool {
     let overlap =
         u64::from(SharedAddress::OVERLAP_INTERVALS) * u64::from(view.terms.interval_millis);

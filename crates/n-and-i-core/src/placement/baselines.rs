@@ -1,7 +1,8 @@
 //! The plan's memory of what the loads used to be, and of the workers whose loads have fallen.
 //!
-//! A slow worker records less load, and looks idle. Only a comparison with each partition's earlier
-//! load, its *baseline*, tells the two apart. Any worker may compute the next plan, so the
+//! The *plan* assigns partitions to workers by load. A slow worker records less load, so it looks
+//! idle and would get more work. Only a comparison with each partition's earlier load, its
+//! *baseline*, tells a slow worker from an idle one. Any worker may compute the next plan, so the
 //! baselines are stored in the plan. `next/slowdown.rs` maintains them.
 
 use alloc::collections::BTreeMap;
@@ -17,15 +18,18 @@ use crate::worker_id::WorkerId;
 pub(super) struct Baselines {
     /// Each partition's average load over the last hours, or zero before its first load.
     pub(super) rates: Vec<f32>,
-    /// When the baselines began, and when they last moved towards the loads.
+    /// When the first baselines were taken. Until a few hours later, they average over less time.
     pub(super) started_at: u64,
+    /// When the baselines last took in the current loads.
     pub(super) updated_at: u64,
+    /// The workers that are slow at present.
     pub(super) slowdowns: BTreeMap<WorkerId, Slowdown>,
 }
 
 /// A period during which nearly all loads of one worker are below their baselines.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Slowdown {
+    /// When a planner first found the loads low.
     pub(super) since: u64,
     /// The latest time at which the loads were low.
     pub(super) seen_at: u64,
@@ -39,6 +43,7 @@ impl Baselines {
         self.slowdowns.get(&worker).is_some_and(|slowdown| slowdown.is_reported)
     }
 
+    /// Reads the baselines from the text of a stored plan. Missing fields count as empty or zero.
     pub(super) fn decode(text: &str) -> Self {
         let time = |name| get(text, name).and_then(|at| at.parse().ok()).unwrap_or(0);
         Self {
@@ -58,6 +63,7 @@ impl Baselines {
         }
     }
 
+    /// Appends the baselines to the text of a plan, unless there are none.
     pub(super) fn encode(&self, text: &mut String) {
         if self.rates.is_empty() {
             return;

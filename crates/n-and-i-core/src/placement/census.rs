@@ -3,8 +3,9 @@
 //! The registry stores notes and plans as opaque texts. The planner and the operator's summary both
 //! start from this one decoding, so that they agree on the members, the unit and the loads.
 //!
-//! A *note* is what a worker publishes about itself. The plan lists each member's *share* of the
-//! partitions, and stores it again as the member's *part*, which that member reads.
+//! A *note* is what a worker publishes about itself. The *plan* assigns partitions to the
+//! *members*, the workers that are neither standbys nor leaving. It lists each member's *share* of
+//! the partitions, and stores it again as the member's *part*, which that member reads.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -17,19 +18,21 @@ use super::planner::Partition;
 use super::report::{Failing, Report, Unit};
 use crate::partitions::{Phase, View, WorkerView};
 
+/// The decoded state of a group at one moment.
 pub(super) struct Census<'a> {
     pub(super) view: &'a View,
-    /// How the group shares its partitions, according to the stored header.
+    /// Whether the group follows the plan or gives each member equally many partitions, according
+    /// to the plan's stored header. `None` if the header does not say.
     pub(super) mode: Option<Mode>,
     /// The stored plan, or an empty one if that is missing or damaged.
     pub(super) plan: Plan,
     /// Whether a plan is stored, but its checksum does not match.
     pub(super) is_damaged: bool,
     pub(super) members: Vec<DecodedWorker<'a>>,
-    /// Standbys, and workers that leave or are drained.
+    /// Standbys, and workers that shut down or that an operator has taken out of service.
     pub(super) others: Vec<DecodedWorker<'a>>,
     /// What the group's loads measure: recorded amounts if any member reports those, and otherwise
-    /// numbers of tasks.
+    /// numbers of tasks. While no member reports any load, it is the stored plan's unit.
     pub(super) unit: Unit,
 }
 
@@ -37,17 +40,20 @@ pub(super) struct Census<'a> {
 pub(super) struct DecodedWorker<'a> {
     pub(super) view: &'a WorkerView,
     pub(super) report: Report,
-    /// `None` if the plan has no share for the worker. A stored part is then a leftover, as from
-    /// before the worker was drained.
+    /// `None` if the stored part is missing or damaged, or if the plan has no share for the worker.
+    /// In the last case a stored part is a leftover, as from before an operator took the worker out
+    /// of service.
     pub(super) part: Option<Part>,
 }
 
 impl DecodedWorker<'_> {
+    /// Returns the worker's relative capacity, or one if it has published none.
     pub(super) fn weight(&self) -> u32 {
         self.report.weight.map_or(1, u32::from)
     }
 
-    /// Returns the reported failures of partitions that the worker still owns.
+    /// Returns the reported failures of partitions that the worker still owns. Its note may also
+    /// list partitions that have moved away since.
     pub(super) fn failing(&self) -> impl Iterator<Item = &Failing> {
         self.report
             .failing
@@ -57,6 +63,7 @@ impl DecodedWorker<'_> {
 }
 
 impl<'a> Census<'a> {
+    /// Decodes a view. Whatever is damaged counts as missing.
     pub(super) fn of(view: &'a View) -> Self {
         let plan = Plan::decode(&view.plan_body);
         let is_damaged = plan.is_none() && !view.plan_body.is_empty();
@@ -86,13 +93,15 @@ impl<'a> Census<'a> {
         self.members.iter().chain(&self.others)
     }
 
+    /// Returns whether the group has too many members or partitions to be planned. Places that are
+    /// reserved for the successors of departed members count as members.
     pub(super) fn is_too_large(&self) -> bool {
         let members = u32::try_from(self.members.len()).unwrap_or(u32::MAX);
         is_too_large(members.saturating_add(self.view.vacancies), self.view.terms.partitions)
     }
 
     /// Returns every partition with its load: as its owner reports it, or else as the plan
-    /// remembers it.
+    /// remembers it. The index is the partition's number. The owners are not filled in.
     pub(super) fn partitions(&self) -> Vec<Partition> {
         let mut all = alloc::vec![Partition::default(); self.view.terms.partitions as usize];
         let mut set = |partition: u16, load: Load| {
@@ -100,6 +109,7 @@ impl<'a> Census<'a> {
                 entry.load = load;
             }
         };
+        // Ignore the plan's loads if they are in another unit than the reported ones.
         if self.plan.unit == self.unit {
             self.plan.loads.iter().for_each(|(partition, load)| set(*partition, *load));
         }

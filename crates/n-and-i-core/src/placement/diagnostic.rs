@@ -1,19 +1,20 @@
 //! What placement tells operators.
 //!
 //! The *plan* assigns partitions to workers by load, and a worker's *part* lists its own. Without a
-//! plan, the group *shares by count*: each member gets equally many partitions.
+//! plan, the group *shares by count*: each member gets equally many partitions. A worker's *fair
+//! share* is the group's load, divided in proportion to the workers' weights.
 
 use core::fmt;
 
 use crate::partitions::PartitionSet;
 
-/// An event for logs and metrics. It requires no action.
+/// An event for logs and metrics. The caller need not react to it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Diagnostic {
     /// The worker has started to follow the plan.
     FollowsPlan,
-    /// The worker shares by count, although it would follow a plan.
+    /// The worker shares by count, although it has load balancing turned on.
     SharesByCount(ByCount),
     /// The plan has moved partitions to this worker.
     Assigned {
@@ -22,12 +23,13 @@ pub enum Diagnostic {
         /// Why they moved.
         cause: Cause,
     },
-    /// Partitions of this worker have become heavier than any worker's fair share.
+    /// Partitions of this worker have become heavier than any worker's fair share. A partition
+    /// cannot be split, so no plan can even out their load.
     TooHot {
         /// The partitions.
         partitions: PartitionSet,
     },
-    /// The registry has accepted this worker's plan.
+    /// This worker has computed a plan that moves partitions, and the registry has stored it.
     Planned {
         /// How many partitions the plan moves; at least one.
         moves: usize,
@@ -35,7 +37,7 @@ pub enum Diagnostic {
     /// This worker has replaced a damaged plan.
     ReplacedDamagedPlan,
     /// Nearly all of this worker's loads have fallen together, and those of other workers have not.
-    /// It gets no more partitions than it would by count.
+    /// So it is probably slow rather than idle, and gets no more partitions than it would by count.
     SlowedDown,
     /// This worker's loads are in line with the group's again.
     NoLongerSlow,
@@ -63,6 +65,7 @@ impl Cause {
         }
     }
 
+    /// Reverses [`as_str`](Self::as_str). Stored plans use the same labels.
     pub(super) fn parse(label: &str) -> Option<Self> {
         [Self::Membership, Self::Load, Self::Failure]
             .into_iter()
@@ -80,11 +83,11 @@ impl fmt::Display for Cause {
     }
 }
 
-/// Why workers that would follow a plan share by count.
+/// Why workers that have load balancing turned on share by count.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub enum ByCount {
-    /// A member does not follow plans.
+    /// A member does not have load balancing turned on. A plan works only if all members follow it.
     MixedGroup,
     /// The group exceeds [`MAX_WORKERS`](super::MAX_WORKERS) or
     /// [`MAX_PARTITIONS`](super::MAX_PARTITIONS).

@@ -30,8 +30,8 @@ pub(super) fn get<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.split('&').find_map(|field| field.strip_prefix(name)?.strip_prefix('='))
 }
 
-/// Parses a list whose items have `N` words. Missing words are empty, and the last word takes the
-/// rest of its item. Skips the items that `parse` rejects.
+/// Parses the field `name` as a list whose items have `N` words. Missing words are empty, and the
+/// last word takes the rest of its item. Skips the items that `parse` rejects.
 pub(super) fn list<'a, const N: usize, T, C: FromIterator<T>>(
     text: &'a str,
     name: &str,
@@ -50,18 +50,22 @@ pub(super) fn worker(word: &str) -> Option<WorkerId> {
     u128::from_str_radix(word, 16).ok().map(WorkerId::from_u128)
 }
 
-/// Parses the hexadecimal [bits](Load::to_bits) of a known load.
+/// Parses the hexadecimal [bits](Load::to_bits) of a load. Returns `None` if they are invalid, or
+/// stand for a load that was never measured.
 pub(super) fn load(word: &str) -> Option<Load> {
     u64::from_str_radix(word, 16).ok().map(Load::from_bits).filter(|load| load.is_known())
 }
 
-/// The most loads in a note or in one worker's part of the plan, so that it fits in 64 KiB.
+/// The most loads in a note, or in the part of the plan that is stored for one worker. Each of
+/// these texts must fit in 64 KiB.
 pub(super) const MAX_LOADS: usize = 1_100;
 
+/// Appends the field `loads`, with a `partition:load` item for each entry.
 pub(super) fn put_loads(text: &mut String, loads: &BTreeMap<u16, Load>) {
     put(text, "loads", loads.iter().map(|(key, load)| format!("{key}:{:x}", load.to_bits())));
 }
 
+/// Reverses [`put_loads`].
 pub(super) fn get_loads(text: &str) -> BTreeMap<u16, Load> {
     list(text, "loads", |[partition, bits]| Some((partition.parse().ok()?, load(bits)?)))
 }

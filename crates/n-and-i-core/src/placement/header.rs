@@ -1,4 +1,4 @@
-//! The plan's header: the few fields that every reply to a renewal carries.
+//! The plan's header: the few fields that every reply to a lease renewal carries.
 //!
 //! Reading the whole *view*, the registry's snapshot of the group, is expensive. The header lets
 //! each worker see, without a further request, whether to follow its *part* (the partitions that
@@ -12,11 +12,14 @@ use super::fields::{get, put};
 /// How a group shares its partitions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Mode {
+    /// Each worker asks for the partitions that the plan assigns to it.
     Planned,
+    /// Each member gets equally many partitions, for this reason.
     ByCount(ByCount),
 }
 
 impl Mode {
+    /// Returns the value of the header's field `mode`.
     const fn as_str(self) -> &'static str {
         match self {
             Self::Planned => "planned",
@@ -25,23 +28,30 @@ impl Mode {
     }
 }
 
+/// The decoded header.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Header {
-    /// `None` before the first plan since the lease table was created, or if the header is damaged.
+    /// `None` if no header is stored, as in a new group or after data loss, or if it is damaged.
+    /// Also `None` while planners wait for the workers' data to rebuild a lost plan.
     pub(super) mode: Option<Mode>,
-    /// The version of the view from which the plan was computed.
+    /// The version of the view from which the plan was computed. Renewals report the current
+    /// version, and the plan is outdated if the two differ.
     pub(super) version: Option<String>,
     /// Whether a worker has announced that it computes the next plan, so that the others wait.
     pub(super) is_taken: bool,
-    /// Whether a grace period or a failover timer is running, so that the next plan should come
-    /// soon even if nothing else changes.
+    /// Whether the next plan should come soon even if nothing changes, because the planner waits
+    /// for something: for a new member to publish its settings, or for a timer of the rules that
+    /// move failing work.
     pub(super) is_provisional: bool,
-    /// How many partitions the plan leaves unowned, because every member is at its limit.
+    /// How many partitions the plan leaves unowned, because every member is at its limit of
+    /// partitions.
     pub(super) without_room: u32,
 }
 
 impl Header {
+    /// Parses a stored header. Missing and damaged fields get their defaults.
     pub(super) fn decode(text: &str) -> Self {
+        // `NoView` is never stored, because it means that the registry cannot store a header.
         let reasons = [ByCount::MixedGroup, ByCount::TooLarge, ByCount::NoPlan];
         let mut modes = [Mode::Planned].into_iter().chain(reasons.map(Mode::ByCount));
         Self {

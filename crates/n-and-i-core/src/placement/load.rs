@@ -1,7 +1,7 @@
 //! A partition's smoothed load, with an estimate of its noise.
 
-/// The decay per planning period (the time between two load reports), for a half-life of two
-/// periods.
+/// The exponent by which a sample's weight decays per planning period (the time between two load
+/// reports). The weight halves every two periods.
 const DECAY: f64 = core::f64::consts::LN_2 / 2.0;
 /// Greater rates are clamped, so that rates and their errors fit an `f32`.
 const MAX_RATE: f64 = 1e36;
@@ -28,11 +28,12 @@ pub struct Load {
     history: u8,
 }
 
-// No constructor admits a NaN.
+// No constructor admits a NaN, so every load equals itself.
 impl Eq for Load {}
 
 impl Load {
-    /// The load before the first sample. The planner assumes an average partition.
+    /// The load before the first sample. The planner counts such a partition with the mean of the
+    /// known loads.
     pub const UNKNOWN: Self = Self { rate: 0.0, error: 0.0, history: 0 };
 
     /// Returns a load that has always been `rate`, or [`Self::UNKNOWN`] if `rate` is negative or
@@ -59,7 +60,8 @@ impl Load {
         // For independent samples, the average's variance is `gain / 2` times the mean squared
         // surprise.
         let sampled = if self.is_known() { surprise * surprise * gain / 2.0 } else { 0.0 };
-        // The variance of a young average shrinks quickly, so earlier estimates count less.
+        // `memory` is the weight of the previous variance. It is lower while there are few samples,
+        // because the true variance then shrinks quickly, and earlier estimates are too high.
         let memory = (1.0 - gain) * f64::from(self.history) / 255.0;
         let variance = memory * self.measured_variance() + (1.0 - memory) * sampled;
         #[expect(
@@ -81,8 +83,8 @@ impl Load {
         self.history > 0
     }
 
-    /// Encodes the load without loss. [`Self::UNKNOWN`] is zero, and an idle partition is below
-    /// 256.
+    /// Encodes the load without loss. The rate is in the highest bits, so the results sort by rate.
+    /// [`Self::UNKNOWN`] gives zero, and a load that has always been zero gives less than 256.
     pub fn to_bits(self) -> u64 {
         u64::from(self.rate.to_bits()) << 32
             | u64::from(self.error.to_bits())
@@ -105,17 +107,20 @@ impl Load {
     /// Returns the variance of the rate.
     ///
     /// The first few samples may agree by chance, and a single burst would then look like a steady
-    /// load. So a young average gets an extra variance in proportion to its rate, which fades as
-    /// samples arrive.
+    /// load. So a young average gets an extra standard error of `√3 · doubt`, whose square is added
+    /// here. That error is about 80 % of the rate after one period, and fades to zero after four.
     pub(super) fn variance(self) -> f64 {
         let doubt = self.rate() * (MATURE_HISTORY - f64::from(self.history) / 255.0).max(0.0);
         self.measured_variance() + 3.0 * doubt * doubt
     }
 
+    /// Returns the variance that the samples show, without the extra for a young average.
     fn measured_variance(self) -> f64 {
         f64::from(self.error) * f64::from(self.error)
     }
 
+    /// Rounds the values to what [`Self::to_bits`] can store. Returns [`Self::UNKNOWN`] if one is
+    /// invalid, or if `history` says that there has been no sample.
     fn new(rate: f64, error: f64, history: u8) -> Self {
         if !is_valid(rate) || !is_valid(error) || history == 0 {
             return Self::UNKNOWN;

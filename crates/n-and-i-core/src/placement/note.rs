@@ -1,4 +1,5 @@
-//! The content of a worker's note, which registries store without parsing it.
+//! The addressing fields of a worker's *note*, the text that it publishes to its group. Registries
+//! store a note without parsing it.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -9,7 +10,8 @@ use crate::worker_id::WorkerId;
 const ADDRESS: &str = "address=";
 const UNREACHABLE: &str = "unreachable";
 
-/// What a worker publishes about itself.
+/// What a worker publishes so that requests can reach it. The stored note may have further fields,
+/// such as loads, which this type skips.
 ///
 /// The encoding is a list of `name=value` fields, separated by `&`. Values are percent-encoded, so
 /// a note is printable ASCII without blanks.
@@ -27,8 +29,8 @@ pub struct Note {
     /// Where other processes reach the worker. Readers ignore an address that is not
     /// [valid](Note::is_valid_address).
     pub address: Option<String>,
-    /// Members that renew, but that the worker cannot reach at their addresses. A note lists at
-    /// most [`Note::MAX_UNREACHABLE`].
+    /// Members that keep renewing their leases, but that the worker cannot reach at their
+    /// addresses. `n-and-i inspect` reports them. A note lists at most [`Note::MAX_UNREACHABLE`].
     pub unreachable: Vec<WorkerId>,
 }
 

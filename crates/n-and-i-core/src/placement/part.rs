@@ -1,4 +1,4 @@
-//! One worker's part of the plan.
+//! One worker's part of the *plan*, which assigns partitions to workers by load.
 //!
 //! Parts are stored apart from the plan's body, which covers the whole group, so that a worker
 //! reads only what concerns it, and only when that has changed.
@@ -17,21 +17,24 @@ use crate::partitions::PartitionSet;
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Part {
     pub(super) partitions: PartitionSet,
-    /// Those of the partitions whose load alone exceeds every worker's fair share.
+    /// Those of the partitions whose load alone exceeds every worker's fair share of the group's
+    /// load. The worker only reports them to operators.
     pub(super) too_hot: PartitionSet,
     /// Whether the worker has slowed down: nearly all of its loads have fallen, and those of other
-    /// workers have not.
+    /// workers have not. The worker only reports this to operators.
     pub(super) is_slow: bool,
     /// The partitions that arrive because of load or a failure. The others arrive because a worker
-    /// joined or left.
+    /// joined or left. Logs and metrics give these causes.
     pub(super) causes: BTreeMap<Cause, PartitionSet>,
+    /// What `loads` measures.
     pub(super) unit: Unit,
     /// The smoothed loads of the arriving partitions, from which the worker continues to measure.
     pub(super) loads: BTreeMap<u16, Load>,
 }
 
 impl Part {
-    /// Creates a part that assigns `partitions`.
+    /// Creates a part that assigns `partitions`, and says nothing else. Tests use it to store a
+    /// plan of their own.
     pub fn new(partitions: PartitionSet) -> Self {
         Self { partitions, ..Self::default() }
     }
@@ -48,7 +51,8 @@ impl Part {
         text
     }
 
-    /// Returns `None` unless the text names a set within the group's `count` partitions.
+    /// Parses a stored part. Returns `None` if its set of partitions is missing or damaged, or goes
+    /// beyond the group's `count` partitions. Other damaged fields are skipped.
     pub(super) fn decode(text: &str, count: u32) -> Option<Self> {
         let partitions: PartitionSet = get(text, "set")?.parse().ok()?;
         if partitions.last().is_some_and(|last| u32::from(last) >= count) {

@@ -1,4 +1,5 @@
-//! The time scales of placement, derived from the interval.
+//! The time scales of load balancing. They derive from the group's *interval*, the configured time
+//! on which its leases are based.
 
 use core::time::Duration;
 
@@ -13,6 +14,7 @@ pub(super) struct Periods {
 }
 
 impl Periods {
+    /// Derives the periods from the group's parameters.
     pub(super) fn new(terms: Terms) -> Self {
         let interval = Duration::from_millis(terms.interval_millis.into());
         Self { interval, report: (12 * interval).min(Duration::from_secs(60)) }
@@ -21,8 +23,9 @@ impl Periods {
 
 /// Returns the time between two readings of the registry's clock, which are in microseconds.
 ///
-/// If the clock has stepped back, or a damaged plan has a time in the future, a wait could last
-/// arbitrarily long. So the distance counts as elapsed time in either direction.
+/// If the clock has stepped back, or a damaged plan has a time in the future, `since` is later than
+/// `now`. Counting that as no time could make a wait last arbitrarily long. So the distance counts
+/// as elapsed time in either direction.
 pub(super) const fn elapsed(since: u64, now: u64) -> Duration {
     Duration::from_micros(now.abs_diff(since))
 }

@@ -1,8 +1,11 @@
-//! The plan's body: all that one planner passes on to the next.
+//! The body of the *plan*, which assigns partitions to workers by load. The body is all that one
+//! planner passes on to the next.
 //!
 //! Any worker may compute the next plan, so planners keep no state of their own. The body has a
 //! checksum, and a damaged body counts as missing: the next planner rebuilds it from the *notes*
 //! that the workers publish about themselves.
+//!
+//! A group that follows no plan *shares by count*: each member gets equally many partitions.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -19,11 +22,15 @@ use crate::partitions::{PartitionSet, ViewVersion};
 use crate::time::ServerTime;
 use crate::worker_id::WorkerId;
 
-/// A group with more members shares by count.
+/// The most members for which plans are made, because the time to compute a plan and its size grow
+/// with the group. In a larger group, each member gets equally many partitions, whatever their
+/// load.
 pub const MAX_WORKERS: u32 = 1_000;
-/// A group with more partitions shares by count.
+/// The most partitions for which plans are made. Beyond it, as beyond [`MAX_WORKERS`], each member
+/// gets equally many partitions.
 pub const MAX_PARTITIONS: u32 = 8_192;
 
+/// Returns whether a group is too large for plans, and so shares by count.
 pub(super) const fn is_too_large(members: u32, partitions: u32) -> bool {
     members > MAX_WORKERS || partitions > MAX_PARTITIONS
 }
@@ -45,6 +52,7 @@ pub struct Move {
 }
 
 impl Move {
+    /// Parses one item of the body's field `moves`. An empty `from` means that there was no owner.
     fn decode([partition, from, to, cause, at]: [&str; 5]) -> Option<Self> {
         Some(Self {
             partition: partition.parse().ok()?,
@@ -55,6 +63,7 @@ impl Move {
         })
     }
 
+    /// Returns the item of the body's field `moves`.
     fn encode(&self) -> String {
         let Self { partition, from, to, cause, at } = self;
         let from = from.map(|id| id.to_string()).unwrap_or_default();
@@ -66,6 +75,8 @@ impl Move {
 #[derive(Clone, Debug)]
 pub(super) struct Share {
     pub(super) worker: WorkerId,
+    /// The worker's relative capacity when the plan was made. The next planner sees from it whether
+    /// the weight has changed.
     pub(super) weight: u32,
     pub(super) partitions: PartitionSet,
 }
@@ -75,18 +86,22 @@ pub(super) struct Share {
 pub(super) struct Plan {
     /// Empty while the group shares by count.
     pub(super) shares: Vec<Share>,
+    /// What `loads` measures.
     pub(super) unit: Unit,
-    /// The latest loads, which outlive the note of a departed worker.
+    /// Each partition's latest load. A worker's note is deleted when it leaves, so the loads of its
+    /// partitions are then known only from here.
     pub(super) loads: BTreeMap<u16, Load>,
-    /// Since when each of these members has lacked a note with a weight. By its weight, a member
-    /// announces that it follows plans.
+    /// Since when each of these members has lacked a note with a weight. A member announces that it
+    /// follows plans by publishing a weight. If one takes too long, the group shares by count.
     pub(super) unannounced: BTreeMap<WorkerId, u64>,
-    /// When planning was suspended because a member did not follow its part, the partitions that
-    /// the plan assigns to it.
+    /// When the group began to share by count because a member did not ask for the partitions that
+    /// the plan assigns to it. Planning resumes some time after that.
     pub(super) suspended_at: Option<u64>,
+    /// The state of the rules that move failing work to healthy workers.
     pub(super) incidents: Incidents,
+    /// The partitions' long-term loads, by which planners tell a slow worker from an idle one.
     pub(super) baselines: Baselines,
-    /// The latest moves, newest first.
+    /// The latest moves, newest first, for operators to see.
     pub(super) moves: Vec<Move>,
 }
 
@@ -94,6 +109,7 @@ impl Plan {
     /// Parses a stored body. Returns `None` if the checksum does not match.
     pub(super) fn decode(stored: &str) -> Option<Self> {
         let (text, sum) = stored.rsplit_once("&sum=")?;
+        // `ViewVersion::of` serves only as a hash function here.
         if ViewVersion::of(text).to_string() != sum {
             return None;
         }
@@ -113,6 +129,7 @@ impl Plan {
         })
     }
 
+    /// Returns the text to store, which ends with its checksum.
     pub(super) fn encode(&self) -> String {
         let mut text = String::new();
         let share =

@@ -1,7 +1,8 @@
 //! The fields of a worker's note that planners read: its settings, loads and failures.
 //!
-//! A *note* is the text that a worker stores about itself in the registry. It must fit in 64 KiB
-//! however many partitions its worker owns. So it lists a bounded number of loads, failures and
+//! A *planner* is whichever worker computes the next *plan*, which assigns partitions to workers by
+//! load. A *note* is the text that a worker stores about itself in the registry. It must fit in 64
+//! KiB however many partitions its worker owns. So it lists a bounded number of loads, failures and
 //! error messages.
 
 use alloc::collections::BTreeMap;
@@ -17,25 +18,28 @@ use crate::partitions::PartitionSet;
 
 /// The most failing partitions in a note.
 pub(super) const MAX_FAILING: usize = 400;
-/// How many of them come with their error message.
+/// How many of a note's failing partitions come with their error message.
 const MAX_ERRORS: usize = 8;
+/// How many bytes of an error message are kept.
 const MAX_ERROR_LEN: usize = 160;
 
 /// What a worker's loads measure.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Unit {
-    /// The number of tasks. It counts only while no member has recorded a load.
+    /// The number of tasks. The group is balanced by it only while no member has recorded a load.
     #[default]
     Tasks,
-    /// Whatever the work records.
+    /// Whatever the application passes to `record_load`.
     Recorded,
 }
 
 impl Unit {
+    /// Reads the field `unit` of a note or plan. Without the field, the unit is tasks.
     pub(super) fn decode(text: &str) -> Self {
         if get(text, "unit") == Some("recorded") { Self::Recorded } else { Self::Tasks }
     }
 
+    /// Appends the field `unit`, unless the unit is tasks.
     pub(super) fn encode(self, text: &mut String) {
         put(text, "unit", (self == Self::Recorded).then_some("recorded"));
     }
@@ -52,14 +56,15 @@ pub struct Failing {
     /// The start of the latest error message. In a note, it is empty for all but the first eight
     /// partitions.
     pub error: String,
-    /// Whether the partition's other tasks are healthy, so that the partition stays with its
-    /// worker.
+    /// Whether the failure does not concern the partition as a whole, as when most of its tasks are
+    /// healthy. The partition then stays with its worker.
     pub is_partial: bool,
-    /// Whether the work [runs again](super::Streak::is_running) or runs despite the failure, so
-    /// that the partition stays with its worker.
+    /// Whether the work [runs again](super::Streak::is_running) or runs despite the failure. A move
+    /// would interrupt it, so the partition stays with its worker.
     pub is_running: bool,
     /// The time from the first failure to the third. It decides how long the work must run
-    /// elsewhere to count as recovered. A note keeps only the worker's median, in whole seconds.
+    /// elsewhere to count as recovered. A note stores one value for all of its failures: the
+    /// median, in whole seconds.
     pub onset: Duration,
 }
 
@@ -96,16 +101,19 @@ impl Failing {
         !self.is_partial && !self.is_running
     }
 
+    /// Parses one item of the note's field `failing`. [`decode_failing`] adds `is_running` and
+    /// `onset`.
     fn decode([partition, count, partial, error]: [&str; 4]) -> Option<Self> {
         let error = fields::unescape(error.as_bytes())?;
         let failing = Self::new(partition.parse().ok()?, count.parse().ok()?, &error);
         Some(Self { is_partial: partial == "1", ..failing })
     }
 
+    /// Returns the item of the note's field `failing`, with the error message if `has_error`.
     fn encode(&self, has_error: bool) -> String {
-        // Planners of an earlier release (format 3) do not know the `running` field, and leave a
-        // partition where it is only if its failure is partial. So running work is stored as
-        // partial too, and `decode_failing` tells the two apart again.
+        // Planners of an earlier release may share the group. They do not know the `running` field,
+        // and leave a partition where it is only if its failure is partial. So running work is
+        // stored as partial too, and `decode_failing` tells the two apart again.
         let mut item = format!("{}:{}:{}:", self.partition, self.count, u8::from(!self.is_acute()));
         if has_error {
             fields::escape(&self.error, &mut item);
@@ -117,17 +125,19 @@ impl Failing {
 /// What a worker tells planners about itself.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Report {
-    /// Present if the worker follows plans.
+    /// The worker's relative capacity. It is present exactly if the worker has load balancing
+    /// turned on, so it also announces that the worker follows plans.
     pub(super) weight: Option<NonZeroU32>,
     pub(super) max_partitions: Option<NonZeroU32>,
-    /// The set that the worker follows, from which the plan is rebuilt after data loss.
+    /// The partitions that the plan assigns to the worker, as far as the worker knows. This shows
+    /// planners that it follows the plan, and lets them rebuild the plan after data loss.
     pub(super) planned: Option<PartitionSet>,
     pub(super) unit: Unit,
     /// Whether the recorded loads are time spent. A fall may then mean that the worker has become
     /// faster, not slower.
     pub(super) is_time: bool,
     pub(super) loads: BTreeMap<u16, Load>,
-    /// The mean load of the partitions for which `loads` has no room.
+    /// The mean load of the worker's other partitions, if it has more than `loads` may list.
     pub(super) rest: Option<Load>,
     pub(super) failing: Vec<Failing>,
 }
@@ -180,7 +190,7 @@ fn decode_failing(text: &str) -> Vec<Failing> {
         let failing = Failing::decode(words)?;
         let is_running = running.contains(failing.partition);
         Some(Failing {
-            // Running work is stored as partial, for planners of earlier releases.
+            // `Failing::encode` marks running work as partial too. Take that mark off again.
             is_partial: failing.is_partial && !is_running,
             is_running,
             onset,

@@ -9,15 +9,16 @@ use core::time::Duration;
 use super::report::Failing;
 use crate::time::Instant;
 
-/// A run that lasts longer than this was healthy, however it ends.
+/// A run that lasts longer than this was healthy, even if it ends in a failure. So it does not
+/// lengthen the time that the next run needs to count as recovered.
 const LONGEST_FAILED_RUN: Duration = Duration::from_secs(360);
 /// How much longer than twice its last failed run a restarted run must last to count as running.
 const MARGIN: Duration = Duration::from_secs(2);
 
 /// Counts the consecutive failures of a partition or task, and decides when the work has recovered.
 ///
-/// Work may fail slowly, as with a timeout. So a restarted run is measured against the last failed
-/// one.
+/// Work may fail slowly, as with a timeout. So the longer the last failed run took, the longer the
+/// restarted work must run to count as recovered.
 ///
 /// ```
 /// use core::time::Duration;
@@ -33,18 +34,22 @@ const MARGIN: Duration = Duration::from_secs(2);
 /// ```
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Streak {
+    /// The number of consecutive failures as of the latest one. The method `count` also considers a
+    /// recovery since then.
     count: u32,
-    /// When the first of these failures happened.
+    /// When the first of the consecutive failures happened.
     began: Instant,
+    /// The time from the first failure to the third, or to the latest while there are fewer.
     onset: Duration,
     /// How long the work had run before its latest failure, or zero if that run was healthy.
     last_run: Duration,
-    /// `None` while the work waits for its restart.
+    /// When the work was restarted after its latest failure. `None` while it waits for its restart.
     restarted_at: Option<Instant>,
 }
 
 impl Streak {
-    /// Work that fails at once has recovered when it runs for this long.
+    /// How long restarted work must run to count as recovered, in addition to twice the length of
+    /// its last failed run.
     pub const RECOVERY: Duration = Duration::from_secs(60);
 
     /// Counts a failure.
@@ -61,7 +66,7 @@ impl Streak {
         self.restarted_at = None;
     }
 
-    /// Notes that the work runs again.
+    /// Notes that the work runs again. Only the first call after a failure counts.
     pub fn handle_restart(&mut self, now: Instant) {
         self.restarted_at.get_or_insert(now);
     }
@@ -72,20 +77,23 @@ impl Streak {
         if self.run(now) < Self::RECOVERY + 2 * self.last_run { self.count } else { 0 }
     }
 
-    /// Returns whether an operator should see the failure: for a minute, or while the work keeps
-    /// failing.
+    /// Returns whether an operator should see the failure. One or two failures show until the
+    /// restarted work has run for a minute. Three or more show until it has recovered.
     pub fn is_notable(&self, now: Instant) -> bool {
         let least = if self.run(now) < Self::RECOVERY { 1 } else { Failing::PERSISTENT };
         self.count(now) >= least
     }
 
-    /// Returns whether the restarted work has outlasted its failed runs, so that a move would only
-    /// interrupt it.
+    /// Returns whether the restarted work has run for over twice as long as its last failed run,
+    /// plus two seconds. It has then probably got past the fault, and moving it to another worker
+    /// would only interrupt it.
     pub fn is_running(&self, now: Instant) -> bool {
         self.run(now) > 2 * self.last_run + MARGIN
     }
 
-    /// Returns the time from the first failure to the third.
+    /// Returns the time from the first failure to the third, or to the latest while there are
+    /// fewer. It tells how long the work must be watched on another worker to see whether it fails
+    /// there too.
     pub const fn onset(&self) -> Duration {
         self.onset
     }

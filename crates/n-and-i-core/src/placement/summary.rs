@@ -1,4 +1,8 @@
 //! What a view, the registry's snapshot of a group, says about load, failures and moves.
+//! `n-and-i inspect` shows it.
+//!
+//! A *plan* assigns partitions to workers by load. Without one, the group *shares by count*: each
+//! member gets equally many partitions.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -18,7 +22,8 @@ use crate::worker_id::WorkerId;
 pub struct Summary {
     /// Whether the group follows a plan.
     pub is_planned: bool,
-    /// Why the group shares by count, if any member would follow a plan.
+    /// Why the group gives each member equally many partitions instead. `None` if it follows a
+    /// plan, if no member has load balancing turned on, or if no planner has decided yet.
     pub by_count: Option<ByCount>,
     /// Every worker, members first.
     pub workers: Vec<WorkerLoad>,
@@ -39,20 +44,22 @@ pub struct Summary {
 pub struct WorkerLoad {
     /// The worker.
     pub id: WorkerId,
-    /// The weight, if the worker follows plans.
+    /// The worker's relative capacity, if it has load balancing turned on.
     pub weight: Option<u32>,
     /// The most partitions that the worker takes, if it has a limit.
     pub max_partitions: Option<u32>,
     /// The load of the partitions that the worker owns.
     pub load: f64,
-    /// The worker's share of the group's load, by weight. Zero unless it is a member.
+    /// The load that the worker would have if the members shared the group's load in proportion to
+    /// their weights. Zero for a standby, and for a worker that is leaving.
     pub fair_share: f64,
     /// The partitions that the plan assigns to the worker, if the group follows a plan.
     pub planned: Option<PartitionSet>,
     /// Whether the worker [has slowed down](super::Diagnostic::SlowedDown).
     pub is_slow: bool,
     /// Whether the worker has reported any recorded load since it started. If only other workers
-    /// have, its [`load`](Self::load) is no measurement.
+    /// have, its [`load`](Self::load) is no measurement, but zero or the load that its partitions
+    /// had elsewhere.
     pub has_recorded_load: bool,
 }
 
@@ -103,8 +110,9 @@ impl Summary {
 
 /// Returns how many partitions are unowned because of limits.
 ///
-/// A plan states that number. By count, it is what the lease table would give the members beyond
-/// their limits. Either may be outdated, so it is capped at the partitions that are unowned now.
+/// A plan states that number. By count, the registry sets each member a target number of partitions
+/// without regard to its limit, and the excess stays unowned. Either number may be outdated, so the
+/// result is capped at the partitions that are unowned now.
 fn without_room(census: &Census<'_>, is_planned: bool) -> u32 {
     let beyond_limit = |member: &DecodedWorker<'_>| {
         Some(member.view.target?.saturating_sub(member.report.max_partitions?.get()))
@@ -117,8 +125,11 @@ fn without_room(census: &Census<'_>, is_planned: bool) -> u32 {
     count.min(census.view.free.len())
 }
 
+/// Returns each worker's line of the summary, members first. `partitions` has the loads, by
+/// partition number.
 fn workers(census: &Census<'_>, partitions: &[Partition], is_planned: bool) -> Vec<WorkerLoad> {
     let weights: f64 = census.members.iter().map(|member| f64::from(member.weight())).sum();
+    // The fair load per unit of weight.
     let level = partitions.iter().map(|partition| partition.load.rate()).sum::<f64>() / weights;
     let summarize = |worker: &DecodedWorker<'_>| {
         let owned = worker
