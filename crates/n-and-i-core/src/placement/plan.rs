@@ -73,7 +73,7 @@ impl Move {
 
 /// The partitions of a member, or those reserved for a departed member's successor.
 #[derive(Clone, Debug)]
-pub(super) struct Share {
+pub(super) struct PlannedShare {
     pub(super) worker: WorkerId,
     /// The worker's relative capacity when the plan was made. The next planner sees from it whether
     /// the weight has changed.
@@ -85,7 +85,7 @@ pub(super) struct Share {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Plan {
     /// Empty while the group shares by count.
-    pub(super) shares: Vec<Share>,
+    pub(super) shares: Vec<PlannedShare>,
     /// What `loads` measures.
     pub(super) unit: Unit,
     /// Each partition's latest load. A worker's note is deleted when it leaves, so the loads of its
@@ -117,7 +117,7 @@ impl Plan {
             shares: list(text, "shares", |[id, weight, set]| {
                 let weight = weight.parse().ok()?;
                 let partitions = set.parse().ok()?;
-                Some(Share { worker: worker(id)?, weight, partitions })
+                Some(PlannedShare { worker: worker(id)?, weight, partitions })
             }),
             unit: Unit::decode(text),
             loads: fields::get_loads(text),
@@ -132,8 +132,9 @@ impl Plan {
     /// Returns the text to store, which ends with its checksum.
     pub(super) fn encode(&self) -> String {
         let mut text = String::new();
-        let share =
-            |share: &Share| format!("{}:{}:{}", share.worker, share.weight, share.partitions);
+        let share = |share: &PlannedShare| {
+            format!("{}:{}:{}", share.worker, share.weight, share.partitions)
+        };
         put(&mut text, "shares", self.shares.iter().map(share));
         self.unit.encode(&mut text);
         fields::put_loads(&mut text, &self.loads);

@@ -24,7 +24,7 @@ mod transfer;
 
 use alloc::vec::Vec;
 
-use assignment::Assignment;
+use assignment::WorkingAssignment;
 use demand::Demand;
 pub(super) use demand::lasting;
 pub use problem::{Move, Outcome, Partition, Reason, Worker};
@@ -54,7 +54,7 @@ pub(super) fn plan_within(
     let adjusted = limits::adjust_weights(workers, limits, partitions.len());
     let workers = adjusted.as_deref().unwrap_or(workers);
     let demand = Demand::new(workers, partitions);
-    let mut assignment = Assignment::new(workers, limits, partitions, &demand);
+    let mut assignment = WorkingAssignment::new(workers, limits, partitions, &demand);
     let tolerances = tolerance::of_workers(&assignment, &demand);
     balance::run(&mut assignment, demand.level, &tolerances);
     ties::spread_moves(&mut assignment);

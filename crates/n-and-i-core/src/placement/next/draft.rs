@@ -23,7 +23,7 @@ use crate::partitions::PartitionSet;
 use crate::placement::census::Census;
 use crate::placement::diagnostic::Cause;
 use crate::placement::header::Mode;
-use crate::placement::plan::{Move, Share};
+use crate::placement::plan::{Move, PlannedShare};
 use crate::placement::planner::{self, Outcome, Partition, Worker};
 use crate::worker_id::WorkerId;
 
@@ -82,7 +82,11 @@ impl Draft {
 
     /// Gives each member its previous share, or that of one predecessor. Returns the shares of the
     /// departed members that have no successor.
-    fn add_members<'a>(&mut self, census: &Census<'_>, shares: &'a [Share]) -> Vec<&'a Share> {
+    fn add_members<'a>(
+        &mut self,
+        census: &Census<'_>,
+        shares: &'a [PlannedShare],
+    ) -> Vec<&'a PlannedShare> {
         let mut left: BTreeMap<_, _> = shares.iter().map(|share| (share.worker, share)).collect();
         let mut own: Vec<_> =
             census.members.iter().map(|member| left.remove(&member.view.id)).collect();
@@ -114,7 +118,7 @@ impl Draft {
 
     /// Reserves a share for each of `count` vacancies. If there is a vacancy, it also pins all
     /// owned partitions, so that balancing waits until the vacancies are filled or have expired.
-    fn add_vacancies(&mut self, count: usize, departed: &[&Share]) {
+    fn add_vacancies(&mut self, count: usize, departed: &[&PlannedShare]) {
         // `departed` is in the order of departure. If there are fewer vacancies than that, the
         // oldest have expired, so keep the last shares.
         for share in &departed[departed.len().saturating_sub(count)..] {
@@ -137,7 +141,7 @@ impl Draft {
     /// Appends a worker with its share. If the worker is closed, its partitions are pinned. At this
     /// stage that means a vacancy, or a member that is overdue with its renewals. If a partition is
     /// in two shares, the first one keeps it.
-    fn add(&mut self, id: WorkerId, worker: Worker, share: Option<&Share>) {
+    fn add(&mut self, id: WorkerId, worker: Worker, share: Option<&PlannedShare>) {
         for partition in share.iter().flat_map(|share| share.partitions.iter()) {
             if let Some(entry) = self.partitions.get_mut(usize::from(partition))
                 && entry.owner.is_none()
@@ -177,14 +181,14 @@ impl Draft {
     ///
     /// In the result the vacancies come first. A member that leaves later is then listed after
     /// them, so the next draft finds the departed members in the order of their departure.
-    pub(super) fn into_shares(self, members: usize, outcome: &Outcome) -> Vec<Share> {
+    pub(super) fn into_shares(self, members: usize, outcome: &Outcome) -> Vec<PlannedShare> {
         let mut sets = vec![Vec::new(); self.ids.len()];
         for (partition, owner) in (0..=u16::MAX).zip(&outcome.owners) {
             if let Some(set) = sets.get_mut(*owner) {
                 set.push(partition);
             }
         }
-        let shares = sets.into_iter().enumerate().map(|(index, set)| Share {
+        let shares = sets.into_iter().enumerate().map(|(index, set)| PlannedShare {
             worker: self.ids[index],
             weight: self.workers[index].weight,
             partitions: PartitionSet::from_iter(set),
@@ -196,7 +200,7 @@ impl Draft {
 }
 
 /// Returns the stored shares. Without any, rebuilds them from what the workers remember or own.
-fn previous_shares(census: &Census<'_>) -> Vec<Share> {
+fn previous_shares(census: &Census<'_>) -> Vec<PlannedShare> {
     if !census.plan.shares.is_empty() {
         return census.plan.shares.clone();
     }
@@ -207,7 +211,7 @@ fn previous_shares(census: &Census<'_>) -> Vec<Share> {
     let shares = census.workers().map(|worker| {
         let remembered = if was_by_count { None } else { worker.report.planned.as_ref() };
         let partitions = remembered.unwrap_or(&worker.view.partitions).clone();
-        Share { worker: worker.view.id, weight: worker.weight(), partitions }
+        PlannedShare { worker: worker.view.id, weight: worker.weight(), partitions }
     });
     shares.filter(|share| !share.partitions.is_empty()).collect()
 }

@@ -16,7 +16,7 @@ use super::demand::Demand;
 use super::problem::{Move, Partition, Reason, Worker};
 
 /// Which worker gets which partition. Workers and partitions are named by their index.
-pub(super) struct Assignment<'a> {
+pub(super) struct WorkingAssignment<'a> {
     pub(super) partitions: &'a [Partition],
     pub(super) costs: &'a [f64],
     /// One bin for each worker.
@@ -51,7 +51,7 @@ impl Bin {
     }
 }
 
-impl<'a> Assignment<'a> {
+impl<'a> WorkingAssignment<'a> {
     /// Leaves each partition with its current owner, unless it has none or must avoid that worker,
     /// and places the others. `limits` has the most partitions for each worker. `workers` must not
     /// be empty.

@@ -10,7 +10,7 @@
 //! A worker is as *busy* as its load per unit of weight, and the *level* is how busy all workers
 //! would be if they were even.
 
-use super::assignment::Assignment;
+use super::assignment::WorkingAssignment;
 use super::problem::Reason;
 use super::tolerance::{STEADY, Tolerance};
 use super::transfer::{self, Transfer, WorkerPair};
@@ -35,7 +35,7 @@ enum Search {
 
 /// The state of one search. Workers are named by their index.
 struct Balancer<'a, 'b> {
-    assignment: &'a mut Assignment<'b>,
+    assignment: &'a mut WorkingAssignment<'b>,
     level: f64,
     /// Each worker's thresholds for its distance from the level.
     tolerances: &'a [Tolerance],
@@ -44,7 +44,7 @@ struct Balancer<'a, 'b> {
 }
 
 /// Moves partitions until no move helps a worker outside its tolerance, or the budget is spent.
-pub(super) fn run(assignment: &mut Assignment<'_>, level: f64, tolerances: &[Tolerance]) {
+pub(super) fn run(assignment: &mut WorkingAssignment<'_>, level: f64, tolerances: &[Tolerance]) {
     let budget =
         BUDGET_PER_PARTITION.saturating_mul(assignment.owners.len()).saturating_add(BASE_BUDGET);
     let mut balancer = Balancer { assignment, level, tolerances, budget };

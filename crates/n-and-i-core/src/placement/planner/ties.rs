@@ -8,14 +8,14 @@
 
 use alloc::vec::Vec;
 
-use super::assignment::Assignment;
+use super::assignment::WorkingAssignment;
 use crate::partitions::spread::{self, MAX_SPREAD_PARTITIONS};
 
 /// Replaces the partitions that move by evenly spaced ones of the same owner and *cost*, which is
 /// the load as the planner counts it. Every worker's load and the number of moves stay the same.
 ///
 /// It updates only the assignment's `owners` and `reasons`, so it must be the planner's last step.
-pub(super) fn spread_moves(assignment: &mut Assignment<'_>) {
+pub(super) fn spread_moves(assignment: &mut WorkingAssignment<'_>) {
     let partitions = assignment.partitions;
     let costs = assignment.costs;
     // Larger groups keep contiguous ranges, because Redis blocks while it parses a set of
@@ -39,7 +39,7 @@ pub(super) fn spread_moves(assignment: &mut Assignment<'_>) {
 
 /// Chooses anew which of `equals`, equally heavy partitions of `owner`, move. Each receiver gets as
 /// many of them as before, but evenly spaced ones.
-fn spread_among(assignment: &mut Assignment<'_>, owner: usize, mut equals: Vec<usize>) {
+fn spread_among(assignment: &mut WorkingAssignment<'_>, owner: usize, mut equals: Vec<usize>) {
     let mut moves = Vec::new();
     for &index in &equals {
         if assignment.owners[index] != owner {

@@ -37,7 +37,7 @@
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::assignment::Assignment;
+use super::assignment::WorkingAssignment;
 use super::demand::{Demand, LASTING, descending};
 use crate::placement::load::square_root;
 
@@ -69,7 +69,7 @@ pub(super) struct Tolerance {
 }
 
 /// Returns each worker's tolerance.
-pub(super) fn of_workers(assignment: &Assignment<'_>, demand: &Demand) -> Vec<Tolerance> {
+pub(super) fn of_workers(assignment: &WorkingAssignment<'_>, demand: &Demand) -> Vec<Tolerance> {
     // In the terms of the derivation, `variances` holds each worker's `v / w`. `median` is `m`,
     // `capacity` is `W`, `total` is `V`, and `per_cost` is `1 / w`.
     let mut variances = vec![0.0; assignment.bins.len()];

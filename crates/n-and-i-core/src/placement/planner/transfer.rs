@@ -18,7 +18,7 @@
 
 use alloc::vec::Vec;
 
-use super::assignment::{Assignment, Bin};
+use super::assignment::{Bin, WorkingAssignment};
 
 /// How many of the donor's heaviest partitions an exchange considers.
 const EXCHANGE_CANDIDATES: usize = 8;
@@ -42,7 +42,7 @@ pub(super) struct Transfer {
 /// A donor (`from`) and a less busy receiver (`to`). The methods add an estimate of their steps to
 /// `work`, which the caller takes from the plan's budget of computing time.
 pub(super) struct WorkerPair<'a> {
-    pub(super) assignment: &'a Assignment<'a>,
+    pub(super) assignment: &'a WorkingAssignment<'a>,
     pub(super) from: usize,
     pub(super) to: usize,
     /// The least relief that is worth a move.

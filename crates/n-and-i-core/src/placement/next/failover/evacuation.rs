@@ -14,7 +14,7 @@ use core::time::Duration;
 
 use super::{Failover, seconds, whole_seconds};
 use crate::partitions::PartitionSet;
-use crate::placement::incidents::Suspect;
+use crate::placement::incidents::SuspectRecord;
 use crate::placement::periods::elapsed;
 
 /// The shortest trial. It is long enough for work that fails at once to fail three times on its
@@ -36,8 +36,9 @@ const AFTER_OUTAGE: Duration = Duration::from_secs(120);
 
 impl Failover<'_> {
     /// Returns the member's record as a suspect, and opens one if there is none.
-    pub(super) fn suspect(&mut self, member: usize) -> &mut Suspect {
-        let new = Suspect { trial_length: whole_seconds(MIN_TRIAL), ..Suspect::default() };
+    pub(super) fn suspect(&mut self, member: usize) -> &mut SuspectRecord {
+        let new =
+            SuspectRecord { trial_length: whole_seconds(MIN_TRIAL), ..SuspectRecord::default() };
         self.incidents.suspects.entry(self.evidence.members[member].id).or_insert(new)
     }
 
@@ -83,7 +84,8 @@ impl Failover<'_> {
                 Some(true) => false,
             };
             if starts_over {
-                *suspect = Suspect { since: now, wait: first_wait, ..Suspect::default() };
+                *suspect =
+                    SuspectRecord { since: now, wait: first_wait, ..SuspectRecord::default() };
             }
             suspect.trial_length = suspect.trial_length.max(length);
             suspect.failed_at = now;
@@ -110,7 +112,7 @@ impl Failover<'_> {
             let has_healthier = !targets.is_empty();
             let rooms = self.draft.bounded_rooms();
             targets.retain(|&target| rooms[target] > 0);
-            let Suspect { since, wait, misses, .. } = *self.suspect(member);
+            let SuspectRecord { since, wait, misses, .. } = *self.suspect(member);
             // Failing work records little load, so balancing would send more. The member is closed
             // until a miss has shown that it is not at fault. That also goes for a member whose
             // healthier peers have no room: they can run no trial, but balancing could still
@@ -221,6 +223,6 @@ impl Failover<'_> {
 ///
 /// A pause in the reports does not show that. Work that returns from a trial or after a probation
 /// needs as long as a trial to be reported again. So the pause must be longer than that.
-fn has_recovered(suspect: &Suspect, now: u64) -> bool {
+fn has_recovered(suspect: &SuspectRecord, now: u64) -> bool {
     elapsed(suspect.failed_at, now) > seconds(suspect.trial_length).max(AFTER_OUTAGE) + MIN_TRIAL
 }
