@@ -3,8 +3,9 @@
 //!
 //! Use this crate to run workers in your own event loop or simulator. Most services use the
 //! `n-and-i` crate instead. Start with `partitions::Worker`, behind the feature `partitions`. It is
-//! a complete worker, with load balancing, drains and owner lookups. The [`Machine`] at the crate
-//! root runs the pairs protocol, which needs no allocator. [`rules`] explains both protocols.
+//! a complete worker, with load balancing, owner lookups, and drains that take it out of service.
+//! The [`Machine`] at the crate root runs the pairs protocol, which needs no allocator. [`rules`]
+//! explains both protocols.
 //!
 //! Call a `handle_*` method for each input, then `poll_output` until it returns `None`. Then sleep
 //! until `poll_timeout` or the next input. Run each job under a hold, which keeps its partition
@@ -64,9 +65,10 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! An expired lease emits no `Revoke`. So long-lived work needs a hold too, and stops when
-//! `is_live` is false. `docs/guides/embedding.md` in the repository explains a whole program on
-//! Redis, and how to test your own loop.
+//! `Revoke` announces only a planned move, and not the expiry of the lease. So long-lived work must
+//! not wait for it: it needs a hold too, and stops when `is_live` is false.
+//! `docs/guides/embedding.md` in the repository explains a whole program on Redis, and how to test
+//! your own loop.
 //!
 //! # Time and failures
 //!

@@ -6,11 +6,11 @@ use core::time::Duration;
 pub(crate) const NANOS_PER_MICRO: u64 = 1_000;
 pub(crate) const NANOS_PER_MILLI: u64 = 1_000_000;
 
-/// A reading of the worker's own monotonic clock: nanoseconds since an origin
-/// that the caller chooses once per machine.
+/// A reading of the worker's own monotonic clock: nanoseconds since an origin that the caller
+/// chooses. All inputs of one state machine must count from the same origin.
 ///
-/// The range is about 584 years. The machine never reads a clock. Use a clock that keeps counting
-/// during system suspend, or an expired lease looks valid after resume.
+/// The range is about 584 years. This crate never reads a clock itself. Use a clock that keeps
+/// counting during system suspend, or an expired lease looks valid after resume.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Instant(u64);
 
@@ -18,6 +18,7 @@ impl Instant {
     /// The origin of the clock.
     pub const ORIGIN: Self = Self(0);
 
+    /// The end of the range. As a deadline, it means never.
     #[cfg(feature = "partitions")]
     pub(crate) const MAX: Self = Self(u64::MAX);
 
@@ -60,8 +61,8 @@ impl Instant {
 pub struct ServerTime(u64);
 
 impl ServerTime {
-    /// The latest time that a machine accepts, some 73,000 years from the epoch. The limit leaves
-    /// room to add and subtract server times without overflow.
+    /// The latest time that a worker accepts in a reply, some 73,000 years from the epoch. The
+    /// limit leaves room to add and subtract server times without overflow.
     pub const MAX: Self = Self(u64::MAX >> 3);
 
     /// The time `micros` microseconds after the Unix epoch.

@@ -1,6 +1,7 @@
 //! The interval and the gap, from which the pairs protocol derives its deadlines.
 //!
-//! Time is cut into intervals of length `T`, and each worker registers once in each. Nobody
+//! Time is cut into intervals of length `T`, and each worker *registers* once in each: it sends a
+//! request that the registry counts, and gets its position in that count as its *index*. Nobody
 //! registers in the *gaps*, the first and last `g · T` of an interval, so that network delay and
 //! clock drift cannot carry a registration into the wrong interval. The time between the gaps is
 //! divided into one slot per worker. A worker registers in the middle of its slot, its *turn*.
@@ -85,8 +86,9 @@ impl Timing {
         at.as_micros() / self.interval_micros()
     }
 
-    /// Returns the worker's time slot: the offset into an interval at which it registers. The
-    /// offset is `(g + (index + 0.5) / m · (1 - 2g)) · T` with `m = max(replicas, index + 1)`.
+    /// Returns the offset into an interval at which the worker with this `index` registers, in a
+    /// group of `replicas` workers. That is the middle of its time slot:
+    /// `(g + (index + 0.5) / m · (1 - 2g)) · T` with `m = max(replicas, index + 1)`.
     #[doc(alias = "slot")]
     pub fn turn(self, index: u32, replicas: u32) -> Duration {
         Duration::from_nanos(self.turn_nanos(index, replicas))
@@ -105,12 +107,13 @@ impl Timing {
     }
 
     pub(crate) const fn gap_nanos(self) -> u64 {
-        // A whole number of milliseconds times millionths is whole nanoseconds.
+        // A millionth of a millisecond is a nanosecond, so the product needs no conversion.
         self.interval_millis as u64 * self.gap_millionths as u64
     }
 
-    /// Returns the tolerated clock drift over a span of a few intervals: `g / 4` of the span. More
-    /// drift counts as a clock step (rule 9 in `rules/pairs.md`).
+    /// Returns how far two clocks may drift apart within `span` nanoseconds: `g / 4` of the span.
+    /// It is the safety margin by which the protocol lengthens its waits and shortens its deadlines
+    /// (rules 3 and 9 in `rules/pairs.md`).
     pub(crate) const fn drift_nanos(self, span: u64) -> u64 {
         // Divide first: a span of up to 2^53 ns (104 days) times up to 2^19 millionths would
         // overflow.
@@ -127,7 +130,8 @@ impl Timing {
         let span = self.interval_nanos() - 2 * gap;
         let index = u64::from(index);
         // `replicas` is the count of the previous interval. In a growing group the index can exceed
-        // it, and the turn would then fall into the closing gap or beyond.
+        // it, and the turn would then fall into the closing gap or beyond. So make enough slots for
+        // this index.
         let members = u64::from(replicas).max(index + 1);
         // This is `span · (index + 0.5) / members`, with both sides of the fraction doubled.
         let offset = u128::from(span) * u128::from(2 * index + 1) / u128::from(2 * members);

@@ -4,10 +4,10 @@ use core::fmt;
 
 /// A worker's unique id: a random 128-bit number that is never reused.
 ///
-/// Two workers with one id own the same tasks. So never use a constant, and never derive the id
-/// from a host name or a setting. This crate has no random numbers: call
-/// `n_and_i::random_worker_id()`, or pass 128 bits from the operating system, such as those of the
-/// crate `getrandom`, to [`from_u128`](Self::from_u128).
+/// The store cannot tell two workers with one id apart, and both would own the same tasks. So never
+/// use a constant, and never derive the id from a host name or a setting. This crate has no random
+/// numbers: call `n_and_i::random_worker_id()`, or pass 128 bits from the operating system, such as
+/// those of the crate `getrandom`, to [`from_u128`](Self::from_u128).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WorkerId(u128);
 

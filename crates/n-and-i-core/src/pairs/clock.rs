@@ -58,8 +58,9 @@ impl ServerClock {
     /// Returns whether the server's clock certainly kept pace with the local clock, to within
     /// `gap / 4` nanoseconds. `gap` is the protocol's timing slack at each end of an interval.
     ///
-    /// This is stricter than the absence of a [step](Self::stepped_since). There, a slow round trip
-    /// widens the allowed range. Here, network delay counts against the tolerance.
+    /// A worker that replaces a leaving one asks this before it skips a new worker's wait. So it is
+    /// stricter than the absence of a [step](Self::stepped_since). There, a slow round trip widens
+    /// the allowed range. Here, network delay counts against the tolerance.
     pub(crate) const fn kept_pace_since(&self, before: &Self, gap: u64) -> bool {
         let least = self.sent.saturating_sub(before.received) / NANOS_PER_MICRO;
         let ahead = self.advance_since(before) - least.cast_signed();

@@ -2,7 +2,8 @@
 //!
 //! A worker that simply stopped would change the count `n`, and every other worker would pause. So
 //! a leaving worker stores its [`Place`] in the registry, and a *standby*, a new worker that has
-//! not registered yet, continues from there with the same index.
+//! not registered yet, continues from there with the same index. To *register* is to be counted,
+//! once per interval.
 
 use crate::pairs::registration::Stamp;
 use crate::pairs::share::Share;
@@ -16,8 +17,9 @@ pub enum HandOff {
     /// each place to only one worker, and must return the same place if that worker retries.
     StandBy,
     /// A worker announces that it will [leave](crate::Machine::handle_leave), and asks whether a
-    /// standby is waiting. The registry later accepts its place only with the timestamp of this
-    /// reply.
+    /// standby is waiting. When the worker later stores its place, it must quote the server's time
+    /// in the reply. So the registry can ignore a duplicate of that request, which would offer the
+    /// place twice.
     Announce,
 }
 
@@ -37,7 +39,8 @@ pub struct Place {
     pub replicas: u32,
     /// The share of the tasks that the worker owned.
     pub share: Share,
-    /// The stage (interval number) at which the lease on that share was granted.
+    /// The number of the interval in which the lease on that share was granted. It is the worker's
+    /// fencing token, which the successor's must exceed.
     pub stage: u64,
 }
 
@@ -49,7 +52,8 @@ pub struct Left {
     /// When the registry answered the worker's [announcement](HandOff::Announce).
     pub announced: ServerTime,
     /// The earliest and latest server time at which the registry may accept the place. A time
-    /// outside this window suggests a clock step that the worker has not seen.
+    /// outside this window suggests a clock step that the worker has not seen. The successor relies
+    /// on there being none, so the registry must then refuse the place.
     pub between: [ServerTime; 2],
 }
 
@@ -69,14 +73,15 @@ pub enum News {
     /// No place is available to this [standby](HandOff::StandBy).
     NoPlace {
         /// The registration counts of the current and the previous interval. `None` unless the
-        /// group has existed for two intervals.
+        /// group has existed for two intervals. A standby stops waiting if they are missing, or
+        /// show that the group's size is changing anyway.
         counts: Option<[u32; 2]>,
         /// Whether a place is vacant but reserved for standbys that have waited longer.
         is_for_others: bool,
     },
     /// The standby was granted a place.
     Place {
-        /// The id that the standby uses from now on.
+        /// The id of the worker that left, under which the standby registers from now on.
         worker: WorkerId,
         /// The place.
         place: Place,

@@ -36,13 +36,13 @@ const NEVER: u64 = u64::MAX;
 /// | constructors | [`new`], [`standing_by`] | join immediately, or start as a standby |
 /// | inputs | [`handle_reply`], [`handle_failure`], [`handle_timeout`], [`handle_stop`] | take the current time, which must not decrease |
 /// | inputs for hand-offs | [`handle_hand_off`], [`handle_leave`], [`handle_drained`] | the same |
-/// | outputs | [`poll_output`] | drain until `None` after every input |
+/// | outputs | [`poll_output`] | poll until `None` after every input |
 /// | deadline | [`poll_timeout`] | when to call `handle_timeout` at the latest |
 /// | getters | [`lease`], [`in_flight`], [`timing`], [`is_stopped`], [`drain_until`], [`left`] | |
 ///
-/// Inputs may be handled at any time, even before you have drained the outputs of earlier ones.
-/// Then a newer output replaces an older one of the same kind. Calling `handle_timeout` early, late
-/// or twice does no harm.
+/// Inputs may be handled at any time, even before you have polled the outputs of earlier ones. Then
+/// a newer output replaces an older one of the same kind. Calling `handle_timeout` early, late or
+/// twice does no harm.
 ///
 /// # Example
 ///
@@ -118,7 +118,9 @@ const NEVER: u64 = u64::MAX;
 #[expect(clippy::struct_excessive_bools, reason = "independent facts, not the states of one thing")]
 pub struct Machine {
     timing: Timing,
+    /// The outputs that the caller has not polled yet.
     outbox: Outbox,
+    /// Whether the worker is a standby, an ordinary member, or on its way out.
     phase: HandOffPhase,
 
     /// How many requests were queued, which is also the id of the latest one.
@@ -127,17 +129,20 @@ pub struct Machine {
     in_flight: bool,
     /// Whether the request in flight is a hand-off request rather than a registration.
     is_hand_off: bool,
-    /// Whether the caller supports hand-off requests.
+    /// Whether the machine was created by `standing_by`, so that the caller can send a standby's
+    /// polls. A worker that was refused then polls instead of registering.
     supports_hand_off: bool,
     stopped: bool,
-    /// Whether the expiry of the last registration has been reported.
+    /// Whether `Diagnostic::LeaseExpired` was queued since the last reply. The lease and the
+    /// registration can expire at different times, but get one report.
     expiry_reported: bool,
-    /// Consecutive failures.
+    /// How many attempts to register have failed in a row.
     failures: u32,
-    /// How many of those failures were followed by a quick retry (rule 7).
+    /// How many of those failures were retried without the usual backoff (rule 7).
     quick_retries: u8,
     /// The interval length of a group with other parameters that has refused the worker since the
-    /// last reply (rule 10), or 0 if none has.
+    /// last reply (rule 10), or 0 if none has. Once admitted, the worker waits until that group's
+    /// leases have expired.
     refused_by_millis: u32,
     /// When the latest request was sent. After a graceful shutdown, that is the final request,
     /// which stores the place.
@@ -155,9 +160,10 @@ pub struct Machine {
     stamp: Option<Stamp>,
     /// The pair that the last reply implied.
     implied: Option<Pair>,
-    /// The latest sample of the server's clock.
+    /// The latest sample of the server's clock, or `None` before the first reply.
     clock: Option<ServerClock>,
-    /// The recent clock sample with the shortest round trip.
+    /// The recent clock sample with the shortest round trip. It reveals a step of the server's
+    /// clock that the uncertainty of a slow reply would hide.
     fastest_sample: Option<ServerClock>,
 
     /// The share that the lease covers, or `None` without a lease.
@@ -166,7 +172,8 @@ pub struct Machine {
     stage: u64,
     /// The deadline for tasks that are already running.
     drain_until: u64,
-    /// The earliest time at which the worker may own tasks (rules 9 and 10).
+    /// The earliest time at which the worker may own tasks. Until then, other workers may hold
+    /// leases that it cannot know of: after its start, a clock step or a refusal (rules 9 and 10).
     own_from: u64,
 
     /// When the next request is due.
@@ -176,7 +183,7 @@ pub struct Machine {
     /// When the last registration expires: one gap (the timing slack) after the next turn. The
     /// lease may end sooner.
     expire_at: u64,
-    /// The deadline in the latest [`Output::ScheduleAt`].
+    /// The deadline in the latest [`Output::ScheduleAt`], so that only a change is emitted.
     scheduled: u64,
 }
 
@@ -253,8 +260,8 @@ impl Machine {
 
     /// Handles the reply to a registration.
     ///
-    /// Read `now` after the reply has arrived. The request counts as sent at the time of the input
-    /// that triggered it.
+    /// Read `now` after the reply has arrived. The lease is timed from when the request was sent,
+    /// and for that the machine takes the time of the input that triggered the request.
     ///
     /// # Errors
     /// If the attempt is not in flight or the reply is invalid. The machine is unchanged.
@@ -283,7 +290,8 @@ impl Machine {
         self.stamp = Some(reply.stamp);
         self.schedule(now, reply.at);
 
-        // Rule 2: own the intersection of two consecutive pairs.
+        // Rule 2: own the intersection of two consecutive pairs. Another worker can own these tasks
+        // only once the interval after the next has begun.
         if let (Some(pair), Some(previous)) = (pair, previous)
             && now >= self.own_from
         {
@@ -328,8 +336,9 @@ impl Machine {
             Failure::Unknown => self.register_at = self.turn_in_next_interval(now),
             Failure::NotExecuted | Failure::Repeatable => self.retry(now),
             Failure::TooLate { at } => {
-                // The refusal carries the server's time. Adopt it, or the retry would get a
-                // deadline from the same wrong estimate and be refused too.
+                // The refusal carries the server's time. Adopt it, or the retry would get its
+                // `not_after` from the same wrong estimate of the server's clock, and be refused
+                // too.
                 if at <= ServerTime::MAX {
                     self.synchronize(now, at);
                 }
@@ -371,7 +380,8 @@ impl Machine {
         }
     }
 
-    /// Stops immediately, with a final [`Output::Expire`] if the worker owns tasks.
+    /// Stops immediately and without a hand-off, with a final [`Output::Expire`] if the worker owns
+    /// tasks.
     pub fn handle_stop(&mut self, now: Instant) {
         if self.stopped {
             return;
@@ -407,7 +417,8 @@ impl Machine {
 
     /// Returns the deadline for calling [`Machine::handle_timeout`], or `None` once stopped.
     ///
-    /// After an input at `t` this is later than `t`.
+    /// After an input at `t` this is later than `t`, so a loop that sleeps until then does not
+    /// spin.
     #[must_use = "the caller must call `handle_timeout` at this time"]
     pub fn poll_timeout(&self) -> Option<Instant> {
         let timeout = self.timeout();

@@ -37,12 +37,14 @@ const ALL_KINDS: [OutputKind; 8] = [
     OutputKind::Register,
 ];
 
-/// What the caller owns according to the last ownership output.
+/// What the caller believes it owns, from the last `Yield` or `Expire` that it has polled. It
+/// decides whether the next change needs an `Expire`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Yielded {
     Nothing,
+    /// The tasks of one pair `(i, n)`.
     Pair,
-    /// A share of two different pairs.
+    /// The tasks that belong to both of two different pairs, as while the group changes.
     Intersection,
 }
 
@@ -54,7 +56,8 @@ pub(crate) struct Outbox {
     pub(crate) yielded: Yielded,
     /// Why the latest lease ended.
     pub(crate) reason: Reason,
-    /// The pair that the reply before the latest one implied, by its count and the worker's index.
+    /// The pair that resulted from the reply before the latest one. The [`OutputKind::Agreement`]
+    /// diagnostic compares it with the latest pair.
     pub(crate) previous: Option<Pair>,
     /// The fields of `Diagnostic::LeaseExpired`, as they were at the expiry.
     pub(crate) expired_interval: u64,
@@ -63,7 +66,8 @@ pub(crate) struct Outbox {
     /// the machine larger.
     has_skew: bool,
     skew: i64,
-    /// When the latest schedule or failure diagnostic was queued.
+    /// When the latest `RegistrationScheduled` or `RegistrationFailed` was queued. The delays in
+    /// these diagnostics count from here.
     pub(crate) reported_at: u64,
 }
 
@@ -83,7 +87,7 @@ impl Outbox {
     }
 
     /// Returns how far the server's clock has gained on the local one between the latest two
-    /// replies, in microseconds.
+    /// replies, in microseconds. It is `None` until there are two.
     pub(crate) const fn skew(&self) -> Option<i64> {
         if self.has_skew { Some(self.skew) } else { None }
     }

@@ -1,7 +1,9 @@
 //! The values that the machine returns to its caller.
 //!
-//! A reply *implies* a pair: the final count of the previous interval, with the worker's index in
-//! that interval.
+//! A worker *registers* once per interval, and the registry counts the registrations. A reply
+//! *implies* a pair: the final count of the previous interval, with the worker's index in that
+//! interval. The worker owns the tasks that belong to both of its latest two pairs. To *drain* is
+//! to finish running tasks without starting new ones.
 
 use core::time::Duration;
 
@@ -16,17 +18,18 @@ use crate::time::{Instant, ServerTime};
 pub struct Lease {
     /// The owned share of the tasks.
     pub share: Share,
-    /// The stage (interval number) at which the lease was granted; renewals keep it.
-    /// A fencing token: of two owners of one task, the later has the greater stage.
+    /// The number of the interval in which the lease was granted. Renewals keep it. It serves as a
+    /// fencing token: of two owners of one task, the later has the greater stage.
     pub stage: u64,
-    /// The lease expires at this instant unless it is renewed.
+    /// No task may start at or after this instant, unless the lease is renewed.
     pub ends: Instant,
     /// The deadline for running tasks, unless the lease is renewed. No other worker gets these
     /// tasks earlier. Never before `ends`.
     ///
     /// The lease was renewed last by the registration in some interval `K`. The deadline is the
-    /// start of `K + 2` by the server's clock. It is capped at `1.5 · (1 - g / 4) · T` after the
-    /// worker sent that registration, where `T` is the interval and `g` the gap.
+    /// start of `K + 2` by the server's clock. In case that clock leaps ahead, it is capped at
+    /// `1.5 · (1 - g / 4) · T` after the worker sent that registration. `T` is the interval and `g`
+    /// the [gap](crate::Timing::gap).
     pub drain_until: Instant,
 }
 
@@ -34,7 +37,8 @@ pub struct Lease {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub enum Reason {
-    /// The group's membership is changing: the last two closed intervals do not give the same pair.
+    /// The group's membership is changing. Either the latest two replies do not imply the same
+    /// pair, or the change has moved the worker's next registration beyond the end of its lease.
     Rebalancing,
     /// The lease expired because a registration failed, hung or was late.
     Expired,
@@ -46,8 +50,8 @@ pub enum Reason {
 
 /// An action for the caller to perform.
 ///
-/// One input produces at most one of each kind (reports aside), always in this order:
-/// reports, expire, yield, register, schedule at.
+/// One input produces at most one of each kind (reports aside), always in this order: `Report`,
+/// `Expire`, `Yield`, `Register` or `HandOff`, `ScheduleAt`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub enum Output {
@@ -59,27 +63,29 @@ pub enum Output {
     /// Tasks outside the new share are revoked, and must drain by the deadline of the previous
     /// lease.
     ///
-    /// While the group changes, the share has no [pair](Share::pair), and [`Share::owns`] tells its
-    /// tasks. An [`Expire`](Output::Expire) revokes the previous pair first, so a caller that only
-    /// knows pairs may ignore such a share.
+    /// While the group changes, the share has no [pair](Share::pair), and only [`Share::owns`]
+    /// tells which tasks it covers. An [`Expire`](Output::Expire) revokes the previous pair first,
+    /// so a caller that works only with `(i, n)` may ignore such a share.
     #[doc(alias = "grant")]
     Yield(Lease),
     /// The worker no longer owns any task. Running tasks may drain until the
     /// [`drain_until`](Lease::drain_until) that `Machine::lease` returned before this input.
     ///
-    /// If [`Machine::lease`](crate::Machine::lease) still returns a lease, a `Yield` of a share
-    /// without a pair follows. To keep the tasks of that share running, skip this output.
+    /// There is one exception: if [`Machine::lease`](crate::Machine::lease) still returns a lease,
+    /// the worker has only lost its pair, and a `Yield` of a share without a pair follows. To keep
+    /// the tasks of that share running, skip this output.
     Expire(Reason),
     /// Send a registration now, and abandon any earlier one.
     Register {
         /// The id to pass back with the reply.
         attempt: AttemptId,
-        /// The registry must refuse the registration after this time on its own clock.
-        /// None as long as the worker does not know the server's time.
+        /// The registry must refuse the registration after this time on its own clock. `None` as
+        /// long as the worker does not know the server's time.
         not_after: Option<ServerTime>,
     },
-    /// Send this hand-off request now. Only a [standby](crate::Machine::standing_by) or a
-    /// [leaving](crate::Machine::handle_leave) worker produces this output.
+    /// Send this request now. It is part of a hand-off, in which a new worker replaces a leaving
+    /// one. Only a machine that was created [as a standby](crate::Machine::standing_by) or [is
+    /// leaving](crate::Machine::handle_leave) produces this output.
     HandOff {
         /// The id to pass back with the reply.
         attempt: AttemptId,
@@ -87,8 +93,8 @@ pub enum Output {
         message: HandOff,
     },
     /// Call `handle_timeout` at this instant. Replaces the previous deadline, and equals
-    /// `poll_timeout`. It is not repeated, so if your timer can fire early, set it from
-    /// `poll_timeout` instead.
+    /// `poll_timeout`. An unchanged deadline is not emitted again, so if your timer can fire early,
+    /// set it from `poll_timeout` instead.
     ScheduleAt(Instant),
 }
 
@@ -101,7 +107,7 @@ pub enum Diagnostic {
         /// The size of the step in microseconds, including network delay. Negative for a step back.
         by: i64,
     },
-    /// The last registration expired before the next one succeeded.
+    /// The lease or the last registration expired before the next registration succeeded.
     LeaseExpired {
         /// The interval of the last registration.
         interval: u64,
@@ -136,7 +142,8 @@ pub enum Diagnostic {
         /// The pair that the previous reply implied.
         previous: Option<Pair>,
     },
-    /// This reply implies no pair.
+    /// This reply implies no pair, as when the worker has no valid index from the previous
+    /// interval, or the registry may have lost counts.
     NoPairImplied {
         /// The pair that the previous reply implied.
         previous: Option<Pair>,
@@ -145,7 +152,8 @@ pub enum Diagnostic {
     RegistrationScheduled {
         /// The time until that registration.
         delay: Duration,
-        /// The time until the current registration expires, or `None` if the worker holds none.
+        /// The time until the current registration expires, or `None` if the worker has no valid
+        /// one.
         expires: Option<Duration>,
     },
 }

@@ -1,4 +1,8 @@
-//! The replies and failures of a registration, which is a worker's heartbeat in one interval.
+//! The replies and failures of a *registration*, the one request that a worker sends per interval.
+//!
+//! The registry keeps a counter for each interval. A registration increments it, and the value
+//! before is the worker's *index*. With the *closing count*, the counter's value when its interval
+//! has ended, that index makes the worker's pair `(i, n)`.
 
 use core::error::Error;
 use core::fmt;
@@ -24,7 +28,9 @@ impl AttemptId {
     }
 }
 
-/// The unique id of one incarnation of an interval's counter.
+/// The unique id of one incarnation of an interval's counter. A counter that was lost and created
+/// again may issue an index twice. So an index and a closing count make a pair only if both come
+/// with the same stamp.
 ///
 /// Each request proposes a random 128-bit value. The registry adopts the value when it creates a
 /// counter or finds that the counter was recreated.
@@ -64,7 +70,7 @@ pub struct Reply {
     pub interval: u64,
     /// This registration's position in `N`, from 0.
     pub index: u32,
-    /// The closing count of `N - 1`, if known.
+    /// How many workers registered in `N - 1`, if known.
     pub replicas: Option<u32>,
     /// The server's time when it counted.
     pub at: ServerTime,
@@ -73,8 +79,9 @@ pub struct Reply {
     /// The stamp of `N - 1`, if that interval lost no counts and is known to be final.
     pub previous_stamp: Option<Stamp>,
     /// Whether `index` also applies to `N - 1`, replacing the index that the worker got then. The
-    /// index must be unique in `N - 1` too. The deprecated legacy protocol sets this, because its
-    /// workers keep their indices from one interval to the next. It is `false` for pairs.
+    /// index must be unique in `N - 1` too. It is `false` for pairs. Only the deprecated legacy
+    /// protocol, which builds partitions on these counters, sets it, because its workers keep their
+    /// indices from one interval to the next.
     pub is_kept: bool,
 }
 
@@ -128,7 +135,7 @@ pub enum InvalidReply {
         /// The server time in the reply.
         at: ServerTime,
     },
-    /// The index is the largest 32-bit number; indices must stay below it.
+    /// The index is `u32::MAX`. No 32-bit count is greater, so it could never be part of a pair.
     IndexOutOfRange,
 }
 
@@ -154,8 +161,8 @@ impl Error for InvalidReply {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub enum Failure {
-    /// The registration was not counted and never will be. A member retries at once, and backs off
-    /// if the failure lasts.
+    /// The registration was not counted and never will be. A worker that has an index retries at
+    /// once, and backs off if the failure lasts. Any other worker backs off from the start.
     NotExecuted,
     /// The registration may have been counted, but the registry is idempotent: a retry in the same
     /// interval is not counted again, and gets the same index with the registry's current time. The
@@ -166,13 +173,15 @@ pub enum Failure {
     /// count the worker twice, so the machine waits for its turn, its usual time to register, in
     /// the next interval.
     Unknown,
-    /// The request arrived after its `not_after` time and was not counted. The worker had not timed
+    /// The request arrived after the `not_after` time in
+    /// [`Output::Register`](crate::Output::Register), and was not counted. The worker had not timed
     /// out yet, so the server's clock is ahead of the worker's estimate.
     TooLate {
         /// The server's time when it refused.
         at: ServerTime,
     },
-    /// The group has another interval length or shares its tasks in another way. Not counted.
+    /// The registration was not counted, because the running group has another interval length or
+    /// shares its tasks in another way. The worker retries with backoff.
     Mismatch {
         /// The interval length of the group.
         interval: Duration,

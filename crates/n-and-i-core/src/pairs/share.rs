@@ -47,15 +47,20 @@ impl fmt::Debug for Pair {
     }
 }
 
-/// The tasks that a lease covers: the **intersection** of the pairs of the last two closed
-/// intervals. In a stable group the two pairs are equal.
+/// The tasks that a lease covers: the **intersection** of the worker's pairs in the last two
+/// intervals that have ended. In a stable group the two pairs are equal.
+///
+/// Workers learn of a new pair at different times. But the shares of any two workers have at least
+/// one interval in common, and in one interval no task belongs to two pairs. So no task belongs to
+/// both shares.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Share {
     pairs: [Pair; 2],
 }
 
 impl Share {
-    /// The tasks that belong to both pairs, the newer one first.
+    /// Creates the share of the tasks that belong both to the latest `pair` and to the `previous`
+    /// one.
     pub const fn new(pair: Pair, previous: Pair) -> Self {
         Self { pairs: [pair, previous] }
     }
@@ -74,7 +79,8 @@ impl Share {
         pair.owns(task_id) && previous.owns(task_id)
     }
 
-    /// Both pairs, the newer one first when the lease was granted.
+    /// Returns both pairs. In a lease, the first is the one that was newer when the lease was
+    /// granted.
     pub const fn pairs(self) -> [Pair; 2] {
         self.pairs
     }

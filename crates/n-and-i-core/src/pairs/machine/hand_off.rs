@@ -37,16 +37,18 @@ const POLLS_PER_INTERVAL: u64 = 16;
 /// reply to the announcement, which the registry requires with the place.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum HandOffPhase {
-    /// Polls for a vacant place until the standby timeout.
+    /// Polls for a vacant place. At the local time `until`, it gives up and joins.
     StandingBy {
         until: u64,
         /// Whether the last poll found no vacancy at all, so that any place granted next was
-        /// vacated since.
+        /// vacated since. The worker that left it was still running at that poll, and would have
+        /// noticed a clock step before it.
         saw_no_vacancy: bool,
     },
     /// A group with other parameters has the name. The worker polls instead of registering, and
-    /// joins once that group has stayed absent for one of its own intervals, at `free_at`.
-    /// Registering sooner would take the name from a running group whose data was just lost.
+    /// joins once that group has stayed absent for one of its own intervals, at `free_at`. That is
+    /// `NEVER` until a poll finds the group absent. Registering sooner would take the name from a
+    /// running group whose data was just lost.
     Refused { free_at: u64 },
     /// Registers once per interval.
     Member,
@@ -54,8 +56,10 @@ pub(super) enum HandOffPhase {
     Announcing,
     /// Stays for one more registration, to give a successor time to start.
     Lingering { announced: ServerTime },
-    /// Keeps registering to hold its place while the consumer drains. `until` caps the drain
-    /// deadline, and is 0 if the consumer's share is no longer the place's share.
+    /// Keeps registering to hold its place while the consumer finishes its running tasks. Each
+    /// renewal extends their deadline, up to the local time `until`. That is 0 once the share has
+    /// changed, because renewals then no longer cover those tasks. `is_drained` says that the
+    /// consumer has finished, and the worker waits only for the registration in flight.
     Draining { announced: ServerTime, until: u64, is_drained: bool },
     /// Stopped, with a place to hand over.
     Left { announced: ServerTime },
@@ -81,7 +85,8 @@ impl Machine {
     /// returns the predecessor's id, under which the caller must register from now on.
     ///
     /// # Errors
-    /// If the attempt is not in flight or the reply is invalid. The machine is unchanged.
+    /// If the attempt is not in flight. The machine is unchanged. A reply that does not fit the
+    /// request is no error: the machine stops.
     pub fn handle_hand_off(
         &mut self,
         now: Instant,
@@ -186,8 +191,9 @@ impl Machine {
         }
     }
 
-    /// Records that the consumer of a [leaving](Machine::handle_leave) worker has drained. Once the
-    /// machine [has stopped](Machine::is_stopped), [`left`](Machine::left) returns the place.
+    /// Records that a [leaving](Machine::handle_leave) worker has finished its running tasks. Once
+    /// the machine [has stopped](Machine::is_stopped), [`left`](Machine::left) returns the place.
+    /// If the shutdown has not revoked the tasks yet, the worker stops without a hand-off instead.
     ///
     /// A worker that is not leaving keeps running, so you may call this after the work of any
     /// [`Output::Expire`](crate::Output::Expire) has ended.
@@ -209,9 +215,12 @@ impl Machine {
         }
     }
 
-    /// Returns the drain deadline of a [leaving](Machine::handle_leave) worker, or `None` if it can
-    /// no longer be extended. Each registration that keeps the place extends it, to at most one and
-    /// a half intervals.
+    /// Returns until when a [leaving](Machine::handle_leave) worker may finish its revoked tasks.
+    /// Each registration that keeps the share extends that deadline, to at most one and a half
+    /// intervals after the revocation.
+    ///
+    /// It is `None` unless the worker is draining and its registrations still cover those tasks.
+    /// The last deadline that you got then stands.
     pub fn drain_until(&self) -> Option<Instant> {
         match self.phase {
             HandOffPhase::Draining { until: until @ 1.., is_drained: false, .. }
@@ -242,17 +251,19 @@ impl Machine {
             share: Share::new(latest, previous),
             stage: self.stage,
         };
-        // The registry refuses the place if its clock is outside this window, because it has then
-        // stepped since our last reply. The estimate is a lower bound and the request still has to
-        // travel, so allow more lateness than earliness. The successor tolerates another quarter of
-        // the gap, and the sum must stay below the gap, which separates two owners of a task.
+        // The registry refuses the place if its clock is outside the window `between`, because that
+        // clock has then stepped since our last reply. `expected` is a lower bound, and the request
+        // still has to travel, so allow more lateness than earliness. The successor tolerates
+        // another quarter of the gap, and the sum must stay below the gap, which separates two
+        // owners of a task.
         let expected = clock.earliest_at(self.sent).as_micros();
         let gap = self.timing.gap_micros();
         let between = [expected - gap / 4, expected + gap / 2];
         Some(Left { place, announced, between: between.map(ServerTime::from_micros) })
     }
 
-    /// Returns whether a leaving worker has lost the lease that it meant to hand over.
+    /// Returns whether a leaving worker has lost the lease that it meant to hand over, and has no
+    /// drain to wait for. It then stops at once.
     pub(super) const fn has_nothing_to_hand_over(&self) -> bool {
         let only_waits = matches!(
             self.phase,
@@ -263,7 +274,8 @@ impl Machine {
         only_waits && self.owned.is_none()
     }
 
-    /// Returns whether the consumer's lease was revoked while the worker still holds the place.
+    /// Returns whether a graceful shutdown has revoked the consumer's lease. `owned` may still be
+    /// set, because the worker keeps the place for its successor, but no new task may start.
     pub(super) const fn is_revoked(&self) -> bool {
         matches!(self.phase, HandOffPhase::Draining { .. } | HandOffPhase::Left { .. })
     }
@@ -318,7 +330,8 @@ impl Machine {
         }
     }
 
-    /// Backs off from a group with conflicting parameters (rule 10).
+    /// Handles a refusal by a group with other parameters (rule 10): backs off, and remembers that
+    /// group's `interval`, to wait out its leases later.
     pub(super) fn apply_conflict(&mut self, now: u64, interval: Duration) {
         let millis = u32::try_from(interval.as_millis()).unwrap_or(u32::MAX);
         self.refused_by_millis = self.refused_by_millis.max(millis);
@@ -370,12 +383,14 @@ impl Machine {
     /// Revokes the consumer's lease and starts the drain.
     fn drain(&mut self, now: u64, announced: ServerTime) {
         // If the share has changed and the caller has not polled that yet, the consumer still works
-        // on the previous share. Renewals do not cover those tasks, so they extend no deadline.
+        // on the previous share. Renewals do not cover those tasks, so they must not extend the
+        // drain deadline, which `until = 0` ensures.
         let was_polled = !self.outbox.has(OutputKind::Yield);
         let longest = now.saturating_add(3 * self.timing.interval_nanos() / 2);
         let until = if was_polled { longest } else { 0 };
         self.phase = HandOffPhase::Draining { announced, until, is_drained: false };
         self.outbox.reason = Reason::Stopped;
+        // `lease` returns `None` in this phase, so the caller gets this as an `Output::Expire`.
         self.outbox.push(OutputKind::Yield);
     }
 
@@ -392,7 +407,11 @@ impl Machine {
         self.sent = now;
     }
 
-    /// Takes over a place. Returns `false` if the place has expired.
+    /// Takes over a place that the registry granted at the server time `at`. Returns `false` if the
+    /// place has expired.
+    ///
+    /// `knows_clock` says that no step of the server's clock can have gone unnoticed. Otherwise the
+    /// worker keeps the index, but waits like a new worker before it owns tasks.
     fn take_over(&mut self, now: u64, at: ServerTime, place: &Place, knows_clock: bool) -> bool {
         let length = self.timing.interval_nanos();
         // The place was last counted in interval `N`, and is valid until `N + 2` begins. By then
@@ -412,6 +431,7 @@ impl Machine {
         // The next turn is in `N + 1`, which begins one interval before the stage ends. If that
         // turn has passed, the worker registers at once.
         let until_turn = (until_stage_ends + turn).saturating_sub(length);
+        // The inherited registration expires one gap after that turn, or with the stage.
         let until_end = until_stage_ends.min(until_turn + self.timing.gap_nanos());
         self.expire_at = self.sent.saturating_add(until_end);
         if knows_clock {

@@ -14,8 +14,8 @@ use crate::pairs::registration::AttemptId;
 
 impl Machine {
     /// Builds the output of this kind, or returns `None` if a later input made it obsolete.
-    // Not inlined: in the loop around it, what the arms compute would be hoisted out and computed
-    // for every output, whichever it is.
+    // This saves instructions. If it were inlined into the loop of `poll_output`, the compiler
+    // would hoist the work of all match arms out of that loop, and do it on every poll.
     #[inline(never)]
     pub(super) fn build_output(&mut self, kind: OutputKind) -> Option<Output> {
         let report = match kind {
@@ -30,8 +30,8 @@ impl Machine {
             }
             OutputKind::Register => {
                 // The registry must not count a request that the worker has given up (rule 6 in
-                // `rules/pairs.md`). The lower bound on the server's time makes the registry's
-                // deadline the earlier one.
+                // `rules/pairs.md`). So convert the worker's timeout to server time by the lower
+                // bound, which makes the registry's deadline come first.
                 let not_after = self.clock.map(|clock| clock.earliest_at(self.request_deadline()));
                 return Some(Output::Register { attempt: AttemptId(self.attempts), not_after });
             }
@@ -63,12 +63,13 @@ impl Machine {
         Some(Output::Report(report))
     }
 
-    /// Returns the time from the latest diagnostic to the next request, if one is scheduled.
+    /// Returns the `delay` for a diagnostic: the time until the next request, if one is scheduled.
     pub(super) fn reported_delay(&self) -> Option<Duration> {
         self.time_from_report_to(self.register_at)
     }
 
-    /// Returns the time from the latest diagnostic to `deadline`, or `None` if that is not set.
+    /// Returns the time until `deadline`, or `None` if that is not set. It counts from the input
+    /// that queued the diagnostic, because a poll is not told the time.
     fn time_from_report_to(&self, deadline: u64) -> Option<Duration> {
         if deadline == NEVER {
             return None;

@@ -1,10 +1,11 @@
 //! Decides when a failed registration is retried (rule 7 of [`crate::rules::pairs`]).
 //!
 //! Workers register once per interval `T`, in the order of their indices, each at its *turn*. A
-//! member must register before the next worker's turn. Otherwise the two swap indices, and pause.
-//! So a member retries at once, and again after `T/32`. If both quick retries fail, the registry is
-//! probably down, and the member falls back to the exponential backoff. An outage therefore costs
-//! the registry two more requests per member than the backoff alone.
+//! *member*, a worker that has an index, must register before the next worker's turn. Otherwise the
+//! two swap indices, and both pause their work. So a member retries at once, and again after
+//! `T/32`. If both quick retries fail, the registry is probably down, and the member falls back to
+//! the exponential backoff. An outage therefore costs the registry two more requests per member
+//! than the backoff alone.
 
 use super::Machine;
 use crate::time::NANOS_PER_MICRO;
@@ -16,11 +17,12 @@ const QUICK_RETRIES: u8 = 2;
 const MAX_DOUBLINGS: u32 = 3;
 
 impl Machine {
-    /// Sends or schedules the retry of a registration that cannot be counted twice.
+    /// Sends or schedules the retry of a failed registration. Call it only if the retry cannot make
+    /// the registry count the worker twice.
     pub(super) fn retry(&mut self, now: u64) {
-        // Quick retries only protect the index of a worker that has one. And once a failure in this
-        // series has led to a longer wait, the worker's turn is over anyway.
-        // A stamp, the id of the counter that issued the index, is kept only while that is valid.
+        // Back off in two cases. A worker without a valid index, which `stamp` being `None` shows,
+        // has no turn to keep. And if an earlier failure in this series has led to a longer wait,
+        // the worker's turn is over anyway.
         let has_place_in_order = self.stamp.is_some();
         let all_retries_were_quick = self.failures == u32::from(self.quick_retries) + 1;
         if !has_place_in_order || !all_retries_were_quick {
@@ -28,9 +30,11 @@ impl Machine {
             return;
         }
 
-        // The pauses count from when the failed request was sent, and add up to `T/8`. So the first
-        // retry of the backoff is due `T/8` after the first failure, however long the quick retries
-        // took to fail. With the default gap, that retry is the last one that can renew the lease.
+        // The first two pauses precede the quick retries, and the third begins the backoff. Each
+        // counts from when the failed request was sent, and they add up to `T/8`. So the third
+        // retry is due `T/8` after the first failure, however long the quick retries took to fail.
+        // By default a lease ends `0.15 · T` after the turn, so that retry is the last one that can
+        // renew it.
         let step = self.timing.interval_nanos() / 32;
         let pause = match self.quick_retries {
             0 => 0,
@@ -61,10 +65,10 @@ impl Machine {
         let length = self.timing.interval_nanos();
         match self.clock {
             Some(clock) if self.replicas != 0 => {
-                // Both roundings make the retry late rather than early. The upper bound on the
-                // server's time picks an interval that has certainly not begun yet. Counting from
-                // the arrival of the sample assumes the lower bound, so the retry cannot arrive
-                // before the turn.
+                // The server's time is known only within bounds, so err towards a late retry. Pick
+                // the interval by the upper bound, so that it has certainly not begun yet. Then
+                // count the wait from when the latest reply arrived, the last moment at which the
+                // server can have read `clock.at`, so that the retry cannot come before the turn.
                 let latest = clock.latest_at(now);
                 let ahead = (latest.as_micros() - clock.at.as_micros()) * NANOS_PER_MICRO;
                 let turn = self.timing.turn_nanos(self.index, self.replicas);

@@ -6,7 +6,7 @@
 //!
 //! `T` is the interval, `g` the *gap* (the slack at each of its ends) as a fraction of it, and
 //! local times are in nanoseconds. A worker's *turn* is the time within an interval at which it
-//! registers.
+//! registers. The *drain* is the time after a lease in which running tasks may still finish.
 
 use super::hand_off::HandOffPhase;
 use super::{Machine, NEVER};
@@ -18,8 +18,9 @@ use crate::pairs::share::{Pair, Share};
 use crate::time::{Instant, NANOS_PER_MILLI, ServerTime};
 
 impl Machine {
-    /// Checks that the attempt is in flight and has not timed out (rule 6). Returns `now` in
-    /// nanoseconds.
+    /// Checks that an outcome belongs to the request in flight, which must be of the kind that
+    /// `is_hand_off` says and must not have timed out (rule 6). Returns `now` in nanoseconds, but
+    /// no time before the request was sent.
     pub(super) fn admit(
         &self,
         now: Instant,
@@ -86,14 +87,16 @@ impl Machine {
         }
     }
 
-    /// Records a clock sample. A clock step drops the lease and blocks ownership for two intervals
+    /// Records that the reply to the latest request arrived at `received`, with the server time
+    /// `at`. A step of the server's clock drops the lease and blocks ownership for two intervals
     /// (rule 9).
     pub(super) fn synchronize(&mut self, received: u64, at: ServerTime) {
         let clock = ServerClock { sent: self.sent, received, at };
         self.outbox.set_skew(self.clock.map(|before| clock.skew_since(&before)));
         if self.clock.is_none() {
             // A first reply has no earlier sample to be compared with. If the server's clock has
-            // just leapt ahead, other workers still hold leases that look expired by that clock.
+            // just leapt ahead, other workers still hold leases that look expired by that clock. So
+            // wait until those have ended.
             self.wait_out_current_leases(received);
         }
         // A slow round trip allows a wide range of server times, which can hide a step both from
@@ -129,9 +132,10 @@ impl Machine {
         self.own_from = self.own_from.max(now.saturating_add(span));
     }
 
-    /// Blocks ownership until the leases of a conflicting group have expired, even if the registry
-    /// has lost that group (rule 10). Those leases predate this registration and last at most two
-    /// of that group's intervals.
+    /// If a group with other parameters has refused the worker before, blocks ownership until that
+    /// group's leases have expired (rule 10). The registry may admit the worker now only because it
+    /// has lost that group's data. The leases predate this registration, and last at most two of
+    /// that group's intervals.
     pub(super) fn wait_out_refusal(&mut self, now: u64) {
         if self.refused_by_millis != 0 {
             let their_longest_lease = 2 * u64::from(self.refused_by_millis) * NANOS_PER_MILLI;
@@ -141,13 +145,15 @@ impl Machine {
         }
     }
 
-    /// Returns the pair, if index and count come from one closed interval, and that has lost no
-    /// counts in between (rules 1 and 8). The *stamp*, a random id of the interval's counter, would
-    /// differ after such a loss.
+    /// Returns the pair that the worker's previous index makes with the count in `reply`. It is
+    /// `None` unless both come from the same interval, and that interval has lost no counts in
+    /// between (rules 1 and 8). The *stamp*, a random id of the interval's counter, would differ
+    /// after such a loss.
     pub(super) fn pair_implied_by(&self, reply: &Reply) -> Option<Pair> {
         let stamp = self.stamp?;
         let is_next_interval = self.interval.checked_add(1) == Some(reply.interval);
         if is_next_interval && reply.previous_stamp == Some(stamp) {
+            // In the legacy protocol, the reply's index replaces that of the previous interval.
             let index = if reply.is_kept { reply.index } else { self.index };
             Pair::new(index, reply.replicas?)
         } else {
@@ -192,7 +198,8 @@ impl Machine {
         self.lease_end = self.expire_at.min(self.sent.saturating_add(self.longest_lease()));
     }
 
-    /// Ends the lease, if there is one, and tells the caller why.
+    /// Ends the lease, if there is one, and tells the caller why: without a lease, the pending
+    /// `Yield` becomes an `Output::Expire`.
     pub(super) fn drop_lease(&mut self, reason: Reason) {
         if self.owned.take().is_some() {
             self.lease_end = NEVER;
@@ -208,15 +215,16 @@ impl Machine {
         self.expire_at = NEVER;
     }
 
-    /// Returns the lease cap: `(1 + g) · T` of local time, but no more than the drain cap (rule 3).
+    /// Returns the longest that a lease may last after its request was sent: `(1 + g) · T` of local
+    /// time, but no longer than its drain (rule 3).
     fn longest_lease(&self) -> u64 {
         let plain = self.timing.interval_nanos() + self.timing.gap_nanos();
         plain.min(self.longest_drain())
     }
 
-    /// Returns the drain cap: `1.5 · T` minus the tolerated drift. A new worker waits `1.5 · T`
-    /// plus drift before it owns anything, so the drain ends first even if the server's clock
-    /// steps.
+    /// Returns the longest that tasks may run after the lease's request was sent: `1.5 · T` minus
+    /// the tolerated drift. A new worker waits `1.5 · T` plus drift before it owns anything, so
+    /// these tasks end first even if the server's clock steps.
     fn longest_drain(&self) -> u64 {
         let span = 3 * self.timing.interval_nanos() / 2;
         span - self.timing.drift_nanos(span)
