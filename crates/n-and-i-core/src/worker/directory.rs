@@ -4,7 +4,9 @@
 //! A lookup happens for every forwarded request, so it cannot ask the store. The directory answers
 //! from a copy of the *view*, the store's list of workers with their partitions and *notes*. A note
 //! is a line of text that a worker publishes, with its address among other things. The view has a
-//! version, so an unchanged copy is cheap to confirm. Nothing is read until the first lookup.
+//! version, so an unchanged copy is cheap to confirm. A *refresh* confirms or replaces the copy,
+//! and a *renewal* of the worker's lease carries the version too. Nothing is read until the first
+//! lookup.
 //!
 //! | part | job |
 //! |---|---|
@@ -36,7 +38,8 @@ pub use owners::Peer;
 pub(super) use schedule::request_timeout;
 pub use schedule::{MAX_WAIT, Ticket};
 
-/// A view of up to this many workers is cheap enough to be read with every refresh.
+/// A view of up to this many workers is cheap enough to be read with every refresh, as a worker
+/// does while it seems to be alone.
 const SMALL_VIEW: usize = 16;
 
 /// What the cache knows about a partition, from
@@ -46,9 +49,9 @@ const SMALL_VIEW: usize = 16;
 pub struct Lookup {
     /// The other worker that owned the partition recently.
     pub owner: Result<Peer, Miss>,
-    /// Set if the cache is empty or older than a lease, and the store is not known to be down. Wait
-    /// for this refresh, for at most [`MAX_WAIT`], and look the partition up
-    /// again.
+    /// Set if a better answer is worth waiting for: the cache is empty or older than a lease (two
+    /// intervals), and the store is not known to be down. Wait for this refresh, for at most
+    /// [`MAX_WAIT`], and look the partition up again.
     pub refresh: Option<Ticket>,
 }
 
@@ -60,10 +63,11 @@ pub enum Miss {
     NoView,
     /// No other worker owns the partition.
     Unassigned,
-    /// The running group has this many partitions, as during a change of parameters. Compute the
-    /// key's partition for that count, and look it up again.
+    /// The running group has this many partitions, and not the number that the lookup assumed, as
+    /// during a change of parameters. Compute the key's partition for that count, and look it up
+    /// again.
     OtherCount(u32),
-    /// The partition is not below the count.
+    /// The partition's number is not below the number of partitions that the lookup gave.
     OutOfRange,
 }
 
@@ -77,8 +81,8 @@ pub(super) struct Directory {
     owners: CachedOwners,
     conflicts: AddressConflicts,
     pub(super) suspects: Suspects,
-    /// The local worker's note in the latest view, with that view's version. The next renewal takes
-    /// it.
+    /// The local worker's note in the latest view, with that view's version. The next renewal
+    /// passes it on, so that the worker can publish it again if the stored address is wrong.
     own_note: Option<(ViewVersion, Note)>,
     /// Whether the request in flight asks only for the version.
     is_checking: bool,
@@ -98,7 +102,8 @@ impl Directory {
         }
     }
 
-    /// Returns the local worker's id. A gateway has none.
+    /// Returns the local worker's id. A *gateway*, which only looks owners up and never joins the
+    /// group, has none.
     pub(super) fn local_id(&self) -> Option<WorkerId> {
         if self.local == GATEWAY_ID { None } else { Some(self.local) }
     }
@@ -113,12 +118,13 @@ impl Directory {
         self.schedule.must_refresh()
     }
 
-    /// Returns whether a refresh has succeeded or failed.
+    /// Returns whether the refresh with this ticket has ended, successfully or not.
     pub(super) fn has_ended(&self, ticket: Ticket) -> bool {
         self.schedule.has_ended(ticket)
     }
 
-    /// Returns the cached owner of one of `count` partitions.
+    /// Returns the cached owner of a partition, which the caller has computed for a group of
+    /// `count` partitions. Asks for a refresh if there is no owner or the cache is old.
     pub(super) fn look_up(&mut self, now: Instant, partition: u32, count: u32) -> Lookup {
         let owner = match self.owners.partition_count() {
             Some(running) if running != count => Err(Miss::OtherCount(running)),
@@ -139,7 +145,7 @@ impl Directory {
         self.schedule.handle_first_use();
     }
 
-    /// Asks for a refresh that starts after this call.
+    /// Asks for a refresh that starts after this call, because a request has not reached its owner.
     pub(super) fn handle_miss(&mut self) -> Ticket {
         self.schedule.handle_miss()
     }
@@ -159,19 +165,22 @@ impl Directory {
     /// Returns the worker's own note as the store has it, if a view has shown it since the previous
     /// renewal and that view is still current.
     pub(super) fn handle_renewal(&mut self, now: Instant, renewed: &Renewed) -> Option<Note> {
+        // Only a full read shows whether an address is still shared, so do not let this renewal
+        // confirm the cache.
         if self.conflicts.take_recheck(now) {
             self.schedule.forget_version();
         }
         // While a group moves from one store to another, a *guard* withholds the new store's
         // assignment until the old store's workers are gone, and marks that with revision 0. The
         // real owners may still be in the old store, so this renewal's version cannot confirm the
-        // cache.
+        // cache. Refresh it instead.
         if renewed.revision == 0 {
             self.schedule.handle_possible_change();
         } else {
             self.schedule.handle_renewal(now, renewed.version);
         }
         let (version, note) = self.own_note.take()?;
+        // `renewed.note` is the number of the worker's stored note, and 0 if the store has none.
         let is_still_stored = renewed.version == Some(version) && renewed.note != 0;
         if is_still_stored { Some(note) } else { None }
     }
@@ -189,7 +198,8 @@ impl Directory {
                 let interval_millis = self.interval.as_millis().try_into().unwrap_or(u32::MAX);
                 if shows_guards(view, interval_millis) {
                     // The group has moved to another store. The members here are only its guards,
-                    // which keep the name occupied and serve no request.
+                    // which keep workers with the old configuration out and serve no request. So
+                    // none of them is an owner.
                     self.owners = CachedOwners::default();
                 } else {
                     self.owners.apply(view, self.local, are_recent);
@@ -232,6 +242,7 @@ impl Directory {
     pub(super) fn poll_request(&mut self, now: Instant) -> Option<(ViewRequest, Duration)> {
         let mut action = self.schedule.poll_action(now);
         if action == RefreshAction::CheckVersion && self.may_overlook_successor() {
+            // Read the whole view instead of only its version.
             action = self.schedule.start_read(now);
         }
         let request = match action {
@@ -252,9 +263,12 @@ impl Directory {
         deadlines.into_iter().flatten().min()
     }
 
-    /// Returns whether an unchanged version could wrongly confirm that the worker is alone. A
-    /// worker that was refused for its other parameters, and a standby without a note, do not
-    /// change the version, so only a read shows them.
+    /// Returns whether an unchanged version could wrongly confirm that the worker is alone. If it
+    /// then stopped, it would fail requests instead of letting them wait for its successor.
+    ///
+    /// Two kinds of successor do not change the version, so only a read shows them: a worker that
+    /// the group refuses for its other parameters, and a standby (which waits to replace a member)
+    /// without a note. A large view is too costly to read for that.
     fn may_overlook_successor(&self) -> bool {
         let is_worker = self.local_id().is_some();
         is_worker && self.owners.is_alone() && self.owners.worker_count() <= SMALL_VIEW

@@ -1,8 +1,9 @@
 //! The worker's interface for owner lookups.
 //!
 //! A request for a key must reach the worker that owns the key's partition. Only the lease can say
-//! that this worker is the owner. For the other workers there is a cache of the store's view of the
-//! group, which may be outdated. A wrong hint is safe, because the receiver checks its own lease.
+//! that this worker is the owner. For the other workers there is a cache of the store's list of
+//! owners, which may be outdated. A wrong hint is safe, because the receiver checks its own lease.
+//! A *refresh* updates the cache from the store.
 
 use super::Worker;
 use super::directory::{Lookup, Peer, Ticket};
@@ -19,8 +20,8 @@ pub enum Owner {
     /// The pattern `Owner::Local(_)` drops the hold without ending it, which delays the partition's
     /// next move by the whole drain timeout.
     Local(Hold),
-    /// Another worker owned the partition recently. This is a hint, so the receiver must look it up
-    /// too.
+    /// Another worker owned the partition recently. This is only a hint, so the worker that
+    /// receives the forwarded request must look the owner up too.
     Remote(Peer),
     /// The cache is empty, or the partition is between two owners. Retry after
     /// [`Output::OwnersRefreshed`](super::Output::OwnersRefreshed).
@@ -41,46 +42,52 @@ impl Worker {
         lookup.owner.map_or(Owner::Unknown, Owner::Remote)
     }
 
-    /// Looks up one of `count` partitions in the cache alone. This is the second half of
-    /// [`owner_of`](Self::owner_of), for a caller that wants to know why there is no owner, and
-    /// whether to wait. It may start a refresh too.
+    /// Looks a partition up in the cache alone, so it never names this worker. `count` is the
+    /// number of partitions with which the caller has computed `partition` from its key.
+    ///
+    /// Unlike [`owner_of`](Self::owner_of), it tells why there is no owner, and whether to wait for
+    /// a refresh. It may start a refresh too.
     pub fn cached_owner(&mut self, now: Instant, partition: u32, count: u32) -> Lookup {
         self.now = self.now.max(now);
         self.directory.look_up(self.now, partition, count)
     }
 
-    /// Refreshes the cached owners, after a forwarded request has missed. Refreshes are
-    /// rate-limited.
+    /// Asks for a refresh of the cached owners. Call it when a forwarded request has not reached
+    /// the owner. Refreshes are rate-limited.
     pub fn refresh_owners(&mut self, now: Instant) {
         self.begin_refresh(now);
     }
 
-    /// Like [`refresh_owners`](Self::refresh_owners), and returns the first refresh that starts
-    /// after this call.
+    /// Like [`refresh_owners`](Self::refresh_owners), and returns a ticket for the first refresh
+    /// that starts after this call. Pass it to [`has_refreshed`](Self::has_refreshed).
     pub fn begin_refresh(&mut self, now: Instant) -> Ticket {
         self.now = self.now.max(now);
         self.directory.handle_miss()
     }
 
-    /// Returns whether a refresh has succeeded or failed. Ask after each
+    /// Returns whether the refresh with this ticket has ended, successfully or not. Ask after each
     /// [`Output::OwnersRefreshed`](super::Output::OwnersRefreshed).
     pub fn has_refreshed(&self, refresh: Ticket) -> bool {
         self.directory.has_ended(refresh)
     }
 
-    /// Returns whether the latest refresh showed no other worker that could take a partition. Once
-    /// such a worker stops, requests need not wait for a new owner.
+    /// Returns whether the latest refresh showed no other worker that could take a partition. If
+    /// this worker then stops, no new owner will come, so requests should fail instead of waiting
+    /// for one.
     pub fn is_alone(&self) -> bool {
         self.directory.is_alone()
     }
 
-    /// Returns whether a refresh waits to be started. A lookup on another thread must wake the loop
-    /// that polls only if it has made this true.
+    /// Returns whether a refresh waits to be started. If you look owners up on another thread, ask
+    /// before and after the lookup. Wake the loop that polls the outputs only if the answer has
+    /// turned true.
     pub fn wants_refresh(&self) -> bool {
         self.directory.must_refresh()
     }
 
     /// Returns whether anybody has looked an owner up, so that the worker keeps its cache current.
+    /// If so, the process routes requests, and may need lookups for a moment after the worker has
+    /// stopped.
     pub fn caches_owners(&self) -> bool {
         self.directory.is_in_use()
     }

@@ -1,6 +1,7 @@
-//! The worker's interface for forwarders: who it is, and which peers they cannot reach.
+//! The worker's interface for code that forwards requests to *peers*, the other workers: this
+//! worker's id, and which peers cannot be reached.
 //!
-//! Code that forwards requests records each attempt here. The [directory](super::directory) decides
+//! That code records the outcome of each attempt here. The [directory](super::directory) decides
 //! when failed attempts mean that a peer runs at an unreachable address.
 
 use super::Worker;
@@ -16,25 +17,29 @@ impl Worker {
     }
 
     /// Records that a request could not be delivered to a peer: no connection to its address came
-    /// about, or another worker answered there. Like a lookup, it may start a refresh.
+    /// about, or another worker answered there. Poll the outputs afterwards, because the worker may
+    /// ask the store whether the peer is still alive.
     ///
-    /// Record every such attempt. The worker tells a crash from a lasting fault, and reports only
-    /// the latter, as [`PeerUnreachable`](super::Diagnostic::PeerUnreachable).
+    /// Record every such attempt. A peer that has crashed soon loses its partitions, and is not
+    /// reported. One that keeps renewing its lease at an unreachable address is reported as
+    /// [`PeerUnreachable`](super::Diagnostic::PeerUnreachable).
     pub fn record_unreachable(&mut self, now: Instant, peer: &Peer) {
         self.now = self.now.max(now);
         self.directory.handle_failed_attempt(self.now, peer);
     }
 
     /// Records that a peer has answered at its address, whatever the answer was. Returns whether
-    /// that causes an output: then wake the loop that polls.
+    /// the peer had been reported as unreachable. An output then takes that back, so wake the loop
+    /// that polls.
     pub fn record_reachable(&mut self, peer: &Peer) -> bool {
         let was_unreachable = self.directory.suspects.handle_answer(peer);
         self.report_reachability();
         was_unreachable
     }
 
-    /// Returns whether the latest attempt to reach any peer has failed. While it is false,
-    /// [`record_reachable`](Self::record_reachable) does nothing, so a caller can skip its lock.
+    /// Returns whether the worker remembers a peer whose latest attempt has failed. While it is
+    /// false, [`record_reachable`](Self::record_reachable) does nothing, so a caller can skip that
+    /// call, and need not lock the worker for it.
     pub fn has_failed_attempts(&self) -> bool {
         !self.directory.suspects.is_empty()
     }

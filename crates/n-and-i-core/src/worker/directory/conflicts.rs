@@ -15,6 +15,7 @@ use crate::time::Instant;
 use crate::worker::{Diagnostic, GATEWAY_ID};
 use crate::worker_id::WorkerId;
 
+/// Whether a shared address needs another look, or a warning.
 #[derive(Default, Debug)]
 pub(super) struct AddressConflicts {
     /// When to read the view again, because a restart could still explain a shared address.
@@ -26,8 +27,9 @@ pub(super) struct AddressConflicts {
 }
 
 impl AddressConflicts {
-    /// Checks a view. A worker reports only its own address. A gateway, which only looks owners up,
-    /// has none, and reports any.
+    /// Looks for a shared address in a view, and queues a warning or schedules another read. A
+    /// worker reports only its own address. A gateway, which only looks owners up, has none, and
+    /// reports any.
     pub(super) fn handle_view(&mut self, now: Instant, view: &View, local: WorkerId) {
         let mut shared = SharedAddress::all_in(view);
         if local != GATEWAY_ID {
@@ -37,6 +39,8 @@ impl AddressConflicts {
         if shared.iter().any(|conflict| Some(&conflict.address) == self.reported.as_ref()) {
             return;
         }
+        // A conflict is confirmed once two of its workers have run side by side for longer than a
+        // crashed one could still look alive.
         if let Some(SharedAddress { address, workers, .. }) =
             shared.iter().find(|conflict| conflict.is_confirmed)
         {
@@ -51,7 +55,8 @@ impl AddressConflicts {
         }
     }
 
-    /// Returns whether to read the view even if its version is unchanged.
+    /// Returns true, once, when it is time to look at a shared address again. The caller must then
+    /// read the view even if its version is unchanged.
     pub(super) fn take_recheck(&mut self, now: Instant) -> bool {
         self.recheck_at.take_if(|at| now >= *at).is_some()
     }

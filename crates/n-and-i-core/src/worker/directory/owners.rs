@@ -36,8 +36,8 @@ impl Peer {
         self.0.id
     }
 
-    /// Returns the worker's address. It is `None` if the worker has none, runs an older
-    /// version, or has joined a moment ago and not yet published it.
+    /// Returns the worker's address. It is `None` if the worker has none, runs an older release of
+    /// this library, or has joined a moment ago and not yet published it.
     pub fn address(&self) -> Option<&str> {
         self.0.address.as_deref()
     }
@@ -57,13 +57,16 @@ impl fmt::Debug for Peer {
     }
 }
 
-/// The remote owners, indexed by partition. Empty if the group does not exist.
+/// The other workers that own partitions, as of the latest view.
 #[derive(Default, Debug)]
 pub(super) struct CachedOwners {
+    /// The owner of each partition, or `None` if no other worker owns it. Empty before the first
+    /// view, and if the group does not exist.
     by_partition: Vec<Option<Peer>>,
     /// Whether the latest view showed no other worker that could take a partition.
     is_alone: bool,
-    /// How many workers that view listed, in any phase.
+    /// How many workers that view listed, including waiting and leaving ones. It tells how costly
+    /// the view is to read.
     worker_count: usize,
 }
 
@@ -86,11 +89,14 @@ impl CachedOwners {
     }
 
     /// Adopts a view. Leaves out the `local` worker, because only its lease tells what it owns.
-    /// `are_recent` says whether the cached owners may still hold their leases.
+    /// `are_recent` says whether the cached owners may still hold their leases. Only then are they
+    /// kept for partitions whose owner the store has forgotten.
     pub(super) fn apply(&mut self, view: &View, local: WorkerId, are_recent: bool) {
         let is_successor =
             |worker: &WorkerView| worker.id != local && worker.phase != Phase::Leaving;
         // A worker with other parameters is refused for now, but takes over once this group ends.
+        // So it counts as a successor too. An expired group has been idle for so long that the
+        // listed workers own nothing.
         let has_successor = view.workers.iter().any(is_successor) || !view.refused.is_empty();
         self.is_alone = view.has_expired() || !has_successor;
         self.worker_count = view.workers.len();

@@ -1,19 +1,19 @@
 //! Decides when to read the *view*, the store's list of workers with their partitions, as a pure
 //! state machine.
 //!
-//! Lookups need current owners, but a view is large, and every worker and gateway reads it from one
-//! store. So a *refresh* first asks only for the view's version, and reads the view if that has
-//! changed. One request is in flight at a time. A renewal carries the version too, so a member of a
-//! stable group needs no refresh at all.
+//! Lookups need current owners, but a view is large, and every process that looks owners up reads
+//! it from one store. So a *refresh* first asks only for the view's version, and reads the view if
+//! that has changed. One request is in flight at a time. The answer to a *renewal* of the worker's
+//! lease carries the version too, so a member of a stable group needs no refresh at all.
 //!
 //! The version also stays the same when all workers crash. So an unchanged version is *trusted*
 //! only for a while after a read or a renewal has shown that the group is alive.
 //!
 //! | input | request |
 //! |---|---|
-//! | a renewal has an unknown version, and the cache is in use | refresh |
+//! | a renewal has another version than the cache, and the cache is in use | refresh |
 //! | a lookup finds no owner, or nothing has confirmed the cache for half an interval | refresh |
-//! | a caller reports a miss | refresh, with a read unless a read or a renewal has confirmed the cache within an interval |
+//! | a caller reports a *miss*: its request did not reach the owner | refresh, with a read unless a read or a renewal has confirmed the cache within an interval |
 //!
 //! A pause follows each refresh. It is shorter while [partitions move](changes), and longer after
 //! failures.
@@ -29,12 +29,13 @@ use changes::ChangeDetector;
 
 /// How long a lookup should wait for a refresh of the cached owners.
 pub const MAX_WAIT: Duration = Duration::from_secs(1);
-/// Caps the pause between two refreshes, so that a caller's turn comes well within [`MAX_WAIT`].
+/// Caps the pause between two refreshes, so that a refresh that a lookup waits for starts well
+/// within [`MAX_WAIT`].
 const MAX_PAUSE: Duration = Duration::from_millis(250);
 /// How often the pause doubles while refreshes fail.
 const MAX_DOUBLINGS: u32 = 2;
 /// For how many intervals after a read or a renewal an unchanged version confirms the cache. A
-/// silent group takes as long to expire.
+/// group without any request expires after the same time, and only a read shows that.
 const TRUSTED_INTERVALS: u32 = 6;
 
 /// Returns how long a view request may normally take.
@@ -45,7 +46,9 @@ pub(crate) fn request_timeout(interval: Duration) -> Duration {
 /// What the directory should do next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum RefreshAction {
+    /// Ask the store for the view's version alone.
     CheckVersion,
+    /// Ask the store for the whole view.
     ReadView,
     /// Poll again at this time, or after the next input.
     Wait(Option<Instant>),
@@ -71,19 +74,22 @@ pub(super) struct RefreshSchedule {
     next_refresh: Instant,
     /// When the latest refresh started.
     started_at: Instant,
+    /// How long the latest refreshes took. A slow store gets longer pauses while partitions move.
     round_trips: RoundTrips,
     changes: ChangeDetector,
-    /// The version of the cached view, and when the registry last confirmed the cache.
+    /// The version of the cached view, and when a refresh or a renewal last confirmed the cache.
+    /// Without a version, the next refresh reads the view.
     version: Option<ViewVersion>,
     confirmed_at: Option<Instant>,
-    /// When the leases of the cached owners end, unless they were renewed since the registry last
-    /// showed the group.
+    /// One lease after the store last showed the group. If the store loses its data, the cached
+    /// owners may keep working until then.
     leased_until: Instant,
     /// Until when an unchanged version confirms the cache.
     trusted_until: Instant,
-    /// When a read or a renewal last confirmed the cache.
+    /// When a read or a renewal last confirmed the cache. Unlike `confirmed_at`, a check of the
+    /// version does not advance it.
     trusted_since: Instant,
-    /// Whether the cached view is that of an expired group.
+    /// Whether the cached view is that of an expired group, whose workers have long been silent.
     has_expired: bool,
     /// When the read in flight was sent, and how long the previous one took to succeed or fail.
     read_since: Option<Instant>,
@@ -101,6 +107,7 @@ impl RefreshSchedule {
         self.must_refresh
     }
 
+    /// Returns whether anybody has ever asked for a refresh. Until then, the store is not read.
     pub(super) fn is_in_use(&self) -> bool {
         self.must_refresh || self.started > 0
     }
@@ -109,6 +116,7 @@ impl RefreshSchedule {
         self.started > self.ended
     }
 
+    /// Returns whether the refresh with this ticket has ended. Refreshes are numbered from 1.
     pub(super) fn has_ended(&self, ticket: Ticket) -> bool {
         self.ended >= ticket.0
     }
@@ -118,7 +126,8 @@ impl RefreshSchedule {
         self.confirmed_at.is_some()
     }
 
-    /// Returns whether the cached owners may still hold leases that the registry has forgotten.
+    /// Returns whether the cached owners may still hold their leases, even if the store has lost
+    /// its data and no longer lists them.
     pub(super) fn are_owners_recent(&self, now: Instant) -> bool {
         now < self.leased_until
     }
@@ -132,7 +141,7 @@ impl RefreshSchedule {
 
     // ---- inputs from callers and from the lease loop ----
 
-    /// Starts to keep the cache current.
+    /// Asks for the first refresh, unless there has been one.
     pub(super) fn handle_first_use(&mut self) {
         if self.started == 0 {
             self.must_refresh = true;
@@ -157,6 +166,7 @@ impl RefreshSchedule {
             }
         }
         let should_wait = age > self.lease() && self.refresh_failures == 0;
+        // The next refresh to end will do, even if it is in flight already.
         if should_wait { Some(Ticket(self.ended + 1)) } else { None }
     }
 
@@ -171,7 +181,7 @@ impl RefreshSchedule {
         Ticket(self.started + 1)
     }
 
-    /// Starts a refresh if the cache is in use.
+    /// Asks for a refresh because the owners may have changed, unless nobody uses the cache.
     pub(super) fn handle_possible_change(&mut self) {
         if self.started > 0 {
             self.must_refresh = true;
@@ -224,6 +234,7 @@ impl RefreshSchedule {
         self.succeed(now);
     }
 
+    /// Ends the refresh with the answer that the store has no such group. That counts as a success.
     pub(super) fn handle_no_group(&mut self, now: Instant) {
         self.version = None;
         self.succeed(now);
@@ -240,12 +251,14 @@ impl RefreshSchedule {
 
     /// Returns what to do next. Report the outcome of a request before you poll again.
     pub(super) fn poll_action(&mut self, now: Instant) -> RefreshAction {
-        // No request is in flight, so an unfinished refresh has checked the version in vain.
+        // No request is in flight. So if a refresh is unfinished, its check of the version did not
+        // confirm the cache, and the read comes next.
         if self.is_refreshing() {
             self.start_read(now)
         } else if self.must_refresh && now >= self.next_refresh {
             self.must_refresh = false;
             self.started += 1;
+            // The first refresh after a quiet time can be a sign that partitions begin to move.
             let idle_time = now.saturating_duration_since(self.next_refresh);
             if idle_time >= self.interval / 4 {
                 self.changes.handle_first_refresh(now);
@@ -257,6 +270,7 @@ impl RefreshSchedule {
         }
     }
 
+    /// Returns when the refresh that was asked for may start, or `None` if none was asked for.
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         if self.must_refresh { Some(self.next_refresh) } else { None }
     }
@@ -280,12 +294,14 @@ impl RefreshSchedule {
         self.trusted_until = now.saturating_add(TRUSTED_INTERVALS * self.interval);
     }
 
+    /// Ends the refresh in progress as a success.
     fn succeed(&mut self, now: Instant) {
         self.confirmed_at = Some(now);
         self.refresh_failures = 0;
         self.end_refresh(now);
     }
 
+    /// Ends the refresh in progress, records how long it took, and starts the pause after it.
     fn end_refresh(&mut self, now: Instant) {
         if let Some(since) = self.read_since.take() {
             self.read_time = now.saturating_duration_since(since);
@@ -314,6 +330,7 @@ mod tests {
         Instant::from_elapsed(Duration::from_millis(millis))
     }
 
+    /// Returns a schedule whose first read is in flight. Its usual pause is 100 ms.
     fn reading() -> RefreshSchedule {
         let mut schedule = RefreshSchedule::new(Duration::from_millis(3_200));
         schedule.handle_first_use();

@@ -1,10 +1,10 @@
 //! Tells a peer that runs at an unreachable address from one that has crashed, frozen or left.
 //!
-//! A forwarder sees the same failed connection in all these cases, but only the first lasts: the
-//! peer renews, so it keeps its partitions. A failed attempt therefore only makes the peer a
-//! *suspect*. While attempts keep failing, the *view*, the store's list of workers, is read once
-//! per interval. The peer counts as unreachable once [`SIGHTINGS`] reads in a row have shown it as
-//! a member that is not *silent*, that is, not overdue with its renewals.
+//! Code that forwards requests sees the same failed connection in all these cases, but only the
+//! first lasts: the peer renews its lease, so it keeps its partitions. A failed attempt therefore
+//! only makes the peer a *suspect*. While attempts keep failing, the *view*, the store's list of
+//! workers, is read once per interval. The peer counts as unreachable once [`SIGHTINGS`] reads in a
+//! row have shown it as a member that is not *silent*, that is, not overdue with its renewals.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use core::time::Duration;
@@ -16,14 +16,16 @@ use crate::time::Instant;
 use crate::worker::Diagnostic;
 use crate::worker_id::WorkerId;
 
-/// How many *sightings* confirm a suspect: reads, an interval apart, that show it as an active
-/// member. One proves nothing, because Redis only estimates who is silent. A crashed worker can
-/// look alive until its eviction after two intervals, so it gets at most half of these.
+/// How many *sightings* confirm a suspect: reads, an interval apart, that show it as an *active*
+/// member, one that is not silent. A single sighting proves nothing, because Redis only estimates
+/// who is silent. A crashed worker can look alive until its eviction after two intervals, so it
+/// gets at most half of these.
 const SIGHTINGS: u32 = 4;
-/// After a longer pause between two sightings, in intervals, the count starts over. The whole group
-/// may have stood still meanwhile, and then nobody has evicted a crashed worker.
+/// If more than this many intervals pass between two sightings, the count starts over. The whole
+/// group may have stood still meanwhile, and then nobody has evicted a crashed worker.
 const MAX_PAUSE_INTERVALS: u32 = 3;
-/// After this many intervals without an attempt, nothing says that the fault still exists.
+/// After this many intervals without a failed attempt, a suspect is forgotten, because nothing says
+/// that the fault still exists.
 const MEMORY_INTERVALS: u32 = 12;
 
 /// The peers whose latest attempt has failed.
@@ -31,9 +33,12 @@ const MEMORY_INTERVALS: u32 = 12;
 pub(in crate::worker) struct Suspects {
     interval: Duration,
     by_id: BTreeMap<WorkerId, Suspect>,
+    /// The warnings, and their withdrawals, that the worker has not polled yet.
     diagnostics: VecDeque<Diagnostic>,
 }
 
+/// A peer whose latest attempt has failed. It is *confirmed*, and reported as unreachable, once it
+/// has [`SIGHTINGS`] sightings.
 #[derive(Debug)]
 struct Suspect {
     peer: Peer,
@@ -101,8 +106,8 @@ impl Suspects {
         }
     }
 
-    /// Forgets the unconfirmed suspects. A store that fails or has lost the group evicts nobody, so
-    /// a crashed worker could stay listed long enough to be confirmed.
+    /// Forgets the unconfirmed suspects, when a read has failed or found no group. A store in that
+    /// state evicts nobody, so a crashed worker could stay listed long enough to be confirmed.
     pub(super) fn handle_outage(&mut self) {
         self.retain(Suspect::is_confirmed);
     }
@@ -145,7 +150,9 @@ impl Suspect {
         self.sightings >= SIGHTINGS
     }
 
-    /// Returns whether an attempt has failed at least an interval after the latest sighting.
+    /// Returns whether the next view counts as a sighting: the suspect is not confirmed yet, and an
+    /// attempt has failed at least an interval after `counted_at`. So each sighting shows a peer
+    /// that was unreachable and renewing at about the same time.
     fn awaits_sighting(&self, interval: Duration) -> bool {
         !self.is_confirmed() && self.failed_at >= self.counted_at.saturating_add(interval)
     }
@@ -159,6 +166,7 @@ impl Suspect {
         }
     }
 
+    /// Returns when the suspect is forgotten, unless another attempt fails before.
     fn expires_at(&self, interval: Duration) -> Instant {
         self.failed_at.saturating_add(MEMORY_INTERVALS * interval)
     }

@@ -4,7 +4,7 @@
 //! A *refresh* updates the cached owners from the *view*, the store's list of workers. A *miss*, a
 //! request that finds no owner or the wrong one, is by itself no sign of a change: the owner may
 //! have crashed, or the partition may have no owner for good. There are two signs, and both count
-//! only in a group with addresses:
+//! only in a group with addresses, because only there do requests wait for a refresh:
 //!
 //! - The view's version has changed, or the first view looks like the middle of a change.
 //! - Refreshes begin while the view shows a standby or a leaving owner. A *standby* is a worker
@@ -33,6 +33,8 @@ pub(super) struct ChangeDetector {
 }
 
 impl ChangeDetector {
+    /// Records a view that was read, and whether it is a sign of a change: it has a new version, or
+    /// is the first view and shows a change in progress.
     pub(super) fn handle_view(&mut self, now: Instant, view: &View) {
         let previous = self.version.replace(view.version);
         self.workers = u32::try_from(view.workers.len()).unwrap_or(u32::MAX);
@@ -47,14 +49,17 @@ impl ChangeDetector {
         }
     }
 
-    /// Handles the start of a refresh, after nobody has asked for one for a while.
+    /// Handles the start of a refresh, after nobody has asked for one for a while. If a hand-over
+    /// is expected, requests have probably begun to miss because of it, so this counts as a sign of
+    /// a change.
     pub(super) fn handle_first_refresh(&mut self, now: Instant) {
         if self.expects_hand_over {
             self.since = Some(now);
         }
     }
 
-    /// Returns the pace of refreshes, or `None` if they keep their usual distance.
+    /// Returns what the shortened pause between refreshes depends on, or `None` if the usual pause
+    /// applies. The pause grows back to the usual one as the latest sign of a change gets older.
     pub(super) fn pace(
         &self,
         now: Instant,
@@ -69,9 +74,9 @@ impl ChangeDetector {
     }
 }
 
-/// Returns whether a first view shows a change in progress: a free partition, or a member without
-/// any. There is no earlier version to compare with, and a new worker often reads its first view
-/// during the very change that it has caused.
+/// Returns whether a first view shows a change in progress: a partition without an owner, or a
+/// member without partitions. There is no earlier version to compare with, and a new worker often
+/// reads its first view during the very change that it has caused.
 fn looks_unsettled(view: &View) -> bool {
     let is_newcomer =
         |worker: &WorkerView| worker.phase == Phase::Member && worker.partitions.is_empty();
@@ -82,6 +87,7 @@ fn has_address(worker: &WorkerView) -> bool {
     worker.note.as_ref().is_some_and(|note| Note::decode(note.text()).address.is_some())
 }
 
+/// Returns whether the worker is about to take partitions over, or to give them up.
 fn awaits_hand_over(worker: &WorkerView) -> bool {
     match worker.phase {
         Phase::Standby => true,
