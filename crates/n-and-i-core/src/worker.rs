@@ -1,14 +1,15 @@
 //! The state machine of a whole worker, which composes the partitions protocol and placement.
 //!
 //! The lease [`Machine`] knows what the worker owns, but not which jobs are running. The [`Placer`]
-//! knows where partitions should be, but owns nothing. Neither knows of this module, which connects
-//! them with each other and with three more parts:
+//! balances the load: it knows the *plan* of where partitions should be, but owns nothing. Without
+//! a plan, workers share *by count*, so that each gets equally many partitions. Neither of the two
+//! knows of this module, which connects them with each other and with three more parts:
 //!
 //! | part | decides |
 //! |---|---|
 //! | [`holds`] | when a revoked partition is released. A *hold* stands for one running job |
 //! | [`steering`] | whether the worker drains, that is, gives up all its partitions |
-//! | [`directory`] | which other worker a lookup names, from the store's *view* of the group |
+//! | [`directory`] | which other worker owns a partition, from the store's list of workers, the *view* |
 //!
 //! Every input that can change ownership goes through `Worker::input`. It applies the deadlines
 //! that have passed, then the input, and then lets the parts catch up with each other. So a caller
@@ -110,7 +111,9 @@ pub struct Worker {
     placer: Placer,
     steering: Steering,
     directory: Directory,
+    /// The requests in flight that the placer and the directory have made.
     views: ViewRequests,
+    /// The loads and failures that jobs have recorded for the placer.
     reports: WorkReports,
     /// The partitions that the plan of load balancing assigns to this worker, as last passed to the
     /// machine. `None` if the worker shares by count.
@@ -119,20 +122,22 @@ pub struct Worker {
     /// partition again as soon as the worker released it for the plan. The worker then follows no
     /// plan.
     ignores_plans: bool,
-    /// The number in the latest [`Diagnostic::NoRoom`].
+    /// How many partitions no member has room for, as last reported in [`Diagnostic::NoRoom`].
     without_room: u32,
-    /// The number in the latest [`Diagnostic::MovesPostponed`].
+    /// How many moves wait for a pin to end, as last reported in [`Diagnostic::MovesPostponed`].
     postponed_moves: u32,
-    /// The time of the latest input.
+    /// The latest time that the caller has passed in. It never goes back.
     now: Instant,
     /// The value of `now` when the caller polled the latest lease request.
     asked_at: Instant,
     /// An answer, with its request's number, that was passed in with a time no later than
-    /// `asked_at`. The caller may have read its clock before the request, so the answer waits for
-    /// an input with a later time.
+    /// `asked_at`. The caller may have read its clock before the request, and other workers' leases
+    /// must not be timed from that early. So the answer waits for an input with a later time.
     undated: Option<(u64, Answer)>,
+    /// The revocations, diagnostics and ends of refreshes that wait to be polled. `poll_output`
+    /// takes all other outputs straight from the parts.
     outputs: VecDeque<Output>,
-    /// The deadline that the caller has last polled.
+    /// The deadline in the latest [`Output::ScheduleAt`], so that only a change is emitted.
     scheduled: Option<Instant>,
 }
 
@@ -183,17 +188,19 @@ impl Worker {
 
     // ---- getters ----
 
-    /// Returns the machine of the lease, for monitoring. Only a hold permits work.
+    /// Returns the state machine of the lease, for monitoring. Do not start work because of what it
+    /// shows: only a [hold](Self::begin_hold) keeps a partition from moving.
     pub const fn machine(&self) -> &Machine {
         &self.machine
     }
 
-    /// Returns the machine of load balancing, for monitoring.
+    /// Returns the state machine of load balancing, for monitoring.
     pub const fn placer(&self) -> &Placer {
         &self.placer
     }
 
-    /// Returns whether the worker was told to drain, and has not resumed since.
+    /// Returns whether the worker was told to [drain](Self::handle_drain), and has not resumed
+    /// since. It may still have partitions.
     pub const fn wants_drain(&self) -> bool {
         self.steering.wants_drain()
     }
@@ -204,7 +211,8 @@ impl Worker {
     }
 
     /// Returns whether the worker is drained: it has released all partitions, and takes none until
-    /// it resumes.
+    /// it resumes. This differs from [`Machine::is_drained`], which is true from the start of the
+    /// drain, like [`wants_drain`](Self::wants_drain).
     pub const fn is_drained(&self) -> bool {
         self.steering.is_drained()
     }
@@ -232,7 +240,8 @@ impl Worker {
         if now <= self.asked_at && self.machine.in_flight() == Some(number) {
             // The worker counts from an answer's arrival until other workers' leases have certainly
             // expired. With a time from before the request, it would report their expiry too soon,
-            // and the store would evict a worker that is still running.
+            // and the store would evict a worker that is still running. So keep the answer until
+            // `input` sees a later time.
             self.undated.get_or_insert((number, answer));
         } else {
             self.handle_dated_answer(now, number, answer);
@@ -269,25 +278,27 @@ impl Worker {
     /// Replaces the set of partitions that a rebalance must leave with this worker. Pin a partition
     /// while a move would lose its state, as when saves fail. Do not pin it because its jobs fail.
     ///
-    /// A pinned partition stays live. By count, the worker gives up other partitions instead, as
-    /// far as it has any. It makes the postponed moves at the first renewal after their pins have
-    /// ended.
+    /// A pinned partition stays live. Without a plan of load balancing, only the number of
+    /// partitions matters, so the worker gives up others instead, as far as it has any. It makes
+    /// the postponed moves at the first renewal after their pins have ended.
     ///
-    /// A pin does not take back a revocation, and does not hold against a drain, a shutdown or the
-    /// expiry of the lease. It also yields if a plan needs the room under the worker's
-    /// [limit](Settings::with_max_partitions). It stays in the set even so, until you replace the
-    /// set.
+    /// A pin does not take back a revocation, and does not hold against a
+    /// [drain](Self::handle_drain) of the worker, a shutdown or the expiry of the lease. A pinned
+    /// partition also moves if the plan assigns others to this worker, and its
+    /// [limit](Settings::with_max_partitions) leaves no room for both. In all these cases the pin
+    /// remains until you replace the set.
     #[doc(alias("unsaved", "dirty"))]
     pub fn set_pinned(&mut self, partitions: PartitionSet) {
         self.machine.set_pinned(partitions);
     }
 
-    /// Moves all partitions to the other workers, and takes none until
-    /// [`handle_resume`](Self::handle_resume). The drain is
-    /// [announced](Machine::handle_announced_drain) first. The worker also obeys `n-and-i drain`
-    /// and `n-and-i resume`.
+    /// Takes the worker out of service: moves all its partitions to the other workers, and takes
+    /// none until [`handle_resume`](Self::handle_resume). The drain is
+    /// [announced](Machine::handle_announced_drain) first, so that the others are ready for them.
+    /// The worker also obeys `n-and-i drain` and `n-and-i resume`.
     ///
-    /// Unless `is_forced`, the worker resumes by itself if it turns out that no member is left.
+    /// Unless `is_forced`, the worker resumes by itself if it turns out that no other member is
+    /// left to do the work, as when the last two workers drain at once.
     ///
     /// # Errors
     /// If the worker is stopping, or is the last one and `is_forced` is false.
@@ -295,7 +306,8 @@ impl Worker {
         self.input(now, |worker, _| worker.steering.request_drain(is_forced, &worker.machine))
     }
 
-    /// Ends a drain. Does nothing if there is none.
+    /// Ends a [drain](Self::handle_drain), so that the worker takes partitions again. Does nothing
+    /// if there is none.
     pub fn handle_resume(&mut self, now: Instant) {
         self.input(now, |worker, _| worker.steering.request_resume());
     }
@@ -315,8 +327,9 @@ impl Worker {
         });
     }
 
-    /// Stops immediately. Running jobs may finish until the lease expires, and only then do others
-    /// get the partitions.
+    /// Stops immediately, without releasing the partitions: others get them only when the lease has
+    /// expired. Running jobs may finish until then, but for at most the [drain
+    /// timeout](Settings::with_drain_timeout).
     #[doc(alias = "abort")]
     pub fn handle_stop(&mut self, now: Instant) {
         self.input(now, |worker, now| worker.machine.handle_stop(now));
@@ -327,8 +340,8 @@ impl Worker {
     /// Returns the next output. Call this until it returns `None`.
     #[must_use = "the caller must perform every output"]
     pub fn poll_output(&mut self) -> Option<Output> {
-        // `end_hold` only notes that a partition has drained. Releasing here lets one request carry
-        // all partitions whose holds have ended since the previous poll.
+        // `end_hold` only notes that the last hold on a revoked partition has ended. Releasing here
+        // lets one request carry all partitions whose holds have ended since the previous poll.
         if let Some(drained) = self.holds.take_drained() {
             self.input(self.now, |worker, now| worker.machine.handle_finished_on(now, &drained));
         }
@@ -340,8 +353,8 @@ impl Worker {
     }
 
     /// Returns the deadline for calling [`handle_timeout`](Self::handle_timeout), or `None` once
-    /// the worker has stopped and has no lookup to serve. It is not in the future if an ended hold
-    /// or a lookup has caused an output.
+    /// the worker has stopped and has no lookup to serve. The deadline may have come already, if
+    /// `end_hold` or a lookup has caused an output that you have not polled.
     #[must_use = "the caller must call `handle_timeout` at this time"]
     pub fn poll_timeout(&self) -> Option<Instant> {
         // An undated answer needs an input with any later time.
@@ -350,7 +363,8 @@ impl Worker {
         } else {
             None
         };
-        // No refresh can start while one is in flight, so its timer would cause a busy loop.
+        // The directory's next refresh may be due already, but cannot start while a request of the
+        // directory is in flight. Reporting that deadline would cause a busy loop.
         let directory =
             if self.views.is_looking_up() { None } else { self.directory.poll_timeout() };
         let deadlines = [
@@ -360,6 +374,7 @@ impl Worker {
             self.views.poll_timeout(),
             directory,
         ];
+        // A deadline that has saturated lies beyond the range of the clock, and never comes.
         deadlines.into_iter().flatten().min().filter(|deadline| *deadline < Instant::MAX)
     }
 
@@ -404,6 +419,7 @@ impl Worker {
         // and the input is an answer that grants the same partitions again. Another worker may have
         // owned them in between. In a single step the holds would see no change, and stay valid.
         self.machine.handle_tick(self.now);
+        // Release the revoked partitions whose drain timeout has passed, even if jobs still run.
         if let Some(overdue) = self.holds.overdue(self.now) {
             let partitions = self.holds.cut_off(&overdue);
             if !partitions.is_empty() {
@@ -412,6 +428,7 @@ impl Worker {
             self.machine.handle_finished_on(self.now, &overdue);
         }
         self.follow_machine();
+        // The clock has advanced since the request, so an answer that waited for that can apply.
         if now > self.asked_at
             && let Some((number, answer)) = self.undated.take()
         {
@@ -423,7 +440,8 @@ impl Worker {
         output
     }
 
-    /// Passes an answer to the machine. The other parts get it too, unless it is outdated.
+    /// Passes an answer to the machine. The other parts get a renewal too, unless it answers a
+    /// request that is no longer in flight.
     fn apply_answer(&mut self, now: Instant, number: u64, answer: Answer) {
         if let Answer::Renewed(renewed) = &answer
             && self.machine.in_flight() == Some(number)
@@ -439,9 +457,12 @@ impl Worker {
             self.report(Diagnostic::Drain(step));
         }
         self.ignores_plans = renewed.version == Some(ViewVersion::outdated_schema());
-        // Sample first, so that the placer reacts to new failures with this renewal.
+        // Give the placer the recorded loads and failures first, so that it reacts to new failures
+        // with this renewal.
         self.sample_if_due(now);
         self.placer.handle_renewal(now, renewed, self.steering.is_leaving());
+        // The directory may have read what the store has as this worker's published *note*. The
+        // placer publishes the note again if the address in it is wrong.
         if let Some(note) = self.directory.handle_renewal(now, renewed) {
             self.placer.handle_stored_note(&note);
         }
@@ -480,14 +501,15 @@ impl Worker {
         let partitions = match self.planned {
             _ if self.is_stopped() || self.steering.is_leaving() => 0,
             Some(_) => self.placer.without_room(),
-            // By count, the shortage is estimated from the number of members. After a cold start
-            // that number is briefly too low, but the others usually join before this worker is
-            // full. So raise no alarm until it is.
+            // By count, the shortage is estimated from the number of members. When a whole group
+            // starts, that number is briefly too low, but the others usually join before this
+            // worker has reached its limit. So report no new shortage until it has.
             None if self.without_room == 0 && !self.machine.refuses_share() => 0,
             None => self.machine.beyond_limits(),
         };
         if partitions > 0 {
-            // A standby waits to replace a member. With partitions unowned, it is needed now.
+            // If this worker is a standby, which waits to replace a member, it joins at once: the
+            // unowned partitions need it.
             self.machine.end_standby(self.now);
         }
         if partitions != self.without_room {
@@ -496,7 +518,8 @@ impl Worker {
         }
     }
 
-    /// Updates the holds from the machine's state, and tells the caller of new revocations.
+    /// Updates the holds from the machine's state, and tells the caller of new revocations. Ends
+    /// load balancing once the machine has stopped.
     fn follow_machine(&mut self) {
         let revoked = self.holds.follow(self.now, &self.machine);
         if !revoked.is_empty() {

@@ -2,7 +2,7 @@
 //!
 //! Load balancing moves a failing partition to another worker, but a move interrupts all of its
 //! tasks. So a partition counts as failing only if its work fails as a whole, or most of its tasks
-//! do.
+//! do. A *streak* is a series of consecutive failures of one piece of work.
 
 use alloc::format;
 use alloc::string::String;
@@ -46,14 +46,17 @@ impl FailedWork {
         Self { partition, task: None, streak, error, impact: Impact::Stopped }
     }
 
-    /// Returns whether the work is running in spite of its failures.
+    /// Returns whether the work is running in spite of its failures: it never stopped, or it was
+    /// restarted and has outlasted its failed runs.
     fn is_running(&self, now: Instant) -> bool {
         self.impact == Impact::KeepsRunning || self.streak.is_running(now)
     }
 }
 
 /// Sums up the failures of one partition, or returns `None` if there are none. The count and the
-/// error are those of the longest streak. The flags say whether a move could help.
+/// error are those of the longest streak. The partition stays where it is if the result is
+/// `is_partial` (too little of it fails for a move to help) or `is_running` (a move would interrupt
+/// work that runs).
 pub(super) fn summarize(
     now: Instant,
     failures: &[&FailedWork],
@@ -73,6 +76,9 @@ pub(super) fn summarize(
     let mut counted: Vec<_> = failures.to_vec();
     counted.retain(|work| work.impact != Impact::BadInput && work.streak.count(now) >= threshold);
     failing.is_partial = !affect_whole_partition(&counted, task_count);
+    // The onset is the time from a streak's first failure to its third. After a move, load
+    // balancing must watch the work for longer than that to see whether it fails there too. So take
+    // the longest onset.
     failing.onset = counted.iter().map(|work| work.streak.onset()).max().unwrap_or_default();
 
     // A move would interrupt the work that runs again. So the partition counts as running unless

@@ -2,8 +2,9 @@
 //!
 //! When the store revokes a partition, jobs may still run on it, and the next owner must not start
 //! before they end. So each job runs under a [`Hold`], and the register counts the holds of each
-//! partition. A revoked partition is released with its last hold, or at its drain deadline if a
-//! hold never ends.
+//! partition. A revoked partition is released with its last hold, or at its *drain deadline*, one
+//! drain timeout after the revocation, if a hold never ends. In between, the partition is
+//! *draining*. The *machine* is the state machine of the lease, whose state the register follows.
 //!
 //! The register cannot reach the holds that it has handed out. To void them, it numbers each
 //! partition's *tenures*: the unbroken periods in which this worker owns it. A hold carries the
@@ -36,7 +37,8 @@ pub struct Hold {
     token: i64,
     /// The lease's token when the tenure began.
     first_token: i64,
-    /// The lease's token when the hold began.
+    /// The lease's token when the hold began. From `first_token` to this one, the worker has owned
+    /// the partition without a break, so `share_token` accepts the tokens in that range.
     latest_token: i64,
 }
 
@@ -55,12 +57,14 @@ impl Hold {
     }
 
     /// Gives the hold the token of other work of this worker on the partition, so that neither
-    /// fences the other off. Only work that takes its token from an [assignment](super::Assignment)
-    /// needs this, because that token rises with each grant.
+    /// fences the other off. You need this only beside work that takes its token from an
+    /// [assignment](super::Assignment). That token rises whenever the worker is granted any
+    /// partition, so it can differ from the hold's.
     ///
-    /// `tokens` are those in use, the preferred one first. The hold takes the first that its own
-    /// tenure covers. It skips a token from before the worker got the partition or from after the
-    /// hold began, because another worker may have owned the partition in between.
+    /// `tokens` are those in use, the preferred one first. The hold takes the first one that the
+    /// lease has had since the worker got the partition, up to when the hold began. Any other could
+    /// belong to a time when another worker owned the partition. If none fits, the hold keeps its
+    /// token.
     pub fn share_token(&mut self, tokens: impl IntoIterator<Item = i64>) {
         let covered = self.first_token..=self.latest_token;
         if let Some(token) = tokens.into_iter().find(|token| covered.contains(token)) {
@@ -84,11 +88,13 @@ pub(super) struct Holds {
     leased_until: Instant,
     /// The draining partitions with their deadlines, earliest first.
     revocations: VecDeque<(Instant, PartitionSet)>,
-    /// Draining partitions whose last hold has ended.
+    /// Draining partitions whose last hold has ended, and that the worker has yet to release.
     drained: Vec<u16>,
-    /// How often the lease has expired.
+    /// How often the lease has expired. For work that runs without a hold, the worker compares two
+    /// readings, to learn whether the lease has lasted in between.
     pub(super) expiries: u64,
-    /// How often the deadline of a hold may have moved earlier.
+    /// How often the deadline of a hold may have moved earlier. A caller with timers for these
+    /// deadlines sets them again when the number changes.
     pub(super) shortenings: u64,
 }
 
@@ -99,7 +105,7 @@ struct PartitionHolds {
     tenure: u32,
     /// How many holds of this tenure have not ended.
     holds: u32,
-    /// The token of the tenure's first hold, or zero.
+    /// The fencing token that all holds of this tenure get, or zero until the first one begins.
     token: i64,
     /// The lease's token when the tenure began.
     first_token: i64,
@@ -122,7 +128,8 @@ impl Holds {
         }
     }
 
-    /// Registers a hold on a partition that the machine has in use.
+    /// Registers a hold on a partition that is active or draining. `token` is the lease's current
+    /// fencing token.
     pub(super) fn begin(&mut self, partition: u16, token: i64) -> Hold {
         let entry = &mut self.by_partition[usize::from(partition)];
         entry.holds = entry.holds.saturating_add(1);
@@ -162,8 +169,8 @@ impl Holds {
             && entry.is_some_and(|entry| entry.tenure == hold.tenure && entry.holds > 0)
     }
 
-    /// Returns until when the hold excludes other workers, as things stand. It is in the past for a
-    /// void hold.
+    /// Returns until when the hold excludes other workers, as things stand: the end of the lease,
+    /// or the partition's drain deadline if that comes first. It is in the past for a void hold.
     pub(super) fn drain_until(&self, hold: &Hold) -> Instant {
         if !self.is_current(hold) {
             return Instant::ORIGIN;
@@ -177,8 +184,8 @@ impl Holds {
         self.leased_until.min(deadline)
     }
 
-    /// Returns the earliest drain deadline among these partitions. It is in the past if the worker
-    /// has lost one, and [`Instant::MAX`] if none is revoked.
+    /// Returns the earliest drain deadline among these partitions, for work that covers all of
+    /// them. It is in the past if the worker has lost one, and [`Instant::MAX`] if none is revoked.
     pub(super) fn first_deadline(&self, partitions: &PartitionSet) -> Instant {
         // A partition that is no longer active is either draining or lost. Strike out the draining
         // ones, and whatever remains is lost.
@@ -216,8 +223,9 @@ impl Holds {
             return Vec::new();
         }
         let revoked = draining.difference(&self.draining);
-        // Lost are the partitions that left `active` or were draining, and are not draining now.
-        // One that was draining and is active again has been released and granted anew.
+        // A partition is lost if it was active and is now neither active nor draining, or if it was
+        // draining and no longer is. The latter holds even if it is active again: it has then been
+        // released and granted anew.
         let lost = self.active.difference(active).union(&self.draining).difference(draining);
         // A partition can be granted and revoked between two calls. It needs a tenure too.
         let granted = active.union(&revoked).difference(&self.active);
@@ -243,6 +251,7 @@ impl Holds {
         self.leased_until = time;
     }
 
+    /// Notes the lease's token at the start of each new tenure. The first call allocates the table.
     fn begin_tenures(&mut self, granted: &PartitionSet, token: i64) {
         self.by_partition.resize(self.partition_count as usize, PartitionHolds::default());
         for partition in granted.iter() {
@@ -283,7 +292,8 @@ impl Holds {
         due.map(|(_, set)| set.clone()).reduce(|all, set| all.union(&set))
     }
 
-    /// Returns those of the `overdue` partitions on which the drain deadline cuts a hold off.
+    /// Returns those of the `overdue` partitions on which the drain deadline cuts a hold off, so
+    /// that the worker can warn of them.
     pub(super) fn cut_off(&self, overdue: &PartitionSet) -> PartitionSet {
         // A process that was frozen sees both its lease and its drain deadline pass at once. If
         // the lease ended first, the holds ended with it, and the drain timeout is not to blame.
@@ -300,7 +310,8 @@ impl Holds {
         if !self.drained.is_empty() {
             return Some(now);
         }
-        // A stopped worker keeps its revocations for their deadlines, but has nothing to release.
+        // A stopped worker keeps `revocations`, because they still limit its holds. But it releases
+        // nothing, so it needs no timer.
         if self.draining.is_empty() {
             return None;
         }

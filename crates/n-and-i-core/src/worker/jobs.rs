@@ -2,9 +2,12 @@
 //!
 //! A job begins a [`Hold`] on its partition, which keeps the partition from moving to another
 //! worker, and ends the hold when it is done. In between, it asks [`Worker::is_live`] whether to
-//! start more work, and [`Worker::may_finish`] whether a side effect is still exclusive. These
-//! methods run once per job, so they emit no output themselves. Each takes the later of the
-//! caller's time and the worker's, so that an old clock reading cannot revive a lease.
+//! start more work, and [`Worker::may_finish`] whether a side effect is still exclusive. When a
+//! partition is *revoked*, that is, due to move, its holds have the *drain timeout* to end.
+//!
+//! These methods run for every job, so they stay cheap and queue no output. They check the lease at
+//! the later of the caller's time and the latest time that the worker has seen, so that an old
+//! clock reading cannot revive a lease.
 
 use super::Worker;
 use super::holds::Hold;
@@ -26,8 +29,9 @@ impl Worker {
         Some(self.holds.begin(partition, self.machine.token()))
     }
 
-    /// Ends a hold, when its job has ended. Returns whether that releases the partition: then
-    /// [`poll_output`](Self::poll_output) has a request, so wake the loop that polls.
+    /// Ends a hold, when its job has ended. Returns whether it was the last hold on a revoked
+    /// partition. The next [`poll_output`](Self::poll_output) then releases the partition, so wake
+    /// the loop that polls.
     #[expect(clippy::needless_pass_by_value, reason = "a hold must end only once")]
     pub fn end_hold(&mut self, now: Instant, hold: Hold) -> bool {
         self.now = self.now.max(now);
@@ -53,13 +57,15 @@ impl Worker {
     /// no renewal succeeds. Use it as the timeout of a side effect.
     ///
     /// Ask again for each side effect: renewals move the deadline, and a job that reads it only
-    /// once can never outlast one lease. A later call returns an earlier time only if the store has
-    /// lost its data and a group with other parameters has taken the name.
+    /// once can never outlast one lease. You can rely on each deadline that it returns, with one
+    /// exception: the lease ends at once if the store has lost its data and a group with other
+    /// parameters has taken the name.
     #[must_use]
     pub fn deadline(&mut self, now: Instant, hold: &Hold) -> Instant {
         // The result is a promise that rests on a revocation happening at `now` or later. Advance
         // the worker's time, or an input with an older clock reading could start the drain timeout
-        // earlier, and release the partition before the promised time.
+        // earlier, and release the partition before the promised time. An old `now` here only makes
+        // the result earlier, which is safe.
         self.now = self.now.max(now);
         self.holds.drain_until(hold).min(now.saturating_add(self.settings.drain_timeout))
     }
@@ -75,7 +81,8 @@ impl Worker {
     }
 
     /// Returns a number that changes whenever [`finish_by`](Self::finish_by) of any hold may have
-    /// moved earlier.
+    /// moved earlier. Compare it after each input, and if it has changed, set the timers that
+    /// cancel jobs again.
     pub const fn shortenings(&self) -> u64 {
         self.holds.shortenings
     }

@@ -1,7 +1,9 @@
 //! The values that the worker returns to its caller.
 //!
 //! A *hold* stands for one running job, and keeps the job's partition from moving. A *view request*
-//! reads or writes what the store keeps beside the leases: addresses, loads and the plan.
+//! reads or writes what the store keeps beside the leases: addresses, loads, and the *plan* by
+//! which load balancing assigns the partitions. The *drain timeout* is how long holds may delay a
+//! move.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -21,11 +23,13 @@ pub enum Output {
     /// [`handle_answer`](super::Worker::handle_answer) or
     /// [`handle_failure`](super::Worker::handle_failure).
     Ask(Request),
-    /// Send this view request now, without delaying lease requests. At most two are in flight.
-    /// Report the result with [`handle_view_reply`](super::Worker::handle_view_reply) or
+    /// Send this view request now, without delaying lease requests. At most two are in flight: one
+    /// for lookups, and one for the rest. Report the result with
+    /// [`handle_view_reply`](super::Worker::handle_view_reply) or
     /// [`handle_view_failure`](super::Worker::handle_view_failure).
     ///
-    /// Do not ignore it. A worker that publishes nothing keeps its whole group from balancing.
+    /// Do not ignore it. A worker publishes its loads with these requests, and one that publishes
+    /// nothing keeps its whole group from balancing.
     AskView {
         /// Identifies the request.
         number: u64,
@@ -33,7 +37,8 @@ pub enum Output {
         request: ViewRequest,
     },
     /// From now on, [holds can begin](super::Worker::begin_hold) on exactly these partitions. This
-    /// is news, not permission: the lease can expire before you poll again, and only a hold tells.
+    /// is news, not permission: the lease can expire before you poll again, so start work only
+    /// under a hold.
     Own(PartitionSet),
     /// The worker owns nothing, so no hold can begin until the next `Own`.
     ///
@@ -43,8 +48,9 @@ pub enum Output {
     /// [`may_finish`](super::Worker::may_finish) before each side effect.
     Expire(Reason),
     /// These partitions go to another worker, and each comes with a hold that you must
-    /// [end](super::Worker::end_hold). If all work has its own hold, end these at once. A hold that
-    /// you drop, as in a `_ => {}` arm, delays the move by the whole drain timeout.
+    /// [end](super::Worker::end_hold). If some work runs without a hold of its own, stop that work
+    /// first. Otherwise end these holds at once. A hold that you drop, as in a `_ => {}` arm,
+    /// delays the move by the whole drain timeout.
     ///
     /// It announces only a planned move. A partition that is lost with an
     /// [expired](Self::Expire) lease is never revoked, so do not keep work running until `Revoke`.
@@ -67,14 +73,16 @@ pub enum Diagnostic {
     Lease(partitions::Diagnostic),
     /// An event of load balancing.
     Placement(placement::Diagnostic),
-    /// A step of a drain.
+    /// A step in [taking the whole worker out of service](super::Worker::handle_drain), or in
+    /// putting it back.
     Drain(DrainStep),
-    /// Holds on revoked partitions have reached their drain deadline. The worker releases the
+    /// Holds on revoked partitions have not ended within the drain timeout. The worker releases the
     /// partitions, and the holds are void. Log it as a warning: the next owner has waited for the
     /// whole [drain timeout](super::Settings::with_drain_timeout).
     ///
     /// Either a job is too slow, or a hold was dropped instead of [ended](super::Worker::end_hold).
-    /// Holds also come with [`Output::Revoke`] and [`Owner::Local`](super::Owner::Local).
+    /// The holds in [`Output::Revoke`] and [`Owner::Local`](super::Owner::Local) are easy to
+    /// overlook.
     DrainTimedOut {
         /// The partitions that still had a hold.
         partitions: PartitionSet,
@@ -93,7 +101,8 @@ pub enum Diagnostic {
     /// [limits](super::Settings::with_max_partitions) has changed.
     NoRoom {
         /// The number in the whole group; 0 once there is room again, or the worker is no longer a
-        /// member. By count, the worker assumes that all members have its own limit.
+        /// member. Without a plan, the worker does not know the other members' limits, and assumes
+        /// that they equal its own.
         partitions: u32,
     },
     /// The number of partitions that the worker keeps beyond its share, because they are
@@ -103,16 +112,18 @@ pub enum Diagnostic {
         partitions: u32,
     },
     /// Several members have published one address, so requests reach the wrong worker. Only a
-    /// worker that looks owners up notices this. It reports its own address, once.
+    /// worker that looks owners up notices this. A worker reports only its own address, and a
+    /// [gateway](super::Worker::gateway) any. The report is not repeated.
     AddressShared {
         /// The address.
         address: String,
         /// How many members have published it.
         workers: usize,
     },
-    /// A peer has gone on renewing for four intervals, while every attempt to reach it
-    /// [has failed](super::Worker::record_unreachable). It keeps its partitions, so requests for
-    /// them fail until somebody repairs its address or the network. Log it as a warning.
+    /// Another worker has gone on renewing its lease for four intervals, while every attempt to
+    /// reach it [has failed](super::Worker::record_unreachable). It keeps its partitions, so
+    /// requests for them fail until somebody repairs its address or the network. Log it as a
+    /// warning.
     PeerUnreachable {
         /// The peer, which has an address.
         peer: Peer,
@@ -129,9 +140,10 @@ pub enum Diagnostic {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Purpose {
-    /// It publishes the worker's address.
+    /// It publishes the address of a worker that has one, together with any loads and failures.
     Address,
-    /// It reports loads or failures, or reads or writes the plan.
+    /// It reads or writes the plan, reads what planning needs, or publishes the loads and failures
+    /// of a worker without an address.
     Placement,
     /// It refreshes the cached owners.
     Lookup,

@@ -1,8 +1,9 @@
 //! Decides when to compute a plan for load balancing, the worker's only slow step.
 //!
 //! `poll_output` runs the computation, unless the caller takes it first to run it outside its lock.
-//! Inside `poll_output`, it could delay a renewal of the lease. So in a large group it waits until
-//! there is time before the next deadline, or at most until the next renewal has completed.
+//! Its input is the *view*, the store's list of workers with their partitions and loads. The
+//! computation could delay a renewal of the lease. So in a large group it waits until there is time
+//! before the lease's next deadline, or at most until the next renewal has completed.
 
 use core::time::Duration;
 
@@ -11,7 +12,7 @@ use crate::partitions::View;
 use crate::placement::{Planned, Planning};
 use crate::time::Instant;
 
-/// More than it takes to plan for a large group.
+/// A generous estimate of how long planning takes in a large group.
 const PLANNING_TIME: Duration = Duration::from_millis(50);
 
 /// Up to this many workers and partitions, planning is too quick to delay a renewal.
@@ -20,6 +21,7 @@ const SMALL_GROUP_PARTITIONS: u32 = 1_024;
 
 impl Worker {
     /// Takes the planning job that [`poll_output`](Self::poll_output) would otherwise run in place.
+    /// Returns `None` if there is none, or if it must wait for a renewal.
     ///
     /// Planning for a large group takes milliseconds. If jobs on other threads share the worker's
     /// lock, call this before each `poll_output`. [Run](Planning::run) the job without the lock,
@@ -28,8 +30,8 @@ impl Worker {
     #[must_use = "run the job, and pass its result to `handle_planned`"]
     pub fn take_planning(&mut self) -> Option<Planning> {
         let unplanned = self.views.unplanned.as_ref()?;
-        // Planning for a large group waits for a renewal that it could delay. In a small group,
-        // waiting would only prolong hand-offs.
+        // Planning for a large group waits for a renewal that it could delay. A small group plans
+        // too quickly for that, and waiting would only delay the moves that depend on the plan.
         if is_large(&unplanned.view) && !unplanned.has_seen_renewal && !self.has_time_to_plan() {
             return None;
         }
@@ -50,6 +52,7 @@ impl Worker {
     }
 }
 
+/// Returns whether planning for this group takes long enough to delay a renewal.
 fn is_large(view: &View) -> bool {
     view.workers.len() > SMALL_GROUP_WORKERS || view.terms.partitions > SMALL_GROUP_PARTITIONS
 }

@@ -2,8 +2,9 @@
 //!
 //! Jobs report at any rate, but the placer, which balances the partitions, wants a *sample* only
 //! now and then: the load of each owned partition since the previous sample, and its worst failure.
-//! So the reports are summed up here, and passed on with a renewal when the placer asks. A consumer
-//! that records no loads is balanced by its task counts instead.
+//! So the reports are summed up here, and passed on with a renewal when the placer asks. If the
+//! caller records no loads, the numbers of tasks serve as loads. A *streak* is a series of
+//! consecutive failures.
 
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
@@ -21,16 +22,20 @@ use crate::time::Instant;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum TaskCount {
-    /// The tasks are still being loaded. The worker measures no load, so that the partition does
-    /// not look idle.
+    /// The tasks are still being loaded. The worker reports no load for the partition meanwhile,
+    /// because a load of zero would make it look idle.
     Loading,
     /// The number of tasks.
     Known(usize),
 }
 
 impl Worker {
-    /// Adds to a partition's load, in any unit that the whole group uses. Ignores a negative or
-    /// non-finite amount, and a partition that the worker does not own.
+    /// Adds to a partition's load, in any unit that the whole group uses. Does nothing without load
+    /// balancing, or unless the amount is positive and finite.
+    ///
+    /// The load counts only if the worker owns the partition at the next sample. But the first
+    /// amount, on any partition, ends the use of [task counts](Self::record_task_count) as loads
+    /// for good.
     pub fn record_load(&mut self, partition: u16, amount: f64) {
         if self.reports.is_balancing && amount > 0.0 && amount.is_finite() {
             let sum = self.reports.loads.entry(partition).or_default();
@@ -40,8 +45,8 @@ impl Worker {
     }
 
     /// Declares that the [loads](Self::record_load) are time spent, such as seconds of CPU. Load
-    /// balancing otherwise takes a falling load for a slowdown, although a faster worker also
-    /// spends less time.
+    /// balancing otherwise takes a falling load as a sign that the worker has slowed down and gets
+    /// less done. Time spent also falls when the worker becomes faster.
     pub const fn declare_loads_as_time(&mut self) {
         self.placer.set_records_time(self.reports.is_balancing);
     }
@@ -99,9 +104,10 @@ impl Worker {
         if !has_content || !self.wants_sample(now) {
             return;
         }
+        // Forget the failures of partitions that were revoked or lost.
         self.reports.failed_jobs.retain(|partition, _| self.machine.active().contains(*partition));
-        // Measure only under an open lease. Shortly before a lease expires, no job may start, and
-        // the partitions would look idle although they are not.
+        // `lease` is `None` shortly before the lease expires, when no job may start any more.
+        // Measure nothing then, or the partitions would look idle although they are not.
         let owned = self.machine.lease().map(|lease| lease.partitions).unwrap_or_default();
         let loads = self.reports.take_loads(now, &owned);
         let failures = self.reports.failures(now, &owned);
@@ -109,13 +115,13 @@ impl Worker {
     }
 }
 
-/// What the consumer has recorded for the next sample.
+/// What the caller has recorded for the next sample.
 #[derive(Debug, Default)]
 pub(super) struct WorkReports {
     /// Whether the worker balances by load. Otherwise loads and task counts are ignored.
     is_balancing: bool,
-    /// Whether any work has ever failed. Until then, a worker that shares by count takes no
-    /// samples.
+    /// Whether any work has ever failed. Until then, a worker without load balancing has nothing to
+    /// report, and takes no samples.
     has_failed: bool,
     /// When the previous sample was taken.
     sampled_at: Option<Instant>,
@@ -124,6 +130,7 @@ pub(super) struct WorkReports {
     unit: Unit,
     /// The sum of each partition's recorded loads since the previous sample.
     loads: BTreeMap<u16, f64>,
+    /// The latest number from `record_task_count` for each partition.
     tasks: BTreeMap<u16, TaskCount>,
     /// The failures from `record_failure`, whose streaks the worker counts.
     failed_jobs: BTreeMap<u16, FailedWork>,
@@ -136,14 +143,16 @@ impl WorkReports {
         Self { is_balancing, ..Self::default() }
     }
 
-    /// Notes that a job begins. After a failure that is a restart, from which recovery is timed.
+    /// Notes that a job begins. If the partition's previous job has failed, this one is the
+    /// restart, and the streak ends once it has run long enough without a failure.
     pub(super) fn handle_start(&mut self, now: Instant, partition: u16) {
         if let Some(work) = self.failed_jobs.get_mut(&partition) {
             work.streak.handle_restart(now);
         }
     }
 
-    /// Returns the amount of work on each measured partition since the previous call.
+    /// Returns the amount of work since the previous call on each `owned` partition, except those
+    /// whose tasks are still being loaded.
     #[expect(clippy::cast_precision_loss, reason = "a load is an estimate")]
     fn take_loads(&mut self, now: Instant, owned: &PartitionSet) -> Vec<(u16, f64)> {
         let previous = self.sampled_at.replace(now).unwrap_or(now);
@@ -159,7 +168,8 @@ impl WorkReports {
         owned.iter().filter(is_measured).map(|partition| (partition, amount(partition))).collect()
     }
 
-    /// Returns one failure for each owned partition that has any.
+    /// Returns one summary for each owned partition whose work has failed recently, or keeps
+    /// failing.
     fn failures(&self, now: Instant, owned: &PartitionSet) -> Vec<Failing> {
         let mut current: Vec<_> = self.failed_jobs.values().chain(&self.failed_work).collect();
         current.retain(|work| owned.contains(work.partition) && work.streak.is_notable(now));

@@ -19,7 +19,8 @@ pub struct Settings {
     /// The worker's relative capacity, or `None` without load balancing.
     pub(super) weight: Option<NonZeroU32>,
     pub(super) max_partitions: Option<NonZeroU32>,
-    /// `None` stands for the default, which depends on the address.
+    /// The argument of `with_announced_stop`. Without one, a worker announces its stop if it has an
+    /// address.
     announces_stop: Option<bool>,
 }
 
@@ -38,8 +39,9 @@ impl Settings {
         }
     }
 
-    /// Sets how long the worker waits to replace a leaving member before it joins. The default is
-    /// 1.5 intervals.
+    /// Sets how long a new worker waits for a member to leave, before it joins as an additional
+    /// one. If it replaces a member, as in a rolling update, no other partition moves. The default
+    /// is 1.5 intervals.
     #[must_use]
     pub fn with_standby(self, standby: Duration) -> Self {
         Self { standby, ..self }
@@ -53,7 +55,8 @@ impl Settings {
         Self { drain_timeout, ..self }
     }
 
-    /// Balances partitions by [load](super::Worker::record_load), once all members do.
+    /// Balances partitions by [load](super::Worker::record_load). It takes effect once all members
+    /// of the group have this setting.
     #[must_use]
     pub fn with_load_balancing(self) -> Self {
         Self { weight: self.weight.or(Some(NonZeroU32::MIN)), ..self }
@@ -73,8 +76,10 @@ impl Settings {
     }
 
     /// Sets whether a graceful shutdown is
-    /// [announced](crate::partitions::Machine::handle_announced_leave). The default is `true` for a
-    /// worker with an address, and `false` otherwise.
+    /// [announced](crate::partitions::Machine::handle_announced_leave): the worker keeps working
+    /// for a moment, until the others are ready to take its partitions. That shortens the time in
+    /// which requests find no owner, so the default is `true` for a worker with an address, and
+    /// `false` otherwise.
     #[must_use]
     pub fn with_announced_stop(self, announces: bool) -> Self {
         Self { announces_stop: Some(announces), ..self }
@@ -85,8 +90,8 @@ impl Settings {
     }
 
     /// Sets the address that [lookups](super::Worker::owner_of) of other workers return for this
-    /// one. A worker with an address polls eagerly while partitions move to it, because requests
-    /// wait for them.
+    /// one. A worker with an address asks the store more often while partitions move to it, because
+    /// requests wait for those partitions.
     ///
     /// # Errors
     /// Unless the address has 1 to 255 bytes and no control characters.

@@ -5,8 +5,10 @@
 //! machine towards it step by step, so commands may follow each other at any speed.
 //!
 //! A drain that is not forced must not stop all work. It is refused if the worker knows that it is
-//! alone. Two workers can still drain at once, each counting on the other, so the drain is also
-//! cancelled if it [turns out](last_worker) to have left no member.
+//! the only *member*, that is, the only worker that takes partitions. Two workers can still drain
+//! at once, each counting on the other, so the drain is also cancelled if it [turns
+//! out](last_worker) to have left no member. An operator's drain always counts as forced here,
+//! because the command line makes its own check.
 
 mod last_worker;
 
@@ -17,7 +19,7 @@ use crate::partitions::{Machine, Renewed, Says};
 use crate::time::Instant;
 use last_worker::LastWorkerCheck;
 
-/// A step of a drain.
+/// A step in taking a worker out of service, or in putting it back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum DrainStep {
@@ -60,20 +62,23 @@ impl core::error::Error for DrainError {}
 pub(super) struct Steering {
     /// The latest command.
     intent: DrainIntent,
-    /// The drain as the machine knows it.
+    /// How far the lease machine has got with the command.
     progress: DrainProgress,
     /// Whether a graceful shutdown has begun.
     is_stopping: bool,
-    /// The stamp of the latest operator's command, which identifies that command. The store repeats
-    /// the command with every renewal. Obeying each stamp only once lets the process override it
-    /// with a later command of its own.
+    /// The stamp, or id, of the operator's command that was obeyed last. The store repeats that
+    /// command with every renewal. Obeying it only once lets the process override it with a later
+    /// command of its own.
     obeyed: u64,
-    /// Whether the latest renewal showed no other member. It is false while the store recovers from
-    /// data loss, because not all members have reported back yet.
+    /// Whether the latest renewal counted exactly one member, which need not be this worker. It is
+    /// false while the store recovers from data loss, because not all members have reported back
+    /// yet.
     is_alone: bool,
+    /// Finds out whether the current drain has left the group without a member.
     last_worker: LastWorkerCheck,
 }
 
+/// What the latest command asks of the worker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum DrainIntent {
     #[default]
@@ -84,11 +89,14 @@ enum DrainIntent {
     Drain,
 }
 
+/// How far a drain has got.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum DrainProgress {
     #[default]
     Serving,
+    /// The machine was told to drain, and may still have partitions.
     Draining,
+    /// All partitions are released.
     Drained,
 }
 
@@ -97,11 +105,12 @@ impl Steering {
         !matches!(self.intent, DrainIntent::Serve)
     }
 
+    /// Returns whether a drain has released all partitions, and no resume has followed.
     pub(super) const fn is_drained(&self) -> bool {
         self.wants_drain() && matches!(self.progress, DrainProgress::Drained)
     }
 
-    /// Returns whether the worker wants no partitions.
+    /// Returns whether the worker wants no partitions, because it drains or shuts down.
     pub(super) const fn is_leaving(&self) -> bool {
         self.is_stopping || self.wants_drain()
     }
@@ -118,12 +127,15 @@ impl Steering {
         if is_forced {
             self.intent = DrainIntent::Drain;
         } else if !self.wants_drain() {
+            // A worker that owns partitions is that one member. Any other, such as a new worker
+            // that waits to join, stops no work by draining.
             if self.is_alone && machine.lease().is_some() {
                 return Err(DrainError::LastWorker);
             }
             self.intent = DrainIntent::DrainUnlessLast;
-            // `apply` restarts the check only when it starts a drain. If it has not seen the resume
-            // between an earlier drain and this one, it starts none, so restart the check here.
+            // Each drain needs a new check, and `apply` begins one when it starts a drain. But if
+            // an earlier drain was resumed and `apply` has not run since, it takes this drain for
+            // the earlier one, and starts nothing. So begin the check here.
             self.last_worker = LastWorkerCheck::Unannounced;
         }
         Ok(())
@@ -133,17 +145,19 @@ impl Steering {
         self.intent = DrainIntent::Serve;
     }
 
+    /// Records that a graceful shutdown has begun, after which `request_drain` refuses.
     pub(super) const fn handle_leave(&mut self) {
         self.is_stopping = true;
     }
 
-    /// Notes what a lease request that is being sent tells the store.
+    /// Passes the intent of an outgoing lease request to the check for the last worker, which waits
+    /// for the answer to the request that announces the drain.
     pub(super) fn handle_request(&mut self, says: Says) {
         self.last_worker.handle_request(says);
     }
 
-    /// Applies the member count and the operator's command of a renewal. Returns
-    /// [`DrainStep::Cancelled`] if the drain has left no member.
+    /// Applies the member count and the operator's command of a renewal. If an unforced drain has
+    /// left no member, cancels it and returns [`DrainStep::Cancelled`].
     pub(super) fn handle_renewal(
         &mut self,
         now: Instant,
@@ -167,7 +181,8 @@ impl Steering {
         if is_cancelled { Some(DrainStep::Cancelled) } else { None }
     }
 
-    /// Takes the next step towards the latest command. Call it until it returns `None`.
+    /// Takes the next step towards the latest command, and returns it for the caller to report.
+    /// Call it until it returns `None`.
     pub(super) fn apply(&mut self, now: Instant, machine: &mut Machine) -> Option<DrainStep> {
         match (self.wants_drain(), self.progress) {
             (true, DrainProgress::Serving) => {
@@ -176,6 +191,8 @@ impl Steering {
                 self.progress = DrainProgress::Draining;
                 Some(DrainStep::Started)
             }
+            // The machine's `is_drained` only says that it was told to drain. The drain is complete
+            // once no partition is in use, and none is revoked but not yet released (`giving`).
             (true, DrainProgress::Draining)
                 if machine.is_drained()
                     && machine.active().is_empty()

@@ -1,9 +1,10 @@
 //! Tracks the worker's view requests, and routes their replies.
 //!
 //! The *view* is the store's list of the group's workers, with their partitions and what they have
-//! published. Two parts of the worker need it: the placer to publish and to plan, and the directory
-//! to look owners up. Each may have one request in flight, so that neither waits for the other. A
-//! request that times out counts as failed, and its late reply is ignored.
+//! published. Two parts of the worker need it: the *placer*, which balances the load, to publish
+//! and to plan, and the *directory* to refresh its cache of owners. Each may have one request in
+//! flight, so that neither waits for the other. A request that times out counts as failed, and its
+//! late reply is ignored.
 
 use alloc::boxed::Box;
 
@@ -18,19 +19,24 @@ use crate::time::Instant;
 pub(super) struct ViewRequests {
     /// How many requests were sent, which is also the number of the latest one.
     sent: u64,
+    /// The placer's request in flight.
     placement: Option<SentRequest>,
+    /// The directory's request in flight.
     lookup: Option<SentRequest>,
     /// A view that the placer has asked for, and has not planned from yet.
     pub(super) unplanned: Option<UnplannedView>,
 }
 
+/// A view that waits until there is time to plan from it without delaying a renewal of the lease.
 #[derive(Debug)]
 pub(super) struct UnplannedView {
     pub(super) view: Box<View>,
-    /// Whether a renewal has completed since the view arrived. Planning waits for one at most.
+    /// Whether a renewal has completed since the view arrived. From then on planning waits no
+    /// longer, or frequent renewals could put it off for ever.
     pub(super) has_seen_renewal: bool,
 }
 
+/// A request in flight, which counts as failed at `deadline`.
 #[derive(Clone, Copy, Debug)]
 struct SentRequest {
     number: u64,
@@ -43,6 +49,7 @@ impl ViewRequests {
         self.lookup.is_some()
     }
 
+    /// Notes that the lease was renewed, which ends the wait of an unplanned view.
     pub(super) fn handle_renewal(&mut self) {
         if let Some(unplanned) = &mut self.unplanned {
             unplanned.has_seen_renewal = true;
@@ -79,14 +86,16 @@ impl ViewRequests {
 }
 
 impl Worker {
-    /// Returns whether a view request is in flight and has not timed out. You may cancel any other.
+    /// Returns whether a view request is in flight and has not timed out. Otherwise the worker
+    /// would ignore its reply, so you may cancel it.
     pub fn awaits_view(&self, number: u64) -> bool {
         self.views.in_flight().any(|request| request.number == number)
     }
 
     /// Returns the number of the view request in flight that refreshes the cached owners. While the
     /// group moves from one registry to another, a [`Locator`](crate::partitions::guard::Locator)
-    /// chooses the registry for that request.
+    /// chooses the registry for that request, because the owners may still be in the old one. Use
+    /// this number to tell it from other view requests.
     pub fn lookup_in_flight(&self) -> Option<u64> {
         self.views.lookup.map(|request| request.number)
     }
@@ -118,16 +127,20 @@ impl Worker {
         });
     }
 
+    /// Passes a reply to the directory, and tells the caller if that ends the refresh. A reply of
+    /// the wrong kind counts as a failure.
     fn apply_lookup_reply(&mut self, now: Instant, request: SentRequest, reply: &ViewReply) {
         let fits_request = self.directory.handle_reply(now, reply);
         if !fits_request {
             self.fail_view_request(now, request);
         } else if !self.directory.is_refreshing() {
-            // A refresh that has only learned of a new version goes on, and reads the view next.
+            // Not every reply ends the refresh: after the view's version, the view itself may still
+            // have to be read.
             self.outputs.push_back(Output::OwnersRefreshed);
         }
     }
 
+    /// Passes a reply to the placer, unless it is a view to plan from.
     fn apply_placement_reply(&mut self, now: Instant, reply: ViewReply) {
         match reply {
             // Planning is slow, so keep the view until `take_planning` finds time for it.
@@ -146,6 +159,7 @@ impl Worker {
         }
     }
 
+    /// Tells the part that made the request of its failure, so that it backs off, and reports it.
     fn fail_view_request(
         &mut self,
         now: Instant,
@@ -164,8 +178,9 @@ impl Worker {
         }
     }
 
-    /// Returns the next view request of the directory or the placer. Runs a pending planning job in
-    /// between, because the placer sends nothing until it has the result.
+    /// Returns the next view request of the directory or the placer. Before it asks the placer, it
+    /// computes a plan that is due and that the caller has not taken, because the placer sends
+    /// nothing until it has the result.
     pub(super) fn poll_view_request(&mut self) -> Option<Output> {
         let now = self.now;
         if self.views.lookup.is_none()
@@ -182,6 +197,8 @@ impl Worker {
             return None;
         }
         let request = self.placer.poll_request(now)?;
+        // A worker publishes its address, loads and failures in one request. If it has an address,
+        // a failure of that request is reported as a failure to publish the address.
         let is_address =
             matches!(request, ViewRequest::Publish { .. }) && self.settings.address.is_some();
         let purpose = if is_address { Purpose::Address } else { Purpose::Placement };

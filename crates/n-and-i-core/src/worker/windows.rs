@@ -1,9 +1,10 @@
 //! Deadlines for work that covers all of the worker's partitions, such as one query over them.
 //!
-//! Such work starts again whenever the assignment changes, and its previous run needs one deadline
-//! instead of a *hold* per partition, as a single job would take to keep its partition from moving.
-//! A drain window is that deadline. The register of holds computes it, so the window closes before
-//! the worker releases a partition on its own.
+//! A job on one partition takes a *hold*, which keeps that partition from moving and has its own
+//! deadline. Work on all partitions starts again whenever the set changes, and its previous run
+//! needs a single deadline by which to finish. A *drain window* is that deadline. It is computed
+//! from the same drain timeouts as the holds' deadlines, so it closes before the worker releases a
+//! partition on its own.
 
 use core::time::Duration;
 
@@ -15,7 +16,7 @@ use crate::time::Instant;
 #[derive(Clone, Debug)]
 pub struct Assignment {
     lease: Lease,
-    /// How often the worker's lease had expired until that moment.
+    /// How often the worker's lease had expired until that moment, to detect a later expiry.
     expiries: u64,
 }
 
@@ -27,10 +28,11 @@ impl Assignment {
 }
 
 /// The time in which work under an outdated [`Assignment`] may finish, from
-/// [`Worker::open_drain_window`]. It means nothing to another worker.
+/// [`Worker::open_drain_window`]. Pass it to [`Worker::drain_window_deadline`] of the same worker.
 #[derive(Clone, Copy, Debug)]
 pub struct DrainWindow {
-    /// How often the worker's lease had expired when the assignment was read.
+    /// How often the worker's lease had expired when the assignment was read. One more expiry
+    /// closes the window for good.
     expiries: u64,
     /// When the window closes if the lease lasts that long.
     limit: Instant,
@@ -51,7 +53,8 @@ impl Worker {
     /// Gives the work under an outdated assignment at most `timeout` to finish. The
     /// [drain timeout](super::Settings::with_drain_timeout) is the upper limit.
     ///
-    /// Call it before you send the next lease request. Keep the holds of
+    /// Call it before you send the next lease request, whose answer could grant a released
+    /// partition again and so hide that it was lost. Keep the holds of
     /// [`Output::Revoke`](super::Output::Revoke) until the work has ended or the window has closed,
     /// because the window itself keeps no partition from moving.
     #[must_use]

@@ -1,7 +1,11 @@
-//! Finds out whether a new drain has left the group without a member, as a pure state machine.
+//! Finds out whether *draining* this worker, that is, taking it out of service, has left the group
+//! without a member to do the work.
 //!
-//! Two workers that drain at the same moment each see the other as a member, so neither is refused.
-//! Only the store's answer to the request that announces the drain tells whether anyone is left.
+//! Unless a drain is forced, [`Steering`](super::Steering) refuses it for the last member. But two
+//! workers that drain at the same moment each see the other as a member, so neither is refused.
+//! Only the store's answer to the request that announces the drain tells whether anyone is left. If
+//! nobody is, `Steering` undoes the unforced drain.
+//!
 //! The check waits for that answer, reads its member count, and then ends: if the others stop or
 //! are drained by force later, that is no reason to undo this drain.
 
@@ -21,14 +25,16 @@ pub(super) enum LastWorkerCheck {
     Unannounced,
     /// The request in flight announces the drain.
     Announced,
-    /// The PostgreSQL schema of release 601fc46 keeps a drained worker's place for a successor, and
-    /// counts that *vacancy* as a member for half an interval. So the check goes on until all such
-    /// places have expired.
+    /// The store has an outdated PostgreSQL schema, which predates drains. It keeps a drained
+    /// worker's share for a successor for half an interval, and counts that *vacancy* as a member.
+    /// So an empty group shows only once its vacancies have expired, and the check reads each
+    /// renewal `until` a whole interval has passed, which outlasts them.
     AwaitsVacancies { until: Instant },
 }
 
 impl LastWorkerCheck {
-    /// Notes whether the request that is being sent announces the drain.
+    /// Notes whether the request that is being sent announces the drain, which `Says::Leaves` does.
+    /// After any other request, a running check waits for an announcement again.
     pub(super) fn handle_request(&mut self, intent: Says) {
         *self = match (*self, intent) {
             (Self::Unannounced, Says::Leaves) => Self::Announced,
@@ -37,7 +43,8 @@ impl LastWorkerCheck {
         };
     }
 
-    /// Returns whether the drain has left no member.
+    /// Advances the check with the store's answer. Returns whether that answer shows that the drain
+    /// has left no member.
     pub(super) fn handle_renewal(
         &mut self,
         now: Instant,
@@ -46,7 +53,8 @@ impl LastWorkerCheck {
     ) -> bool {
         *self = match *self {
             Self::Idle | Self::Unannounced => return false,
-            // After data loss, the count is too low until all members have reported back.
+            // After data loss, the count is too low until all members have reported back. So wait
+            // for a later renewal.
             _ if renewed.is_filling => return false,
             Self::Announced if renewed.version == Some(ViewVersion::outdated_schema()) => {
                 Self::AwaitsVacancies { until: now.saturating_add(interval) }
