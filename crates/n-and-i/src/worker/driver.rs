@@ -72,8 +72,9 @@ pub fn discover<R: Registry, T: Runtime, S>(
     let is_partitioned = config.group.partitions().is_some();
     let has_lease_table = is_partitioned && registry.keeps_leases();
     let settings = if has_lease_table { Some(config.settings()) } else { None };
-    // The real worker is created when the driver is first polled, but a handle can look up owners
-    // before that. Until then a gateway, which only caches owners, stands in for the worker.
+    // The core's worker is created when the driver is first polled, but a handle can look up owners
+    // before that. Until then a *gateway* stands in for it: a state machine that only caches
+    // owners, and does not join the group.
     let core = settings.clone().map(|settings| Worker::gateway(settings, time.now()));
     let loads = if config.profile.balancing.is_some() {
         Loads::new(&config.group)
@@ -82,7 +83,8 @@ pub fn discover<R: Registry, T: Runtime, S>(
     };
     let hub = Hub::new(config.group, time, loads, core);
     if is_partitioned && !has_lease_table {
-        // The legacy protocol records no owners.
+        // This registry runs the legacy protocol, which derives the partitions from a pair. It
+        // records no owners, so there are none to look up.
         hub.close_lookups(LookupError::NoView { registry: registry.kind() });
     }
     if !is_partitioned {
@@ -103,6 +105,7 @@ fn drive<R: Registry, T: Runtime>(
     for_partitions: Box<ForPartitions>,
 ) -> impl Future<Output = ()> + Send + 'static {
     async move {
+        // While this flag is set, the publisher reports a panic as the driver's own.
         parts.publisher.set_polled(true);
         parts.publisher.start(parts.registry.kind());
         if for_partitions.settings.is_some() {
@@ -112,16 +115,18 @@ fn drive<R: Registry, T: Runtime>(
         {
             parts.publisher.refuse_pairs(parts.registry.kind());
         } else {
+            // Pairs and the legacy protocol cannot balance by load. Warn a user who asked for it.
             if for_partitions.profile.asks_for_balancing() {
                 parts.publisher.reporter().placement(&Diagnostic::SharesByCount(ByCount::NoView));
             }
             pairs::drive(&mut parts).await;
         }
-        // Dropping `Publisher` notifies the consumer.
+        // `parts` is dropped here, and with it the publisher, which ends the consumer's stream.
     }
 }
 
-/// Makes lookups fail once the driver has ended, even if it was cancelled or never polled.
+/// A guard that the driver owns. Dropping it makes all owner lookups fail, so that none waits for a
+/// driver that has ended, was cancelled or was never polled.
 pub(crate) struct OpenLookups(pub(crate) Arc<Hub>);
 
 impl Drop for OpenLookups {
@@ -134,7 +139,8 @@ impl Drop for OpenLookups {
 /// profile to warn that pairs cannot be balanced by load.
 struct ForPartitions {
     profile: Profile,
-    /// `None` unless the group has a lease table.
+    /// The settings of the core's worker. `None` if the group has no lease table, and so cannot use
+    /// the partitions driver.
     settings: Option<Settings>,
     lookups: OpenLookups,
 }

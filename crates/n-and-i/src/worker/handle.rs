@@ -2,6 +2,9 @@
 //!
 //! A handle only refers to the *hub*, the state that the worker's driver shares with the user's
 //! code. A command is left there, and the driver carries it out when it next runs.
+//!
+//! To *drain* means here to take the whole worker out of service. That needs a *lease table*, the
+//! record of owners that a registry keeps for a partitioned group.
 
 use std::fmt::Display;
 use std::future::poll_fn;
@@ -47,8 +50,9 @@ impl Handle {
     /// your server.
     ///
     /// The server must outlive the worker. It forwards requests while the partitions move, and then
-    /// until the load balancer and the other workers have noticed. Five seconds are usually enough.
-    /// Lookups work for 30.
+    /// until the load balancer and the other workers have noticed the stop. A `delay` of five
+    /// seconds is usually enough. [Owner lookups](Handle::owner_of) work for 30 seconds after the
+    /// stop, so a longer delay does not help with forwarding.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -106,16 +110,18 @@ impl Handle {
     }
 
     /// Moves all partitions of this worker to the others, and takes no more until
-    /// [`resume`](Handle::resume). Work goes on for a quarter of an interval, until the others
-    /// expect the partitions, and then drains as in a rebalance. The worker keeps running.
+    /// [`resume`](Handle::resume). Work goes on for a quarter of an interval, so that the others
+    /// learn that the partitions are coming. Then the partitions are revoked, and running jobs may
+    /// finish as in a rebalance. The worker keeps running.
     ///
     /// Returns at once. The [status](Handle::status) becomes
     /// [`Drained`](crate::WorkerState::Drained) when all work has ended.
     ///
     /// # Errors
-    /// See [`DrainError`]. The check for the last worker uses the latest renewal. If the drain
-    /// shows that no member is left, as when all drain at once, the worker resumes and logs a
-    /// warning. A worker that has just crashed still counts as a member.
+    /// See [`DrainError`]. Whether this is the last worker is judged by the member count of the
+    /// latest renewal, which may be outdated. If the drain turns out to leave no member, as when
+    /// all workers drain at once, this worker resumes and logs a warning. A worker that has just
+    /// crashed still counts as a member, so the drain may leave nobody working.
     #[doc(alias = "cordon")]
     pub fn drain(&self) -> Result<(), DrainError> {
         self.request_drain(false)
@@ -125,7 +131,7 @@ impl Handle {
     /// group.
     ///
     /// # Errors
-    /// If the group has no lease table, or the worker is stopping.
+    /// If the group [does not support drains](DrainError::Unsupported), or the worker is stopping.
     pub fn force_drain(&self) -> Result<(), DrainError> {
         self.request_drain(true)
     }
@@ -136,6 +142,7 @@ impl Handle {
         self.hub.resume();
     }
 
+    /// Starts a drain. A forced one skips the check for the group's last worker.
     fn request_drain(&self, is_forced: bool) -> Result<(), DrainError> {
         if self.hub.mailbox.is_stopping() {
             return Err(DrainError::Stopped);

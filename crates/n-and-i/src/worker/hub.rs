@@ -7,7 +7,7 @@
 //!
 //! The *core's worker* is the sans-IO state machine of the partitions protocol. The *consumer* is
 //! the user's code that reads the stream of changes. A *permit* is a request's right to serve a
-//! key.
+//! key, and a *partition task* is the future that `run_each` runs for one partition.
 
 mod claims;
 mod commands;
@@ -32,13 +32,18 @@ use crate::runtime::{Time, WorkerClock};
 use crate::worker::mailbox::Mailbox;
 use lookups::Lookups;
 
-/// The core's [`Worker`] behind a lock, with the clock and the wake-ups.
+/// The state that one worker's driver, consumer and handles share, and the events that they wait
+/// for.
 pub(crate) struct Hub {
     pub(crate) group: Group,
     pub(crate) time: Time,
+    /// The load that the user's code has recorded, until the driver passes it to the core.
     pub(crate) loads: Loads,
+    /// The tasks and partitions whose work is failing.
     pub(crate) failures: Failures,
+    /// The saves of in-memory state that have not succeeded yet.
     pub(crate) unsaved: Unsaved,
+    /// Carries changes to the consumer, and commands to the driver.
     pub(crate) mailbox: Mailbox,
     /// Notified when a refresh of the cached owners has ended.
     pub(crate) refreshed: Event,
@@ -47,10 +52,12 @@ pub(crate) struct Hub {
     pub(crate) shortened: Event,
     /// Notified when the worker has stopped.
     pub(crate) stopped: Event,
-    /// Whether user code reads the stream directly, and so might never acknowledge a drain.
+    /// Whether user code reads the stream directly, and so might never acknowledge that its revoked
+    /// tasks have ended. See [`Hub::time_to_finish`].
     is_manual_loop: AtomicBool,
-    /// False only if the core knows of no failed attempt to reach a peer. It changes under the
-    /// lock.
+    /// Whether an attempt to forward a request to another worker may have failed. While it is
+    /// false, recording a successful attempt has nothing to clear, and skips the lock. It is
+    /// written only under the lock.
     may_have_failed_attempts: AtomicBool,
     /// How many [`User`]s exist.
     users: AtomicUsize,
@@ -69,37 +76,47 @@ pub(crate) struct HubState {
     /// Whether the driver has put the real worker in place of the gateway, a core that only caches
     /// owners and stands in until the driver first runs.
     is_started: bool,
-    /// A drain that was requested before the start, and whether it is forced.
+    /// Set if the worker was told to drain (to give up all its partitions) before `is_started`. The
+    /// value tells whether that drain is forced.
     early_drain: Option<bool>,
     /// The current lease, even if the consumer has not read it yet.
     pub(crate) lease: Option<UntypedLease>,
-    /// Set if the consumer is `run_each`.
+    /// The partition tasks, if the consumer is `run_each`.
     running: Option<Running>,
-    /// The lease on which the work of `run` is running or draining.
+    /// The lease under which the work of `run` is running, even if that lease has ended. Permits
+    /// take its fencing token.
     in_work: Option<UntypedLease>,
-    /// Since when no other worker can have owned each partition.
+    /// Since when no other worker can have owned each partition. It decides the `claims`.
     continuity: Continuity,
-    /// The claims of unsaved states that wait for their partition to come back.
+    /// One claim for each in-memory state that was still unsaved when its lease expired. The state
+    /// may yet be saved if its partition comes back without having had another owner.
     claims: Vec<Arc<Claim>>,
+    /// The errors that owner lookups return.
     pub(crate) lookups: Lookups,
     /// The time of the latest renewal, and the group's size then.
     pub(crate) renewal: Option<(Instant, Option<u32>)>,
     /// The error of the latest request, if it failed.
     pub(crate) error: Option<Arc<RegistrationError>>,
-    /// Whether the registry has ever answered. Never reset.
+    /// Whether the registry has ever answered, for readiness probes. Never reset.
     pub(crate) is_ready: bool,
+    /// When the worker stopped. `Handle::after_stop` counts its delay from then.
     pub(crate) stopped_at: Option<Instant>,
 }
 
 impl Hub {
+    /// Creates the hub of one worker or gateway. `worker` is `None` if the group has no lease
+    /// table.
     pub(crate) fn new(
         mut group: Group,
         time: Time,
         loads: Loads,
         worker: Option<Worker>,
     ) -> Arc<Self> {
+        // Each request carries the group, which is how a migrating registry gets the worker's
+        // clock.
         group.clock = WorkerClock::of(&time);
-        // Clones of a `Config` share this flag, but each worker needs its own.
+        // A migrating registry sets this flag to tell the worker of the migration. Clones of a
+        // `Config` share the flag, but each worker needs its own.
         group.migration = Migration::default();
         Arc::new(Self {
             group,
@@ -119,7 +136,8 @@ impl Hub {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, HubState> {
-        // Only a bug can poison it, and the worker's lease then expires by itself.
+        // Ignore poisoning, which only a bug can cause. Destructors take this lock too, and a panic
+        // in one of them during unwinding would abort the process.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -128,8 +146,9 @@ impl Hub {
         self.lock().worker.as_deref_mut().map(access)
     }
 
-    /// Applies the new assignment to permits and partition tasks. Call this before revoking the
-    /// previous lease, so that retained partitions see no interruption.
+    /// Stores the new lease, or that there is none, and passes it on to the partition tasks. New
+    /// permits are checked against it. Call this before revoking the previous lease, so that
+    /// retained partitions see no interruption.
     pub(crate) fn apply_ownership(&self, owned: Result<&UntypedLease, Reason>) {
         let mut state = self.lock();
         state.lease = owned.ok().cloned();
@@ -157,11 +176,11 @@ impl Hub {
         self.is_manual_loop.store(is_manual_loop, Ordering::SeqCst);
     }
 
-    /// Returns the drain timeout for a rebalance.
+    /// Returns how long the jobs on a revoked partition may take to finish in a rebalance.
     ///
-    /// A *manual loop*, which reads the stream directly, might never acknowledge a drain, and then
-    /// every move would take the whole timeout. So it gets at most one interval, unless the user
-    /// has set the timeout.
+    /// A *manual loop*, which reads the stream directly, might never acknowledge that its jobs have
+    /// finished, and then every move would take the whole timeout. So it gets at most one interval,
+    /// unless the user has set the timeout.
     pub(crate) fn time_to_finish(&self) -> Duration {
         let limit = self.group.time_to_finish();
         let is_manual_loop = self.is_manual_loop.load(Ordering::SeqCst);
@@ -181,11 +200,14 @@ impl Hub {
         drop(replaced);
     }
 
-    /// Marks the worker as ready, after an answer of the registry that is no renewal.
+    /// Marks the worker as ready without a renewal, as when the registry has told it to wait for
+    /// other workers.
     pub(crate) fn set_ready(&self) {
         self.lock().is_ready = true;
     }
 
+    /// Records that the worker has stopped, reports its unsaved states as lost, and wakes those who
+    /// wait for the stop.
     pub(crate) fn set_stopped(&self, now: Instant) {
         self.lock().stopped_at = Some(now);
         self.review_claims(now);
@@ -194,8 +216,9 @@ impl Hub {
 
     /// Records a failed request.
     pub(crate) fn set_error(&self, error: Arc<RegistrationError>) {
-        // The registry refuses this worker until the old workers are gone. A rolling update stops
-        // those only once this one is ready, so the refusal must count as ready.
+        // Some errors only mean that the registry refuses this worker until the old workers are
+        // gone. A rolling update stops those only once this one is ready, so such a refusal must
+        // count as ready.
         if error.waits_for_other_workers() {
             self.set_ready();
         }
@@ -224,8 +247,8 @@ impl fmt::Debug for Hub {
     }
 }
 
-/// The reference of a `Peers`, a `Handle` or a `Gateway`. The driver serves lookups only while one
-/// is left.
+/// A counted reference to the hub, held by each `Peers`, `Handle` and `Gateway`. Once none is left,
+/// nobody can look an owner up, so the driver of a gateway or of a stopped worker ends.
 #[derive(Debug)]
 pub(crate) struct User(Arc<Hub>);
 

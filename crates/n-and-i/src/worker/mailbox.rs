@@ -2,7 +2,8 @@
 //!
 //! The driver must renew on time whatever the consumer does, so it can never wait for room in a
 //! queue. The mailbox therefore holds only the latest change. In the other direction it holds only
-//! the most urgent command, and the consumer's acknowledgement that its revoked tasks are drained.
+//! the most urgent command, and the consumer's acknowledgement that its revoked tasks are
+//! *drained*: that no job runs on them any more.
 
 use std::fmt;
 use std::mem;
@@ -25,19 +26,21 @@ struct MailboxState {
     unread: Option<Change<()>>,
     /// The latest change that the consumer read: `Ok` for a lease, or the idle reason.
     delivered: Option<Result<(), Reason>>,
-    /// Whether the consumer has drained the tasks that this change revoked.
+    /// Whether the consumer has drained the tasks that the `delivered` change revoked.
     is_acknowledged: bool,
     /// Whether the driver has ended, and with it the stream.
     is_closed: bool,
     /// Why the worker stops.
     end: Option<StopReason>,
+    /// The most urgent command so far. It stays here after the driver has read it.
     command: Option<Command>,
     /// Counts calls of `request_stop`, of which the second forces the stop. `request_shutdown` is
     /// safe to repeat, so it does not count.
     stop_requests: u8,
     /// Shutdown signals that the driver has not picked up yet.
     signals: Vec<Signal>,
-    /// Whether anything that the driver waits for may have changed.
+    /// Whether the driver was notified since it last checked: of an acknowledgement, or of
+    /// something that the user's code did to the worker, such as a lookup.
     has_news: bool,
     consumer: Option<Waker>,
     driver: Option<Waker>,
@@ -62,15 +65,15 @@ impl Mailbox {
         let mut state = self.lock();
         let replaced = state.unread.take();
         if state.delivered == Some(Ok(())) {
-            // Keep the earliest unread drain window, which covers the lease that the consumer is
-            // working on.
+            // The consumer still works on the lease that it read last. Keep the earliest drain
+            // window of the unread changes, which is the one that limits the jobs under that lease.
             change.drain = replaced.and_then(|replaced| replaced.drain).or(change.drain);
         } else {
-            // The consumer has read no lease, so it has nothing to drain.
+            // The consumer is idle or has read nothing yet, so it has nothing to drain.
             change.drain = None;
         }
-        // Notify an idle consumer again only of a lease, or when it learns that there is no
-        // partition for it, which lasts until the group changes.
+        // A consumer that knows that it is idle gains little from a new reason. So tell it only of
+        // a lease, or that no partition is left for it, which lasts until the group changes.
         let reason = change.reason();
         let should_notify = match state.delivered {
             Some(Err(previous)) => {
@@ -100,8 +103,9 @@ impl Mailbox {
         end
     }
 
-    /// Polls for a command with a higher priority than `last_command`. Moves new shutdown signals
-    /// to `signals`.
+    /// Polls for a command with a higher priority than `last_command`, the one that the driver has
+    /// handled last. Moves new shutdown signals to `signals`, for the driver to poll.
+    /// `owns_nothing` tells whether the driver has ended the consumer's lease.
     pub(crate) fn poll_command(
         &self,
         cx: &Context<'_>,
@@ -126,7 +130,8 @@ impl Mailbox {
         }
     }
 
-    /// Is ready once after any number of calls to [`notify_driver`](Self::notify_driver).
+    /// Polls for a notification of the driver. Any number of calls to
+    /// [`notify_driver`](Self::notify_driver) make it ready once.
     pub(crate) fn poll_news(&self, cx: &Context<'_>) -> Poll<()> {
         let mut state = self.lock();
         if mem::take(&mut state.has_news) { Poll::Ready(()) } else { park(state, cx) }
@@ -177,13 +182,14 @@ impl Mailbox {
         self.lock().is_acknowledged = false;
     }
 
-    /// Wakes the driver, so that it checks the core for new outputs.
+    /// Wakes the driver, because the user's code has changed the worker's state, and there may be a
+    /// request to send.
     pub(crate) fn notify_driver(&self) {
         notify(self.lock());
     }
 
-    /// Requests a graceful shutdown. A repeated request or a dropped stream forces the stop. Keeps
-    /// the first reason.
+    /// Requests a graceful shutdown. A repeated request, or one because the stream was dropped,
+    /// forces the stop. The first `end` stays the reason for the stop.
     pub(crate) fn request_stop(&self, end: StopReason) {
         let mut state = self.lock();
         state.stop_requests = state.stop_requests.saturating_add(1);
@@ -216,6 +222,7 @@ impl Mailbox {
         state.is_closed || state.command.is_some()
     }
 
+    /// Whether the driver has closed the mailbox, which means that the worker has stopped.
     pub(crate) fn is_closed(&self) -> bool {
         self.lock().is_closed
     }
@@ -243,6 +250,8 @@ impl fmt::Debug for Mailbox {
 }
 
 impl MailboxState {
+    /// An acknowledgement covers only the changes that the consumer has read, so it does not count
+    /// while another is unread.
     fn has_drained(&self) -> bool {
         self.is_acknowledged && self.unread.is_none()
     }

@@ -1,7 +1,8 @@
 //! The stream of assignment changes.
 //!
 //! The *consumer* is the user's code that reads it. The changes come from the driver, through the
-//! mailbox in the *hub*: the state that the two share.
+//! mailbox in the *hub*: the state that the two share. Revoked tasks are *drained* once no job runs
+//! on them any more.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -34,8 +35,10 @@ use crate::worker::hub::{Hub, User};
 #[doc(alias = "membership", alias = "consumer")]
 pub struct Peers<S = Pairs> {
     pub(crate) hub: User,
-    /// The lease in the latest change that the consumer received.
+    /// The lease in the latest change that the consumer received. `run` starts with it, in case the
+    /// user has read from the stream before calling `run`.
     pub(crate) delivered: Option<Lease<S>>,
+    /// Whether the stream has returned `None`.
     ended: bool,
 }
 
@@ -49,6 +52,8 @@ impl<S> Peers<S> {
     /// Call it only when you have drained the tasks that the previous change revoked. Waiting here
     /// releases them to other workers.
     pub async fn next(&mut self) -> Option<Change<S>> {
+        // A loop that reads the stream itself might never acknowledge a drain, so by default a
+        // rebalance waits less long for it.
         self.hub.set_manual_loop(true);
         poll_fn(|cx| self.poll_change(cx, true)).await
     }
@@ -107,7 +112,8 @@ impl<S> Peers<S> {
         self
     }
 
-    /// Returns whether the driver panicked.
+    /// Returns whether the driver panicked. `run` and `run_each` then panic too, so that the end of
+    /// the stream does not look like a graceful shutdown.
     pub(crate) fn has_panicked(&self) -> bool {
         self.hub.mailbox.has_panicked()
     }
@@ -135,6 +141,7 @@ impl<S> Stream for Peers<S> {
     type Item = Change<S>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Change<S>>> {
+        // As in `next`, a rebalance waits less long for a loop that reads the stream itself.
         self.hub.set_manual_loop(true);
         self.poll_change(cx, true)
     }

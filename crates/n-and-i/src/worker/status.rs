@@ -21,9 +21,11 @@ pub struct Status {
     pub state: WorkerState,
     /// Whether the worker has reached its registry at least once. Use it for a readiness probe.
     ///
-    /// It stays true through outages. It is also true for a standby, and for a worker that waits
-    /// for a group with other parameters, or in an [old place](crate::Registry::moved_from), to
-    /// end.
+    /// It stays true through outages. It is also true while the worker waits for other workers to
+    /// stop, because a rolling update stops those only once this one is ready. So it is true for a
+    /// *standby*, a new worker that waits to replace a leaving one. And it is true while the worker
+    /// waits for the end of a group with another interval or partition count, or of the group in
+    /// the [old registry](crate::Registry::moved_from) of a migration.
     #[doc(alias = "readiness")]
     pub is_ready: bool,
     /// The partitions of its live lease, in ascending order. Empty with pairs.
@@ -37,11 +39,13 @@ pub struct Status {
     /// The tasks and partitions whose work has failed and not yet recovered.
     pub failing: Vec<Failure>,
     /// How many partitions the worker keeps beyond its share, because their
-    /// [saves](crate::Shards::with_save_interval) fail or hang. They move once a save succeeds.
+    /// [saves](crate::Shards::with_save_interval) fail or hang, and a move would lose their state.
+    /// They move once a save succeeds.
     pub postponed_moves: u32,
 }
 
 impl Status {
+    /// Takes a snapshot of the hub, and derives the worker's state from it.
     pub(super) fn of(hub: &Hub) -> Self {
         let now = hub.time.now();
         let is_stopping = hub.mailbox.is_stopping();
@@ -69,9 +73,9 @@ impl Status {
             // A worker that owns nothing has no lease that could expire. It counts as connected for
             // about as long after its latest renewal as a lease would have stayed live.
             Some(age) if age < hub.group.interval() * 7 / 4 => drain.unwrap_or(WorkerState::Idle),
-            // A drained worker pauses its renewals on purpose, so that workers with other
-            // parameters can take the group over. Without an error, that silence is no
-            // disconnection.
+            // A drained worker may pause its renewals on purpose, so that workers with another
+            // interval or partition count can take the group over. Without an error, that silence
+            // is no disconnection.
             Some(_) if drain == Some(WorkerState::Drained) && last_error.is_none() => {
                 WorkerState::Drained
             }
@@ -92,8 +96,8 @@ impl Status {
         }
     }
 
-    /// Returns whether the worker is active, idle, draining or drained. Failing tasks and
-    /// an outage that the lease outlasts do not count.
+    /// Returns whether the worker is active, idle, draining or drained. It stays healthy while
+    /// tasks fail, and through an outage that its lease outlasts.
     pub fn is_healthy(&self) -> bool {
         matches!(
             self.state,
@@ -128,11 +132,13 @@ impl fmt::Display for Status {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub enum WorkerState {
-    /// It has not registered yet. With pairs, that includes the standby period.
+    /// It has not registered yet. With pairs, that includes the [standby
+    /// period](crate::Config::with_standby).
     Starting,
     /// It has a live lease.
     Active,
-    /// It renews, but owns nothing: it is a standby, waits for a grant, or is not needed.
+    /// It renews, but owns nothing: it waits to replace a leaving worker, waits for a grant, or is
+    /// not needed.
     Idle,
     /// It was asked to [drain](crate::Handle::drain), and its work has not ended yet.
     Draining,
@@ -140,7 +146,7 @@ pub enum WorkerState {
     Drained,
     /// It has no lease, because it cannot reach the registry or is refused.
     Disconnected,
-    /// It was asked to stop, and is draining.
+    /// It was asked to stop, and its running jobs are finishing.
     Stopping,
     /// It has stopped.
     Stopped,

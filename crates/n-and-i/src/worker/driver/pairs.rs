@@ -8,6 +8,9 @@
 //!
 //! This future is most of an idle worker's memory. So it pins its request and its timer in place
 //! instead of boxing them, and uses blocks to drop values before it waits.
+//!
+//! In a shutdown, the worker *drains*: it waits for the consumer's running jobs, at most until the
+//! drain deadline.
 
 mod exchange;
 
@@ -55,9 +58,9 @@ pub(super) fn drive<R: Registry, T: Runtime>(
                         sleep.set(None);
                         wake_at = time;
                     } else if matches!(output, Output::Expire(_)) && machine.lease().is_some() {
-                        // The machine already has the next lease, and the `Yield` that announces it
-                        // follows. Publishing this expiry would stop the tasks that both leases
-                        // cover.
+                        // The group's size is changing, and the machine already has the next lease,
+                        // which it announces in the `Yield` output that follows. Publishing this
+                        // expiry would stop the tasks that both leases cover.
                     } else if state.handle_output(&mut parts.publisher, output) {
                         in_flight.set(None);
                     }
@@ -110,6 +113,8 @@ pub(super) fn drive<R: Registry, T: Runtime>(
                         sleep.set(None);
                         machine.handle_timeout(now);
                         if state.drain_by <= now {
+                            // The jobs have missed the drain deadline, so the shutdown goes on
+                            // without them.
                             state.draining = None;
                             state.drain_by = NEVER;
                             machine.handle_drained(now);
@@ -135,8 +140,8 @@ pub(super) fn drive<R: Registry, T: Runtime>(
         }
         if let Some((id, left)) = state.id().zip(left) {
             parts.publisher.set_polled(false);
-            // Offer the place to a successor. This is best effort, so a timeout or a forced stop
-            // cancels it.
+            // Leave the place in the registry for a successor. This is best effort, so a short
+            // timeout or a forced stop cancels it.
             let release = pin!(parts.registry.release(&hub.group, id, left));
             let limit = pin!(parts.runtime.sleep(hub.group.timing().gap_length()));
             let forced_stop = pin!(poll_fn(|cx| parts.publisher.poll_forced_stop(cx)));
@@ -178,21 +183,23 @@ const NEVER: Instant = Instant::from_nanos(u64::MAX);
 /// The driver's state outside the machine.
 #[derive(Default)]
 struct DriverState {
-    /// Assigned with the first request. Non-zero, so that the `Option` takes no extra space.
+    /// The worker's id, which is drawn for the first request. Non-zero, so that the `Option` takes
+    /// no extra space.
     id: Option<NonZeroU128>,
     /// The key by which the registry recognizes a repeated registration, if it can. Assigned with a
     /// request, and kept while the worker owns tasks.
     key: Option<IdempotencyKey>,
+    /// The request to send at the next poll.
     pending: Option<PendingRequest>,
     /// Whether the request in flight is a hand-off message.
     is_hand_off: bool,
-    /// Whether the standby event was emitted.
+    /// Whether the worker has logged that it is a standby, which it does only once.
     stands_by: bool,
     /// A bit for each kind of registry warning that was logged.
     warned: u8,
-    /// The drain deadline during a graceful shutdown.
+    /// The drain deadline during a graceful shutdown, and otherwise [`NEVER`].
     drain_by: Instant,
-    /// The lease that is draining.
+    /// The lease whose jobs a graceful shutdown waits for.
     draining: Option<Lease<()>>,
     /// The error behind the failure that the machine is about to report.
     error: Option<Arc<RegistrationError>>,
@@ -223,6 +230,7 @@ impl DriverState {
         true
     }
 
+    /// Turns a diagnostic of the machine into log events, metrics and the worker's status.
     fn report(&mut self, publisher: &mut Publisher, diagnostic: Diagnostic) {
         match diagnostic {
             Diagnostic::RegistrationFailed { attempt, delay, .. } => {
@@ -266,9 +274,12 @@ impl DriverState {
 
     /// Gives the next registration a new key, unless the worker owns tasks.
     ///
-    /// Processes that were restored from one snapshot have the same key, so the registry would give
-    /// them the same index for ever. Each of them starts without a lease, because time has passed.
-    /// Call this only after a reply, when there is no registration left to repeat.
+    /// Processes that were restored from one memory snapshot have the same key, so the registry
+    /// would take them for one worker, and give them the same index for ever. Each of them starts
+    /// without a lease, because the snapshot's has expired, so each draws its own key here.
+    ///
+    /// Call this only after a reply. Before that, the registration may have to be repeated with the
+    /// same key.
     fn replace_key_if_idle(&mut self, machine: &Machine) {
         if machine.lease().is_none() {
             self.key = None;
@@ -290,9 +301,10 @@ impl DriverState {
         reply: HandOffReply,
     ) {
         let Ok(place_of) = machine.handle_hand_off(now, attempt, reply) else { return };
-        // A standby does not register, so this reply must make it ready, or a rolling update would
-        // wait for it for ever. The exception is a reply that found no group: the registry has then
-        // written nothing, and may yet refuse the first write.
+        // A standby does not register, so this reply must make it pass its readiness probe, or a
+        // rolling update would wait for it for ever. The exception is a reply without counts, which
+        // found no established group: the registry has then written nothing, and may yet refuse the
+        // first write.
         if !matches!(reply.news, News::NoPlace { counts: None, .. }) {
             publisher.hub.set_ready();
         }
@@ -336,8 +348,9 @@ impl DriverState {
             }
             Err(error) => error,
         };
-        // After `Unknown`, the registry may have counted the request. A retry is allowed only if
-        // the registry would not count the worker twice.
+        // `Unknown` means that the registry may have counted the request. It becomes `Repeatable`,
+        // which allows a retry in the same interval, only if the registry would not count the
+        // worker twice.
         let failure = match error.failure() {
             // With partitions, this driver runs the legacy protocol. That counts each worker's id
             // only once per interval, so any request may be repeated.
@@ -348,9 +361,10 @@ impl DriverState {
         if self.is_hand_off && matches!(error, RegistrationError::Configuration(_)) {
             publisher.reporter().hand_off_failed(&error);
         }
-        // The machine reports a failed hand-off only if the group's parameters differ. And it
-        // rejects a failure that comes after its timeout, which it has reported already. Keep the
-        // error only for a report that will come, or it would be logged for a later failure.
+        // The machine's report of a failure has no cause, so `self.error` keeps the cause for it.
+        // But no report comes for a failed hand-off, unless the group's parameters differ, nor for
+        // a request that has already timed out. Do not keep the error then, or it would be logged
+        // for a later failure.
         let should_report = !self.is_hand_off || matches!(failure, Failure::Mismatch { .. });
         if machine.handle_failure(now, attempt, failure).is_ok() && should_report {
             self.error = Some(Arc::new(error));
@@ -369,7 +383,8 @@ impl DriverState {
         }
     }
 
-    /// Publishes a lease from the machine.
+    /// Publishes a lease from the machine, or makes the consumer idle if that lease gives it no
+    /// tasks.
     fn own(publisher: &mut Publisher, lease: &n_and_i_core::Lease) {
         let group = &publisher.hub.group;
         match Tasks::from_share(lease.share, group.partitions()) {
@@ -383,12 +398,14 @@ impl DriverState {
         let before = publisher.own_nothing(reason);
         if reason == Reason::Stopped {
             let drain_by = before.as_ref().map(|lease| lease.drain_window().deadline());
+            // Without a lease there are no jobs to wait for, so the deadline is in the past.
             self.drain_by = drain_by.unwrap_or(Instant::ORIGIN);
             self.draining = before;
         }
     }
 
-    /// Moves the drain deadline of a graceful shutdown.
+    /// Moves the drain deadline of a graceful shutdown, for the driver's timer and for the
+    /// consumer's lease.
     fn extend_drain(&mut self, until: Instant) {
         if let Some(lease) = &self.draining {
             self.drain_by = until;
@@ -396,7 +413,8 @@ impl DriverState {
         }
     }
 
-    /// Closes the drain window, because another worker may take the tasks from now on.
+    /// Ends the wait for the consumer's jobs, and moves their deadline to `now`, because another
+    /// worker may take the tasks from now on.
     fn end_drain(&mut self, now: Instant) {
         self.extend_drain(now);
         self.draining = None;

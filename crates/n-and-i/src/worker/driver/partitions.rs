@@ -32,8 +32,8 @@ use io::{DriverEvent, Io};
 use leases::Leases;
 use reports::Reporting;
 
-/// How long lookups work after the worker has stopped: the default termination grace period of
-/// Kubernetes.
+/// How long owner lookups work after the worker has stopped, so that the process can forward its
+/// last requests. It is the default termination grace period of Kubernetes.
 const LINGER: Duration = Duration::from_secs(30);
 
 /// Runs the worker until it has stopped, and then serves its last lookups.
@@ -122,11 +122,13 @@ impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
             }
             event = self.io.poll_event(cx);
         }
-        // If an event is ready, the driver goes on to handle it within this poll.
+        // A panic counts as the driver's own while this flag is set. Keep it set if an event is
+        // ready, because the driver goes on to handle that event within this poll.
         self.publisher.set_polled(event.is_ready());
         event
     }
 
+    /// Passes an event to the core, and carries out what follows.
     fn handle(&mut self, now: Instant, event: DriverEvent) {
         match event {
             DriverEvent::Answer(number, answer) => self.handle_answer(now, number, answer),
@@ -136,10 +138,13 @@ impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
             DriverEvent::Command(Command::Stop) => self.step(now, |worker| worker.handle_stop(now)),
             other => self.step(now, |worker| other.apply(now, worker)),
         }
-        // The event may have decided whether state that outlived its lease can still be saved.
+        // The event may have decided whether in-memory state that was unsaved when its lease
+        // expired can still be saved, or must be reported as lost.
         self.io.hub.review_claims(now);
     }
 
+    /// Passes the result of lease request `number` to the core, unless the core has stopped waiting
+    /// for it.
     fn handle_answer(
         &mut self,
         now: Instant,
@@ -160,9 +165,10 @@ impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
             self.reports.flush(now);
         }
         match self.leases.explain(self.publisher, answer) {
-            // The core's `handle_answer` would distrust a `now` that equals the time of the
-            // request, which is normal in virtual time. This `now` was read after the answer
-            // arrived, so it needs no such check.
+            // The core's `handle_answer` would put the answer off if `now` equals the time of the
+            // request, in case the caller has not read the clock again. But equal times are normal
+            // in virtual time, and this `now` was read after the answer arrived.
+            // `handle_dated_answer` skips that check.
             Ok(answer) => self.step(now, |worker| worker.handle_dated_answer(now, number, answer)),
             Err(is_persistent) => {
                 self.step(now, |worker| worker.handle_failure(now, number, is_persistent));
@@ -170,7 +176,8 @@ impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
         }
         if self.io.state.is_stopped {
             // This was the worker's last answer. It has released its partitions or lost its lease,
-            // so other workers may take them at once.
+            // so other workers may take them at once. Jobs that still run must see that their time
+            // to finish is over.
             self.leases.close_windows();
         } else if is_renewal {
             self.reports.measure();
@@ -218,7 +225,8 @@ impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
                 Some(assignment) if self.io.registry.may_own(self.id) => {
                     self.leases.own(self.publisher, assignment);
                 }
-                // The grant is gone again, or a migration still waits for the old group to end.
+                // The grant is gone again, or must not be used yet: the group is moving here from
+                // another registry, where its old workers may still run.
                 _ => self.leases.own_nothing(self.publisher, partitions::Reason::Rebalancing),
             },
             Output::Expire(reason) => self.leases.own_nothing(self.publisher, reason),

@@ -28,29 +28,32 @@ pub(super) struct Publisher {
     pub(super) hub: Arc<Hub>,
     /// The user's shutdown signals that have not completed yet.
     signals: Vec<Signal>,
-    /// The latest report of rejected workers, to suppress duplicates.
+    /// The latest report of workers that the registry refuses, to suppress duplicates.
     refused: Option<Refused>,
     /// The latest command that the driver has handled.
     last_command: Option<Command>,
+    /// The lease that was published last, or `None` while the worker is idle.
     lease: Option<Lease<()>>,
     /// The idle reason that was published last.
     idle: Option<Reason>,
     /// Whether the start was logged. A driver that never ran does not log its stop either.
     started: bool,
     wait_notice: WaitNotice,
-    /// Whether the driver is being polled, in which case a panic comes from the driver.
+    /// Whether the driver is being polled, in which case a panic comes from the driver. See
+    /// [`Publisher::set_polled`].
     is_polled: bool,
     pub(super) meter: Meter,
 }
 
-/// The state of the event `waits for tasks`, which is logged once at startup and once after each
-/// data loss.
+/// The state of the log event `waits for tasks`, which explains why a worker has no tasks yet. It
+/// is logged at most once after the start, and once after each data loss of the registry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum WaitNotice {
     /// The registry has not replied yet.
     AwaitingReply,
     /// Log the event unless the latest reply grants a lease.
     Due,
+    /// The event was logged, or is not needed.
     Logged,
 }
 
@@ -91,14 +94,16 @@ impl Publisher {
         self.hub.set_error(Arc::new(error));
     }
 
-    /// Advances the notice. Once it is logged, only `AwaitingReply` resets it.
+    /// Sets the state of the `waits for tasks` event. Once that is logged, only `AwaitingReply`
+    /// resets it, so that later renewals do not log it again.
     pub(super) fn update_wait_notice(&mut self, wait_notice: WaitNotice) {
         if self.wait_notice != WaitNotice::Logged || wait_notice == WaitNotice::AwaitingReply {
             self.wait_notice = wait_notice;
         }
     }
 
-    /// Logs the notice if it is due. Call this after handling all outputs of the machine.
+    /// Logs `waits for tasks` if it is due and the worker owns nothing. Call this after handling
+    /// all outputs of the state machine, because one of them may be a grant.
     pub(super) fn log_wait_notice(&mut self) {
         if self.wait_notice == WaitNotice::Due {
             self.wait_notice = WaitNotice::Logged;
@@ -108,8 +113,9 @@ impl Publisher {
         }
     }
 
-    /// Distinguishes a panic in the driver from a panic elsewhere that drops the driver while
-    /// unwinding.
+    /// Records whether the driver's code is running: set it when a poll begins, and clear it before
+    /// the driver waits. The destructor reports a panic only while it is set. A panic elsewhere can
+    /// drop the driver too, and is no failure of the worker.
     pub(super) fn set_polled(&mut self, is_polled: bool) {
         self.is_polled = is_polled;
     }
@@ -140,19 +146,22 @@ impl Publisher {
         }
     }
 
-    /// Polls for [`Command::Stop`], and discards other commands.
+    /// Polls for [`Command::Stop`], and discards other commands. It is for a worker that is already
+    /// at the end of its graceful shutdown.
     pub(super) fn poll_forced_stop(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         while ready!(self.poll_command(cx)) != Command::Stop {}
         Poll::Ready(())
     }
 
-    /// Logs and counts this worker's part in a hand-off between a leaving worker and a standby.
+    /// Logs and counts this worker's part in a *hand-off*, in which a leaving worker passes its
+    /// tasks to a new one that has waited for them.
     pub(super) fn hand_off(&mut self, role: HandOffRole) {
         self.meter.handed_off(role);
         self.reporter().handed_off(role);
     }
 
-    /// Reports workers that the registry rejects, unless the report is a duplicate.
+    /// Logs and counts the workers that the registry refuses because their interval or partition
+    /// count differs from the group's. Skips a report that equals the previous one.
     pub(super) fn refuses(&mut self, refused: Option<Refused>) {
         if let Some(latest) = refused
             && refused != self.refused
@@ -184,7 +193,9 @@ impl Publisher {
         if self.lease.is_some() {
             return None; // The current lease continues.
         }
-        // A lease that was observed as expired is replaced even if the tasks are the same.
+        // The tasks have changed, or the lease has expired. An expired lease is replaced even if
+        // the tasks are the same, because work may have quit on it, and only a change restarts that
+        // work.
         let ended = before.map(|lease| {
             if lease.tasks().is_subset_of(tasks) {
                 Ended::Extended(lease)
@@ -201,12 +212,14 @@ impl Publisher {
     /// Makes the worker idle. Returns the previous lease, if any.
     pub(super) fn own_nothing(&mut self, reason: Reason) -> Option<Lease<()>> {
         let before = self.lease.take();
-        // Notify an idle consumer again only of a new reason that may last.
+        // If the consumer is idle already, send it only a new reason that may last for long.
         let is_persistent = matches!(reason, Reason::Starting | Reason::NoPartition);
         if before.is_some() || (is_persistent && self.idle != Some(reason)) {
             self.idle = Some(reason);
             self.publish_change(Err(reason), before.clone().map(Ended::Lost).as_ref());
         } else {
+            // The partition tasks of `run_each` must hear every reason. One may be waiting for its
+            // expired lease to come back, and has to learn that it will not.
             self.hub.apply_ownership(Err(reason));
         }
         before
@@ -221,8 +234,8 @@ impl Publisher {
             Some(Ended::Lost(lost)) => Some(Box::new(lost.drain_window())),
             _ => None,
         };
-        // Move the partition tasks to the new lease before the old one is revoked. In the other
-        // order, the tasks of retained partitions would see their lease end.
+        // Move the partition tasks of `run_each` to the new lease before the old one is revoked. In
+        // the other order, the tasks of retained partitions would see their lease end.
         self.hub.apply_ownership(owned.as_ref().map_err(|&reason| reason));
         if let Some(over) = before {
             over.revoke();
@@ -238,7 +251,8 @@ impl Publisher {
         self.lease.is_none()
     }
 
-    /// Extends the current lease. Returns `false` if the consumer has already seen it expire.
+    /// Extends the current lease, if there is one. Returns `false` if the consumer has already seen
+    /// it expire, and the caller must then publish a new lease.
     pub(super) fn renew(&mut self, ends: Instant, drain_until: Instant) -> bool {
         let Some(lease) = &self.lease else { return true };
         self.meter.renewed(ends);
@@ -249,7 +263,7 @@ impl Publisher {
 impl Drop for Publisher {
     fn drop(&mut self) {
         if self.lease.is_some() {
-            // The driver was cancelled while it held a lease.
+            // The driver was cancelled or has panicked while it held a lease.
             self.own_nothing(Reason::Stopped);
         }
         let panicked = self.is_polled && std::thread::panicking();

@@ -1,6 +1,7 @@
 //! Decides what becomes of state that outlived its lease unsaved.
 //!
-//! `Shards` keeps such state in memory, and files a [`Claim`] for it here. The state may be saved
+//! `Shards` holds the user's state for each partition in memory. If the lease expires before that
+//! state is saved, `Shards` keeps it, and files a [`Claim`] for it here. The state may be saved
 //! late only if the partition comes back, and the registry's answers prove that it had no other
 //! owner meanwhile. The driver reviews the claims after every event. Each claim is *settled*
 //! exactly once: redeemed for a save, or rejected and logged as lost.
@@ -20,22 +21,22 @@ use crate::ownership::Claim;
 use crate::telemetry::metrics;
 
 impl Hub {
-    /// Records the answer to a lease request. Call this before the core's worker acts on it,
-    /// because the proof needs the lease as it was before the answer.
+    /// Adds the answer to lease request `number` to the proof. Call this before the core's worker
+    /// acts on the answer, because the proof needs the lease as it was before.
     pub(crate) fn record_answer(&self, now: Instant, number: u64, answer: &Answer) {
         let mut state = self.lock();
         let HubState { lease, continuity, .. } = &mut *state;
         let leased = leased_at(lease.as_ref(), now);
         if self.group.migration.is_under_way() {
-            // Workers in the old registry may have owned the partitions, which this one cannot
-            // know.
+            // The group is moving here from another registry. Workers there may have owned the
+            // partitions, which this registry cannot know, so its answers prove nothing.
             continuity.record_break(now, leased);
         } else {
             continuity.handle_answer(now, number, answer, leased);
         }
     }
 
-    /// Watches over a claim until it is settled.
+    /// Files a claim, which is then reviewed until it is settled.
     pub(crate) fn add_claim(&self, claim: Arc<Claim>) {
         self.lock().claims.push(claim);
         // Review at once, because the driver may not do so soon. After a process freeze, it may
@@ -43,22 +44,26 @@ impl Hub {
         self.review_claims(self.time.now());
     }
 
-    /// Returns the partitions that a rebalance must spare, because kept state waits for them.
+    /// Returns the partitions that a rebalance must not move, because their unsaved state waits for
+    /// its late save.
     pub(crate) fn pinned_by_claims(&self, now: Instant) -> PartitionSet {
         let state = self.lock();
         let pinning = state.claims.iter().filter(|claim| claim.pins(now, self.group.interval()));
         pinning.filter_map(|claim| u16::try_from(claim.partition).ok()).collect()
     }
 
-    /// Settles the claim and returns true, if its state is proven to be current. The caller must
-    /// then save it only within a drain window that was open before this call.
+    /// Settles the claim and returns true, if no other worker has owned the partition since the
+    /// state's lease. The proof reaches only up to this call. So the caller must save the state
+    /// within a drain window (the time for which its lease keeps other workers out) that was open
+    /// before the call.
     pub(crate) fn redeem_claim(&self, claim: &Claim) -> bool {
         let is_proven =
             self.lock().continuity.is_unbroken_since(claim.partition, claim.exclusive_until);
         is_proven && claim.settle()
     }
 
-    /// Reports the states as lost whose proof can no longer come, or whose worker stops.
+    /// Forgets the claims that are settled, and rejects those that can no longer be proved. Rejects
+    /// all claims once the worker is stopping.
     pub(crate) fn review_claims(&self, now: Instant) {
         let is_stopping = self.mailbox.is_stopping();
         let mut state = self.lock();

@@ -1,8 +1,8 @@
 //! Starts the core's worker, and passes drain and resume commands to it.
 //!
-//! The worker is created when the driver first runs, because its first request and its standby are
-//! timed from then. A handle can be used earlier, so the hub keeps what it was asked until the
-//! start.
+//! The *core's worker* is the sans-IO state machine. It is created when the driver first runs,
+//! because its first request and its wait for a leaving worker to replace are timed from then. A
+//! handle can be used earlier, so the hub keeps what it was asked until the start.
 //!
 //! The *hub* is the state that the driver shares with handles. Until the start it has a *gateway*,
 //! a core that only caches owners, in the worker's place. A *drain* takes the worker out of
@@ -31,7 +31,9 @@ impl Hub {
         state.is_started = true;
     }
 
-    /// Starts a drain. Returns `None` if the group has no lease table.
+    /// Starts a drain, or stores it until the worker starts. A forced drain is allowed even for the
+    /// group's last worker. Returns `None` if the group does not use the partitions protocol, and
+    /// so cannot drain.
     pub(crate) fn drain(&self, is_forced: bool) -> Option<Result<(), DrainError>> {
         let now = self.time.now();
         let mut state = self.lock();

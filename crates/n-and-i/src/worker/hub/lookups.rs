@@ -22,8 +22,8 @@ use super::{Hub, HubState};
 use crate::registry::LookupError;
 use crate::runtime::{first_of, poll_while};
 
-/// How long a refresh waits before it fails, once lookups are closed: the driver has ended, or the
-/// group records no owners.
+/// How long `refresh_owners` sleeps before it fails, once the driver has ended or if the group
+/// records no owners. The sleep keeps the caller's retry loop from spinning.
 const CLOSED_PAUSE: Duration = Duration::from_millis(100);
 
 /// The errors that lookups return. The core knows only whether a refresh has failed, not why.
@@ -31,13 +31,15 @@ const CLOSED_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) struct Lookups {
     /// The error of the latest refresh, if it failed.
     pub(crate) error: Option<LookupError>,
-    /// Why there will be no more refreshes.
+    /// Set once there will be no more refreshes. Every lookup in the cache then fails with this
+    /// error.
     closed: Option<LookupError>,
 }
 
 /// A cached answer, and the refresh that the caller should wait for before it settles for that
 /// answer.
 pub(crate) struct Cached {
+    /// `Ok(None)` if the cache names no other worker as the owner.
     pub(crate) owner: Result<Option<Peer>, LookupError>,
     pub(crate) pending: Option<Ticket>,
 }
@@ -48,8 +50,9 @@ impl Hub {
     #[inline]
     pub(crate) fn begin_request(&self, now: Instant, partition: i32) -> Option<Hold> {
         let state = self.lock();
-        // Check the published lease, and not only the core's. During a migration, the core can have
-        // grants that the worker must not use until the old group has ended.
+        // Check the lease that the consumer sees, and not only the core's. During a migration from
+        // another registry, the core can have grants that the worker must not use until the group
+        // in the old registry has ended.
         let lease = state.lease.as_ref()?;
         if now >= lease.ends() || !lease.tasks().contains_partition(partition) {
             return None;
@@ -67,8 +70,9 @@ impl Hub {
         Some(hold)
     }
 
-    /// Reads the cache. `partition` is the key's partition by the configured count, and `rehash`
-    /// computes it for another count.
+    /// Looks up a key's owner in the cache, which may start a refresh. `partition` is the key's
+    /// partition by the configured number of partitions, and `rehash` computes it for another
+    /// number.
     pub(crate) fn cached_owner(
         &self,
         now: Instant,
@@ -99,7 +103,9 @@ impl Hub {
                     continue;
                 }
                 Err(Miss::OutOfRange) => Err(LookupError::NoPartition { partition }),
+                // No refresh has succeeded yet, so the cache is empty.
                 Err(Miss::NoView) => Err(last_error.unwrap_or(LookupError::Timeout)),
+                // No other worker owns the partition.
                 Err(_) => Ok(None),
             };
             return Cached { owner, pending: refresh };
@@ -127,7 +133,8 @@ impl Hub {
         first_of(pin!(ended), pin!(self.time.clone().sleep_until(deadline))).await;
     }
 
-    /// Records a failed attempt to reach a peer.
+    /// Records that a request could not be forwarded to a peer. The core warns if that keeps
+    /// happening.
     pub(crate) fn record_unreachable(&self, peer: &Peer) {
         let now = self.time.now();
         self.ask_worker(self.lock(), |worker| {
@@ -136,7 +143,8 @@ impl Hub {
         });
     }
 
-    /// Records a peer's answer. Takes the lock only if an attempt has failed.
+    /// Records that a peer has answered, which clears its failed attempts. This runs for every
+    /// forwarded request, so it takes the lock only if some attempt has failed.
     #[inline]
     pub(crate) fn record_reachable(&self, peer: &Peer) {
         if !self.may_have_failed_attempts.load(Ordering::Relaxed) {
@@ -173,6 +181,7 @@ impl Hub {
         }
     }
 
+    /// Asks the core for a refresh, and returns the ticket with which to wait for it.
     fn begin_refresh(&self) -> Result<Ticket, LookupError> {
         let now = self.time.now();
         let state = self.lock();
@@ -182,8 +191,8 @@ impl Hub {
         self.ask_worker(state, |worker| worker.begin_refresh(now)).ok_or(LookupError::Pairs)
     }
 
-    /// Runs a lookup on the core's worker and unlocks. Wakes the driver if there is a new request
-    /// to send.
+    /// Runs a lookup on the core's worker and unlocks. Wakes the driver if the lookup has asked for
+    /// a refresh, which the driver must send. Returns `None` if the hub has no core, as with pairs.
     #[inline]
     fn ask_worker<T>(
         &self,

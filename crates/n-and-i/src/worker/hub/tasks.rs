@@ -5,8 +5,10 @@
 //! *hold* for each revoked partition, and releases the partition when that hold ends. The hub keeps
 //! each hold with the partition's task, and ends it when the task ends.
 //!
-//! The *consumer* is the user's loop, and the *hub* is the state that it shares with the driver. A
-//! task's *life* tracks its lease on the partition, across the worker's successive leases.
+//! The *core* is the sans-IO worker, the *consumer* is the user's loop, and the *hub* is the state
+//! that the consumer shares with the driver. A *partition task* is one call of the user's work on
+//! one partition. Its *life* tracks its lease on the partition, across the worker's successive
+//! leases.
 
 use std::sync::Arc;
 
@@ -30,12 +32,13 @@ impl Hub {
     }
 
     /// Registers a partition task, or returns `None` if the partition is not owned. `is_working` is
-    /// false for a task in backoff.
+    /// false for a task that only waits to restart failed work, and so must not delay a release.
     pub(crate) fn begin_task(&self, number: i32, is_working: bool) -> Option<Arc<SharedLife>> {
         loop {
             let lease = self.lease_on(number)?;
             if is_working {
-                // The consumer may have acknowledged that no work runs. That is about to be untrue.
+                // The consumer may have told the driver that no work runs, which can let a shutdown
+                // complete. Take that back before this work starts.
                 self.mailbox.retract();
             }
             let mut state = self.lock();
@@ -61,8 +64,9 @@ impl Hub {
         }
     }
 
-    /// Gives each hold to the task that works on its partition, and leaves the others in `revoked`.
-    /// Returns false unless the consumer has partition tasks.
+    /// Moves each hold to the task that works on its partition. The holds that no task needs stay
+    /// in `revoked`, for the caller to end. Returns false, and does nothing, unless the consumer is
+    /// `run_each`.
     ///
     /// Call it after [`apply_ownership`](Self::apply_ownership), so that no further task begins on
     /// these partitions.
@@ -75,26 +79,30 @@ impl Hub {
 
     /// Ends a hold, and wakes the driver if that releases the partition.
     pub(crate) fn end_hold(&self, hold: Hold) {
-        // The core's time never goes back, so passing the origin saves a clock read for each
-        // permit. The driver passes the real time before it sends the release.
+        // This runs for every request that was served here, so avoid reading the clock. The core
+        // ignores a time that is earlier than its own, and the driver passes it the real time
+        // before it sends the release.
         if self.with_worker(|worker| worker.end_hold(Instant::ORIGIN, hold)) == Some(true) {
             self.mailbox.notify_driver();
         }
     }
 
-    /// Tells the core how many tasks `run_tasks` has for a partition. `None` forgets the number.
+    /// Tells the core how many tasks `run_tasks` has for a partition, for load balancing. `None`
+    /// forgets the number.
     pub(crate) fn record_task_count(&self, partition: i32, count: Option<TaskCount>) {
         if let Ok(partition) = u16::try_from(partition) {
             self.with_worker(|worker| worker.record_task_count(partition, count));
         }
     }
 
-    /// Returns whether any partition task is running.
+    /// Returns whether any partition task is running the user's work. Tasks that wait to restart do
+    /// not count.
     pub(crate) fn is_busy(&self) -> bool {
         self.lock().running.as_ref().is_some_and(Running::is_working)
     }
 
-    /// Records the lease whose work `run` has started, or that this work has ended.
+    /// Records the lease under which `run` has started its work, or `None` when that work has
+    /// ended. While the work runs, requests get that lease's fencing token.
     pub(crate) fn set_lease_in_work(&self, lease: Option<UntypedLease>) {
         self.lock().in_work = lease;
     }
@@ -110,7 +118,9 @@ impl HubState {
     }
 }
 
-/// The consumer's work on one partition.
+/// The consumer's work on one partition: a partition task of `run_each`, or the lease of `run`. A
+/// request takes this work's fencing token, because a greater one would make the storage refuse the
+/// work's writes.
 pub(super) struct Work {
     task: Option<Arc<SharedLife>>,
     lease: Option<UntypedLease>,

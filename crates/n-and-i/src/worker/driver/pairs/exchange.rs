@@ -8,7 +8,8 @@ use n_and_i_core::{HandOff, HandOffReply, ServerTime, Stamp, WorkerId};
 use crate::config::Group;
 use crate::registry::{IdempotencyKey, Registered, RegistrationError, Registry, Request, random};
 
-/// A request that the machine has emitted and the driver has not sent yet.
+/// A request that the pairs state machine has emitted and the driver has not sent yet. The registry
+/// must refuse a registration that arrives after `not_after`.
 #[derive(Clone, Copy)]
 pub(super) enum PendingRequest {
     Register { not_after: Option<ServerTime> },
@@ -25,7 +26,8 @@ pub(super) enum PairsReply {
 #[derive(Clone, Copy)]
 pub(super) struct Sender {
     pub(super) worker: WorkerId,
-    /// `None` if the registry would count a repeat again.
+    /// Lets the registry recognize a repeated registration, and count it only once. `None` if the
+    /// registry cannot do that.
     pub(super) key: Option<IdempotencyKey>,
 }
 
@@ -39,6 +41,8 @@ pub(super) fn send<R: Registry>(
 ) -> impl Future<Output = Result<PairsReply, RegistrationError>> + Send {
     async move {
         match pending {
+            // A partitioned group gets here only on a registry without leases. It then needs the
+            // legacy protocol, in which the registry keeps each worker's index stable.
             PendingRequest::Register { .. }
                 if group.partitions().is_some() && !registry.keeps_places() =>
             {
@@ -50,10 +54,11 @@ pub(super) fn send<R: Registry>(
                 // In a block, so that the future does not keep a copy of the request while it
                 // waits.
                 {
-                    // The stamp is a nonce, which names the interval's counter if this request
-                    // creates it. A repeat gets a new stamp too. If the counter was lost between
-                    // the two copies, the same stamp would make the recreated counter look like the
-                    // lost one.
+                    // The stamp is a random value that identifies the interval's counter, if this
+                    // request creates the counter. A repeat of the request gets a new stamp too.
+                    // Otherwise, if the registry lost the counter between the two copies, the
+                    // recreated counter would look like the lost one, and the loss would go
+                    // unnoticed.
                     let stamp = Stamp::from_u128(random()?);
                     let request = Request::new(group, stamp, not_after).with_worker(sender.worker);
                     registry.register(match sender.key {

@@ -40,8 +40,8 @@ pub(super) enum DriverEvent {
 }
 
 impl DriverEvent {
-    /// Passes a view's result to the core, or else lets the core check its deadlines. The driver
-    /// handles commands and lease answers itself, and does not call this for them.
+    /// Passes a view request's result to the core. For any other event, it only lets the core check
+    /// its deadlines: the driver handles lease answers and the commands to leave or stop itself.
     pub(super) fn apply(self, now: Instant, worker: &mut Worker) {
         match self {
             Self::View(number, Some(reply)) => worker.handle_view_reply(now, number, reply),
@@ -54,6 +54,7 @@ impl DriverEvent {
 /// A copy of the core's state after its latest input, which the driver reads without the lock.
 #[derive(Default)]
 pub(super) struct CoreSnapshot {
+    /// What the worker owns, or `None` if it owns nothing.
     pub(super) assignment: Option<Assignment>,
     pub(super) is_stopped: bool,
     /// The number of the lease request whose answer the core awaits.
@@ -88,6 +89,7 @@ impl ViewError {
 /// The core's reaction to one input.
 struct Fed {
     outputs: Vec<Output>,
+    /// When the core next needs to check its deadlines.
     wake_at: Option<Instant>,
     /// Why a refresh of the cached owners has failed, and which attempt that was.
     failed_refresh: Option<(LookupError, u32)>,
@@ -106,10 +108,14 @@ pub(super) struct Io<'a, R, T> {
     /// The lease request to send next. It waits until the driver has checked for commands, so that
     /// a worker that is stopped before its first poll never joins the group.
     pending: Option<Request>,
+    /// The lease request in flight.
     lease: Option<NumberedRequest<'a, Answer>>,
+    /// The view requests in flight.
     views: Vec<NumberedRequest<'a, ViewReply>>,
     wake_at: Option<Instant>,
+    /// The sleep until `wake_at`, which the next poll starts if it is `None`.
     timer: Option<BoxFuture<'a, ()>>,
+    /// This worker's part of the metric that counts the peers to which forwarding keeps failing.
     unreachable_peers: UnreachablePeers,
 }
 
@@ -136,6 +142,7 @@ impl<'a, R: Registry, T: Runtime> Io<'a, R, T> {
     pub(super) fn feed(&mut self, input: impl FnOnce(&mut Worker)) -> Vec<Output> {
         let shortenings = self.state.shortenings;
         let Fed { outputs, wake_at, failed_refresh } = self.run_locked(input);
+        // Log only attempts 1, 2, 4, 8 and so on, so that an outage does not flood the log.
         if let Some((error, attempt)) = failed_refresh
             && attempt.is_power_of_two()
         {
@@ -170,6 +177,7 @@ impl<'a, R: Registry, T: Runtime> Io<'a, R, T> {
             lookup_in_flight: worker.lookup_in_flight(),
             shortenings: worker.shortenings(),
         };
+        // Cancel the view requests that the core no longer waits for, as after a timeout.
         let abandoned: Vec<_> =
             self.views.extract_if(.., |(number, _)| !worker.awaits_view(*number)).collect();
         let failed_refresh = outputs.iter().find_map(|output| match *output {
@@ -197,13 +205,15 @@ impl<'a, R: Registry, T: Runtime> Io<'a, R, T> {
     fn perform(&mut self, output: Output) -> Option<Output> {
         match output {
             Output::Ask(request) => {
+                // A new lease request cancels the one in flight.
                 self.lease = None;
                 self.pending = Some(request);
             }
             Output::AskView { number, request } => {
                 let registry = self.registry;
                 let mut group = self.hub.group.clone();
-                // During a migration, the registry may have to send a lookup to the old store.
+                // Mark the request if it is for lookups. While the group moves between two
+                // registries, the owners may still be in the old one.
                 group.purpose.is_lookup = self.state.lookup_in_flight == Some(number);
                 // The `async` block defers the call until the first poll. A lease request is sent
                 // before that, so it never queues behind a view request of the same step.
@@ -224,6 +234,7 @@ impl<'a, R: Registry, T: Runtime> Io<'a, R, T> {
                 Reporter(&self.hub.group).peer_no_longer_unreachable(&peer);
                 self.unreachable_peers.remove();
             }
+            // `feed` sets the timer from `poll_timeout`, which has the same time.
             Output::ScheduleAt(_) => {}
             other => return Some(other),
         }

@@ -7,7 +7,9 @@
 //! jobs that have started may finish.
 //!
 //! The core releases a revoked partition when the last *hold* on it ends. A hold stands for work
-//! that may still run on the partition. This module keeps the holds until that work has ended.
+//! that may still run on the partition. This module keeps the holds until that work has ended, or
+//! passes them to the tasks of `run_each`. It reaches the core and those tasks through the *hub*,
+//! the state that the driver shares with the consumer.
 
 use std::mem;
 use std::sync::Arc;
@@ -40,7 +42,8 @@ pub(super) struct Leases {
     published: Option<Assignment>,
     /// Superseded leases that are still draining, each with the core's window for it.
     draining: Vec<(Lease<()>, DrainWindow)>,
-    /// The holds of the changes that the consumer has not acknowledged.
+    /// The holds on revoked partitions that have not ended, and that no task of `run_each` has
+    /// taken.
     pub(super) revoked: Vec<Hold>,
 }
 
@@ -49,9 +52,11 @@ impl Leases {
         Self { now, ..Self::default() }
     }
 
-    /// Stores the error to log if the core reports this answer as a failure, because the core's
-    /// diagnostic has no cause. Returns the answer or, if there is none, whether the error is
-    /// persistent.
+    /// Prepares the result of a lease request for the core. Returns the answer or, if the request
+    /// failed, whether the error is persistent, which makes the core back off for longer.
+    ///
+    /// The core reports a failure without its cause. So this also stores the error to log, in case
+    /// the core reports this result as a failure.
     pub(super) fn explain(
         &mut self,
         publisher: &mut Publisher,
@@ -75,6 +80,8 @@ impl Leases {
                     .map(|(workers, terms)| Refused { workers, terms: public_terms(terms) });
                 publisher.refuses(refused);
             }
+            // A group of this name already runs with the legacy protocol, or else with another
+            // interval or partition count.
             Answer::Occupied { is_older: true, .. } => self.error = Some(RegistrationError::Older),
             Answer::Occupied { terms, .. } => self.error = Some(mismatch(group, *terms)),
             Answer::Stale => {
@@ -115,9 +122,11 @@ impl Leases {
         self.published = Some(assignment.clone());
     }
 
-    /// Copies the core's deadlines to the consumer's leases. Replaces a lease that the consumer has
-    /// seen expire, because it must never become live again. `may_own` is false while a migration
-    /// waits for the old group to end.
+    /// Copies the core's deadlines to the consumer's leases. Publishes a new lease if the consumer
+    /// has none, or has seen its lease expire, which must never become live again.
+    ///
+    /// `may_own` returns false while the group moves here from another registry, where its old
+    /// workers may still run. No new lease is published then.
     pub(super) fn renew(
         &mut self,
         publisher: &mut Publisher,
@@ -136,8 +145,9 @@ impl Leases {
 
     /// Tells the consumer that it owns nothing, and lets its lease drain.
     pub(super) fn own_nothing(&mut self, publisher: &mut Publisher, reason: partitions::Reason) {
-        // A shutdown always gets the whole drain timeout. In a rebalance, a consumer that reads the
-        // stream itself may get less, because it might never acknowledge the drain.
+        // How long running jobs may take to finish. A shutdown always gets the whole configured
+        // timeout. In a rebalance, a consumer that reads the stream itself may get less, because it
+        // might never acknowledge that its jobs have finished.
         let timeout = match reason {
             partitions::Reason::Stopped => publisher.hub.group.time_to_finish(),
             _ => publisher.hub.time_to_finish(),
@@ -154,7 +164,8 @@ impl Leases {
         }
     }
 
-    /// Opens the drain window of the lease that was published last.
+    /// Opens the drain window of `lease`, which has just been superseded. Its jobs get at most
+    /// `timeout` to finish.
     fn begin_draining(&mut self, hub: &Hub, lease: Lease<()>, timeout: Duration) {
         let Some(outdated) = self.published.take() else { return };
         let window =
@@ -164,10 +175,12 @@ impl Leases {
         }
     }
 
-    /// Returns the holds of revocations that no longer wait for the consumer.
+    /// Returns the holds that no work needs any more. The caller ends them, which releases their
+    /// partitions.
     ///
-    /// With partition tasks, each task keeps the hold on its partition. Any other consumer keeps
-    /// them all, until it acknowledges the change or its drain windows close.
+    /// With `run_each`, each partition's task takes the hold on its partition, and ends it itself.
+    /// For any other consumer, all holds last until it acknowledges the change or its drain windows
+    /// close.
     pub(super) fn take_ended_holds(&mut self, hub: &Hub) -> Vec<Hold> {
         if self.revoked.is_empty() && self.draining.is_empty() {
             return Vec::new();
@@ -183,7 +196,8 @@ impl Leases {
         }
     }
 
-    /// Closes every drain window now, because no work needs it any more.
+    /// Closes every drain window now, because the consumer's jobs have ended or the worker has
+    /// stopped.
     pub(super) fn close_windows(&mut self) {
         self.forget_closed_windows();
         for (lease, _) in self.draining.drain(..) {
@@ -218,12 +232,15 @@ impl Leases {
                 publisher.reporter().renewed(members);
             }
             Diagnostic::StandsBy => {
+                // The worker waits to replace a leaving one. The event for that explains the wait,
+                // so `waits for tasks` is not logged too.
                 publisher.update_wait_notice(WaitNotice::Logged);
                 publisher.hand_off(HandOffRole::StandingBy);
             }
             Diagnostic::TookOver => publisher.hand_off(HandOffRole::TookOver),
             Diagnostic::HandedOver => publisher.hand_off(HandOffRole::HandedOver),
             Diagnostic::NewEra => {
+                // The registry has lost its data, so the worker may have to wait for tasks again.
                 publisher.update_wait_notice(WaitNotice::AwaitingReply);
                 publisher.reporter().data_lost();
             }
@@ -251,6 +268,8 @@ fn public_terms(terms: partitions::Terms) -> Terms {
     Terms::new(interval, i32::try_from(terms.partitions).ok().filter(|&count| count > 0))
 }
 
+/// Returns the error for a running group whose interval or partition count differs from this
+/// worker's.
 fn mismatch(group: &Group, theirs: partitions::Terms) -> RegistrationError {
     RegistrationError::Mismatch { own: group.terms(), group: public_terms(theirs) }
 }

@@ -2,8 +2,9 @@
 //! drains into log events and metrics.
 //!
 //! The *core* is the sans-IO worker, which decides where partitions go. The user's work leaves its
-//! reports in the *hub*, the state that it shares with the driver. A *drain* here takes the whole
-//! worker out of service.
+//! reports in the *hub*, the state that it shares with the driver. A *drain* takes the whole worker
+//! out of service. Only `DrainTimedOut` uses the word in its other sense: the jobs on a revoked
+//! partition have not finished in time.
 
 use n_and_i_core::Instant;
 use n_and_i_core::partitions::worker::{Diagnostic, DrainStep, Purpose};
@@ -18,13 +19,17 @@ use crate::worker::hub::Hub;
 /// The part of the driver that deals with load balancing, drains and their telemetry.
 pub(super) struct Reporting<'a> {
     hub: &'a Hub,
+    /// This worker's own settings: its address, load balancing and partition limit.
     profile: Profile,
+    /// `None` without load balancing.
     meter: Option<PlacementMeter>,
     /// How many partitions have no owner, because every worker is at its partition limit.
     without_room: u32,
 }
 
 impl<'a> Reporting<'a> {
+    /// Warns of an address such as `0.0.0.0`, which no other worker could connect to, and sets up
+    /// the metrics that this worker's settings call for.
     pub(super) fn new(hub: &'a Hub, profile: Profile) -> Self {
         if let Some(address) = profile.address.as_deref()
             && placement::is_wildcard_address(address)
@@ -69,8 +74,8 @@ impl<'a> Reporting<'a> {
 
     /// Updates the placement metrics after a renewal.
     pub(super) fn measure(&mut self) {
-        // Workers of one group in one process share this gauge, and each resets it when it starts
-        // or stops. So set it again, although the value has not changed.
+        // Workers of one group in one process share this gauge, and another of them may have reset
+        // it when it started or stopped. So set it again, although the value has not changed.
         if self.without_room > 0 {
             metrics::without_room(&self.hub.group, self.without_room);
         }
@@ -82,7 +87,8 @@ impl<'a> Reporting<'a> {
         }
     }
 
-    /// Logs a diagnostic of the core. `error` has the cause, if a view request has failed.
+    /// Logs a diagnostic of the core. If it is about a failed *view request*, which reads or
+    /// publishes addresses, loads or plans, `error` has the cause.
     pub(super) fn log(&mut self, diagnostic: &Diagnostic, error: &mut ViewError) {
         let reporter = Reporter(&self.hub.group);
         match *diagnostic {
@@ -110,13 +116,15 @@ impl<'a> Reporting<'a> {
         }
     }
 
+    /// Logs a diagnostic about load balancing, and counts the partitions that it assigns here.
     fn log_placement(&self, diagnostic: &placement::Diagnostic) {
         if let (placement::Diagnostic::Assigned { partitions, cause }, Some(meter)) =
             (diagnostic, &self.meter)
         {
             meter.assigned(partitions, *cause);
         }
-        // A singleton balances without being asked to, so it does not warn if it cannot.
+        // `SharesByCount` warns that the group cannot balance by load. A singleton has load
+        // balancing on by default, and a user who never asked for it needs no such warning.
         if self.profile.asks_for_balancing()
             || !matches!(diagnostic, placement::Diagnostic::SharesByCount(_))
         {
