@@ -1,7 +1,8 @@
 //! Owner lookups for a process that is not a worker.
 //!
-//! A gateway reuses the worker's machinery for lookups: a *hub*, the state that it shares with its
-//! driver, around a core that only caches the group's owners.
+//! A gateway reuses the worker's machinery for lookups. It has a *hub*, the state that it shares
+//! with its driver. The sans-IO worker in that hub only caches the group's owners, and never joins
+//! the group.
 
 use std::fmt;
 use std::sync::Arc;
@@ -39,8 +40,8 @@ pub fn gateway<R: Registry, T: Runtime>(
 /// Looks up owners without joining the group. Cheap to clone, and clones share one cache.
 ///
 /// A gateway only reads from the registry. While it is in use, it checks for changes twice per
-/// interval. While lookups find no owner, it checks as often as
-/// [`refresh_owners`](Gateway::refresh_owners) may.
+/// interval. While lookups find no owner, it checks as often as the rate limit of
+/// [`refresh_owners`](Gateway::refresh_owners) allows.
 #[derive(Clone)]
 #[doc(alias = "router", alias = "client")]
 pub struct Gateway {
@@ -54,7 +55,8 @@ impl Gateway {
     /// address can refuse.
     ///
     /// # Errors
-    /// If the view has never been read and cannot be read now, or the key is a negative id.
+    /// If the cache is still empty and the registry cannot be read now, or the key is a negative
+    /// id.
     pub async fn owner_of<Kind>(
         &self,
         key: &(impl Key<Kind> + ?Sized),

@@ -2,7 +2,7 @@
 //!
 //! A partition could move between that answer and the end of the request. So a local answer comes
 //! with a [`Permit`], which keeps a *hold* in the core. A revoked partition is released only when
-//! its last hold has ended, or its drain deadline has passed.
+//! its last hold has ended, or the time for finishing its jobs has run out.
 //!
 //! The *core* is the sans-IO worker. It lives in the *hub*, the state that handles share with the
 //! driver.
@@ -41,7 +41,8 @@ impl Handle {
     /// the registry is known to be down. Lookups keep working for 30 seconds after the worker has
     /// stopped, so that its last requests find the successor.
     ///
-    /// `Local` is not ordered with the partition's task. To serve state that the task loads, use
+    /// `Local` does not wait for the partition's task in [`run_each`](crate::Peers::run_each),
+    /// which may not have started yet or may have ended. To serve state that the task loads, use
     /// [`Shards`](crate::Shards).
     ///
     /// If you forward a request yourself, send the [peer's id](Peer::id) with it, and let the
@@ -164,9 +165,10 @@ pub(super) async fn yield_on_error<T>(result: Result<T, LookupError>) -> Result<
 /// cancel your handler, so check [`may_finish`](Permit::may_finish) or pass the
 /// [token](Permit::token) on.
 ///
-/// It excludes other workers, but not other requests or tasks of this worker. **It is not ordered
-/// with the partition's task**, which may not have loaded its state yet, or may already have saved
-/// it. For state in memory, use [`Shards`](crate::Shards).
+/// It excludes other workers, but not other requests or tasks of this worker. **It is not
+/// synchronized with the partition's task** in [`run_each`](crate::Peers::run_each), which may not
+/// have loaded its state yet, or may already have saved it. For state in memory, use
+/// [`Shards`](crate::Shards).
 #[must_use = "the partition may move as soon as the permit is dropped"]
 #[doc(alias = "guard")]
 pub struct Permit {
@@ -183,11 +185,18 @@ impl Permit {
         self.partition
     }
 
-    /// Returns the fencing token, which never changes. If a partition task was running when the
-    /// permit was issued, this is [its token](crate::Partition::token), so that a request does not
-    /// fence off the worker's own task. The same holds for the work of [`run`](crate::Peers::run).
-    /// Otherwise it is the lease's token, which rises with each grant. So after a restart of the
-    /// task, or in a manual loop, a later permit can have a greater token.
+    /// Returns the fencing token, which never changes for this permit.
+    ///
+    /// A storage that checks tokens refuses a write once it has seen a greater token. A request
+    /// must not lock this worker's own work out in that way. So if the partition's task in
+    /// [`run_each`](crate::Peers::run_each) was running when the permit was issued, the permit has
+    /// [that task's token](crate::Partition::token). The same holds for the work of
+    /// [`run`](crate::Peers::run).
+    ///
+    /// Otherwise, as when you call [`next`](crate::Peers::next) yourself, it has the lease's token,
+    /// which rises whenever the worker is granted any partition. A task that restarts takes the
+    /// lease's token too. So a later permit for the same key can have a greater token although the
+    /// key never moved. Use each permit's own token, and do not keep one for later requests.
     #[doc(alias = "fencing_token")]
     pub fn token(&self) -> i64 {
         self.token
@@ -208,8 +217,8 @@ impl Permit {
         self.hub.time.now() < deadline
     }
 
-    /// Completes when the permit expires. Put it first in a `biased` `select!` to cancel a slow
-    /// handler.
+    /// Completes when the permit expires. To cancel a slow handler, put it first in a `biased`
+    /// `select!`, so that the handler is not polled after the expiry.
     pub async fn expired(&self) {
         loop {
             // Listen before reading the deadline, so that no change of it is missed.

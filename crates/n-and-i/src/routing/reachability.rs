@@ -15,10 +15,10 @@ impl Handle {
     /// An address can pass to another process, even to one of another group. So send the id of the
     /// intended [`Peer`] with a forwarded request, and let the receiver refuse any but its own.
     ///
-    /// It is `None` until the driver has first run, and in a group without a lease table. No lookup
-    /// can name the worker then. Once there is an id it never changes, so you may keep it: it is
-    /// the same while the worker waits for a [move](crate::Moved), after data loss, and after the
-    /// stop.
+    /// It is `None` until the driver has first run, and if the registry records no owners, as with
+    /// pairs. No lookup can name the worker then. Once there is an id it never changes, so you may
+    /// keep it: it is the same during a [move between registries](crate::Moved), after data loss,
+    /// and after the stop.
     pub fn worker_id(&self) -> Option<WorkerId> {
         self.hub.with_worker(|worker| Worker::id(worker)).flatten()
     }
@@ -26,15 +26,17 @@ impl Handle {
     /// Records that a request could not be delivered to a peer: no connection to its address came
     /// about, or another worker answered there.
     ///
-    /// Record every such attempt, because a crash or a deployment raises no alarm. Only if the peer
-    /// goes on renewing for four intervals while attempts keep failing, the worker logs a warning,
-    /// and `n-and-i inspect` names the address. Lookups are not affected.
+    /// Record every such attempt: the failures that a crash or a deployment causes raise no false
+    /// alarm. The worker logs a warning, and `n-and-i inspect` names the address, only if attempts
+    /// keep failing while the peer goes on renewing for four intervals. Lookups still return the
+    /// peer.
     pub fn record_unreachable(&self, peer: &Peer) {
         self.hub.record_unreachable(peer);
     }
 
     /// Records that a peer has answered at its address, even with an error or a refusal of the key.
-    /// That ends what [`record_unreachable`](Self::record_unreachable) has begun.
+    /// That clears the peer's [failed attempts](Self::record_unreachable), and any warning about
+    /// them.
     ///
     /// Call it for every response. Unless an attempt has failed recently, it only reads one atomic.
     #[inline]
