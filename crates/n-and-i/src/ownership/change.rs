@@ -1,4 +1,4 @@
-//! The notification that a consumer receives when its assignment changes.
+//! The notification that the user's loop receives when the worker's tasks change.
 
 use std::fmt;
 
@@ -14,12 +14,13 @@ use crate::config::Pairs;
 #[derive(Clone, Debug)]
 #[doc(alias = "rebalance")]
 pub struct Change<S = Pairs> {
+    /// The new lease, or why the worker is idle.
     pub(crate) owned: Result<Lease<S>, Reason>,
     pub(crate) drain: Option<Box<DrainWindow>>,
 }
 
 impl Change<()> {
-    /// Adds the consumer's sharing type.
+    /// Adds the `Pairs` or `Partitions` marker, which the library leaves out internally.
     pub(crate) fn typed<S>(self) -> Change<S> {
         Change { owned: self.owned.map(Lease::typed), drain: self.drain }
     }

@@ -1,18 +1,22 @@
 //! Proves that no other worker has owned a partition since some time, even across an expired lease.
 //!
+//! A worker needs this proof before it saves in-memory state whose lease has expired. The save
+//! could otherwise overwrite another owner's data.
+//!
 //! After its lease has expired, a worker may get the same partitions back. The new fencing token
 //! does not tell whether they had another owner in between, but the *revision* of the worker's
-//! record does. The registry raises it with every grant and every release, and a worker that was
-//! evicted gets a new record with a higher one. The *era* is the epoch of the registry's data,
-//! which ends with a data loss. So if era and revision are what they were before the outage, the
-//! record has kept its partitions throughout, and nobody else was granted any.
+//! record in the registry does. The registry raises it with every grant and every release, and a
+//! worker that was evicted gets a new record with a higher one. The *era* is the epoch of the
+//! registry's data, which ends with a data loss. So if era and revision are what they were before
+//! the outage, the record has kept its partitions throughout, and nobody else was granted any.
 //!
-//! Every other answer counts as a *break*, before which any partition may have had another owner.
-//! The exception is the partitions that a live lease covers just then.
+//! Any answer that does not show this counts as a *break*, before which any partition may have had
+//! another owner. The exception is the partitions that a live lease covers just then, because that
+//! lease has kept other workers out.
 //!
 //! The proof makes one assumption: a request that was answered is not executed again more than a
-//! whole lease later. A replay of the request with which the worker joined could rebuild an equal
-//! record.
+//! whole lease later. Otherwise a replay of the request with which the worker joined could rebuild
+//! an equal record after an eviction.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -20,7 +24,8 @@ use std::time::Duration;
 use n_and_i_core::Instant;
 use n_and_i_core::partitions::{Answer, Era};
 
-/// The registry starts a new record's revision at the number of the request, but at most at this.
+/// A new record's revision starts no lower than the number of the request that creates it. The
+/// registry caps that number at this value.
 const MAX_INITIAL_REVISION: u64 = 500_000_000;
 /// How long a request without an answer may still reach the registry. TCP gives up by then.
 const MAX_REQUEST_DELAY: Duration = Duration::from_secs(16 * 60);
@@ -29,29 +34,38 @@ const MAX_REQUEST_DELAY: Duration = Duration::from_secs(16 * 60);
 #[derive(Default)]
 pub(crate) struct Continuity {
     /// `None` if the era is unknown, or the registry could lose writes without starting a new one.
+    /// No revision counts as proof then.
     era: Option<Era>,
-    /// The revision in the latest renewal, if seeing it again would be proof.
+    /// The revision in the latest renewal. `None` if a new record could reach the same revision, so
+    /// that seeing it again would prove nothing.
     revision: Option<u64>,
     /// The number of the request that was answered last.
     latest_answered: u64,
-    /// One entry for each gap in the answered numbers, the oldest first.
+    /// One entry for each gap in the answered numbers whose requests may still arrive, the oldest
+    /// first.
     unanswered: VecDeque<Unanswered>,
-    /// `None` before the first answer, and for ever if the registry has no lease table.
+    /// `None` until an answer has counted as a break, which the first renewal does. Nothing can be
+    /// proved while it is `None`. It stays so with pairs and the legacy protocol, whose answers
+    /// never come here.
     latest_break: Option<Instant>,
-    /// The partitions that a live lease carried across the latest break, with their own last break.
+    /// The partitions that a live lease covered at the latest break, and which that break therefore
+    /// spared. Each has the time of the last break that did affect it.
     carried: BTreeMap<i32, Instant>,
 }
 
 /// Requests that may still be on their way.
 #[derive(Clone, Copy)]
 struct Unanswered {
+    /// The number of the first of these requests.
     lowest_number: u64,
+    /// When none of them can arrive any more.
     until: Instant,
 }
 
 impl Continuity {
     /// Returns whether the answers so far show that no other worker has owned the partition after
-    /// `time`. That is proof only for a partition on which the worker has a live lease.
+    /// `time`. That is proof only for a partition on which the worker has a live lease. Any other
+    /// may belong to another worker by now.
     pub(crate) fn is_unbroken_since(&self, partition: i32, time: Instant) -> bool {
         self.owned_since(partition).is_some_and(|since| since < time)
     }
@@ -112,11 +126,13 @@ impl Continuity {
         self.revision = None;
     }
 
-    /// Returns the revision, unless a new record could come to have the same one.
+    /// Returns the revision if seeing it again would prove that the worker's record has survived.
+    /// `number` is that of the request just answered.
     ///
-    /// A new record starts at the number of the request that creates it, and its first grant adds
-    /// one. So later requests cannot reach this revision. An earlier request could, if the network
-    /// delivered it after the eviction.
+    /// It proves nothing if the era is unknown, or if a new record could reach the same revision
+    /// after an eviction. A new record starts no lower than the number of the request that creates
+    /// it, and its first grant adds one. So the revision is proof only if it is at most the lowest
+    /// number of any request that may still arrive: an unanswered one, or else the next.
     fn as_proof(&self, revision: u64, number: u64) -> Option<u64> {
         let lowest_number = match self.unanswered.front() {
             Some(unanswered) => unanswered.lowest_number,
@@ -133,7 +149,8 @@ impl Continuity {
             self.unanswered.pop_front();
         }
         let expected = self.latest_answered.saturating_add(1);
-        // Requests before the first answer name no era, so they cannot create a record.
+        // Requests before the first answer name no era. The registry only tells their sender the
+        // current one, so they cannot create a record, and need no tracking.
         if number > expected && self.latest_answered > 0 {
             let until = now.saturating_add(MAX_REQUEST_DELAY);
             self.unanswered.push_back(Unanswered { lowest_number: expected, until });
@@ -163,7 +180,8 @@ mod tests {
         Answer::Renewed(renewed)
     }
 
-    /// Request `n` is answered in second `n`, and the worker has no live lease then.
+    /// Returns the latest break of partition 0 after these answers. Request `n` is answered in
+    /// second `n`, and the worker has no live lease then.
     fn owned_since(answers: &[(u64, Answer)]) -> Instant {
         let mut continuity = Continuity::default();
         for (number, answer) in answers {

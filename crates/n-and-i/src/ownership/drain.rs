@@ -59,8 +59,9 @@ impl DrainWindow {
         async move { window.reached(|deadline| deadline).await }
     }
 
-    /// Completes at `time(deadline)`, such as a second before the deadline, however the deadline
-    /// moves meanwhile.
+    /// Completes at a time that depends on the deadline, however the deadline moves meanwhile.
+    /// `time` computes it from the current deadline. Saves use this to give up shortly before the
+    /// window closes.
     pub(crate) async fn reached(&self, time: impl Fn(Instant) -> Instant) {
         while self.time.now() < time(self.deadline()) {
             // Listen before reading the deadline, so that no change of it is missed.
@@ -82,7 +83,8 @@ impl fmt::Debug for DrainWindow {
     }
 }
 
-/// A deadline that can move in both directions.
+/// The deadline behind a [`DrainWindow`], which can move in both directions. A lease, a partition
+/// and a task each compute theirs in their own way.
 pub(crate) trait MovingDeadline: Send + Sync {
     fn get(&self) -> Instant;
 
@@ -93,11 +95,13 @@ pub(crate) trait MovingDeadline: Send + Sync {
 /// The drain deadline of a lease.
 #[derive(Default, Debug)]
 pub(crate) struct Deadline {
+    /// The deadline in nanoseconds of the worker's clock.
     nanos: AtomicU64,
     shortened: Event,
 }
 
 impl Deadline {
+    /// Moves the deadline, and wakes the waiters if it is now earlier.
     pub(crate) fn set(&self, deadline: Instant) {
         let previous = self.nanos.swap(deadline.as_nanos(), Ordering::AcqRel);
         if deadline.as_nanos() < previous {

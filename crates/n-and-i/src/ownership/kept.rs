@@ -1,8 +1,10 @@
 //! The worker's account of state that outlived its lease unsaved.
 //!
-//! Such state stays in its `Shards`, whose type the worker does not know. It may be saved only if
-//! [`Continuity`] proves that no other worker has owned the partition. The worker holds a [`Claim`]
-//! for each such state, and reports the state as lost as soon as that proof can no longer come.
+//! `Shards` holds the user's state for each partition in memory. Unsaved state stays there, because
+//! the worker does not know its type. It may be saved only if [`Continuity`] proves that no other
+//! worker has owned the partition, because the save could otherwise overwrite newer data. The
+//! worker holds a [`Claim`] for each such state, and reports the state as lost as soon as that
+//! proof can no longer come.
 //!
 //! A *late save* is that save, made by the partition's next task after the partition has come back
 //! to this worker. A *lease table* is the registry's record of owners.
@@ -15,18 +17,22 @@ use n_and_i_core::Instant;
 
 use super::continuity::Continuity;
 
-/// A lease table expires after this many intervals without a request, and its proof with it.
+/// For how many intervals a claim waits for its partition to come back. A lease table expires after
+/// this long without a request, and can then prove nothing.
 const KEPT_INTERVALS: u32 = 6;
 /// For how many intervals a claim keeps a rebalance from moving its partition: the time in which
-/// the partition may come back, and as long again to load it. The partition serves nothing
-/// meanwhile, so a worker whose loads keep failing must not keep it for ever.
+/// the partition may come back, and as long again for its next task to get to the late save. The
+/// partition serves nothing meanwhile, so a worker whose task keeps failing before the save must
+/// not keep it for ever.
 const PINNED_INTERVALS: u32 = 2 * KEPT_INTERVALS;
 
 /// The claim of one partition's state to a late save.
 pub(crate) struct Claim {
     pub(crate) partition: i32,
+    /// The fencing token under which the state was served, for the log if the state is lost.
     pub(crate) token: i64,
-    /// Until when the state's own lease kept other workers out.
+    /// Until when the state's own lease kept other workers out. The proof must cover the time
+    /// since.
     pub(crate) exclusive_until: Instant,
     is_settled: AtomicBool,
 }
@@ -36,7 +42,8 @@ impl Claim {
         Arc::new(Self { partition, token, exclusive_until, is_settled: AtomicBool::new(false) })
     }
 
-    /// Returns true to the first caller, who must save the state or report it as lost.
+    /// Marks the claim as decided. Returns true only to the first caller, who must save the state
+    /// or report it as lost.
     pub(crate) fn settle(&self) -> bool {
         !self.is_settled.swap(true, Ordering::AcqRel)
     }
@@ -50,8 +57,9 @@ impl Claim {
         !self.is_settled() && now < self.exclusive_until.saturating_add(interval * PINNED_INTERVALS)
     }
 
-    /// Returns whether the registry has proved the state current, or still may. `leased` are the
-    /// partitions of the live lease, in ascending order.
+    /// Returns whether a late save is still possible: the registry's answers show no other owner,
+    /// and the partition is back or may yet come back. `leased` are the partitions of the live
+    /// lease, in ascending order.
     pub(crate) fn is_tenable(
         &self,
         now: Instant,

@@ -45,15 +45,19 @@ pub(crate) type UntypedLease = Lease<()>;
 pub(crate) struct Granted {
     pub(crate) tasks: Tasks,
     pub(crate) token: i64,
+    /// Until when jobs may start.
     pub(crate) ends: Instant,
+    /// Until when jobs that have started may finish.
     pub(crate) drain_until: Instant,
 }
 
 impl Granted {
-    /// Converts a lease of the pairs machine.
+    /// Converts a lease of the pairs state machine, and computes its fencing token. `terms` has the
+    /// group's interval.
     pub(crate) fn counted(lease: &n_and_i_core::Lease, tasks: Tasks, terms: Terms) -> Self {
-        // A stage is the number of an interval since the Unix epoch. The token is that interval's
-        // start in milliseconds, so that tokens keep rising if the group's interval changes.
+        // `stage` is the number of the lease's interval, counted from the Unix epoch. The token is
+        // that interval's start in milliseconds, because the number itself would fall if the
+        // group's interval became longer, and tokens must keep rising.
         let token = lease.stage.saturating_mul(terms.interval_millis());
         let token = i64::try_from(token).unwrap_or(i64::MAX);
         Self { tasks, token, ends: lease.ends, drain_until: lease.drain_until }
@@ -77,11 +81,11 @@ impl Ended {
 }
 
 impl Lease<()> {
-    /// Creates a lease that follows `ended`.
+    /// Creates a lease. `ended` is the one that it replaces, if any.
     ///
-    /// Without a lease table, a lease that covers all tasks of its predecessor shares that one's
-    /// drain deadline, so that its renewals extend both. With a lease table, the driver moves each
-    /// deadline separately.
+    /// If the new lease covers all tasks of the old one, jobs that began under the old one may go
+    /// on while the new one is renewed. Without a lease table, the two leases share one drain
+    /// deadline for that. With a lease table, the driver moves each deadline separately.
     pub(crate) fn new(granted: Granted, ended: Option<&Ended>, time: Time) -> Self {
         let finish_by = match ended {
             Some(Ended::Extended(before)) if !granted.tasks.from_lease_table => {
@@ -101,7 +105,7 @@ impl Lease<()> {
         Self { state: Arc::new(state), sharing: PhantomData }
     }
 
-    /// Adds the consumer's sharing type.
+    /// Adds the `Pairs` or `Partitions` marker, before the lease goes to the consumer.
     pub(crate) fn typed<S>(self) -> Lease<S> {
         Lease { state: self.state, sharing: PhantomData }
     }
@@ -115,14 +119,15 @@ impl Lease<()> {
         Arc::ptr_eq(&self.state, &other.state)
     }
 
-    /// Like [`Lease::is_live`], but wakes no task, so the caller may hold a lock. The driver wakes
-    /// the waiters later, when it revokes the lease.
+    /// Like [`Lease::is_live`], including that a `false` is final. But it wakes no task, so the
+    /// caller may hold a lock. The driver wakes the waiters later, when it revokes the lease.
     pub(crate) fn check_at(&self, now: Instant) -> bool {
         let expire = |end| if now.as_nanos() >= end { Some(REVOKED) } else { None };
         // The update fails if `expire` returns `None`, which means that the lease is live.
         self.state.ends.fetch_update(Ordering::AcqRel, Ordering::Acquire, expire).is_err()
     }
 
+    /// Returns the deadline behind [`Lease::drain_window`], which the driver moves.
     pub(crate) fn drain_deadline(&self) -> &Deadline {
         &self.state.finish_by
     }
@@ -161,7 +166,7 @@ impl Lease<Partitions> {
 }
 
 impl<S> Lease<S> {
-    /// Removes the consumer's sharing type.
+    /// Removes the `Pairs` or `Partitions` marker.
     pub(crate) fn untyped(self) -> Lease<()> {
         Lease { state: self.state, sharing: PhantomData }
     }
@@ -212,14 +217,17 @@ impl<S> Lease<S> {
         self.ends().saturating_duration_since(self.state.time.now())
     }
 
+    /// Returns when the lease expires without a renewal. For a revoked lease, that is the clock's
+    /// origin.
     pub(crate) fn ends(&self) -> Instant {
         Instant::from_nanos(self.state.ends.load(Ordering::Acquire))
     }
 
     /// Completes when the lease ends. Then start no more tasks, and finish those in flight.
     ///
-    /// The driver wakes the future, but every poll also checks the clock. So put it first in a
-    /// `biased` `select!`. It is cancel safe, and does not borrow the lease.
+    /// Every poll checks the clock, so it notices an expiry even if the driver has not woken it
+    /// yet. Put it first in a `biased` `select!`, so that no other branch runs after the end. It is
+    /// cancel safe, and does not borrow the lease.
     pub fn ended(&self) -> impl Future<Output = ()> + Send + use<S> {
         let lease = self.clone();
         let mut listener = None;
@@ -252,7 +260,9 @@ impl<S> Lease<S> {
         DrainWindow::new(Arc::<Deadline>::clone(&self.state.finish_by), self.state.time.clone())
     }
 
-    /// Returns whether renewals keep extending the drain deadline after the lease has ended.
+    /// Returns whether the worker's renewals keep extending the drain deadline after this lease has
+    /// ended, as they do with a lease table. If not, `run` freezes the deadline when a rebalance
+    /// ends the lease.
     pub(crate) fn has_renewable_drain(&self) -> bool {
         self.state.tasks.from_lease_table
     }
@@ -267,6 +277,8 @@ impl<S> Lease<S> {
         self.state.ends.fetch_update(Ordering::AcqRel, Ordering::Acquire, renewed).is_ok()
     }
 
+    /// Ends the lease for good, and wakes those who wait for its end. The drain deadline stays, so
+    /// running jobs may still finish.
     pub(crate) fn revoke(&self) {
         self.state.ends.store(REVOKED, Ordering::Release);
         self.state.ended.notify(usize::MAX);

@@ -1,12 +1,14 @@
-//! A partition task's view of its lease.
+//! The lease as a *partition task* sees it: the user's work on one partition, which `run_each`
+//! runs.
 //!
 //! The driver replaces the worker's lease whenever any partition moves, but the task of a retained
 //! partition must not notice. So each task has its own [`Life`](life::Life), which follows the
 //! partition from lease to lease, and a [`Partition`] is a handle on that.
 //!
 //! Work that waits in [`Partition::live`] may outlast an expired lease. That is safe only if none
-//! of it is in the middle of a job. [`holders`] and [`probe`] find that out, and the [`Supervisor`]
-//! drops the work otherwise.
+//! of it is in the middle of a job. [`holders`] and [`probe`] find that out. If a job may be
+//! running, the [`Supervisor`] drops the work at the *drain deadline*, after which another worker
+//! may own the partition.
 
 mod holders;
 mod life;
@@ -49,6 +51,8 @@ pub struct Partition {
 }
 
 impl Partition {
+    /// Creates the handle that the work receives. It counts as running no job until the work asks
+    /// it about the lease, because the work might do nothing but hand out clones.
     pub(crate) fn new(shared: &Arc<SharedLife>) -> Self {
         Self { holder: Arc::new(HolderGuard::new(shared, Holder::passive())) }
     }
@@ -62,24 +66,27 @@ impl Partition {
         self.holder.shared.partition_count
     }
 
+    /// Returns the state that all clones share with the driver.
     pub(crate) fn life(&self) -> &Arc<SharedLife> {
         &self.holder.shared
     }
 
     /// Returns the drain window in which the task started. Once that has closed, it stays closed
     /// even if the task gets the partition back, because another worker may have owned it
-    /// meanwhile.
+    /// meanwhile. In-memory state that the task has loaded is current only within this window.
     pub(crate) fn first_drain_window(&self) -> DrainWindow {
         self.holder.shared.drain_window(Some(life::FIRST_TENURE))
     }
 
     /// Makes the task see a revocation, so that it returns. If the worker still owns the partition,
-    /// `run_each` starts a new task.
+    /// `run_each` starts a new task. `Shards` and `KeyedState` use this to have their state loaded
+    /// anew.
     pub(crate) fn retire(&self) {
         self.holder.shared.update(life::Life::handle_revocation);
     }
 
-    /// For runtime adapters that move the work to another async task.
+    /// Returns a supervisor, which polls the work only until the drain deadline. A runtime adapter
+    /// that spawns the work needs one inside the spawned task, which `run_each` does not poll.
     #[doc(hidden)]
     pub fn supervisor(&self) -> Supervisor {
         Supervisor::new(&self.holder.shared)
@@ -112,7 +119,8 @@ impl Partition {
         self.holder.ask(|life| life.token())
     }
 
-    /// Returns a number that is greater for each later task of this worker.
+    /// Returns a number that rises each time this worker starts or restarts the work on any
+    /// partition.
     ///
     /// A task that restarts under one lease has the same [token](Partition::token) as its
     /// predecessor. But the pair of token and generation always rises, so a storage that compares
@@ -158,8 +166,8 @@ impl Partition {
     /// Completes when the lease expires or is revoked. Then start no more jobs, and finish those in
     /// flight.
     ///
-    /// Every poll checks the clock, so put it first in a `biased` `select!`. It is cancel safe, and
-    /// does not borrow the partition.
+    /// Every poll checks the clock. Put it first in a `biased` `select!`, so that no other branch
+    /// runs after the end. It is cancel safe, and does not borrow the partition.
     pub fn ended(&self) -> impl Future<Output = ()> + Send + use<> {
         let holder = Arc::clone(&self.holder);
         async move { holder.shared.until_not(|| holder.is_live()).await }
@@ -171,8 +179,9 @@ impl Partition {
     #[doc(alias = "sleep")]
     pub async fn pause(&self, at_most: Duration) {
         let shared = &self.holder.shared;
-        // `ended` would record that the work has seen the lease expire, and such work is restarted.
-        // A pause tells the work nothing, so the work may still wait in `live` and keep its state.
+        // Do not use `self.ended()`, which would record that the work has seen the lease expire.
+        // Such work may be quitting, so it is restarted. A pause tells the work nothing, so the
+        // work may still wait in `live` and keep its state.
         pause(pin!(shared.until_not(|| shared.is_live())), pin!(shared.time.sleep_for(at_most)))
             .await;
     }
@@ -244,6 +253,8 @@ impl fmt::Debug for Partition {
     }
 }
 
+/// Each clone is tracked by itself. It counts as being in a job unless it waits in
+/// [`live`](Partition::live).
 impl Clone for Partition {
     fn clone(&self) -> Self {
         Self { holder: Arc::new(HolderGuard::new(&self.holder.shared, Holder::default())) }

@@ -7,10 +7,10 @@ use std::task::Poll;
 
 /// Completes when either future does, but never on its first poll.
 ///
-/// A loop may await nothing else. Unless it yields, it cannot be cancelled, and it blocks the other
-/// work and the renewals on its thread.
+/// The user's loop may await nothing but this. If it then never yielded, the loop could not be
+/// cancelled, and would block the other work and the renewals on its thread.
 ///
-/// Every idle task stores this future, and an `async fn` would be larger.
+/// It is no `async fn`, whose future would be larger, because every idle task stores one.
 pub(super) fn pause(
     mut ended: Pin<&mut impl Future>,
     mut sleep: Pin<&mut impl Future>,

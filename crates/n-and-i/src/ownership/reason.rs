@@ -1,4 +1,4 @@
-//! Why a worker owns nothing.
+//! Why a worker owns nothing, and why it stops.
 
 use std::fmt;
 
@@ -14,7 +14,7 @@ pub enum Reason {
     NoPartition,
     /// The lease expired, because renewals failed, timed out or came too late.
     Expired,
-    /// The registry's clock stepped. The worker waits until all earlier leases have expired.
+    /// The registry's clock jumped. The worker waits until all earlier leases have expired.
     ClockStepped,
     /// The worker was asked to stop.
     Stopped,
@@ -44,6 +44,7 @@ impl Reason {
     }
 }
 
+/// Converts a reason of the pairs protocol's state machine.
 impl From<n_and_i_core::Reason> for Reason {
     fn from(reason: n_and_i_core::Reason) -> Self {
         match reason {
@@ -61,12 +62,12 @@ impl fmt::Display for Reason {
     }
 }
 
-/// Why the driver ends.
+/// Why the driver, the future that renews the worker's lease, ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum StopReason {
     /// A shutdown was requested. A worker with a lease emits one last idle change.
     Stopped,
-    /// The stream was dropped, so no consumer is left.
+    /// The user dropped the `Peers`, so nobody is left to work on the tasks.
     Dropped,
     /// The registry or the runtime panicked, and the driver with it.
     Panicked,

@@ -122,18 +122,22 @@ impl<K: fmt::Debug, V> fmt::Debug for Task<K, V> {
     }
 }
 
-/// A partition's lease, which can end early for one run. Nothing here calls [`Partition::live`], so
-/// no run is kept beyond the drain window of an expired lease.
+/// The lease of one run: the partition's lease, which can end early for this run alone.
+///
+/// A run is always dropped when the drain window of an expired lease closes. Only work that waits
+/// in [`Partition::live`] is kept beyond that, and no run can call it.
 pub(crate) struct TaskLease {
     partition: Arc<Partition>,
     /// The run's own drain deadline in nanoseconds, or [`NOT_STOPPED`]. It only decreases.
     finish_by: AtomicU64,
     /// Notified when the run may no longer be live.
     changed: Event,
-    /// The waker of whoever calls [`poll_work`](Self::poll_work).
+    /// The waker of whoever calls [`poll_work`](Self::poll_work), so that the work is polled or
+    /// dropped after a change even if it does not watch its lease.
     supervisor: AtomicWaker,
 }
 
+/// The value of `finish_by` for a run that was not told to stop.
 const NOT_STOPPED: u64 = u64::MAX;
 
 impl TaskLease {
@@ -146,20 +150,23 @@ impl TaskLease {
         }
     }
 
-    /// Tells the run to return by `deadline`.
+    /// Tells the run to return by `deadline`, as when its task was removed or changed. The run is
+    /// no longer live from now on.
     pub(crate) fn stop(&self, deadline: Instant) {
         self.finish_by.fetch_min(deadline.as_nanos(), Ordering::AcqRel);
         self.wake();
     }
 
-    /// Makes the run and all its waiters check the lease.
+    /// Makes the run and all its waiters check the lease. The end of the partition's lease does not
+    /// wake them by itself, so `run_tasks` calls this then.
     pub(crate) fn wake(&self) {
         self.changed.notify(usize::MAX);
         self.supervisor.wake();
     }
 
-    /// Polls `work`, or returns `None` if the caller must drop it. Reads the clock first: a process
-    /// that was frozen, or blocked by another task, must not continue a job that is lost.
+    /// Polls `work`, or returns `None` if the drain deadline has passed and the caller must drop
+    /// the work. It reads the clock before every poll: a process that was frozen, or blocked by
+    /// another task, must not continue a job whose task may have another owner by now.
     pub(crate) fn poll_work<F: Future>(
         &self,
         cx: &mut Context<'_>,
@@ -178,6 +185,7 @@ impl TaskLease {
             && self.partition.may_finish()
     }
 
+    /// Returns the deadline that [`stop`](Self::stop) has set, if it was called.
     fn own_deadline(&self) -> Option<Instant> {
         let nanos = self.finish_by.load(Ordering::Acquire);
         if nanos == NOT_STOPPED { None } else { Some(Instant::from_nanos(nanos)) }

@@ -11,26 +11,27 @@ use n_and_i_core::{Pair, Share};
 use super::reason::Reason;
 use crate::legacy::partitions_of;
 
-/// The placeholder for the pair of a lease from a lease table.
+/// The value of [`Tasks::pair`] for a grant from a lease table, which has no pair.
 const NO_PAIR: Pair = Pair::new(0, 1).expect("0 is less than 1");
 
 /// The tasks that a lease covers: all of a pair's, or some partitions.
 #[derive(Clone, Debug)]
 pub(crate) struct Tasks {
-    /// Meaningless in a partitioned group.
+    /// The worker's `(i, n)`. Meaningless in a partitioned group.
     pub(crate) pair: Pair,
     /// In ascending order; none if the group shares by pairs.
     pub(crate) partitions: Option<Vec<i32>>,
-    /// How many partitions the group has.
+    /// How many partitions the group has, or 0 if it shares by pairs.
     pub(crate) partition_count: i32,
-    /// Whether a lease table granted the tasks. If so, revoked tasks can drain while the worker
-    /// keeps renewing.
+    /// Whether a lease table granted the tasks. If so, the worker's renewals keep revoked
+    /// partitions from other workers while their jobs finish.
     pub(crate) from_lease_table: bool,
 }
 
 impl Tasks {
-    /// Returns the tasks of a *share*, the pairs of the last two intervals, or why it has none. A
-    /// partition count selects the legacy protocol.
+    /// Returns the tasks of a *share*, which is the worker's pairs in the last two intervals, or
+    /// why it has none. `partitions` is the group's partition count in the legacy protocol, and
+    /// `None` with pairs.
     ///
     /// While the group's size changes, a share consists of two different pairs. A worker that
     /// shares by pairs then owns nothing, and a legacy worker owns the partitions that both pairs
@@ -67,7 +68,8 @@ impl Tasks {
         Self { pair: NO_PAIR, partitions: Some(owned), partition_count, from_lease_table: true }
     }
 
-    /// Returns whether this task id is covered, using SQL's signed remainder.
+    /// Returns whether this task id is covered. The remainder keeps the id's sign, as in SQL, so
+    /// that the result agrees with the user's `WHERE id % n = i`.
     pub(crate) fn contains(&self, id: i128) -> bool {
         if self.partitions.is_none() {
             return id % i128::from(self.pair.n()) == i128::from(self.pair.i());
@@ -80,6 +82,8 @@ impl Tasks {
         self.partitions.as_ref().is_some_and(|owned| owned.binary_search(&partition).is_ok())
     }
 
+    /// Returns whether `others` covers all of these tasks, so that a change to `others` revokes
+    /// none. A pair counts as covered only by the same pair.
     pub(crate) fn is_subset_of(&self, others: &Self) -> bool {
         match (&self.partitions, &others.partitions) {
             (Some(own), Some(others)) => {
@@ -147,7 +151,7 @@ mod tests {
         assert_eq!(Tasks::from_share(surplus, Some(12)).unwrap_err(), Reason::NoPartition);
     }
 
-    /// As `SELECT -6 % 3, -5 % 3` says: 0 and -2.
+    /// The expected owners follow SQL, where `SELECT -6 % 3, -5 % 3` gives 0 and -2.
     #[test]
     fn negative_numbers_belong_to_who_selects_them() {
         let owners = |id| {

@@ -1,8 +1,9 @@
 //! Tracks who could be in the middle of a job on a partition. In doubt, a holder counts as busy.
 //!
-//! When the lease has expired and the drain window closes, the work may be kept only if no job is
-//! running. The library cannot see jobs, but it can see who has a handle on the partition. Each
-//! such *holder* must be waiting in `live()`, or be a parent that only hands out clones.
+//! When the lease has expired and the time for finishing jobs is over, another worker may get the
+//! partition. The work may then be kept only if no job is running. The library cannot see jobs, but
+//! it can see who has a handle on the partition. Each such *holder* must be waiting in
+//! `Partition::live()`, or be a parent that only hands out clones.
 
 use slab::Slab;
 
@@ -29,23 +30,27 @@ impl Holders {
         self.0.remove(id.0)
     }
 
-    /// Returns whether the work waits in `live()` and does nothing else.
+    /// Returns whether the work waits in `live()` and does nothing else, so that it may be kept. At
+    /// least one holder must wait: work whose holders are all passive has not asked to be kept.
     pub(super) fn all_wait(&self) -> bool {
         self.0.iter().all(|(_, holder)| holder.is_idle())
             && self.0.iter().any(|(_, holder)| holder.loops.any_waits())
     }
 
-    /// Returns whether any holder was told that the lease has ended, and does not wait for it.
+    /// Returns whether any holder was told that the lease has ended, and has not gone on to wait in
+    /// `live()`. Its loop may have quit, so the work must restart instead of resuming.
     pub(super) fn any_saw_end(&self) -> bool {
         self.0.iter().any(|(_, holder)| holder.saw_end)
     }
 }
 
+/// What is known about one clone of a `Partition`, or one supervisor. The default counts as busy.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Holder {
-    /// It runs no job, although it does not wait in `live()`.
+    /// Whether it counts as running no job, although it does not wait in `live()`: a parent that
+    /// only hands out clones, or a supervisor that has found no job in its work.
     is_passive: bool,
-    /// It was told that the partition is not live, and has not called `live()` since.
+    /// Whether it was told that the partition is not live, and has not waited in `live()` since.
     saw_end: bool,
     /// The loops that call `live()` on this handle.
     pub(super) loops: Loops,

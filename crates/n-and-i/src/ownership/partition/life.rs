@@ -1,21 +1,23 @@
 //! The life of one run of work on one partition, as a pure state machine.
 //!
-//! A *run* is one call of the user's work. Its *holders* are its clones of the `Partition` and its
-//! supervisors: all who could be in the middle of a job. "Task" below means any of them.
+//! A *run* is one call of the user's work. Its *holders* are all who could be in the middle of a
+//! job: its clones of the `Partition`, and the supervisors that poll it. A holder *waits* while it
+//! is in `Partition::live()`, which returns once the partition is back or lost.
 //!
 //! A lease that expires in an outage often comes back, and restarting the work would lose its
 //! state. So the work is kept through such a *lapse*, for as long as no job of it could overlap
 //! with another owner. A *tenure* is a span in which no other worker can have owned the partition.
-//! It ends when the drain window closes.
+//! It ends when the *drain window* closes: the time after the lease in which running jobs may
+//! finish.
 //!
 //! | state | the lease expires | the partition is granted | is revoked | the deadline passes |
 //! |---|---|---|---|---|
 //! | `Live` | `Lapsed` | `Live` | `Draining` | |
-//! | `Lapsed` | | `Live`, or `Draining` if a task saw the lapse and does not wait | `Draining` | `Suspended` if all tasks wait, else `Ended` |
+//! | `Lapsed` | | `Live`, or `Draining` if a holder saw the lapse and does not wait | `Draining` | `Suspended` if no holder may be in a job and one waits, else `Ended` |
 //! | `Suspended` | | `Live`, with a new token | `CleaningUp` | |
 //! | `Draining`, `CleaningUp` | | | | `Ended` |
 //!
-//! Nothing leads back from the last row, so a "no" from `live()` is final.
+//! Nothing leads back from the last row, so a `false` from `live()` is final.
 
 use std::time::Duration;
 
@@ -29,8 +31,8 @@ const CLEAN_UP: Duration = Duration::from_secs(10);
 /// The tenure in which the work starts.
 pub(super) const FIRST_TENURE: u32 = 0;
 
-/// A lease that covers the partition. Renewals move its deadlines without an input, so they cost
-/// nothing per partition.
+/// A lease that covers the partition. [`Life`] reads its deadlines when it needs them, so a renewal
+/// need not visit each partition. It is a trait so that the tests can use a simpler lease.
 pub(super) trait Grant {
     fn is_live_at(&self, now: Instant) -> bool;
     fn drain_until(&self) -> Instant;
@@ -39,22 +41,24 @@ pub(super) trait Grant {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum LifeState {
-    /// Tasks may begin jobs.
+    /// The work may begin jobs.
     Live,
     /// The lease has expired, but its drain window is open: no other worker has had the partition.
     Lapsed,
-    /// The drain window closed while every task waited in `live()`. The work is kept, but not
+    /// The drain window closed while the work only waited in `live()`. The work is kept, but not
     /// polled.
     Suspended,
     /// The work must return. Jobs may finish while the drain window is open.
     Draining,
-    /// Suspended work must return. It runs no job.
+    /// The partition was lost while the work was suspended. The work is polled again so that it can
+    /// return, and is dropped at `until`. It must run no job.
     CleaningUp { until: Instant },
     /// The work has returned, or must be dropped now.
     Ended,
 }
 
-/// The state of one run of work. Call [`Life::handle_tick`] before any other input or getter.
+/// The state of one run of work. Call [`Life::handle_tick`] before any other input or getter, so
+/// that the state reflects the deadlines that have passed.
 #[derive(Clone, Debug)]
 pub(super) struct Life<G> {
     state: LifeState,
@@ -62,12 +66,13 @@ pub(super) struct Life<G> {
     grant: G,
     /// The fencing token. It stays the same within a tenure, although each new lease has its own.
     token: i64,
-    /// Counts the drain windows that have closed. Another worker may have owned the partition after
-    /// each.
+    /// The number of the current tenure, which rises each time a drain window closes. Comparing it
+    /// tells whether another worker may have owned the partition since.
     tenure: u32,
     /// When the latest tenure ended.
     closed_at: Instant,
     /// Whether the work stopped being live because its lease expired, rather than by a revocation.
+    /// Only then may the partition come back, so that unsaved state is worth keeping.
     has_lapsed: bool,
     holders: Holders,
 }
@@ -118,7 +123,8 @@ impl<G: Grant> Life<G> {
         }
     }
 
-    /// Returns the drain deadline of a tenure. For a past tenure, it lies in the past.
+    /// Returns the drain deadline of a tenure. For `None` or a past tenure, it returns the end of
+    /// the latest tenure, which lies in the past.
     pub(super) fn drain_until(&self, tenure: Option<u32>) -> Instant {
         if tenure.is_some() && tenure == self.tenure() {
             self.grant.drain_until()
@@ -183,7 +189,7 @@ impl<G: Grant> Life<G> {
         }
     }
 
-    /// The partition goes to another worker.
+    /// The work must return, usually because the partition goes to another worker.
     pub(super) fn handle_revocation(&mut self, now: Instant) {
         self.state = match self.state {
             LifeState::Live | LifeState::Lapsed => LifeState::Draining,
@@ -199,7 +205,7 @@ impl<G: Grant> Life<G> {
 
     pub(super) fn add_holder(&mut self, holder: Holder) -> HolderId {
         let id = self.holders.insert(holder);
-        // A new holder that is busy ends suspended work, like any other that becomes busy.
+        // Apply the check of `update_holder`: a new holder that may run a job ends suspended work.
         self.update_holder(id, |_| {});
         id
     }
@@ -214,6 +220,7 @@ impl<G: Grant> Life<G> {
         }
     }
 
+    /// Unregisters a holder that was dropped.
     pub(super) fn remove_holder(&mut self, now: Instant, id: HolderId) {
         // A loop that saw the lease end has quit. Only a restart of the whole work brings it back.
         if self.holders.remove(id).saw_end() {
@@ -254,7 +261,8 @@ mod tests {
         Instant::from_elapsed(Duration::from_secs(seconds.into()))
     }
 
-    /// A parent with two tasks, of which the first waits in `live()`.
+    /// Work whose lease has expired. It has a parent and two holders, of which the first waits in
+    /// `live()`.
     fn lapsed() -> (Life<u32>, [HolderId; 2]) {
         let mut life = Life::new(0);
         life.add_holder(Holder::passive());

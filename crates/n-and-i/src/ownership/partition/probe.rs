@@ -6,7 +6,8 @@
 //! pending `live()` calls.
 //!
 //! A combinator such as `FuturesUnordered` keeps one clone for all its futures, which hides them
-//! from that count. [`Loops`](loops::Loops) then counts a shared handle as busy.
+//! from that count. So if `live()` is called behind such a combinator, on a handle that another
+//! loop may share, [`Loops`](loops::Loops) counts that handle as busy.
 //!
 //! No other module inspects wakers or addresses, and work that never calls `live()` does not depend
 //! on this one.
@@ -37,7 +38,8 @@ thread_local! {
 /// A probe's poll in progress, through which `live()` calls inside the work report to the probe.
 #[derive(Clone, Copy)]
 struct Polling {
-    /// The address of the work's `SharedLife`, which tells its partition task from others.
+    /// The address of the work's `SharedLife`. It tells whether a call of `live()` is about the
+    /// partition whose work is being polled, or about another.
     life: usize,
     /// The address of the waker with which the work is polled.
     waker: usize,
@@ -48,10 +50,12 @@ struct Polling {
 /// Polls the work of a supervisor. One probe lasts for at most one *lapse*: the time from the
 /// lease's expiry until the partition is back or the drain window closes.
 pub(super) struct Probe {
+    /// The address of the work's `SharedLife`, for [`Polling::life`].
     life: usize,
     /// The waker whose clones are counted. It is kept between polls: some reactors wake each waker
     /// that they replace, so a new one for each poll would spin.
     relay: Option<Arc<Relay>>,
+    /// How many `live()` calls were pending after the previous poll.
     waits: usize,
 }
 
@@ -67,12 +71,14 @@ impl Probe {
     }
 
     /// Polls `work` during a lapse. Also returns whether it may wait both in `live()` and for
-    /// something else.
+    /// something else, which could be a job. That is false if no `live()` call is pending here: the
+    /// work's other holders then decide whether it is busy.
     pub(super) fn poll_lapsed<F: Future>(
         &mut self,
         work: Pin<&mut F>,
         cx: &Context<'_>,
     ) -> (Poll<F::Output>, bool) {
+        // Reuse the relay, unless the task's waker has changed.
         let relay = self.relay.take().filter(|relay| relay.task.data() == cx.waker().data());
         let relay = relay.unwrap_or_else(|| {
             Arc::new(Relay { task: cx.waker().clone(), was_woken: false.into() })
@@ -107,7 +113,8 @@ impl Probe {
     }
 }
 
-/// Waits until the partition is live or lost, and returns whether it is live.
+/// Waits until the partition is live or lost, and returns whether it is live. The calling loop
+/// counts as idle while it waits, and as being in a job once it gets `true`.
 pub(super) async fn live(guard: &HolderGuard) -> bool {
     let caller = identify_caller(guard).await;
     loop {
@@ -138,11 +145,14 @@ fn identify_caller(guard: &HolderGuard) -> impl Future<Output = Caller> + use<> 
     })
 }
 
+/// Returns a number that is the same for all holders of one run of work, and differs between runs
+/// that exist at the same time.
 fn life_address(guard: &HolderGuard) -> usize {
     Arc::as_ptr(&guard.shared).addr()
 }
 
-/// A pending call of `live()`.
+/// A pending call of `live()`. Its loop counts as waiting until this is dropped, which covers a
+/// call that is cancelled.
 struct PendingLive<'a>(&'a HolderGuard);
 
 impl<'a> PendingLive<'a> {
@@ -177,14 +187,15 @@ impl Drop for PendingLive<'_> {
 fn begin_wait(holder: &mut Holder, caller: Caller) {
     holder.loops.begin_wait(caller);
     // A loop that saw the lease end and now waits has not quit, so the work can resume. But if the
-    // handle has another loop, that may be the one that saw the end and quit. Then keep the mark,
-    // so that the work restarts.
+    // handle has another loop, that may be the one that saw the end and quit. Then the holder must
+    // go on counting as having seen the end, so that the work restarts.
     if !holder.loops.may_be_in_job() {
         holder.forget_end();
     }
 }
 
-/// Records that a `live()` call keeps one clone of this waker.
+/// Records that a `live()` call keeps one clone of this waker, if it is the waker that the current
+/// probe counts.
 fn count_wait(waker: &Waker) {
     if let Some(polling) = POLLING.get()
         && polling.waker == waker.data().addr()
@@ -206,7 +217,8 @@ impl Wake for Relay {
     }
 }
 
-/// Reinstates an enclosing probe, even after a panic.
+/// Puts the previous value of [`POLLING`] back, even after a panic. Probes nest if one supervisor
+/// runs inside another's work.
 struct Restore(Option<Polling>);
 
 impl Drop for Restore {

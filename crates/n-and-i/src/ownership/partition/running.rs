@@ -1,4 +1,5 @@
-//! The partition tasks of `run_each`, indexed so that ending one task needs no scan of the others.
+//! The partition tasks of `run_each`, each of which runs the user's work on one partition. They are
+//! indexed, so that ending one task needs no scan of the others.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,24 +8,31 @@ use n_and_i_core::partitions::worker::Hold;
 
 use super::shared::SharedLife;
 
-/// The tasks by partition number. A task's *life* tracks its lease on the partition. Its *hold*
-/// keeps its revoked partition from being released.
+/// The tasks by partition number. A task's *life* tracks its lease on the partition. When the
+/// partition is revoked, the task gets a *hold*, which keeps the partition from going to another
+/// worker until the work has ended.
 #[derive(Default)]
 pub(crate) struct Running {
     lives: BTreeMap<i32, Arc<SharedLife>>,
-    /// The partitions whose work is running, each with its hold once it is revoked. The others are
-    /// in backoff.
+    /// The partitions whose work is running, each with its hold once it is revoked. The other tasks
+    /// in `lives` only wait to restart their work.
     working: BTreeMap<i32, Option<Hold>>,
     /// How many tasks have begun.
     generation: i64,
 }
 
 impl Running {
+    /// Returns the number for a new task, which is greater than that of every earlier task.
+    ///
+    /// Users read it as `Partition::generation`, and store it beside the fencing token, whose type
+    /// it has. A task that restarts under one lease keeps its token, so only this number lets a
+    /// storage refuse the late writes of the task before it.
     pub(crate) const fn next_generation(&mut self) -> i64 {
         self.generation += 1;
         self.generation
     }
 
+    /// Registers a task. `is_working` is false if it only waits to restart, and so needs no hold.
     pub(crate) fn insert(&mut self, life: Arc<SharedLife>, is_working: bool) {
         if is_working {
             self.working.insert(life.number, None);
@@ -32,14 +40,16 @@ impl Running {
         self.lives.insert(life.number, life);
     }
 
-    /// Returns the task's hold, which the caller must end.
+    /// Unregisters the task of a partition. Returns its hold, if it has one, which the caller must
+    /// end.
     pub(crate) fn remove(&mut self, number: i32) -> Option<Hold> {
         self.lives.remove(&number);
         self.working.remove(&number)?
     }
 
     /// Keeps the hold on a revoked partition until its work ends. Returns a hold that nothing
-    /// needs: this one if no work runs, or else one from an earlier revocation.
+    /// needs, for the caller to end: this one if no work runs, or else one from an earlier
+    /// revocation.
     pub(crate) fn keep(&mut self, hold: Hold) -> Option<Hold> {
         match self.working.get_mut(&hold.partition().into()) {
             Some(kept) => kept.replace(hold),

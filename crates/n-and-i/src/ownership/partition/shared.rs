@@ -25,9 +25,11 @@ use crate::runtime::{Time, poll_while};
 
 /// What one run of work on a partition shares with the driver.
 pub(crate) struct SharedLife {
+    /// The partition's number.
     pub(crate) number: i32,
     /// How many partitions the group has.
     pub(super) partition_count: i32,
+    /// Tells this run from the worker's other runs: a later one has a greater generation.
     pub(super) generation: i64,
     pub(super) time: Time,
     pub(super) loads: Loads,
@@ -60,20 +62,26 @@ impl SharedLife {
         })
     }
 
+    /// Returns whether the work may start jobs. Unlike [`HolderGuard::is_live`], it does not record
+    /// that the work has seen the answer.
     pub(crate) fn is_live(&self) -> bool {
         self.update(|life, _| life.state() == LifeState::Live)
     }
 
-    /// Returns whether the work stopped being live because its lease expired.
+    /// Returns whether the work stopped being live because its lease expired, so that the partition
+    /// may come back.
     pub(crate) fn has_lapsed(&self) -> bool {
         self.update(|life, _| life.has_lapsed())
     }
 
-    /// Returns whether cancelling the work loses nothing, so that it needs no report.
+    /// Returns whether dropping the work loses nothing, so that `run_each` need not log
+    /// `work dropped`.
     pub(crate) fn is_cancel_safe(&self) -> bool {
         self.is_cancel_safe.load(Ordering::Acquire)
     }
 
+    /// Marks the time in which dropping the work loses nothing. `Shards` sets this while it serves
+    /// state that needs no final save.
     pub(crate) fn set_cancel_safe(&self, is_cancel_safe: bool) {
         self.is_cancel_safe.store(is_cancel_safe, Ordering::Release);
     }
@@ -82,27 +90,34 @@ impl SharedLife {
         self.update(|life, _| life.token())
     }
 
-    /// Returns the token, unless another worker may have owned the partition since it was granted.
+    /// Returns the fencing token while the run's tenure lasts. Requests for the partition share it,
+    /// so that they do not fence the work off.
     pub(crate) fn token_in_use(&self) -> Option<i64> {
         self.update(|life, _| if life.tenure().is_some() { Some(life.token()) } else { None })
     }
 
-    /// Applies what the worker owns now. Call this before revoking the previous lease.
+    /// Tells the run what the worker owns now: a new lease, or the reason for having none. Call
+    /// this before revoking the previous lease, or a run that keeps its partition would see an
+    /// expiry.
     pub(crate) fn apply(&self, owned: Result<&UntypedLease, Reason>) {
         self.update(|life, now| match owned {
             Ok(lease) if lease.tasks().contains_partition(self.number) => {
                 life.handle_grant(lease.clone());
             }
+            // The lease is gone, but the partition may come back.
             Err(Reason::Expired | Reason::ClockStepped) => life.handle_expiry(),
             _ => life.handle_revocation(now),
         });
     }
 
+    /// Records that the work has returned or was dropped. Clones of its `Partition` that outlive it
+    /// are no longer live, and may finish no job.
     pub(crate) fn end(&self) {
         self.update(Life::handle_end);
     }
 
-    /// Completes when `is_live` returns false. It is called on every poll.
+    /// Completes when `is_live` returns false. It calls `is_live` on every poll, and is woken by
+    /// every change of state.
     pub(super) async fn until_not(&self, is_live: impl Fn() -> bool) {
         let mut listener = None;
         poll_fn(|cx| poll_while(cx, &self.changed, &mut listener, &is_live)).await;
@@ -144,6 +159,8 @@ impl HolderGuard {
         Self { id: shared.update(|life, _| life.add_holder(holder)), shared: Arc::clone(shared) }
     }
 
+    /// Changes this guard's holder. Suspended work, which is kept after its tenure only because it
+    /// runs no job, ends if the holder may now run one.
     pub(super) fn update(&self, update: impl FnOnce(&mut Holder)) {
         self.shared.update(|life, _| life.update_holder(self.id, update));
     }
@@ -157,7 +174,9 @@ impl HolderGuard {
         })
     }
 
-    /// Returns whether the partition is live, and records that the holder has seen this answer.
+    /// Returns whether the partition is live, and records that the holder has seen this answer. A
+    /// holder that saw `false` may quit, so the work then restarts instead of resuming, unless that
+    /// holder goes on to wait in `live()`.
     pub(super) fn is_live(&self) -> bool {
         self.ask(|life| {
             let is_live = life.state() == LifeState::Live;
@@ -173,7 +192,7 @@ impl Drop for HolderGuard {
     }
 }
 
-/// The drain deadline of a partition, which follows it from lease to lease.
+/// The drain deadline of one tenure, which follows the partition from lease to lease.
 struct TenureDeadline {
     shared: Arc<SharedLife>,
     tenure: Option<u32>,

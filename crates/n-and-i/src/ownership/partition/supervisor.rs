@@ -2,8 +2,12 @@
 //!
 //! The work is the user's future, which need not check its lease. The supervisor enforces the drain
 //! deadline for it: it checks the state before each poll, and has the work dropped once another
-//! worker may own the partition. The supervisor is itself a [`Holder`], which counts as busy unless
-//! the [`Probe`] shows that the work waits for nothing beside `live()`.
+//! worker may own the partition.
+//!
+//! Work that only waits in `Partition::live()` is spared, provided that no [`Holder`] is busy. The
+//! supervisor is a holder itself, and counts as busy until it has polled the work after the lease's
+//! expiry. It stays busy if the [`Probe`] then shows that the work waits both in `live()` and for
+//! something else.
 //!
 //! The *life* is the state machine of one run of the work, and a *holder* is anyone who could be in
 //! the middle of a job. Work is *lapsed* while its lease has expired but its drain window is open.
@@ -29,7 +33,8 @@ impl Supervisor {
         Self(HolderGuard::new(shared, Holder::default()))
     }
 
-    /// Polls `work` until it returns. Returns `None` if the caller must drop it.
+    /// Polls `work` until it returns. Returns `None` if the work has run out of time, and the
+    /// caller must drop it.
     pub async fn run<F: Future>(self, mut work: Pin<&mut F>) -> Option<F::Output> {
         loop {
             let mut probe = Probe::new(&self.0);
@@ -37,8 +42,9 @@ impl Supervisor {
             let changed = pin!(self.0.shared.changed.listen());
             let timeout = pin!(self.timeout());
             let mut alarm = pin!(first_of(changed, timeout));
-            // The alarm is a change of state or a deadline. It comes first, so that work which
-            // yields is not polled again in the same turn.
+            // The alarm is a change of state or a deadline, and starts the next round of this loop.
+            // Poll it before the work. In the other order, work that has just yielded would be
+            // polled again by that round, before the executor has run anything else.
             let end = poll_fn(|cx| match alarm.as_mut().poll(cx) {
                 Poll::Ready(()) => Poll::Ready(None),
                 Poll::Pending => self.poll_work(cx, &mut probe, work.as_mut()).map(Some),
@@ -49,6 +55,7 @@ impl Supervisor {
         }
     }
 
+    /// Polls the work if its state allows that. `Ready(None)` means that the work must be dropped.
     fn poll_work<F: Future>(
         &self,
         cx: &Context<'_>,
@@ -62,6 +69,8 @@ impl Supervisor {
                 probe.poll(work, cx).map(Some)
             }
             LifeState::Lapsed => {
+                // Record whether the work may be in a job. That decides whether it is suspended or
+                // dropped when the drain window closes.
                 let (polled, is_busy) = probe.poll_lapsed(work, cx);
                 self.0.update(|holder| holder.set_passive(!is_busy));
                 polled.map(Some)
@@ -82,7 +91,8 @@ impl Supervisor {
         })
     }
 
-    /// Completes when the work may have to be dropped. Suspended work has no such deadline.
+    /// Completes when the work may have to be dropped: when its drain window closes, or when its
+    /// time to clean up after a suspension ends. Suspended work has no such deadline.
     async fn timeout(&self) {
         let shared = &self.0.shared;
         match shared.update(|life, _| (life.tenure(), life.poll_timeout())) {

@@ -1,19 +1,25 @@
-//! Tracks the loops that call `live()` on one handle.
+//! Tracks the loops that call `Partition::live()` on one *handle*, which is one clone of a
+//! `Partition`.
 //!
-//! Several loops can borrow one `Partition`, so one pending `live()` does not prove that the handle
-//! is idle. A loop counts as being in a job from when `live()` returns `true` to it until it waits
-//! in `live()` again.
+//! When a lease has expired and the time for finishing jobs is over, the partition's work is
+//! dropped if any handle may be in a job. If all of it only waits in `live()`, it is kept, and
+//! resumes with its state when the partition is back.
 //!
-//! A *handle* is one clone of a `Partition`. The *probe* polls the partition's work with a waker of
-//! its own, to see what the work waits for. While any handle is busy, the work must not outlive an
-//! expired lease's drain window.
+//! Several loops can borrow one handle, so one pending `live()` does not prove that the handle is
+//! idle. A loop counts as being in a job from when `live()` returns `true` to it until it waits in
+//! `live()` again.
+//!
+//! The *probe* finds the jobs that no call of `live()` announces. It polls the work with a waker of
+//! its own, and sees whether anything but `live()` keeps that waker. It cannot see into a spawned
+//! task, or behind a combinator that has its own wakers, such as `FuturesUnordered`.
 
 use std::collections::BTreeSet;
 
-/// Bounds the memory for callers that never come back. Beyond this, a handle counts as busy for
-/// good.
+/// The most callers that a handle tracks as being in a job. A short-lived caller never waits again,
+/// and so is never removed. Beyond this limit, the handle counts as busy for good.
 const MAX_CALLERS: usize = 1_024;
 
+/// What the calls of `live()` on one handle have shown about its loops.
 #[derive(Clone, Default, Debug)]
 pub(in crate::ownership::partition) struct Loops {
     /// How many calls of `live()` are pending.
@@ -22,7 +28,7 @@ pub(in crate::ownership::partition) struct Loops {
     in_job: BTreeSet<Caller>,
     /// The waker's address of the first [hidden](Caller::Hidden) caller.
     hidden_waker: Option<usize>,
-    /// Whether that caller may not be the handle's only user.
+    /// Whether that hidden caller may not be the handle's only user.
     may_be_shared: bool,
 }
 
@@ -33,7 +39,7 @@ impl Loops {
     }
 
     /// Records a question such as `is_live()`. It comes without a waker, so it may be from any
-    /// loop.
+    /// loop, and the handle may have several users from now on.
     pub(in crate::ownership::partition) fn suspect_sharing(&mut self) {
         self.may_be_shared = true;
     }
@@ -59,6 +65,7 @@ impl Loops {
         self.in_job.insert(tracked);
     }
 
+    /// Records that this caller waits in `live()`, so its previous job has ended.
     pub(super) fn begin_wait(&mut self, caller: Caller) {
         self.record(caller);
         self.in_job.remove(&caller);
@@ -69,8 +76,9 @@ impl Loops {
         self.waits -= 1;
     }
 
-    /// Notes whether the handle may have several users. It has only one for as long as every call
-    /// comes from behind a combinator with the same waker.
+    /// Notes whether the handle may have several users, which matters only if one of them is
+    /// hidden. The handle counts as having one user for as long as every call is hidden and has the
+    /// same waker.
     fn record(&mut self, caller: Caller) {
         let is_only_user = match caller {
             Caller::Hidden { waker, .. } => {
@@ -88,18 +96,20 @@ impl Loops {
 /// Identifies a loop that calls `live()`.
 ///
 /// Where the probe cannot see, the waker's address tells async tasks apart, and the address of the
-/// pinned call tells the loops of one task apart. Loops of one spawned task that box each call can
-/// get the same address, which `docs/reference/guarantees.md` lists. A loop that uses several
-/// addresses only looks busier than it is.
+/// pinned call tells the loops of one task apart. A loop that uses several addresses only looks
+/// busier than it is. But loops of one spawned task that box each call can get the same address.
+/// They then count as one loop, and a job can be missed. `docs/guides/partitions.md` lists this
+/// limit.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Caller {
-    /// Any loop that the partition's probe polls with its own waker.
+    /// Any loop that the partition's probe polls with its own waker. These need no separate
+    /// identities, because the probe sees whether one of them is in a job.
     Probed,
     /// A loop within a probe's poll, behind a combinator with its own wakers or another partition's
     /// probe.
     Hidden { waker: usize, call: usize },
     /// A loop in an async task that no probe polls.
     Spawned { waker: usize, call: usize },
-    /// Stands for the callers beyond [`MAX_CALLERS`]. It never waits.
+    /// Stands for the callers beyond [`MAX_CALLERS`]. It never waits, so it stays in `in_job`.
     Overflow,
 }
