@@ -54,7 +54,7 @@ pub(crate) struct Granted {
 impl Granted {
     /// Converts a lease of the pairs state machine, and computes its fencing token. `terms` has the
     /// group's interval.
-    pub(crate) fn counted(lease: &n_and_i_core::Lease, tasks: Tasks, terms: Terms) -> Self {
+    pub(crate) fn from_pairs(lease: &n_and_i_core::Lease, tasks: Tasks, terms: Terms) -> Self {
         // `stage` is the number of the lease's interval, counted from the Unix epoch. The token is
         // that interval's start in milliseconds, because the number itself would fall if the
         // group's interval became longer, and tokens must keep rising.

@@ -266,23 +266,23 @@ mod tests {
     fn lapsed() -> (Life<u32>, [HolderId; 2]) {
         let mut life = Life::new(0);
         life.add_holder(Holder::passive());
-        let tasks = [(); 2].map(|()| life.add_holder(Holder::default()));
+        let holders = [(); 2].map(|()| life.add_holder(Holder::default()));
         life.handle_tick(at(8));
-        life.update_holder(tasks[0], Holder::begin_wait);
+        life.update_holder(holders[0], Holder::begin_wait);
         assert_eq!(life.state(), LifeState::Lapsed);
-        (life, tasks)
+        (life, holders)
     }
 
     fn suspended() -> (Life<u32>, [HolderId; 2]) {
-        let (mut life, tasks) = lapsed();
-        life.update_holder(tasks[1], Holder::begin_wait);
+        let (mut life, holders) = lapsed();
+        life.update_holder(holders[1], Holder::begin_wait);
         life.handle_tick(at(10));
         assert_eq!(life.state(), LifeState::Suspended);
-        (life, tasks)
+        (life, holders)
     }
 
     #[test]
-    fn one_busy_task_ends_the_work_at_the_deadline() {
+    fn one_busy_holder_ends_the_work_at_the_deadline() {
         let (mut life, _) = lapsed();
         life.handle_tick(at(10));
         life.handle_grant(11);
@@ -301,9 +301,9 @@ mod tests {
     }
 
     #[test]
-    fn suspended_work_ends_if_a_task_stops_waiting() {
-        let (mut life, tasks) = suspended();
-        life.update_holder(tasks[0], Holder::end_wait);
+    fn suspended_work_ends_if_a_holder_stops_waiting() {
+        let (mut life, holders) = suspended();
+        life.update_holder(holders[0], Holder::end_wait);
         assert_eq!(life.state(), LifeState::Ended);
     }
 
@@ -320,16 +320,16 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_saw_the_lapse_decides_between_resume_and_restart() {
-        let (mut waits, tasks) = lapsed();
-        waits.update_holder(tasks[1], |holder| holder.observe(false));
+    fn a_holder_that_saw_the_lapse_decides_between_resume_and_restart() {
+        let (mut waits, holders) = lapsed();
+        waits.update_holder(holders[1], |holder| holder.observe(false));
         let (mut quits, mut hesitates) = (waits.clone(), waits.clone());
         hesitates.handle_grant(9);
         assert_eq!(hesitates.state(), LifeState::Draining);
-        waits.update_holder(tasks[1], Holder::begin_wait);
+        waits.update_holder(holders[1], Holder::begin_wait);
         waits.handle_grant(9);
         assert_eq!((waits.state(), waits.token(), waits.tenure()), (LifeState::Live, 0, Some(0)));
-        quits.remove_holder(at(9), tasks[1]);
+        quits.remove_holder(at(9), holders[1]);
         assert_eq!(quits.state(), LifeState::Draining);
     }
 }
