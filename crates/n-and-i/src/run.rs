@@ -1,8 +1,9 @@
 //! The loops that run the user's work on what a worker owns.
 //!
-//! The driver only decides what the worker owns. A loop turns that into running futures: it starts
-//! work on a grant, gives it time to drain after a revocation, cancels it at the drain deadline,
-//! and tells the driver when the tasks can be released.
+//! The *driver*, which renews the worker's lease in the background, only decides what the worker
+//! owns. A loop turns that into running futures. It starts work when tasks are granted. When they
+//! are revoked, it lets the work *drain*, that is finish what is in flight, and cancels it at the
+//! drain deadline. Then it tells the driver that the tasks can go to another worker.
 //!
 //! | loop | one future for each |
 //! |---|---|

@@ -13,7 +13,8 @@ impl Backoff {
     /// The longest delay. Work that runs for this long has recovered, which resets its backoff.
     pub(super) const MAX: Duration = Duration::from_secs(60);
 
-    /// Records that the work has ended after running for `duration`.
+    /// Records that the work has ended after running for `duration`. If that was at least
+    /// [`MAX`](Self::MAX), the delays start again at a second.
     pub(super) fn ran_for(&mut self, duration: Duration) {
         if duration >= Self::MAX {
             self.attempts = 0;
@@ -31,7 +32,9 @@ impl Backoff {
     }
 }
 
-/// Adds less than half of `delay`, to stagger the restarts of work that failed together.
+/// Adds less than half of `delay`, to stagger the restarts of work that failed together. `seed`
+/// alone determines the addition, so the caller must vary it, for example by passing the
+/// partition's number.
 pub(super) fn with_jitter(delay: Duration, seed: u32) -> Duration {
     const STEPS: u32 = 16;
     delay + delay * (seed % STEPS) / (2 * STEPS)

@@ -1,13 +1,16 @@
-//! Cooperative scheduling, so that a driver on the same thread can renew the lease.
+//! Cooperative scheduling, so that the user's work does not starve the *driver*: the async task
+//! that renews the worker's lease, possibly on the same thread.
 //!
-//! A loop runs thousands of futures inside one task of the executor. If it polled all that are
-//! ready before it yielded, the driver might not run until the lease has expired. So each poll of a
-//! loop has a budget, and the futures that exceed it wait for the next poll.
+//! The loop of `run_each` or `run_tasks` runs thousands of futures inside one task of the executor.
+//! If it polled all that are ready before it yielded, the driver might not run until the lease has
+//! expired. So each poll of a loop has a budget, and the futures that exceed it wait for the next
+//! poll.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
-/// Limits how many futures one poll of a loop serves.
+/// Limits how many futures one poll of a loop serves, by counting their polls since the last
+/// refill.
 #[derive(Default)]
 pub(super) struct Budget(AtomicUsize);
 
@@ -20,7 +23,9 @@ impl Budget {
         self.0.swap(0, Ordering::Relaxed)
     }
 
-    /// Spends `polls`, and yields if that exceeds the budget. `FuturesUnordered` then yields too.
+    /// Spends `polls`. If that exceeds the budget, asks to be polled again and returns `Pending`. A
+    /// `FuturesUnordered` whose futures wake themselves like this stops polling the others, so the
+    /// whole loop yields.
     pub(super) fn poll_spend(&self, cx: &Context<'_>, polls: usize) -> Poll<()> {
         let spent_before = self.0.fetch_add(polls, Ordering::Relaxed);
         if spent_before + polls <= Self::POLLS {

@@ -9,7 +9,7 @@ pub(super) enum WorkOutcome<E> {
     Returned(Result<(), E>),
     /// Holds the description of the panic.
     Panicked(String),
-    /// The work missed its drain deadline.
+    /// The work was told to end, had not returned by its deadline, and was cancelled.
     Dropped,
 }
 
@@ -33,8 +33,8 @@ impl<E: Display> WorkOutcome<E> {
     }
 }
 
-/// Drops the user's future. A panic in its destructor reaches the panic hook, but not the other
-/// work.
+/// Calls `drop_work`, which drops the user's future, and catches a panic in its destructor. The
+/// panic hook still reports that panic, but it does not bring down the other work in the loop.
 pub(super) fn cancel(drop_work: impl FnOnce()) {
     _ = catch_unwind(AssertUnwindSafe(drop_work));
 }

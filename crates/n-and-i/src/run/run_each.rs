@@ -1,13 +1,14 @@
-//! The loop that runs one task per partition.
+//! The loop that runs one *partition task*, a call of the user's work, for each owned partition.
 //!
 //! A rebalance moves only a few partitions, and a failure usually affects only one, so the work on
 //! the others must not be interrupted. Each owned partition therefore has its own future,
 //! [`restart_while_owned`], which runs the user's work until the partition is gone. The loop itself
 //! only starts these futures, and tells the driver whether any work is running.
 //!
-//! The loop and the driver meet in the worker's *hub*. Each call of the work has a *life*, which
-//! tracks its lease on the partition. The *budget* limits how many futures are polled before the
-//! loop yields, so that a driver on the same thread can renew.
+//! The *driver* renews the lease in the background, and shares the worker's *hub* with the loop.
+//! Each partition task has a *life*, which tracks its lease on the partition. After a revocation
+//! the task *drains*: it finishes its in-flight jobs. The *budget* limits how many futures are
+//! polled before the loop yields, so that a driver on the same thread can renew.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Display;
@@ -44,7 +45,7 @@ impl Peers<Partitions> {
     /// such as a cache or a connection.
     ///
     /// - **A task must return within the [drain timeout](crate::Config::with_time_to_finish)**, 20
-    ///   seconds by default. Otherwise it is cancelled, with the event `work dropped`.
+    ///   seconds by default. Otherwise it is cancelled, and the warning `work dropped` is logged.
     /// - **A task that returns early, fails or panics is restarted** with exponential backoff, from
     ///   a second up to a minute. Errors are logged as `work failed`.
     /// - **If a registry outage outlasts the lease**, all tasks end, and restart after the outage.
@@ -74,8 +75,8 @@ impl Peers<Partitions> {
     /// ```
     ///
     /// # Errors
-    /// Returns the first error of a task during shutdown, when tasks are no longer restarted. The
-    /// other tasks drain first.
+    /// Returns the first error with which a task ends during shutdown, once all other tasks have
+    /// ended too. An earlier error only restarts its task.
     ///
     /// # Panics
     /// If the [`Registry`](crate::Registry) or the [`Runtime`](crate::Runtime) panicked in the
@@ -87,8 +88,11 @@ impl Peers<Partitions> {
         E: Display,
     {
         let hub = Arc::clone(&self.hub);
-        // This loop always reports the end of a drain, so it may have the whole drain timeout.
+        // A *manual loop*, in which the user reads the changes, gets a shorter drain timeout
+        // because it might never report that it has drained. This loop always does, so it gets the
+        // full one.
         hub.set_manual_loop(false);
+        // Release each revoked partition as soon as its own task has ended.
         hub.enable_partition_tasks();
         let budget = Budget::default();
         // The partitions that have a future in `tasks`.
@@ -97,6 +101,7 @@ impl Peers<Partitions> {
         // Owned partitions that may still need a future.
         let mut to_start = VecDeque::from(hub.partitions());
         let mut first_error = None;
+        // The most partitions that the user allows this worker to own, if there is such a limit.
         let limit = hub.with_worker(|worker| worker.machine().max_partitions()).flatten();
         let limit = limit.map_or(usize::MAX, |max| max.get() as usize);
         // Borrow these, so that the closure and the futures inside it can share them.
@@ -105,9 +110,9 @@ impl Peers<Partitions> {
         poll_fn(move |cx| {
             budget.refill();
             loop {
-                // The lease respects the worker's limit, but that is not enough. A task that waited
-                // in `Partition::live` may still clean up after its partition is gone and another
-                // was granted. Count the tasks, so that no more than the limit run.
+                // The worker never owns more than `limit` partitions, but it could have more tasks:
+                // one that waited in `Partition::live` may still be cleaning up after its partition
+                // is gone and another was granted. So apply the limit to the tasks too.
                 let room = limit.saturating_sub(started.len());
                 let mut allowed_starts = room.min(Budget::POLLS);
                 while allowed_starts > 0
@@ -122,7 +127,8 @@ impl Peers<Partitions> {
                     started.remove(&number);
                     first_error = first_error.take().or(error);
                     // If the partition was granted again while its task was ending, the loop above
-                    // skipped it as started. No further change would start it.
+                    // skipped it as started. Queue it again, because no further change would start
+                    // it.
                     if hub.lease_on(number).is_some() {
                         to_start.push_back(number);
                     }
@@ -148,7 +154,8 @@ impl Peers<Partitions> {
     }
 }
 
-/// Runs [`restart_while_owned`] within the budget. Returns the partition's number with the result.
+/// Runs [`restart_while_owned`], and charges each poll to the budget. Returns the partition's
+/// number with the result, so that the loop knows which future has ended.
 async fn run_budgeted<W, F, E>(hub: &Hub, budget: &Budget, number: i32, work: W) -> (i32, Option<E>)
 where
     W: FnOnce(Partition) -> F + Clone,
@@ -163,8 +170,8 @@ where
     (number, error.await)
 }
 
-/// Runs the work on a partition, and restarts it with backoff. Returns the error of work that fails
-/// during shutdown.
+/// Runs the work on a partition, and restarts it with backoff, until the worker no longer owns the
+/// partition. Returns the work's error if it fails during shutdown. Other errors are only reported.
 async fn restart_while_owned<W, F, E>(hub: &Hub, number: i32, work: W) -> Option<E>
 where
     W: FnOnce(Partition) -> F + Clone,
@@ -173,7 +180,8 @@ where
 {
     let group = hub.group.name();
     let mut backoff = Backoff::default();
-    // The consecutive failures on this partition. The worker reports them until this is dropped.
+    // The consecutive failures on this partition. The worker's status and load balancing see them
+    // until this is dropped.
     let mut streak: Option<Streak> = None;
     while let Some(task) = PartitionTask::working(hub, number) {
         let began = hub.time.now();
@@ -183,7 +191,8 @@ where
         }
         let outcome = run_once(partition, work.clone()).await;
 
-        // Read the task's state first, because dropping the task ends it.
+        // Read the task's state first. Dropping the task ends its life, which would look like a
+        // loss.
         let was_lost = !task.life.is_live();
         let token = task.life.token();
         let is_cancel_safe = task.life.is_cancel_safe();
@@ -193,6 +202,7 @@ where
         backoff.ran_for(now.saturating_duration_since(began));
         // Work that ended because it lost its partition did as it was told, and needs no backoff.
         let delay = if was_lost { None } else { Some(backoff.next_delay()) };
+        // Work that has declared that it loses nothing if it is cancelled needs no warning.
         if matches!(outcome, WorkOutcome::Dropped) && !is_cancel_safe {
             metrics::work_dropped(&hub.group);
             tracing::warn!(
@@ -242,6 +252,7 @@ where
     F: Future<Output = Result<(), E>>,
     E: Display,
 {
+    // The supervisor polls the work, and returns `None` instead once the drain deadline has passed.
     let supervisor = partition.supervisor();
     // Call `work` inside the future, so that a panic in the call itself is caught too.
     let work = AssertUnwindSafe(async move { work(partition).await }).catch_unwind();
@@ -252,7 +263,8 @@ where
     WorkOutcome::new(caught)
 }
 
-/// Keeps a partition task registered with the driver until it is dropped.
+/// Keeps a partition task registered with the driver until it is dropped. Meanwhile the driver
+/// updates its `life`, and does not release a revoked partition on which it is working.
 struct PartitionTask<'a> {
     hub: &'a Hub,
     life: Arc<SharedLife>,

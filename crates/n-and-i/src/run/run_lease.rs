@@ -2,11 +2,13 @@
 //!
 //! Work on an old lease must be gone before its tasks go to another worker, even if the work
 //! ignores the end of its lease. So the loop polls the work itself, checks the drain deadline
-//! before each poll, and drops the work at that deadline. Only then does it acknowledge the change
-//! to the driver, and start the work on the latest lease.
+//! before each poll, and drops the work at that deadline. Only then does it *acknowledge* the
+//! change, which tells the driver that the old tasks can be released, and start the work on the
+//! latest lease.
 //!
-//! The loop and the driver meet in the worker's *hub*. The *drain deadline* is the time after which
-//! another worker may be granted the tasks.
+//! The *driver* renews the lease in the background, and shares the worker's *hub* with the loop.
+//! Work *drains* while it finishes its in-flight tasks after its lease has ended. The *drain
+//! deadline* is the time after which another worker may be granted those tasks.
 
 use std::future::{pending, poll_fn};
 use std::pin::{Pin, pin};
@@ -26,8 +28,8 @@ impl<S> Peers<S> {
     ///
     /// Calls `work` once per lease. When [`Lease::is_live`] or [`Lease::ended`] reports the lease's
     /// end, `work` must finish its in-flight tasks and return. At the [drain
-    /// deadline](Lease::drain_window) it is dropped, with the event `work dropped`. Calls never
-    /// overlap.
+    /// deadline](Lease::drain_window) it is dropped, and the warning `work dropped` is logged.
+    /// Calls never overlap.
     ///
     /// When there is no task, wait with [`Lease::pause`]. If `work` returns while its lease is
     /// live, the worker leaves the group.
@@ -68,9 +70,10 @@ impl<S> Peers<S> {
     /// Returns the first error from `work`, also during a drain. The worker leaves the group
     /// immediately, so handle transient errors inside `work`.
     ///
-    /// `E` cannot carry a registry's error. If the registry [serves no
-    /// pairs](crate::Registry::serves_pairs), a worker with pairs logs an error and returns `Ok`
-    /// without running `work`. [`last_error`](crate::Handle::last_error) has the cause.
+    /// Errors of the registry are not returned, because `E` is the error type of `work`. If the
+    /// registry [serves no pairs](crate::Registry::serves_pairs), a worker with pairs logs an error
+    /// and returns `Ok` without running `work`. [`last_error`](crate::Handle::last_error) has the
+    /// cause.
     ///
     /// # Panics
     /// If `work` panics, or if the [`Registry`](crate::Registry) or the [`Runtime`](crate::Runtime)
@@ -79,7 +82,8 @@ impl<S> Peers<S> {
     where
         W: AsyncFnMut(Lease<S>) -> Result<(), E>,
     {
-        // This loop always acknowledges a drain, so it may have the whole drain timeout.
+        // A *manual loop*, in which the user reads the changes, gets a shorter drain timeout
+        // because it might never acknowledge. This loop always does, so it gets the full timeout.
         self.hub.set_manual_loop(false);
         // Start with the lease that the caller may already have read from the stream.
         let mut next = self.delivered.take();
@@ -88,7 +92,9 @@ impl<S> Peers<S> {
                 if !lease.is_live() {
                     continue;
                 }
-                // Requests take this lease's fencing token, so that they do not fence the work off.
+                // Make requests that this worker serves use this lease's fencing token. With the
+                // greater token of a newer lease, their writes would make a storage refuse those of
+                // the work.
                 self.hub.set_lease_in_work(Some(lease.clone().untyped()));
                 // The work is a temporary, so it is dropped at the end of this statement. That must
                 // happen before the acknowledgement below lets its tasks go to others.
@@ -119,22 +125,24 @@ impl<S> Peers<S> {
                 assert!(!self.has_panicked(), "the driver of this worker panicked");
                 return Ok(());
             }
+            // Wait for the next lease. `true` acknowledges the previous change meanwhile.
             let change = poll_fn(|cx| self.poll_change(cx, true)).await;
             next = change.and_then(|change| change.owned.ok());
-            // No work is running, so any revoked tasks are already drained.
+            // Acknowledge the new change at once: no work is running, so nothing has to drain.
             self.finished();
         }
     }
 
-    /// Polls the work until it returns, or returns `None` at the drain deadline. Stores the
-    /// following lease in `next`.
+    /// Polls the work until it returns, or returns `None` at the drain deadline. If the assignment
+    /// changes meanwhile, `next` is set to the newest lease, or to `None` if the worker owns
+    /// nothing.
     async fn supervise<F: Future>(
         &mut self,
         lease: &Lease<S>,
         mut working: Pin<&mut F>,
         next: &mut Option<Lease<S>>,
     ) -> Option<F::Output> {
-        // The drain deadline as it was at the first change, if later extensions must not count.
+        // A fixed drain deadline, which is set below if the lease's own one could move for ever.
         let mut drain_by: Option<Instant> = None;
         loop {
             let time = self.hub.time.clone();
@@ -151,9 +159,12 @@ impl<S> Peers<S> {
             });
             match event.await {
                 Wakeup::Change(change) => {
-                    // Freeze the deadline at its current value, so that nothing postpones it. There
-                    // are two exceptions, in which the driver extends the deadline on purpose: a
-                    // shutdown, and a lease whose renewals continue while it drains.
+                    // In a group with pairs or the legacy protocol, a new lease that covers the old
+                    // tasks shares their drain deadline, and each renewal postpones it. Work that
+                    // ignores the end of its lease would never be dropped, and the new work would
+                    // never start. So fix the deadline at its current value. That is not needed in
+                    // a shutdown, or for a lease with a renewable drain: there the driver extends
+                    // the deadline on purpose, up to a limit.
                     let is_stopping = change
                         .as_ref()
                         .is_none_or(|change| change.reason() == Some(Reason::Stopped));
@@ -169,7 +180,8 @@ impl<S> Peers<S> {
         }
     }
 
-    /// Polls for a change, the drain deadline, the work and the alarm, in this order.
+    /// Polls for a change, the drain deadline, the work and the alarm, in this order. `alarm`
+    /// completes when the lease's drain window closes, or at the fixed deadline `drain_by`.
     fn poll_event<F: Future, A: Future>(
         &mut self,
         cx: &mut Context<'_>,
@@ -178,6 +190,7 @@ impl<S> Peers<S> {
         working: Pin<&mut F>,
         alarm: Pin<&mut A>,
     ) -> Poll<Wakeup<S, F::Output>> {
+        // `false`: the work still runs, so no change is acknowledged yet.
         if !self.is_terminated()
             && let Poll::Ready(change) = self.poll_change(cx, false)
         {
@@ -185,7 +198,8 @@ impl<S> Peers<S> {
         }
         // Check the clock before the work is polled. If the process was frozen past the deadline,
         // the alarm may not have fired yet, and the work would resume on tasks that another worker
-        // owns by now.
+        // owns by now. Ask `is_live` too, because its `false` is final: no late renewal then
+        // revives a lease whose work was dropped.
         let is_late = drain_by.is_some_and(|deadline| self.hub.time.now() >= deadline);
         if is_late || (!lease.may_finish() && !lease.is_live()) {
             return Poll::Ready(Wakeup::DeadlinePassed);

@@ -1,4 +1,4 @@
-//! The loop that runs one future in the whole group.
+//! The loop that runs the user's work on only one worker of the group at a time.
 
 use std::fmt::Display;
 
@@ -11,8 +11,8 @@ impl Peers<Partitions> {
     /// wait to take over.
     ///
     /// The work runs on the owner of partition 0, the only partition of a
-    /// [`Config::singleton`](crate::Config::singleton). It drains and restarts as in
-    /// [`run_each`](Peers::run_each).
+    /// [`Config::singleton`](crate::Config::singleton). It is told to end, cancelled and restarted
+    /// as in [`run_each`](Peers::run_each).
     ///
     /// ```
     /// # use std::time::Duration;
@@ -31,7 +31,7 @@ impl Peers<Partitions> {
     /// ```
     ///
     /// # Errors
-    /// Returns an error of `work` during shutdown, when it is no longer restarted.
+    /// Returns the error if `work` fails during shutdown. An earlier error only restarts `work`.
     ///
     /// # Panics
     /// If the [`Registry`](crate::Registry) or the [`Runtime`](crate::Runtime) panicked in the
@@ -47,7 +47,8 @@ impl Peers<Partitions> {
             if partition.number() == 0 {
                 return work(partition).await;
             }
-            // The group has further partitions. Hold them idle: a return would cause restarts.
+            // The group was configured with several partitions, and this one has no work. Wait
+            // until it is lost, because `run_each` would keep restarting a closure that returns.
             partition.ended().await;
             Ok(())
         })

@@ -1,11 +1,13 @@
 //! The loop that runs one future per task.
 //!
-//! It is `run_each` with a [`Runner`] as each partition's work, so it drains and releases
-//! partitions by the same rules. One [`Loader`] calls the user's source, and sends each runner its
-//! partition's tasks. A *run* is one call of the user's work on one task.
+//! It is `run_each` with a [`Runner`] as each partition's work, so it ends work and releases
+//! partitions by the same rules. One [`Loader`] *loads* the list of tasks from the user's
+//! [`TaskSource`], and sends each runner its partition's tasks. A *run* is one call of the user's
+//! work on one task.
 //!
-//! Pure state machines make the decisions: the schedule which partitions to load when, the roster
-//! which run to start, stop or cancel, and the pacer how fast runs may start.
+//! Three pure state machines make the decisions. `schedule` decides which partitions to load when,
+//! `roster` decides which run to start, stop or cancel, and `pacer` decides how fast runs may
+//! start.
 
 mod loader;
 mod pacer;
@@ -71,7 +73,8 @@ impl Peers<Partitions> {
     /// ```
     ///
     /// # Errors
-    /// Returns the first error of a task that drains during shutdown. The other tasks drain first.
+    /// Returns the first error with which a task ends during shutdown, once all other tasks have
+    /// ended too. An earlier error only restarts its task.
     ///
     /// # Panics
     /// If the [`Registry`](crate::Registry) or the [`Runtime`](crate::Runtime) panicked in the
@@ -90,6 +93,7 @@ impl Peers<Partitions> {
         let mut runners = pin!(self.run_each(move |partition| async move {
             let subscription = subscriptions.subscribe(partition.number());
             Runner::new(shared, partition, subscription).run(work).await;
+            // The runner restarts failed tasks itself, and leaves a shutdown error in `shared`.
             Ok::<(), Infallible>(())
         }));
         poll_fn(|cx| {

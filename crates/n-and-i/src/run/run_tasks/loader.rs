@@ -1,4 +1,5 @@
-//! Calls the user's loader, and divides the result among the partitions.
+//! Calls the user's load function, which lists the tasks, and divides the result among the
+//! partitions.
 //!
 //! One query for all partitions is much cheaper than one for each, so a worker has a single loader.
 //! It makes one call at a time: when the schedule says so, or when a new runner or a `Reloader`
@@ -33,7 +34,8 @@ use crate::telemetry::metrics;
 use crate::telemetry::plain::PlainKey;
 use crate::worker::Hub;
 
-/// How many keys are hashed between two yields.
+/// How many loaded tasks are sorted into partitions between two yields. Without the yields, a large
+/// result would block the thread, which may also have to renew the lease.
 const KEYS_PER_POLL: usize = 1_024;
 
 /// The tasks from one load, by partition.
@@ -45,14 +47,15 @@ pub(super) struct Loader<K, V> {
     hub: Arc<Hub>,
     subscriptions: Arc<Subscriptions<K, V>>,
     partition_count: i32,
-    /// A source may return all tasks in every load, so only the first key of a partition that was
-    /// not asked for is logged.
+    /// Whether a load has returned a task of a partition that was not asked for. That is logged
+    /// only once, because a source may return all tasks in every load.
     has_logged_foreign_key: bool,
 }
 
 impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
     /// Returns the loader, and the subscriptions through which runners receive its results.
     pub(super) fn new(source: TaskSource<K, V>, hub: Arc<Hub>) -> (Self, Arc<Subscriptions<K, V>>) {
+        // Storing the count also tells the user's `Reloader`s that `run_tasks` has started.
         let count = || hub.group.partitions().unwrap_or(1);
         let partition_count = *source.reloader.partition_count.get_or_init(count);
         let subscriptions = Subscriptions::new(source.reloader());
@@ -66,7 +69,8 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
         (loader, subscriptions)
     }
 
-    /// Serves the schedule and the requests until the future is dropped.
+    /// Makes the loads that are due or requested, delivers their results to the runners, and
+    /// answers the requests. Runs until the future is dropped.
     pub(super) async fn run(mut self) -> Infallible {
         let time = self.hub.time.clone();
         let mut schedule = LoadSchedule::new(time.now(), self.source.period);
@@ -75,6 +79,8 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
             // While a request is unanswered, the next call is due at once.
             let due = if requests.is_empty() { schedule.due() } else { Instant::ORIGIN };
             let new = self.next_requests(due).await;
+            // Pick the runners before the load. If a partition is lost and regained during the
+            // load, its new runner must not get this result, which may be outdated by then.
             let subscribers = self.subscriptions.current();
             let owned = subscribers.keys().copied().collect();
             requests.update(new, &owned);
@@ -88,15 +94,18 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
                     let results = lists.into_iter().map(|(partition, list)| (partition, Ok(list)));
                     let accepted = deliver(&subscribers, results).collect().await;
                     requests.handle_applied(&accepted);
-                    // A runner that did not accept its list has lost its partition during the call.
+                    // If a request still waits for one of the call's partitions, its runner has not
+                    // accepted the list. So the partition was lost during the call.
                     requests.handle_lost(|partition| call.partitions.contains(partition));
                 }
                 Err(error) => {
                     let failing = schedule.handle_failure(time.now(), &call);
                     let results = failing.iter().map(|&partition| (partition, Err(error.clone())));
-                    // Counting drains the stream, which waits until the runners have the error.
+                    // Read the stream to its end, only to wait until the runners have the error.
                     deliver(&subscribers, results).count().await;
                     requests.handle_lost(|partition| !self.subscriptions.contains(*partition));
+                    // Neither set covers the other: `failing` omits partitions that were reported
+                    // before, and in an outage it adds some that were not in this call.
                     let affected = &failing | &call.partitions;
                     requests.handle_failure(&affected, &error);
                 }
@@ -104,7 +113,7 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
         }
     }
 
-    /// Waits for requests, but no longer than until `due`.
+    /// Waits for a request, but no longer than until `due`. Returns all that have arrived.
     async fn next_requests(&mut self, due: Instant) -> Vec<LoadRequest> {
         // Yield even if a call is due, or a source that is always ready would block the thread.
         yield_now().await;
@@ -115,8 +124,9 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
                 first = request;
             }
         }
-        // `run_each` starts the runners of a large grant over several polls. Yield for each that is
-        // still missing, so that one load covers the whole grant.
+        // When the worker gains many partitions, `run_each` starts their runners over several
+        // polls. Yield once for each runner that is still missing, so that one load covers them
+        // all.
         for partition in self.hub.partitions() {
             if !self.subscriptions.contains(partition) {
                 yield_now().await;
@@ -156,7 +166,8 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
         Ok(self.divide(tasks, lists).await)
     }
 
-    /// Adds each task to its partition's list, and logs an example of the tasks that have no list.
+    /// Adds each task to its partition's list, and ignores a task whose partition has none in
+    /// `lists`. Logs an example of the ignored tasks.
     async fn divide(&mut self, tasks: Vec<(K, V)>, mut lists: Lists<K, V>) -> Lists<K, V> {
         let group = self.hub.group.name();
         // The first key that maps to no partition at all, such as a negative id.
@@ -193,6 +204,7 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
         lists
     }
 
+    /// Warns of one key in each partition for which the load returned a key more than once.
     fn log_duplicates(&self, lists: &Lists<K, V>) {
         let group = self.hub.group.name();
         for (partition, list) in lists {
@@ -209,8 +221,9 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
     }
 }
 
-/// Sends each runner its result. Returns a stream of the partitions whose runners accept it. The
-/// stream ends once all of them have applied their results.
+/// Sends each runner its result. Returns a stream of the partitions whose runners accept it, which
+/// a runner does unless it has lost its partition. Each runner drops its clone of `receipt` when it
+/// has applied its result, so the stream ends once all have done so.
 fn deliver<K, V>(
     subscribers: &Subscribers<K, V>,
     results: impl Iterator<Item = (i32, Result<TaskList<K, V>, String>)>,

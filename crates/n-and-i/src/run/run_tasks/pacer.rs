@@ -1,9 +1,9 @@
 //! Spaces the starts of a worker's tasks, as a pure state machine.
 //!
-//! A grant can bring thousands of tasks, whose starts together could overload the user's servers.
-//! The rate limit is for the whole worker, but each partition has its own *runner*, the future that
-//! starts its tasks. So the runners queue here for each start, and the first in the queue may go
-//! once enough time has passed since the previous start.
+//! Newly gained partitions can bring thousands of tasks, whose starts together could overload the
+//! user's servers. The rate limit is for the whole worker, but each partition has its own *runner*,
+//! the future that starts its tasks. So the runners queue here for each start, and the first in the
+//! queue may go once enough time has passed since the previous start.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use n_and_i_core::Instant;
 
-/// How far starts may catch up after a late timer. It also bounds a burst, at a tenth of the rate.
+/// How far the starts may fall behind their schedule and still be made up for, as after a late
+/// timer. This also limits a burst, to about a tenth of the starts per second.
 const SLACK: Duration = Duration::from_millis(100);
 
 /// A queue of the partitions that want to start a task. Each has at most one place, so they start
@@ -22,9 +23,11 @@ const SLACK: Duration = Duration::from_millis(100);
 pub(super) struct Pacer<W> {
     /// The time between two starts.
     spacing: Duration,
+    /// The earliest time of the next start.
     next_start: Instant,
     /// The number of the latest ticket.
     issued: u64,
+    /// The tickets in the order of their issue, each with a waker while it waits for others.
     queue: BTreeMap<StartTicket, Option<W>>,
 }
 
@@ -73,8 +76,8 @@ impl<W> Pacer<W> {
         StartTurn::Now
     }
 
-    /// Gives up a place in the queue. Returns the waker of the partition that is first now, if it
-    /// still waits for others.
+    /// Gives up a place in the queue. If the partition that is first now has left a waker, returns
+    /// it, and the caller must wake it.
     pub(super) fn leave(&mut self, ticket: StartTicket) -> Option<W> {
         self.queue.remove(&ticket);
         self.queue.values_mut().next()?.take()

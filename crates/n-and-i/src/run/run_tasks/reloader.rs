@@ -1,7 +1,7 @@
 //! Lets user code request a load, and wait until it is applied.
 //!
-//! A *load* is a call of the user's source, which lists the tasks. The worker's one *loader* makes
-//! these calls, and passes each result to a *runner*, which runs the tasks of one partition.
+//! A *load* is a call of the user's load function, which lists the tasks. The worker's one *loader*
+//! makes these calls, and passes each result to a *runner*, which runs the tasks of one partition.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -11,9 +11,10 @@ use futures_channel::{mpsc, oneshot};
 /// Makes this worker load its tasks now. Thread-safe and cheap to clone. See
 /// [`TaskSource::reloader`](crate::TaskSource::reloader).
 pub struct Reloader<K> {
+    /// Maps a key and the group's partition count to the key's partition.
     pub(super) partition_of: fn(&K, i32) -> i32,
     requests: mpsc::UnboundedSender<LoadRequest>,
-    /// Set when `run_tasks` starts.
+    /// The group's partition count, which is known only once `run_tasks` has started.
     pub(super) partition_count: Arc<OnceLock<i32>>,
 }
 
@@ -40,7 +41,7 @@ impl<K> Reloader<K> {
     ///
     /// Returns when a load that began after this call is applied. By then, new tasks have run up to
     /// their first wait, and the runs of removed or changed tasks are no longer live. It does not
-    /// wait for those runs to drain, or for starts that a [rate
+    /// wait for those runs to return, or for starts that a [rate
     /// limit](crate::TaskSource::with_max_start_rate) delays. Before `run_tasks` starts, there is
     /// nothing to load, and it returns at once.
     ///
@@ -66,7 +67,8 @@ impl<K> Reloader<K> {
     /// ```
     ///
     /// # Errors
-    /// Also if this worker does not own that partition.
+    /// As for [`reload`](Reloader::reload). Also [`ReloadError::NotOwned`] if this worker does not
+    /// own that partition, or `run_tasks` has not started.
     pub async fn reload_key(
         &self,
         key: &(impl ToOwned<Owned = K> + ?Sized),
@@ -76,12 +78,13 @@ impl<K> Reloader<K> {
         self.request(Some(partition)).await
     }
 
-    /// Requests the first load of a partition.
+    /// Requests the first load for a partition's new runner, without waiting for the result.
     pub(super) fn announce(&self, partition: i32) {
         self.requests.unbounded_send(LoadRequest { partition: Some(partition), reply: None }).ok();
     }
 
-    /// Returns the group's partition count, or `None` if `run_tasks` has not started yet.
+    /// Returns the group's partition count, or `None` if `run_tasks` has not started yet. Fails if
+    /// it has ended.
     fn count_if_started(&self) -> Result<Option<i32>, ReloadError> {
         if self.requests.is_closed() {
             return Err(ReloadError::Stopped);
@@ -89,6 +92,7 @@ impl<K> Reloader<K> {
         Ok(self.partition_count.get().copied())
     }
 
+    /// Requests a load of one partition, or of all for `None`, and waits for the loader's answer.
     async fn request(&self, partition: Option<i32>) -> Result<(), ReloadError> {
         let (reply, result) = oneshot::channel();
         // If the loader is gone, the failed send drops `reply`, and the next line reports that.
@@ -117,7 +121,8 @@ impl<K> fmt::Debug for Reloader<K> {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReloadError {
-    /// The loader failed, panicked or timed out. Running tasks continue, and the worker retries.
+    /// The load function failed, panicked or timed out. Running tasks continue, and the worker
+    /// retries.
     #[error("loading tasks failed: {error}")]
     Failed {
         /// The description of the failure.

@@ -1,11 +1,12 @@
 //! The requests that wait for a load.
 //!
-//! A request may need several calls of the loader, because failing partitions load separately. So
-//! each request keeps the set of partitions that it still waits for. It is answered when that set
-//! is empty, or when a call fails for one of them.
+//! A request may need several loads, because partitions that fail are loaded apart from the others.
+//! So each request keeps the set of partitions that it still waits for. It is answered when that
+//! set is empty, or when a load fails for one of them.
 //!
-//! A *load* is a call of the user's loader, which lists the tasks of some partitions. A request
-//! comes from a `Reloader`, or from a new *runner*: the future that runs one partition's tasks.
+//! A *load* is a call of the user's load function, which lists the tasks of some partitions. A
+//! request comes from a `Reloader`, or from a new *runner*: the future that runs one partition's
+//! tasks.
 
 use futures_channel::oneshot;
 
@@ -19,8 +20,10 @@ pub(super) struct Requests(Vec<PendingRequest>);
 struct PendingRequest {
     /// The partitions that have not been loaded since the request.
     remaining: Batch,
-    /// The request names one partition, so it fails if the worker does not own that partition.
+    /// Whether the request is for a single partition, such as that of a key. It then fails if the
+    /// worker does not own that partition.
     is_for_key: bool,
+    /// Where the answer goes. `None` if nobody waits for it, as for a new runner's request.
     reply: Option<oneshot::Sender<Result<(), ReloadError>>>,
 }
 
@@ -29,7 +32,7 @@ impl Requests {
         self.0.is_empty()
     }
 
-    /// Returns the partitions that each request waits for.
+    /// Returns the partitions that each request waits for, from which the next load is chosen.
     pub(super) fn wanted(&self) -> Vec<&Batch> {
         self.0.iter().map(|waiting| &waiting.remaining).collect()
     }
@@ -46,8 +49,8 @@ impl Requests {
         self.handle_lost(|partition| !owned.contains(partition));
     }
 
-    /// Stops waiting for lost partitions. That fails a request for one key, but not a request for
-    /// all partitions, which means those that the worker still owns.
+    /// Stops waiting for partitions that the worker has lost. A request for one key then fails. A
+    /// request for all partitions does not: it succeeds once the rest are loaded.
     pub(super) fn handle_lost(&mut self, is_lost: impl Fn(&i32) -> bool) {
         self.answer(|waiting| {
             waiting.remaining.retain(|partition| !is_lost(partition));
@@ -61,7 +64,8 @@ impl Requests {
         });
     }
 
-    /// Stops waiting for partitions whose runners have applied a load.
+    /// Stops waiting for partitions whose runners have applied a load. A request succeeds if it
+    /// waits for no others.
     pub(super) fn handle_applied(&mut self, partitions: &Batch) {
         self.answer(|waiting| {
             waiting.remaining.retain(|partition| !partitions.contains(partition));
@@ -69,8 +73,8 @@ impl Requests {
         });
     }
 
-    /// Fails each request that waits for one of the partitions. So a request causes at most one
-    /// failed call.
+    /// Fails each request that waits for one of the partitions, whose load has failed. Requests are
+    /// not retried, so each causes at most one failed load.
     pub(super) fn handle_failure(&mut self, partitions: &Batch, error: &str) {
         self.answer(|waiting| {
             if waiting.remaining.is_disjoint(partitions) {

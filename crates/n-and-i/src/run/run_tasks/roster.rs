@@ -1,9 +1,10 @@
 //! Reconciles a partition's runs with its loaded tasks, as a pure state machine.
 //!
-//! Each *load*, a call of the user's source, lists the tasks that should run. A *run* is one call
-//! of the user's work on one task. It cannot be replaced at once, because it needs time to drain,
-//! and two runs of one key must not overlap. So the roster keeps a state for each key, and tells
-//! the *runner*, which polls the partition's runs, which run to start, stop or cancel:
+//! Each *load*, a call of the user's load function, lists the tasks that should run. A *run* is one
+//! call of the user's work on one task. It cannot be replaced at once, because it needs time to
+//! finish what is in flight, and two runs of one key must not overlap. So the roster keeps a state
+//! for each key, and tells the *runner*, which polls the partition's runs, which run to start, stop
+//! or cancel:
 //!
 //! | state | the task is changed | is removed | its run ends | the timer fires |
 //! |---|---|---|---|---|
@@ -27,7 +28,7 @@ use crate::run::backoff::{Backoff, with_jitter};
 /// The tasks of one partition, from one load.
 pub(super) struct TaskList<K, V> {
     tasks: BTreeMap<K, V>,
-    /// The further values of keys that were loaded more than once.
+    /// For each key that the load returned more than once, its values after the first.
     duplicates: BTreeMap<K, Vec<V>>,
 }
 
@@ -46,11 +47,12 @@ impl<K: Ord + Clone, V: PartialEq> TaskList<K, V> {
         }
     }
 
+    /// Returns the number of distinct keys.
     pub(super) fn task_count(&self) -> usize {
         self.tasks.len()
     }
 
-    /// Returns one of the keys that were loaded more than once.
+    /// Returns one of the keys that were loaded more than once, as an example for the warning.
     pub(super) fn duplicate(&self) -> Option<&K> {
         self.duplicates.keys().next()
     }
@@ -70,7 +72,7 @@ pub(super) enum RunCommand<K, V> {
     Start(Arc<(K, V)>),
     /// The task is removed or changed. Its run, if any, must return by this deadline.
     Stop(K, Instant),
-    /// The run has missed its deadline.
+    /// The run has missed the deadline of its `Stop`, and must be dropped.
     Cancel(K),
 }
 
@@ -79,16 +81,18 @@ pub(super) struct Roster<K, V> {
     entries: BTreeMap<K, RosterEntry<K, V>>,
     /// The deadline of each task that is `Stopping` or `Waiting`.
     timers: BTreeSet<(Instant, K)>,
-    /// The tasks that wait for their turn, oldest first. `None` without a rate limit.
+    /// The `Queued` tasks, by the time since which they wait. `None` without a rate limit.
     queue: Option<BTreeSet<(Instant, K)>>,
     outputs: VecDeque<RunCommand<K, V>>,
+    /// How long a run may take to return after it was told to stop.
     drain_timeout: Duration,
     /// Advances with each restart, so that tasks that fail together get different delays.
     jitter_seed: u32,
 }
 
+/// What the roster knows about one key.
 struct RosterEntry<K, V> {
-    /// What the latest load says, or `None` if the task is removed.
+    /// The key and value from the latest load, or `None` if the task is removed.
     listed: Option<Arc<(K, V)>>,
     state: RunState,
     backoff: Backoff,
@@ -107,6 +111,8 @@ enum RunState {
 }
 
 impl<K: Ord + Clone, V: PartialEq> Roster<K, V> {
+    /// Creates a roster without tasks. `is_paced` means that starts have a rate limit, so that each
+    /// task waits for a call of [`handle_turn`](Self::handle_turn).
     pub(super) fn new(drain_timeout: Duration, jitter_seed: u32, is_paced: bool) -> Self {
         Self {
             entries: BTreeMap::new(),
@@ -118,10 +124,12 @@ impl<K: Ord + Clone, V: PartialEq> Roster<K, V> {
         }
     }
 
+    /// Returns the next command for the runner, the oldest first.
     pub(super) fn poll_output(&mut self) -> Option<RunCommand<K, V>> {
         self.outputs.pop_front()
     }
 
+    /// Returns when [`handle_timeout`](Self::handle_timeout) must be called next.
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         self.timers.first().map(|&(time, _)| time)
     }
@@ -131,7 +139,8 @@ impl<K: Ord + Clone, V: PartialEq> Roster<K, V> {
         self.queue.as_ref().is_some_and(|queue| !queue.is_empty())
     }
 
-    /// Starts the task that has been queued for longest.
+    /// Starts the task that has been queued for longest. Call this when the rate limit allows a
+    /// start.
     pub(super) fn handle_turn(&mut self, now: Instant) {
         let Some((_, key)) = self.queue.as_mut().and_then(BTreeSet::pop_first) else { return };
         if let Some(RosterEntry { listed: Some(task), state, .. }) = self.entries.get_mut(&key) {
@@ -170,8 +179,8 @@ impl<K: Ord + Clone, V: PartialEq> Roster<K, V> {
         }
     }
 
-    /// Records that a run has ended and was dropped. Returns the delay before its restart, if it
-    /// ended without being told to.
+    /// Records that a run has ended and was dropped. If it ended without being told to, schedules
+    /// its restart, and returns the delay without jitter.
     pub(super) fn handle_end(&mut self, now: Instant, key: &K) -> Option<Duration> {
         let entry = self.entries.get_mut(key)?;
         match entry.state {
@@ -208,6 +217,7 @@ impl<K: Ord + Clone, V: PartialEq> Roster<K, V> {
                 }) => {
                     self.start(now, Arc::clone(task), *backoff);
                 }
+                // Any other timer is the deadline of a run that was told to stop.
                 _ => self.outputs.push_back(RunCommand::Cancel(key)),
             }
         }
@@ -233,7 +243,8 @@ impl<K: Ord + Clone, V: PartialEq> Roster<K, V> {
         self.entries.insert(task.0.clone(), RosterEntry { listed: Some(task), state, backoff });
     }
 
-    /// Tells the task's run to end, or forgets a task that has no run.
+    /// Tells the task's run to end, or forgets a task that has no run. The runner gets a `Stop` in
+    /// both cases, because it must also forget the task's failures.
     fn stop(&mut self, now: Instant, key: &K) {
         let Some(entry) = self.entries.get_mut(key) else { return };
         let deadline = now.saturating_add(self.drain_timeout);

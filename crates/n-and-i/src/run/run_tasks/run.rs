@@ -1,8 +1,8 @@
 //! The future of one run of a task.
 //!
 //! A *run* is one call of the user's work on one task. The *budget* limits how many runs are polled
-//! before the loop yields. A *receipt* tells the loader, by being dropped, that the list which
-//! started this run is applied.
+//! before the loop yields. The *loader* fetches the lists of tasks, and sends a *receipt* with
+//! each. It treats a list as applied once all clones of its receipt are dropped.
 
 use std::fmt::Display;
 use std::future::poll_fn;
@@ -18,10 +18,12 @@ use crate::ownership::Task;
 use crate::run::budget::Budget;
 use crate::run::outcome::{WorkOutcome, cancel};
 
-/// Runs `work` within the budget and the task's lease. The work is dropped before the future
-/// completes.
+/// Runs `work` on `task` until it returns, panics or misses the deadline of the task's lease. Each
+/// poll is charged to the budget. Returns the task's key and value with the outcome, after the work
+/// was dropped.
 ///
-/// This is no `async fn`, because that would store each argument twice, for every task.
+/// This is no `async fn`, because its future would store each argument twice, and there is one such
+/// future for every task.
 pub(super) fn run<K, V, W, F, E>(
     task: Task<K, V>,
     work: W,
@@ -36,8 +38,8 @@ where
     let mut run = Run { task, work: Some(work), future: None };
     poll_fn(move |cx| {
         ready!(budget.poll_spend(cx, 1));
-        // Drop the receipt at the end of the first poll. A reload waits for all receipts, and so
-        // returns only when the new tasks have run up to their first wait.
+        // Drop the receipt at the end of the first poll. `Reloader::reload` waits for all receipts,
+        // and so returns only when the new tasks have run up to their first wait.
         let _receipt = receipt.take();
         let caught = match catch_unwind(AssertUnwindSafe(|| run.poll(cx))) {
             Ok(polled) => ready!(polled).map(Ok),
@@ -59,7 +61,8 @@ where
     W: FnOnce(Task<K, V>) -> F,
     F: Future<Output = Result<(), E>>,
 {
-    /// Returns `None` if the work missed its drain deadline.
+    /// Calls the user's closure on the first poll, and polls its future. Returns `None` if the work
+    /// was told to end and has missed its deadline.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<(), E>>> {
         // A task that was stopped before its first poll never starts, and counts as returned.
         if let Some(work) = self.work.take()
@@ -78,7 +81,8 @@ where
     }
 }
 
-/// Ends the lease for clones of the task that outlive the run.
+/// Ends the task's lease with a deadline in the past. A clone of the [`Task`] that outlives the
+/// run, for example in a spawned future, then sees that it must stop at once.
 impl<K, V, W, F> Drop for Run<K, V, W, F> {
     fn drop(&mut self) {
         self.task.lease.stop(Instant::ORIGIN);

@@ -2,9 +2,10 @@
 //!
 //! A *run* is one call of the user's work on one task. The *roster* is the pure state machine that
 //! says which run to start, stop or cancel, and the runner does its I/O. The runner passes in the
-//! loaded lists, the ends of runs, the timers and the turns under the rate limit, and carries out
-//! the commands that come back. It also reports failures. A runner lives as long as the worker owns
-//! the partition without a break.
+//! lists of tasks that the worker's *loader* sends it, the ends of runs, the timers and the turns
+//! under the rate limit, and carries out the commands that come back. It also reports failures, for
+//! the worker's status and for load balancing. A runner lives as long as the worker owns the
+//! partition without a break.
 
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Display};
@@ -37,8 +38,8 @@ use crate::worker::Hub;
 pub(super) struct RunnerContext<E> {
     hub: Arc<Hub>,
     /// The budget for all runners together, which limits their work before `run_tasks` yields. A
-    /// runner charges it after its own poll, not before, so that each gets to do some work and a
-    /// busy partition cannot starve another.
+    /// runner charges it after it has polled its runs, not before, so that each runner gets to do
+    /// some work and a busy partition cannot starve another.
     pub(super) budget: Budget,
     /// Queues the runners for each start of a task. `None` without a rate limit.
     pacer: Option<Mutex<Pacer<Waker>>>,
@@ -52,10 +53,12 @@ impl<E> RunnerContext<E> {
         Self { hub, budget: Budget::default(), pacer, shutdown_error: Mutex::new(None) }
     }
 
+    /// Takes the first error of a task during shutdown, for `run_tasks` to return.
     pub(super) fn take_error(&self) -> Option<E> {
         self.error().take()
     }
 
+    /// Locks the pacer. Returns `None` without a rate limit.
     fn pacer(&self) -> Option<MutexGuard<'_, Pacer<Waker>>> {
         Some(self.pacer.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -76,26 +79,28 @@ impl<E> RunnerContext<E> {
 pub(super) struct Runner<'a, K, V, E> {
     shared: &'a RunnerContext<E>,
     partition: Arc<Partition>,
-    /// `None` once the partition's lease has ended.
+    /// The channel on which the loader sends this partition's lists. `None` once the partition's
+    /// lease has ended.
     subscription: Option<Subscription<K, V>>,
-    /// Held until the roster's outputs for the latest list are carried out, so that the loader does
-    /// not take the list for applied any earlier.
+    /// The receipt that came with the latest list. The loader treats the list as applied when this
+    /// is dropped, so it is held until the roster's commands for that list are carried out.
     receipt: Option<Receipt>,
     roster: Roster<K, V>,
-    /// This partition's place in the pacer's queue.
+    /// This partition's place in the pacer's queue, while a task waits for the rate limit.
     ticket: Option<StartTicket>,
-    /// The timer for the next deadline or turn, and when it fires.
+    /// The timer for the roster's next deadline or the next turn to start a task, and when it
+    /// fires.
     timer: Option<(Instant, BoxFuture<'static, ()>)>,
     /// The lease of each run, through which the runner tells the run to end.
     leases: BTreeMap<K, Arc<TaskLease>>,
     /// The consecutive failures of each task. The worker reports such a *streak* until it is
     /// dropped.
     failing_tasks: BTreeMap<K, Streak>,
-    /// A list has arrived since the worker gained the partition.
+    /// Whether a list has arrived since the worker gained the partition.
     has_loaded: bool,
-    /// Present while the partition's loads fail.
+    /// The streak that reports failed loads, while the partition's loads fail.
     failing_load: Option<Streak>,
-    /// Present while the latest list has a key twice.
+    /// The streak that reports a duplicate key, while the latest list has one.
     duplicate_key: Option<Streak>,
 }
 
@@ -105,6 +110,7 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
         partition: Partition,
         subscription: Subscription<K, V>,
     ) -> Self {
+        // Until its first list arrives, load balancing must not treat the partition as empty.
         shared.hub.record_task_count(partition.number(), Some(TaskCount::Loading));
         Self {
             shared,
@@ -132,6 +138,7 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
         W: FnOnce(Task<K, V>) -> F + Clone,
         F: Future<Output = Result<(), E>>,
     {
+        // Limits this runner's own runs. What they spend is charged to the shared budget below.
         let budget = &Budget::default();
         let mut runs = FuturesUnordered::new();
         let mut ended = pin!(self.partition.ended().fuse());
@@ -165,7 +172,8 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
         self.leases.values().for_each(|lease| lease.wake());
     }
 
-    /// Applies the results of loads, and returns an estimate of the effort in polls.
+    /// Applies the results that the loader has sent. Returns what to charge to the budget for that:
+    /// for each list, one poll per run.
     fn poll_deliveries(&mut self, cx: &mut Context<'_>) -> usize {
         let mut effort = 0;
         while let Some(subscription) = &mut self.subscription
@@ -183,6 +191,7 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
                 }
                 Err(error) => self.record_failed_load(&error),
             }
+            // Tell the loader that the partition was still owned when its result arrived.
             receipt.unbounded_send(self.partition.number()).ok();
             self.receipt = Some(receipt);
         }
@@ -204,7 +213,8 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
         self.timer = None;
     }
 
-    /// Uses the turns that are due, and returns the next deadline.
+    /// Starts the queued tasks that the rate limit allows now. Returns when the timer must fire: at
+    /// the roster's next deadline, or at this partition's next turn to start a task.
     fn poll_timeout(&mut self, cx: &Context<'_>) -> Option<Instant> {
         let turn = self.poll_turns(cx);
         self.roster.poll_timeout().into_iter().chain(turn).min()
@@ -226,12 +236,15 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
             self.roster.handle_turn(now);
             self.shared.leave_queue(self.ticket.take());
         }
-        // The task that this partition queued for may have been removed meanwhile.
+        // No task waits. If the partition still has a place in the queue, because its task was
+        // removed meanwhile, give it up, or it would block the other runners.
         self.shared.leave_queue(self.ticket.take());
         None
     }
 
-    /// Carries out a limited number of outputs, and asks for another poll if there were any.
+    /// Carries out the roster's commands, at most one budget's worth. `start` adds a new run to
+    /// those that are polled. Asks for another poll after any command, so that new runs get their
+    /// first poll and the remaining commands follow.
     fn poll_outputs(
         &mut self,
         cx: &Context<'_>,
@@ -266,13 +279,16 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
         Task { definition, lease }
     }
 
+    /// Tells the task's run, if it has one, to return by `deadline`. A deadline that has passed
+    /// makes the run drop its work on the next poll.
     fn stop(&self, key: &K, deadline: Instant) {
         if let Some(lease) = self.leases.get(key) {
             lease.stop(deadline);
         }
     }
 
-    /// Passes the end of a run to the roster, and reports a failure or a missed deadline.
+    /// Passes the end of a run to the roster, and reports a failure or a missed deadline. Keeps an
+    /// error during shutdown for `run_tasks` to return.
     fn handle_end(&mut self, (key, _): &(K, V), outcome: WorkOutcome<E>) {
         let hub = &self.shared.hub;
         let group = hub.group.name();
@@ -328,16 +344,18 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
         streak
     }
 
-    /// Reports a failed load, and says whether load balancing should move the partition for it.
+    /// Reports a failed load, marked with whether load balancing should move the partition for it.
     fn record_failed_load(&mut self, error: &str) {
         let streak = self.failing_load.take();
         let streak = self.record_failure(streak, None, format!("loading tasks failed: {error}"));
         let streak = if !self.has_loaded {
-            // No task runs here, so another worker can only do better.
+            // No list has ever arrived, so no task runs here, and another worker can only do
+            // better. An unmarked streak is a reason to move the partition.
             streak
         } else if self.leases.is_empty() {
-            // The last list has nothing to run. If all such partitions counted as failing, the
-            // whole worker would look broken.
+            // No task runs at present, usually because the last list was empty. Mark the failure as
+            // no reason to move: if all such partitions counted as failing, the whole worker would
+            // look broken.
             streak.for_bad_input()
         } else {
             // The tasks from the last list keep running here. The next owner would need a
@@ -347,7 +365,8 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
         self.failing_load = Some(streak);
     }
 
-    /// Reports that the latest list has `key` twice, or ends that report if there is no such key.
+    /// Reports that the latest list has `key` twice, or ends that report if `key` is `None`. It is
+    /// no reason to move the partition, because any other worker would load the same list.
     fn record_duplicate(&mut self, key: Option<&K>) {
         let streak = self.duplicate_key.take();
         self.duplicate_key = key.map(|key| {
@@ -356,6 +375,7 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
         });
     }
 
+    /// Tells load balancing how many tasks the partition has. `None` means that it is lost.
     fn set_task_count(&self, count: Option<usize>) {
         self.shared.hub.record_task_count(self.partition.number(), count.map(TaskCount::Known));
     }
@@ -367,6 +387,7 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
 
 impl<K, V, E> Drop for Runner<'_, K, V, E> {
     fn drop(&mut self) {
+        // A ticket that stayed in the pacer's queue would block all other runners.
         self.shared.leave_queue(self.ticket);
     }
 }

@@ -1,7 +1,9 @@
 //! Decides which partitions are loaded when, as a pure state machine.
 //!
-//! One bad row fails the whole call, and must not keep the tasks of all other partitions from
-//! loading. So the schedule finds the bad partitions by bisection, and loads them separately.
+//! A *call* is one call of the user's load function, which lists the tasks of a batch of
+//! partitions, usually from a database. One bad row fails the whole call, and must not keep the
+//! tasks of all other partitions from loading. So the schedule finds the bad partitions by
+//! bisection, and loads them separately.
 //!
 //! A *round* loads every owned partition, normally in one call. An error does not say whether one
 //! bad row caused it or the database is down, and a search would only add load to an outage. So a
@@ -13,9 +15,8 @@
 //! | as the probe | the round ends, and is retried with backoff |
 //! | after a success | its halves become *suspects*, which are loaded separately until they succeed |
 //!
-//! A *call* is one call of the user's loader, for a batch of partitions. A *request* asks for a
-//! load now, because of a `Reloader` or a new partition. Requested loads run between the calls of a
-//! round.
+//! A *request* asks for a load now, because of a `Reloader` or a new partition. Requested loads run
+//! between the calls of a round.
 
 #[cfg(test)]
 mod tests;
@@ -27,13 +28,14 @@ use n_and_i_core::Instant;
 
 use crate::run::backoff::Backoff;
 
-/// A round ends after this many failed calls. That is enough to find one bad partition among
-/// 16,384.
+/// A round ends after this many failed calls. That is enough for the bisection to find one bad
+/// partition among 16,384.
 const MAX_FAILURES: u32 = 16;
 /// A round also ends once its failed calls have taken this long, so that timeouts do not add up.
 const MAX_FAILING_TIME: Duration = Duration::from_secs(5);
-/// How far each probe is from the previous one. It is a prime, so that the probes visit every
-/// partition, and large, because bad partitions may be neighbours.
+/// How far each probed partition is from the previous one, modulo the number of candidates. It is a
+/// prime, so that the probes visit every partition, and large, because bad partitions may be
+/// neighbours.
 const PROBE_STRIDE: usize = 2_654_435_761;
 const NEVER: Instant = Instant::from_nanos(u64::MAX);
 
@@ -43,23 +45,29 @@ pub(super) type Batch = BTreeSet<i32>;
 /// The state of the periodic loads, and of the search for bad partitions.
 pub(super) struct LoadSchedule {
     period: Duration,
-    /// When the next round starts.
+    /// When the next round starts. A round sets this to `NEVER` when it begins, and brings it
+    /// forward again when it ends.
     due: Instant,
+    /// The round that is under way, if any.
     round: Option<Round>,
-    /// Disjoint batches that are kept apart from the healthy partitions, the least recently tried
-    /// first.
+    /// Disjoint batches that may contain a bad partition, the least recently tried first. Each is
+    /// loaded in a call of its own.
     suspects: Vec<Batch>,
     /// Delays the next round while no call succeeds.
     outage_backoff: Backoff,
     /// Delays the next round while only suspects fail.
     suspect_backoff: Backoff,
-    /// The position of the latest probe among its candidates.
+    /// The index of the partition that was probed last, among those that could have been chosen.
     probe_index: usize,
+    /// Whether the latest call succeeded. A requested call that fails after a success is blamed on
+    /// its partitions, not on an outage.
     last_call_succeeded: bool,
+    /// Whether the latest call served a request. If so, the next call belongs to the round that is
+    /// under way, even if requests wait.
     last_call_was_requested: bool,
 }
 
-/// One call of the user's loader.
+/// One call of the user's load function.
 pub(super) struct LoadCall {
     /// Never empty.
     pub(super) partitions: Batch,
@@ -71,12 +79,14 @@ pub(super) struct LoadCall {
 /// The progress of one attempt to load all owned partitions.
 #[derive(Default)]
 struct Round {
-    /// The partitions that have neither loaded nor failed as a single suspect.
+    /// The partitions that this round must still try. A partition leaves when it has loaded, or has
+    /// failed in a call of its own although the database is up.
     pending: Batch,
-    /// The partitions whose failure is reported already.
+    /// The partitions that `handle_failure` has already returned as failing in this round.
     reported: Batch,
     /// A call has succeeded during this round, so the database is up.
     has_succeeded: bool,
+    /// The number of failed calls.
     failures: u32,
     /// The total duration of the failed calls.
     failing_time: Duration,
@@ -97,7 +107,8 @@ impl LoadSchedule {
         }
     }
 
-    /// Returns when the next call is due, unless one is requested earlier.
+    /// Returns when the next call is due, unless one is requested earlier. During a round, that is
+    /// at once.
     pub(super) fn due(&self) -> Instant {
         if self.round.is_some() { Instant::ORIGIN } else { self.due }
     }
@@ -134,6 +145,7 @@ impl LoadSchedule {
             *self = Self::new(now, self.period);
         }
         self.last_call_succeeded = true;
+        // The loaded partitions are no longer suspects, and are done for this round.
         self.retain(|partition| !call.partitions.contains(partition));
         if let Some(round) = &mut self.round {
             round.has_succeeded = true;
@@ -143,10 +155,11 @@ impl LoadSchedule {
         }
     }
 
-    /// Records a failed call, and returns the partitions to report the failure for.
+    /// Records a failed call, and returns the partitions that should count it as a failure of their
+    /// own, in the worker's status and for load balancing.
     ///
-    /// A round reports each partition at most once. Otherwise the neighbours of a bad partition
-    /// would seem to keep failing while it is narrowed down.
+    /// A round reports each partition at most once. Otherwise the healthy partitions that share
+    /// several calls with a bad one during the bisection would seem to keep failing.
     pub(super) fn handle_failure(&mut self, now: Instant, call: &LoadCall) -> Batch {
         let follows_success = std::mem::take(&mut self.last_call_succeeded);
         let round = match &mut self.round {
@@ -181,7 +194,9 @@ impl LoadSchedule {
         unreported
     }
 
-    /// Returns the round's next batch. Ends the round if it has none.
+    /// Returns the round's next batch: a probe if a call has failed and none has succeeded.
+    /// Otherwise the healthy partitions come first, and then the suspects. Ends the round if
+    /// nothing is left.
     fn next_in_round(&mut self, now: Instant) -> Option<Batch> {
         let round = self.round.as_ref()?;
         let batch = if round.failures > 0 && !round.has_succeeded {
@@ -195,15 +210,16 @@ impl LoadSchedule {
         batch
     }
 
-    /// Returns the suspect with the most `pending` partitions, because it holds up the most tasks.
+    /// Returns the `pending` partitions of the suspect that has the most of them, because that
+    /// suspect holds up the most tasks.
     fn largest_suspect(&self, pending: &Batch) -> Option<Batch> {
         // `max_by_key` returns the last of equals. Reverse, so that the least recently tried wins.
         let suspects = self.suspects.iter().rev().map(|suspect| suspect & pending);
         suspects.filter(|batch| !batch.is_empty()).max_by_key(Batch::len)
     }
 
-    /// Picks one partition to probe. Suspects take part, because they may be the only ones that
-    /// load by now.
+    /// Picks one partition whose load will show whether the database is up. Suspects are candidates
+    /// too, because they may have been repaired while all other partitions have gone bad.
     fn next_probe(&mut self) -> Option<Batch> {
         let round = self.round.as_ref()?;
         // If the failed call had only one partition, probing that one again would show nothing.
@@ -214,8 +230,9 @@ impl LoadSchedule {
         candidates.iter().nth(self.probe_index).map(|&partition| Batch::from([partition]))
     }
 
-    /// Returns a batch for the oldest request. Other requests share it, unless that would mix
-    /// suspects with others.
+    /// Returns a batch for the oldest request: its healthy partitions, or if it has none, those in
+    /// one suspect. The batch includes what other requests want from the same healthy set or
+    /// suspect.
     fn next_requested(&self, requests: &[&Batch]) -> Option<Batch> {
         let oldest = requests.first()?;
         let wanted: Batch = requests.iter().copied().flatten().copied().collect();
@@ -229,7 +246,7 @@ impl LoadSchedule {
     /// Brings the next round forward after a requested call has failed, so that the round retries
     /// its partitions.
     fn retry_requested(&mut self, now: Instant, partitions: &Batch, follows_success: bool) {
-        // The retry of a suspect is scheduled already.
+        // If only suspects have failed, there is nothing to do: their retry is scheduled already.
         let Some(partitions) = self.healthy_among(partitions) else { return };
         // The database worked a moment ago, so these partitions are probably bad, such as one that
         // the worker has just gained. Keep them apart, or they would fail the next load of the
@@ -238,8 +255,8 @@ impl LoadSchedule {
             self.suspects.push(partitions);
         }
         // If a round fell due during this call, postpone it by the backoff too, instead of retrying
-        // at once. Do that only after the first failure, or a stream of failing requests would
-        // postpone the round forever.
+        // at once. Do that only if the previous call succeeded, or a stream of failing requests
+        // would postpone the round forever.
         if follows_success && self.due <= now {
             self.due = NEVER;
         }

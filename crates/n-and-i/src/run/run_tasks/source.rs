@@ -1,4 +1,4 @@
-//! The user's loader and its settings.
+//! The user's load function, which lists the tasks for `run_tasks`, and its settings.
 
 use std::fmt::{self, Display};
 use std::num::NonZeroU32;
@@ -10,8 +10,8 @@ use futures_core::future::BoxFuture;
 use super::reloader::{LoadRequest, Reloader};
 use crate::config::{ConfigError, Key};
 
-/// The user's loader, boxed and with its error as text, so that a source names only its key and
-/// value types.
+/// The user's load function. Its future is boxed and its error is turned into text, so that
+/// [`TaskSource`] needs no type parameters for them.
 type Load<K, V> = dyn FnMut(Vec<i32>) -> BoxFuture<'static, Result<Vec<(K, V)>, String>> + Send;
 
 /// Supplies the tasks for [`run_tasks`](crate::Peers::run_tasks), as pairs of a [key](Key) and a
@@ -19,10 +19,13 @@ type Load<K, V> = dyn FnMut(Vec<i32>) -> BoxFuture<'static, Result<Vec<(K, V)>, 
 #[must_use = "it loads nothing until it is passed to `run_tasks`"]
 pub struct TaskSource<K, V = ()> {
     pub(super) load: Box<Load<K, V>>,
+    /// The pause between two loads of all owned partitions.
     pub(super) period: Duration,
     pub(super) timeout: Duration,
+    /// The most tasks that may start per second. `None` without a limit.
     pub(super) start_rate: Option<NonZeroU32>,
     pub(super) reloader: Reloader<K>,
+    /// Receives the requests that `reloader` and its clones send.
     pub(super) requests: UnboundedReceiver<LoadRequest>,
 }
 
@@ -84,8 +87,9 @@ impl<K, V> TaskSource<K, V> {
     ///
     /// Use it if a start is expensive for something else, such as a server from which each task
     /// restores its state. The limit is per worker, so divide that server's capacity by the number
-    /// of workers. Up to a tenth of `per_second` can start together. Partitions take turns, and a
-    /// task that waits for its start delays no hand-off.
+    /// of workers. Up to a tenth of `per_second` can start together. Partitions take turns to start
+    /// a task. A task that still waits for its start does not delay its partition's move to another
+    /// worker.
     ///
     /// # Errors
     /// If the rate is zero.
@@ -102,6 +106,7 @@ impl<K, V> TaskSource<K, V> {
     }
 }
 
+/// Returns `value`, or an error that names the setting `field` if it is shorter than a millisecond.
 fn at_least_a_millisecond(field: &'static str, value: Duration) -> Result<Duration, ConfigError> {
     if value < Duration::from_millis(1) {
         return Err(ConfigError::DurationTooShort { field, value });

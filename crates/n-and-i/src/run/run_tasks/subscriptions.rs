@@ -1,12 +1,12 @@
 //! The channels from the loader to the runners.
 //!
-//! The *loader* calls the user's source, which lists the tasks. Each *runner* runs the tasks of one
-//! partition.
+//! A *load* is a call of the user's function that lists the tasks, and the *loader* makes these
+//! calls. Each *runner* runs the tasks of one partition.
 //!
-//! A worker can lose a partition and regain it while a load is under way. That load may be older
-//! than what the owner in between has seen, so it must not be applied. Each runner therefore has
-//! its own channel, and the loader picks the channels before it loads. The old result then goes to
-//! the old runner's channel, which is closed.
+//! A worker can lose a partition and regain it while a load is under way. The worker that owned it
+//! in between may have seen a newer list, so applying that load's result could bring back a task
+//! that was removed or changed. Each runner therefore has its own channel, and the loader picks the
+//! channels before it loads. The old result then goes to the old runner's channel, which is closed.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -33,6 +33,7 @@ pub(super) type Subscribers<K, V> = BTreeMap<i32, UnboundedSender<Delivery<K, V>
 /// The channels of all runners, shared between the runners and the loader.
 pub(super) struct Subscriptions<K, V> {
     subscribers: Mutex<Subscribers<K, V>>,
+    /// Asks the loader for the first load of a new runner.
     reloader: Reloader<K>,
 }
 
@@ -54,7 +55,8 @@ impl<K, V> Subscriptions<K, V> {
         self.lock().get(&partition).is_some_and(|sender| !sender.is_closed())
     }
 
-    /// Returns the channels of the runners that listen now, and forgets the others.
+    /// Returns the channels of the runners that listen now, and forgets the others. The loader
+    /// calls this before a load, and sends the result only to these channels.
     pub(super) fn current(&self) -> Subscribers<K, V> {
         let mut subscribers = self.lock();
         subscribers.retain(|_, sender| !sender.is_closed());

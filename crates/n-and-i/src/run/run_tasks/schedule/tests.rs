@@ -17,6 +17,7 @@ struct Bench {
 }
 
 impl Bench {
+    /// Creates a worker that owns `count` partitions. Every call that includes a `bad` one fails.
     fn new(count: i32, bad: impl IntoIterator<Item = i32>) -> Self {
         Self {
             schedule: LoadSchedule::new(Instant::ORIGIN, PERIOD),
