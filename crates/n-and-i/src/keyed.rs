@@ -1,12 +1,13 @@
-//! State for each key, stored before it is acknowledged.
+//! A value in memory for each key, whose updates are stored before they are acknowledged.
 //!
 //! [`Shards`] admits requests, and gives each a *guard*. While a guard exists, it delays the
 //! *hand-off* of a revoked partition to its next owner. This module adds the keys:
 //!
 //! - `entry` has the rules for one key, as a pure state machine. Read it first.
 //! - `table` holds a worker's entries behind a lock, and unloads the idle ones.
-//! - `visit` and `watch` run in handlers. They change entries, and wait.
-//! - `jobs` runs in the partition's task. It alone calls the storage.
+//! - `visit` and `watch` run in the user's request handlers. They change entries, and wait.
+//! - `jobs` runs in the *partition's task*, the work of `run_each` that calls `serve`. It alone
+//!   calls the storage.
 
 mod entry;
 mod error;
@@ -72,13 +73,16 @@ const DEFAULTS: KeyedSettings = KeyedSettings {
 /// ```
 #[doc(alias("actor", "entity", "write_through", "cache"))]
 pub struct KeyedState<S: Storage> {
+    /// Holds no values. It only issues the guards that delay a hand-off.
     shards: Shards<Admission>,
     table: Arc<KeyTable<S>>,
     storage: Arc<S>,
+    /// Logs and counts the errors of the storage.
     failures: Arc<StorageFailures>,
 }
 
-/// The state of each partition in [`KeyedState::shards`]. Only the guards on it matter.
+/// The placeholder that [`KeyedState::shards`] holds as each partition's state. It is empty,
+/// because that `Shards` is used only for its guards, and the values are kept elsewhere.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct Admission;
@@ -95,8 +99,9 @@ impl<S: Storage> KeyedState<S> {
         }
     }
 
-    /// Sets how long a key stays in memory after its last use. The default is 5 minutes. The check
-    /// runs four times in that period, but at most four times a second.
+    /// Sets how long a key stays in memory after its last use. The default is 5 minutes. Idle keys
+    /// are looked for after each quarter of that time, but at least once a minute and at most four
+    /// times a second.
     #[must_use]
     #[doc(alias("ttl", "passivation"))]
     pub fn with_idle_timeout(self, timeout: Duration) -> Self {
@@ -115,7 +120,8 @@ impl<S: Storage> KeyedState<S> {
     }
 
     /// Sets how long a load or a save may take, including any wait for a connection. The default is
-    /// 10 seconds, and zero restores it. A hung save delays a hand-off for this long.
+    /// 10 seconds, and zero restores it. A hung save delays its partition's move to another worker
+    /// for this long.
     #[must_use]
     pub fn with_storage_timeout(self, timeout: Duration) -> Self {
         let timeout = if timeout.is_zero() { DEFAULTS.storage_timeout } else { timeout };
@@ -123,8 +129,8 @@ impl<S: Storage> KeyedState<S> {
         self
     }
 
-    /// Stops counting each call as a load of 1, so that you can [record](Self::record_load) load in
-    /// a unit of your own.
+    /// Stops counting each call as a load of 1 for load balancing, so that you can
+    /// [record](Self::record_load) load in a unit of your own.
     #[must_use]
     pub fn without_automatic_load(self) -> Self {
         self.table.settings(|settings| settings.counts_calls_as_load = false);
@@ -146,8 +152,9 @@ impl<S: Storage> KeyedState<S> {
         self.table.key_count()
     }
 
-    /// For the forwarding layer. While it has a guard, the partition admits calls even after its
-    /// revocation.
+    /// Returns the `Shards` from which the forwarding layer takes a guard for each request. While
+    /// such a guard exists, its partition still admits calls after a revocation, so the request can
+    /// finish.
     #[doc(hidden)]
     pub fn shards(&self) -> &Shards<Admission> {
         &self.shards
@@ -166,13 +173,16 @@ impl<S: Storage> KeyedState<S> {
     /// already. Errors of the storage go to the calls that they affect.
     pub async fn serve(&self, partition: &Partition) -> Result<(), ShardError> {
         let not_servable = ShardError::NotServable { partition: partition.number() };
-        // Each worker has its own clock object, so this finds a partition of another worker.
+        // Reject a `Partition` of another worker in this process. Each worker has its own clock
+        // object, so comparing the clocks tells the workers apart.
         if !partition.time().is(&self.handle().hub.time) {
             return Err(not_servable);
         }
+        // This window is open for as long as no other worker can have owned the partition since its
+        // task started.
         let window = partition.first_drain_window();
-        // Another worker may have owned the partition since this task started. End the task, so
-        // that a new one starts if the worker still owns the partition.
+        // The lease has ended, or another worker may have owned the partition in between. End the
+        // task, so that a new one starts if the worker still owns the partition.
         if !partition.is_live() || !window.is_open() {
             partition.retire();
             return Ok(());
@@ -188,7 +198,8 @@ impl<S: Storage> KeyedState<S> {
     ///
     /// The updates of a key run one at a time, each on a clone of the previous one's value. Those
     /// that arrive during a save share the next save. If `change` returns `Err` or panics, its
-    /// clone is discarded. An `Err` is returned only when the changes that it saw are stored.
+    /// clone is discarded. An `Err` from `change` is returned only once the earlier updates that
+    /// `change` saw are stored, because it may depend on them.
     ///
     /// If this future is cancelled, the change is either stored in full or not at all.
     ///
@@ -249,11 +260,13 @@ impl<S: Storage> KeyedState<S> {
         }
     }
 
-    /// Begins a call. Also returns a guard that holds a hand-off back, if the partition is live.
+    /// Begins a call on `key`. The visit keeps the key in memory. The guard, which the call gets
+    /// only if the partition is live, delays a hand-off until the call has ended.
     ///
     /// A call after the revocation may belong to a request that the forwarding layer admitted
     /// before it, so it is accepted for as long as any guard is left. But it gets no guard itself.
-    /// Otherwise overlapping calls could keep each other's way open, and the hand-off waiting.
+    /// Otherwise overlapping calls would always leave a guard, and the hand-off would go on
+    /// waiting.
     async fn admit<Kind>(
         &self,
         key: &S::Key,
@@ -267,7 +280,9 @@ impl<S: Storage> KeyedState<S> {
             return Ok((visit, guard));
         }
         drop(guard);
-        // The partition may have just arrived, and its task not have started yet.
+        // The partition admits no calls. If the worker has only just gained it, its task has not
+        // called `serve` yet, so wait for that. If the worker does not own it, `local` fails at
+        // once.
         let not_owner = StateError::NotOwner { partition };
         match self.shards.local(key).await {
             Ok(guard) => {
@@ -279,6 +294,7 @@ impl<S: Storage> KeyedState<S> {
         }
     }
 
+    /// Returns the key's partition. Fails if the group shares by pairs, and so has no partitions.
     fn partition_of<Kind>(&self, key: &impl Key<Kind>) -> Result<i32, StateError> {
         let count = self.handle().hub.group.partitions().ok_or(StateError::Pairs)?;
         Ok(key.partition_among(count))

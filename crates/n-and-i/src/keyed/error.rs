@@ -18,7 +18,8 @@ pub enum StateError {
         /// The key's partition.
         partition: i32,
     },
-    /// This worker owns the partition, but its task has not called `serve` for 30 seconds.
+    /// This worker owns the partition, but the call has waited 30 seconds for the partition's task
+    /// to call `serve`.
     #[error("partition {partition} is not served after 30 s: its task must call `serve`")]
     NotServed {
         /// The key's partition.
@@ -27,10 +28,12 @@ pub enum StateError {
     /// [`Storage::load`](super::Storage::load) failed, timed out or panicked.
     #[error("the key could not be loaded: {0}")]
     LoadFailed(Arc<dyn Error + Send + Sync>),
-    /// The stored version had changed, through a late save or another writer.
+    /// The stored version had changed, because an earlier save reached the storage late, or
+    /// somebody else wrote the key.
     #[error("the change was not stored: the stored version had changed")]
     Conflict,
-    /// The storage rejected the save, or the closure saw changes whose save then failed.
+    /// The storage rejected the save, or the update's closure saw earlier changes whose save then
+    /// failed.
     #[error("the change was not stored: {0}")]
     NotStored(Arc<dyn Error + Send + Sync>),
     /// The save had an unknown outcome, timed out, panicked, or outlasted the lease. The change may
@@ -48,6 +51,7 @@ impl StateError {
         matches!(self, Self::MaybeStored(_))
     }
 
+    /// Returns the error for the updates in a save that has failed.
     pub(super) fn of_save(error: SaveError) -> Self {
         match error {
             SaveError::Conflict => Self::Conflict,
@@ -56,11 +60,14 @@ impl StateError {
         }
     }
 
+    /// Returns the error for the updates in a save whose result this worker can no longer use,
+    /// because its lease has ended. The storage may have taken the save all the same.
     pub(super) fn lease_ended_during_save() -> Self {
         Self::MaybeStored(BoxError::from("the lease ended before the save was confirmed").into())
     }
 
-    /// Returns the error for a call that depended on a failed save, but had no change in it.
+    /// Returns the error for a call that saw the changes in a failed save, but had no change of its
+    /// own in it. Whatever became of that save, this call has stored nothing.
     pub(super) fn for_dependent(&self) -> Self {
         match self {
             Self::MaybeStored(cause) => Self::NotStored(Arc::clone(cause)),

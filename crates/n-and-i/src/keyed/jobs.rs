@@ -1,8 +1,10 @@
-//! The side of the partition's task: runs the loads and saves of its keys, all at once.
+//! Runs the loads and saves of one partition's keys concurrently, inside the *partition's task*:
+//! the work of `run_each` that has called `KeyedState::serve`.
 //!
 //! A caller can be cancelled at any time, and several callers share one save. So callers only
-//! schedule *jobs*, and the partition's task runs them. The task checks the drain window before and
-//! after each job, so that no result counts once another worker may own the partition.
+//! schedule *jobs*, and the partition's task runs them. The partition's *drain window* closes at
+//! the *drain deadline*, from which another worker may own the partition. The task checks the
+//! window before and after each job, so that no later result counts.
 //!
 //! A *tenure* is one call of `serve`: a span in which this worker serves the keys of one partition.
 
@@ -30,22 +32,27 @@ use crate::telemetry::storage::Operation;
 
 /// How many idle keys are unloaded before other work gets its turn.
 const SWEEP_BATCH: usize = 256;
+/// The bounds on the pause between two *sweeps*, which unload the keys that have been idle too
+/// long.
 const MIN_SWEEP_PAUSE: Duration = Duration::from_millis(250);
 const MAX_SWEEP_PAUSE: Duration = Duration::from_secs(60);
-/// The final saves are given up this fraction of an interval before the drain deadline.
+/// The final saves are given up shortly before the drain deadline: by the group's interval, divided
+/// by this number.
 const MARGINS_PER_INTERVAL: u32 = 32;
 
 type KeyJob<S> = Job<Arc<<S as Storage>::Value>, <S as Storage>::Version>;
 type KeyOutcome<S> = JobOutcome<Arc<<S as Storage>::Value>, <S as Storage>::Version>;
 
-/// Serves an open tenure. Dropping it closes the tenure, so a cancelled `serve` strands no caller.
+/// Runs the jobs of one tenure. Dropping it closes the tenure and fails the calls that still wait,
+/// so that none hangs if `serve` is cancelled.
 pub(super) struct Jobs<'a, S: Storage> {
     pub(super) state: &'a KeyedState<S>,
     pub(super) tenure: Arc<KeyedTenure>,
 }
 
 impl<S: Storage> Jobs<'_, S> {
-    /// Runs jobs until the partition has ended, and then finishes the pending saves.
+    /// Runs jobs until the partition is revoked or its lease expires, and then finishes the pending
+    /// saves.
     pub(super) async fn run(&self) -> Result<(), ShardError> {
         // Saves are kept apart, because only they must finish before the partition is released.
         let mut saves = FuturesUnordered::new();
@@ -60,14 +67,15 @@ impl<S: Storage> Jobs<'_, S> {
                     None => {}
                 }
             }
+            // A job that has failed returns its key's backoff, which runs as a further job.
             while let Poll::Ready(Some(backoff)) = saves.poll_next_unpin(cx) {
                 others.extend(backoff.map(|(key, job)| self.work_on(key, job)));
             }
             while let Poll::Ready(Some(backoff)) = others.poll_next_unpin(cx) {
                 others.extend(backoff.map(|(key, job)| self.work_on(key, job)));
             }
-            // A save that has just ended may have scheduled the next one, and has then woken this
-            // task.
+            // A save that has just ended may have scheduled the next one, so check the table too.
+            // Scheduling has woken this task, so the next poll starts that save.
             if saves.is_empty() && !table.has_scheduled(&self.tenure) {
                 Poll::Ready(())
             } else {
@@ -75,7 +83,8 @@ impl<S: Storage> Jobs<'_, S> {
             }
         };
 
-        // `Shards` returns after the revocation, when the admitted requests have ended or expired.
+        // `served` completes after the revocation, once the requests that were admitted before it
+        // have ended or run out of time. Until then, keep running their jobs.
         let partition = &self.tenure.partition;
         let mut served = pin!(self.state.shards.serve_without_save(partition, super::Admission));
         let mut sweeps = pin!(self.sweep());
@@ -98,10 +107,11 @@ impl<S: Storage> Jobs<'_, S> {
         Ok(())
     }
 
-    /// Runs a job and applies its outcome. Returns the backoff if the job has failed.
+    /// Runs a job and applies its outcome. If the job has failed, returns the key with a backoff
+    /// job, which the caller must run next.
     async fn work_on(&self, key: S::Key, job: KeyJob<S>) -> Option<(S::Key, KeyJob<S>)> {
-        // Without the lease, nothing is started and nothing is applied. Closing the tenure, which
-        // is about to happen, answers the callers.
+        // Without the lease, nothing is started and nothing is applied. The callers get their error
+        // when the tenure is closed, which is about to happen.
         if !self.tenure.window.is_open() {
             return None;
         }
@@ -115,11 +125,11 @@ impl<S: Storage> Jobs<'_, S> {
                 (JobOutcome::BackedOff, 0)
             }
         };
-        // This check is why a version is the only fence that the storage needs. If the lease holds
-        // now, the save was stored before any later owner began to load, so that owner sees it. A
-        // save that is confirmed later may have landed behind the back of the next owner, which
-        // serves reads without it until its own save conflicts. That is harmless only as long as
-        // the updates in that save are not acknowledged.
+        // Because of this check, the storage needs only versions, and no fencing token. If the
+        // window is still open, a save was stored before any later owner began to load, so that
+        // owner sees it. Otherwise the save may have landed after the next owner's load. That owner
+        // then serves reads without it, until its own save conflicts. This is harmless only if the
+        // updates in the save are never acknowledged, so drop the outcome.
         if !self.tenure.window.is_open() {
             return None;
         }
@@ -130,6 +140,7 @@ impl<S: Storage> Jobs<'_, S> {
                 let backoff = slot.entry.end_job(outcome, &mut deferred.effects);
                 (backoff, slot.changed.clone())
             })?;
+        // Wake the key's watchers.
         if has_new_value && let Some(changed) = changed {
             changed.notify(usize::MAX);
         }
@@ -163,7 +174,7 @@ impl<S: Storage> Jobs<'_, S> {
         })
     }
 
-    /// Turns a hang or a panic of the storage into an error.
+    /// Runs a call of the storage, and turns a panic, or a hang beyond the timeout, into an error.
     async fn contain<T, E: From<String>>(
         &self,
         call: impl Future<Output = Result<T, E>>,
@@ -177,7 +188,7 @@ impl<S: Storage> Jobs<'_, S> {
         }
     }
 
-    /// Unloads idle keys, for ever.
+    /// Periodically unloads the keys whose idle timeout has passed. Never returns.
     async fn sweep(&self) {
         let table = &self.state.table;
         loop {
@@ -193,7 +204,8 @@ impl<S: Storage> Jobs<'_, S> {
 
 impl<S: Storage> Drop for Jobs<'_, S> {
     fn drop(&mut self) {
-        // If `serve` is cancelled while the partition is live, this ends the watchers.
+        // Make the partition count as revoked for this task. Watchers end on a revocation, and
+        // would otherwise go on waiting if `serve` is cancelled while the partition is live.
         self.tenure.partition.retire();
         let unfinished_saves = self.state.table.close(&self.tenure);
         for _ in 0..unfinished_saves {

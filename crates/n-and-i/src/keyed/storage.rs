@@ -32,7 +32,8 @@ pub trait Storage: Send + Sync + 'static {
         key: &Self::Key,
     ) -> impl Future<Output = Result<(Self::Value, Self::Version), BoxError>> + Send;
 
-    /// Stores `save.value` only if the stored version is still `save.from`. Returns its version.
+    /// Stores `save.value` only if the stored version is still `save.from`. Returns the new
+    /// version.
     fn save(
         &self,
         save: Save<'_, Self>,
@@ -78,7 +79,8 @@ impl<S: Storage + ?Sized> fmt::Debug for Save<'_, S> {
 
 /// Why [`Storage::save`] failed. In every case, the key is loaded again.
 ///
-/// `?` turns any error into [`Unknown`](SaveError::Unknown), which is never wrong.
+/// `?` turns any error into [`Unknown`](SaveError::Unknown), which is always safe to report,
+/// because it promises nothing about the write.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum SaveError {
@@ -93,7 +95,8 @@ pub enum SaveError {
     Unknown(BoxError),
 }
 
-// This conversion is why `SaveError` cannot implement `Error` itself.
+// `SaveError` must not implement `Error`. This conversion would then apply to `SaveError` itself,
+// and conflict with the standard `From<T> for T`.
 impl<E: Into<BoxError>> From<E> for SaveError {
     fn from(error: E) -> Self {
         Self::Unknown(error.into())

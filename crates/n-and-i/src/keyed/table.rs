@@ -2,10 +2,12 @@
 //!
 //! One lock covers all partitions, because the capacity is for the whole worker. It is held only
 //! for bookkeeping. Closures, storage calls, wakers and the destructors of values run outside, so
-//! they may be slow, panic, or call back into the state.
+//! they may be slow, panic, or call the `KeyedState` again.
 //!
-//! A *job* is a load, a save or a backoff, which the partition's task runs for a key. A key is
-//! *idle* while it has no job and no user, and only then may it be unloaded.
+//! The *partition's task* is the async task that calls `serve`, and one such call is a *tenure*. A
+//! *job* is a load, a save or a backoff, which that task runs for a key. A *user* of a key is a
+//! call or a watcher. A key is *idle* while it has no job and no user, and only then may it be
+//! unloaded.
 
 use std::collections::{BTreeMap, HashMap};
 use std::mem;
@@ -30,22 +32,29 @@ type Value<S> = Arc<<S as Storage>::Value>;
 /// One call of `serve`: a span in which this worker serves the keys of one partition.
 pub(super) struct KeyedTenure {
     pub(super) partition: Partition,
-    /// Closed for good once another worker may have owned the partition. So if it is open now, it
-    /// was open at every earlier moment of the tenure.
+    /// Open while the lease keeps other workers out, and closed for good once another worker may
+    /// have owned the partition. So if it is open now, it was open at every earlier moment of the
+    /// tenure.
     pub(super) window: DrainWindow,
 }
 
 impl KeyedTenure {
+    /// Returns the error for a call that comes too late for this tenure.
     pub(super) fn not_owner(&self) -> StateError {
         StateError::NotOwner { partition: self.partition.number() }
     }
 }
 
+/// The settings of a `KeyedState`, which all its clones share.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct KeyedSettings {
+    /// How long an idle key stays in memory.
     pub(super) idle_timeout: Duration,
+    /// The total weight of all keys above which idle keys are unloaded early.
     pub(super) capacity: usize,
+    /// How long a load or a save may take.
     pub(super) storage_timeout: Duration,
+    /// Whether each call adds 1 to its partition's load, for load balancing.
     pub(super) counts_calls_as_load: bool,
 }
 
@@ -58,22 +67,23 @@ pub(super) struct KeyTable<S: Storage> {
 struct TableContents<S: Storage> {
     settings: KeyedSettings,
     partitions: BTreeMap<i32, PartitionKeys<S>>,
-    /// The idle keys with their partitions, by [`KeySlot::used_at`].
+    /// The idle keys with their partitions, by [`KeySlot::used_at`]. The first is unloaded next.
     idle: BTreeMap<u64, (i32, S::Key)>,
     /// The latest [`KeySlot::used_at`] that was issued.
     last_used_at: u64,
-    /// The sum of all weights, in a type that it cannot overflow.
+    /// The sum of all [`KeySlot::weight`]s, in a type that it cannot overflow.
     weight: u128,
 }
 
 /// The keys of one partition.
 struct PartitionKeys<S: Storage> {
     tenure: Arc<KeyedTenure>,
+    /// False once the tenure is [sealed](KeyTable::seal) for its final saves.
     admits_calls: bool,
     slots: HashMap<S::Key, KeySlot<S>>,
     /// The keys whose job the partition's task must start.
     scheduled: Vec<S::Key>,
-    /// The waker of the partition's task.
+    /// Wakes the partition's task when a key is added to `scheduled`.
     task: Option<Waker>,
 }
 
@@ -89,7 +99,8 @@ pub(super) struct KeySlot<S: Storage> {
     used_at: u64,
 }
 
-/// The work that waits until the lock is released.
+/// The work that waits until the lock is released: answers to send, the partition's task to wake,
+/// and unloaded keys to drop.
 pub(super) struct Deferred<S: Storage> {
     pub(super) effects: Effects<Value<S>, S::Version, Caller>,
     task: Option<Waker>,
@@ -108,6 +119,7 @@ impl<S: Storage> KeyTable<S> {
         Self { time, contents: Mutex::new(contents) }
     }
 
+    /// Reads or changes the settings, under the lock.
     pub(super) fn settings<T>(&self, access: impl FnOnce(&mut KeyedSettings) -> T) -> T {
         self.locked(|contents, _| access(&mut contents.settings))
     }
@@ -117,7 +129,8 @@ impl<S: Storage> KeyTable<S> {
         self.locked(|contents, _| contents.partitions.values().map(|keys| keys.slots.len()).sum())
     }
 
-    /// Starts a tenure. Returns `false` if the same task, or a later one, serves the partition.
+    /// Starts a tenure. Returns `false` if the partition is being served already by the same task,
+    /// or by a later one, which has a greater generation.
     pub(super) fn open(&self, tenure: &Arc<KeyedTenure>) -> bool {
         let number = tenure.partition.number();
         let served = PartitionKeys {
@@ -142,7 +155,8 @@ impl<S: Storage> KeyTable<S> {
         is_opened
     }
 
-    /// Refuses further calls and changes. The changes so far can still be saved.
+    /// Makes the partition refuse further calls and changes, before it goes to another worker. The
+    /// changes so far can still be saved.
     pub(super) fn seal(&self, tenure: &Arc<KeyedTenure>) {
         self.locked(|contents, _| {
             if let Some(served) = PartitionKeys::of(&mut contents.partitions, tenure) {
@@ -165,7 +179,8 @@ impl<S: Storage> KeyTable<S> {
         unfinished
     }
 
-    /// Adds a user to the key, if its partition admits calls.
+    /// Adds a user to the key, and creates its slot if it has none. Returns the partition's tenure
+    /// and the settings, or `None` if the partition is not being served or admits no more calls.
     pub(super) fn enter(
         &self,
         partition: i32,
@@ -187,8 +202,10 @@ impl<S: Storage> KeyTable<S> {
         })
     }
 
-    /// Runs `input` on a key that is not idle, and tells it whether the partition still admits
-    /// calls. Returns `None` if the tenure has ended.
+    /// Runs `input` on a key's slot, and tells it whether the partition still admits calls. Then
+    /// unloads idle keys if the table is over its capacity. Returns `None` if the tenure has ended.
+    ///
+    /// The key must have a user or a job, because an idle key may have been unloaded.
     pub(super) fn change<T>(
         &self,
         tenure: &Arc<KeyedTenure>,
@@ -217,11 +234,13 @@ impl<S: Storage> KeyTable<S> {
             let Some(served) = PartitionKeys::of(&mut contents.partitions, tenure) else {
                 return Vec::new();
             };
+            // Swap instead of assigning, so that the old waker is dropped outside the lock.
             mem::swap(&mut served.task, &mut task);
             mem::take(&mut served.scheduled)
         })
     }
 
+    /// Returns whether a key of this tenure has a job that must be started.
     pub(super) fn has_scheduled(&self, tenure: &Arc<KeyedTenure>) -> bool {
         self.locked(|contents, _| {
             let served = PartitionKeys::of(&mut contents.partitions, tenure);
@@ -230,7 +249,8 @@ impl<S: Storage> KeyTable<S> {
     }
 
     /// Unloads up to `limit` keys of any partition whose idle timeout has passed. Returns whether
-    /// more may be due.
+    /// more may be due. If not, it also shrinks the map of the keys of `tenure`, if that is mostly
+    /// empty.
     pub(super) fn unload_expired(&self, tenure: &Arc<KeyedTenure>, limit: usize) -> bool {
         let now = self.time.now().as_nanos();
         self.locked(|contents, deferred| {
@@ -299,13 +319,15 @@ impl<S: Storage> TableContents<S> {
             if slot.entry.stored().is_some() {
                 self.idle.insert(slot.used_at, (tenure.partition.number(), key.clone()));
             } else {
+                // An idle key without a value, as after a failed load, has nothing worth keeping.
                 deferred.unloaded.extend(served.slots.remove_entry(key));
             }
         }
         Some(output)
     }
 
-    /// Unloads the key that has been idle longest, unless it was used after `used_until`.
+    /// Unloads the key that has been idle longest, unless it was used after `used_until`. Returns
+    /// whether there was such a key.
     fn unload_oldest(&mut self, used_until: u64, deferred: &mut Deferred<S>) -> bool {
         let Some(oldest) = self.idle.first_entry() else { return false };
         if *oldest.key() > used_until {
@@ -336,7 +358,8 @@ impl<S: Storage> TableContents<S> {
                 busy.push(slot);
             }
         }
-        // The order of a hash map is random, and a simulation must be repeatable.
+        // Answer the callers in a fixed order. That of a hash map is random, and a simulation must
+        // be repeatable.
         busy.sort_unstable_by_key(|slot| slot.used_at);
         for slot in busy {
             slot.entry.abandon(number, &mut deferred.effects);

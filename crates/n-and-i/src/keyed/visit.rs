@@ -1,7 +1,9 @@
-//! The side of a handler: waits for a key, and runs a closure on it.
+//! The part of a `KeyedState` call that runs in the user's request handler: waits for a key, and
+//! runs a closure on it.
 //!
-//! A handler never calls the storage. It only leaves its change with the key and waits, so it can
-//! be cancelled at any `await` without harm to others.
+//! A handler never calls the storage. It leaves its change in the table of keys, and waits for the
+//! task that serves the partition to save it. So a handler can be cancelled at any `await` without
+//! harm to others.
 //!
 //! A *tenure* is one call of `serve`: a span in which this worker serves the keys of one partition.
 
@@ -21,7 +23,8 @@ pub(super) struct Visit<S: Storage> {
 }
 
 impl<S: Storage> Visit<S> {
-    /// Returns `None` unless the partition admits calls.
+    /// Begins to use a key, and counts the call for load balancing if that is enabled. Returns
+    /// `None` if the partition is not being served, or its final saves have begun.
     pub(super) fn begin(table: &Arc<KeyTable<S>>, partition: i32, key: &S::Key) -> Option<Self> {
         let key = key.clone();
         let (tenure, KeyedSettings { counts_calls_as_load, .. }) = table.enter(partition, &key)?;
@@ -31,14 +34,15 @@ impl<S: Storage> Visit<S> {
         Some(Self { table: Arc::clone(table), tenure, key })
     }
 
-    /// Returns the stored value.
+    /// Returns the stored value, and waits for its load if necessary.
     pub(super) async fn read(&self) -> Result<Arc<S::Value>, StateError> {
         let value = self.wait_for(|slot| slot.entry.stored().cloned()).await?;
         self.check_lease()?;
         Ok(value)
     }
 
-    /// Runs `change` on a copy of the newest value, and waits until the result is stored.
+    /// Runs `change` on a copy of the newest value, and waits until the result is stored. The inner
+    /// result is that of `change`, whose copy is discarded if it fails.
     pub(super) async fn update<T, E>(
         &self,
         change: impl FnOnce(&mut S::Value) -> Result<T, E>,
@@ -54,23 +58,28 @@ impl<S: Storage> Visit<S> {
         let Some(answer) = turn.end(changed) else { return Err(self.tenure.not_owner()) };
         match answer.await.unwrap_or_else(|_| Err(StateError::lease_ended_during_save())) {
             Ok(()) => Ok(result),
+            // `change` failed, so the save that failed had no change of this call in it.
             Err(error) if result.is_err() => Err(error.for_dependent()),
             Err(error) => Err(error),
         }
     }
 
-    /// Runs `access` on the key. Returns `None` if the tenure has ended.
+    /// Runs `access` on the key's slot, under the table's lock. Returns `None` if the tenure has
+    /// ended.
     pub(super) fn with_slot<T>(&self, access: impl FnOnce(&mut KeySlot<S>) -> T) -> Option<T> {
         self.table.change(&self.tenure, &self.key, |slot, _, _| access(slot))
     }
 
+    /// Fails if another worker may own the partition by now.
+    ///
     /// Call this after taking a value from memory, not before. A process that freezes between the
     /// two steps could otherwise serve a value that another worker has replaced long ago.
     pub(super) fn check_lease(&self) -> Result<(), StateError> {
         if self.tenure.window.is_open() { Ok(()) } else { Err(self.tenure.not_owner()) }
     }
 
-    /// Repeats `attempt` until the key is loaded, and no other closure is in the way.
+    /// Repeats `attempt` until it returns `Some`. After each `None`, waits until the key is loaded
+    /// or another update's closure has ended. Fails if the load fails, or the tenure ends.
     async fn wait_for<T>(
         &self,
         attempt: impl Fn(&mut KeySlot<S>) -> Option<T>,
@@ -101,20 +110,23 @@ impl<S: Storage> Drop for Visit<S> {
 /// The exclusive right to edit a key. Dropping it, as a panic does, ends the edit without a change.
 struct EditTurn<'a, S: Storage> {
     visit: &'a Visit<S>,
+    /// Whether `end` was called, so that the drop must not end the edit again.
     is_over: bool,
 }
 
+/// Receives the answer to an update: `Ok` once it is stored, or why it has failed.
 type SaveResult = oneshot::Receiver<Result<(), StateError>>;
 
 impl<S: Storage> EditTurn<'_, S> {
-    /// Returns `None` if the partition takes no more changes.
+    /// Ends the edit with the new value, or with `None` if nothing has changed. Returns the channel
+    /// for the answer, or `None` if the partition takes no more changes.
     fn end(mut self, changed: Option<Arc<S::Value>>) -> Option<SaveResult> {
         self.is_over = true;
         self.submit(changed)
     }
 
     /// Ends the edit in the table. If the partition no longer admits calls, because its final saves
-    /// have begun, the change is left out.
+    /// have begun, the change is left out and the result is `None`.
     fn submit(&self, mut changed: Option<Arc<S::Value>>) -> Option<SaveResult> {
         let Visit { table, tenure, key } = self.visit;
         let (caller, answer) = oneshot::channel();

@@ -17,21 +17,26 @@ use super::visit::Visit;
 
 /// A stream of a key's stored values, from [`KeyedState::watch`](super::KeyedState::watch).
 ///
-/// It starts with the current value. A slow reader skips to the newest, and a value may repeat
-/// after a failed save. The stream ends when the key's partition is revoked or its lease expires:
-/// then watch again, on the new owner. It keeps the key in memory, but delays no hand-off.
+/// It starts with the current value. A slow reader skips to the newest, and a value may repeat,
+/// because a failed save makes the key load again. The stream ends when the key's partition is
+/// revoked or its lease expires: then watch again, on the new owner. It keeps the key in memory,
+/// but does not delay the partition's move to another worker.
 #[must_use = "a stream does nothing unless it is polled"]
 pub struct Watch<S: Storage> {
+    /// The value from when the watch began, until it is yielded.
     first: Option<Arc<S::Value>>,
-    /// `None` after the end.
+    /// `None` once the stream has ended, so that the key can be unloaded.
     following: Option<Box<Following<S>>>,
 }
 
+/// What a stream that has not ended needs in order to wait for the next value.
 struct Following<S: Storage> {
     visit: Visit<S>,
     /// Identifies the value that was yielded last, without keeping it alive.
     seen: Weak<S::Value>,
+    /// Completes at the key's next load or save. Present while the stream waits for that.
     changed: Option<EventListener>,
+    /// Completes when the partition is revoked or its lease expires.
     revoked: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
@@ -44,6 +49,8 @@ impl<S: Storage> Watch<S> {
 }
 
 impl<S: Storage> Following<S> {
+    /// Waits until a value is loaded or stored that was not yielded yet, and returns the newest.
+    /// Returns `None` when this worker no longer serves the key.
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Arc<S::Value>>> {
         if self.revoked.poll_unpin(cx).is_ready() {
             return Poll::Ready(None);

@@ -18,6 +18,7 @@ impl Key {
         key
     }
 
+    /// Makes an update that adds one to the newest value.
     fn increment(&mut self, caller: char) {
         let value = self.entry.begin_edit().unwrap();
         self.end_edit(Some(value + 1), caller);
@@ -37,6 +38,7 @@ impl Key {
         self.entry.end_job(outcome, &mut self.effects)
     }
 
+    /// Takes the answers so far, each as the caller's letter and its result.
     fn answers(&mut self) -> Vec<String> {
         let describe = |(caller, answer): (char, Result<(), StateError>)| match answer {
             Ok(()) => format!("{caller} ok"),
@@ -47,6 +49,7 @@ impl Key {
     }
 }
 
+/// Returns the outcome of a save that may or may not have been stored.
 fn ambiguous() -> JobOutcome<u32, u32> {
     JobOutcome::Failed(StateError::lease_ended_during_save())
 }
