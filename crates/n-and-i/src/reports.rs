@@ -1,7 +1,9 @@
-//! What the user's work reports: loads, failures, and saves that have not succeeded.
+//! What the user's work reports to its worker: load for load balancing, failures, and saves that
+//! have not succeeded.
 //!
-//! Work reports often and from any thread, and must not contend with renewals for the lock of the
-//! core's worker. So the reports are kept here, and the driver passes them on with a renewal.
+//! Work reports often and from any thread. It must not contend for the lock on the protocol's state
+//! machine, which renewals need. So the reports are kept here, and the *driver*, which renews the
+//! lease, passes them to that state machine with a renewal.
 
 mod failure_report;
 mod failures;

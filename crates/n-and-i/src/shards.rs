@@ -1,13 +1,14 @@
 //! Serves requests from state in memory, and saves that state before its partition moves.
 //!
-//! A `Permit` for a request keeps other workers out, but a request could still write after the
-//! partition's task has saved, and that write would be lost. So requests reach the state only
-//! through guards. After a revocation, the final save waits for the guards or makes them expire,
-//! and only then reads the state.
+//! Keeping other workers out while a request runs is not enough. The request could still write
+//! after the *partition's task*, the work of `run_each` that loads and saves the state, has saved
+//! it, and that write would be lost. So requests reach the state only through guards. After a
+//! revocation, the final save waits for the guards or makes them expire, and only then reads the
+//! state.
 //!
 //! A *tenure* is the life of one partition's state, from its load to its final save. [`tenure`] has
-//! the guards' rules, [`saver`] and [`deadlines`] the saves, and [`served`] the states of all
-//! partitions.
+//! the rules for guards. [`saver`] runs the saves, [`deadlines`] times them, and [`served`] holds
+//! the states of all partitions.
 
 mod deadlines;
 mod error;
@@ -33,7 +34,7 @@ use tenure::Tenure;
 pub use error::ShardError;
 pub use guard::Shard;
 
-/// How long a request waits for a partition task that does not finish loading.
+/// How long a request waits for an owned partition's task to load its state and call `serve`.
 const MAX_LOAD_WAIT: Duration = Duration::from_secs(30);
 
 /// The in-memory state of this worker's partitions, one `S` for each. Cheap to clone.
@@ -78,10 +79,10 @@ impl<S> Shards<S> {
         Self { handle, save_interval: None, save_timeout: None, served: Arc::new(Served::new()) }
     }
 
-    /// Makes [`serve`](Shards::serve) also save while the partition stays, with this pause between
-    /// two saves. That bounds what a crash loses. By default, state is saved only when its
-    /// partition is revoked, or its lease is about to expire. A failed save is retried after at
-    /// most one interval of the group.
+    /// Makes [`serve`](Shards::serve) also save while the worker keeps the partition, with this
+    /// pause between two saves. That bounds what a crash loses. By default, state is saved only
+    /// when its partition is revoked, or its lease is about to expire. A failed save is retried
+    /// after at most one interval of the group.
     #[must_use]
     #[doc(alias("write_behind", "flush"))]
     pub fn with_save_interval(self, pause: Duration) -> Self {
@@ -109,7 +110,7 @@ impl<S> Shards<S> {
     /// Serves `state` until the partition is revoked or its lease expires, and then saves it. Call
     /// this last in a task of [`run_each`](crate::Peers::run_each), and return its result.
     ///
-    /// 1. The revocation ends new requests, and completes [`Shard::revoked`].
+    /// 1. After the revocation, no new guards are issued, and [`Shard::revoked`] completes.
     /// 2. Existing guards may go on for half of the [drain
     ///    timeout](crate::Config::with_time_to_finish), or less if the lease is not renewed. Then
     ///    their [`with`](Shard::with) fails.
@@ -121,9 +122,9 @@ impl<S> Shards<S> {
     /// cancelled at the end of step 2.
     ///
     /// Two calls of `save` never run at once. A call fails if it panics or [times
-    /// out](Shards::with_save_timeout). A cancelled write may reach your storage late, so make
-    /// `save` write a version or fence it. For the same reason, mark data as saved only after the
-    /// storage has confirmed it.
+    /// out](Shards::with_save_timeout). A cancelled write may reach your storage after a newer one,
+    /// so make the storage refuse it by a version or a fencing token. For the same reason, mark
+    /// data as saved only after the storage has confirmed it.
     ///
     /// If the lease expires and the final save does not succeed, the state is kept, out of reach of
     /// requests. If the registry then proves that no other worker has owned the partition, the next
@@ -140,7 +141,8 @@ impl<S> Shards<S> {
     ///
     /// # Errors
     /// - The last error of `save`, or [`ShardError::SaveTimedOut`], if the final save never
-    ///   succeeded. Once the state is given up, that is logged as `state not saved`, and counted.
+    ///   succeeded. Once the state is given up, that is logged as `state not saved`, and counted in
+    ///   the metrics.
     /// - [`ShardError::NotServable`] if the partition is of another worker, or is being served
     ///   already.
     pub async fn serve<W, F, E>(&self, partition: &Partition, state: S, save: W) -> Result<(), E>
@@ -155,13 +157,15 @@ impl<S> Shards<S> {
         let saver = Saver::new(hub, &tenure, self.save_timeout);
         let result = if tenure_guard.usage == Usage::LateSave {
             let result = saver.save_late(save).await;
-            // This was a late save, of state that had outlived an earlier lease. Its tenure serves
-            // no requests. End the task, so that the next one loads what was just saved.
+            // This tenure only saved state that was left unsaved when an earlier lease expired, and
+            // serves no requests. End the task, so that the next one loads what was just saved.
             partition.retire();
             result
         } else {
             saver.serve(self.save_interval, save).await
         };
+        // Unless this is set, dropping the guard keeps the state for a later save, or reports it
+        // lost.
         tenure_guard.is_saved = result.is_ok();
         result
     }
@@ -191,13 +195,16 @@ impl<S> Shards<S> {
         Ok(())
     }
 
-    /// Returns `None` if `state` may be stale. The task must then return, so that it loads again.
+    /// Begins the tenure of `state`. Returns `None` if the partition is not live, or may have had
+    /// another owner since its task started, so that `state` may be stale. The task must then
+    /// return, so that a new one loads again.
     fn begin_tenure(
         &self,
         partition: &Partition,
         state: S,
     ) -> Result<Option<Arc<Tenure<S>>>, ShardError> {
-        // Each worker has its own clock object, so this finds a partition of another worker.
+        // Reject a `Partition` of another worker in this process. Each worker has its own clock
+        // object, so comparing the clocks tells the workers apart.
         if !partition.time().is(&self.handle.hub.time) {
             return Err(ShardError::NotServable { partition: partition.number() });
         }
@@ -224,6 +231,7 @@ impl<S> Shards<S> {
         if let Some(shard) = self.served.enter(partition) {
             return Ok(shard);
         }
+        // This is the slow path anyway, so also free any unsaved states that were given up as lost.
         self.served.sweep();
         let deadline = hub.time.now().saturating_add(MAX_LOAD_WAIT);
         loop {
@@ -255,8 +263,9 @@ impl<'a> CancelSafe<'a> {
 
 impl Drop for CancelSafe<'_> {
     fn drop(&mut self) {
-        // After the drain window, it is the worker that drops the task, and it reads the flag next.
-        // Within the window, the task goes on to other work, which may have something to lose.
+        // If the drain window has closed, this drop is the worker cancelling the task. Leave the
+        // flag set, because the worker reads it next to decide whether to log `work dropped`.
+        // Otherwise the task goes on to other work, which may have something to lose, so clear it.
         if self.0.first_drain_window().is_open() {
             self.0.life().set_cancel_safe(false);
         }

@@ -1,6 +1,7 @@
 //! Reports of failures, for work that runs outside `run_each` and `run_tasks`.
 //!
-//! A report wraps a *streak*: the worker's record of one partition's consecutive failures.
+//! A report wraps a *streak*: the worker's record of one partition's consecutive failures. The
+//! worker's status lists it, and load balancing may move the partition because of it.
 
 use std::fmt::{self, Display};
 
@@ -26,8 +27,8 @@ impl FailureReport {
         self.streak.fail(self.time.now(), error.to_string());
     }
 
-    /// Reports that the work runs again. It has recovered unless it fails within a minute, plus
-    /// twice the time that its last failed run lasted.
+    /// Reports that the work runs again. It counts as recovered once it has run without a failure
+    /// for a minute, plus twice the time that its last failed run lasted.
     pub fn restarted(&self) {
         self.streak.restart(self.time.now());
     }

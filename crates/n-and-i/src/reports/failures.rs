@@ -1,8 +1,8 @@
 //! The record of a worker's failing work.
 //!
 //! Whoever retries some work keeps a [`Streak`], which owns one record here and removes it when
-//! dropped. So a failure cannot outlive its task. The worker's status lists the records, and the
-//! core uses them to decide whether a partition should move.
+//! dropped. So a failure cannot outlive its task. The worker's status lists the records, and load
+//! balancing uses them to decide whether a partition should move.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,10 +13,10 @@ use slab::Slab;
 
 /// Work that has failed and not yet recovered.
 ///
-/// Work has recovered when it returns `Ok` or runs for a minute. Work that keeps failing slowly, as
-/// with a timeout, must also run for twice as long as its last failed run. A failure to load tasks
-/// ends with the next successful load. A worker forgets the failures of tasks and partitions that
-/// it no longer has.
+/// Work has recovered when it returns `Ok` or runs for a minute. Work that keeps failing must run
+/// for a minute plus twice as long as its last failed run, so that slow failures such as timeouts
+/// stay listed. A failure to load tasks ends with the next successful load. A worker forgets the
+/// failures of tasks and partitions that it no longer has.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Failure {
     partition: i32,
@@ -47,7 +47,7 @@ impl Failure {
     }
 }
 
-/// `task 42 of partition 7, failure 3: connection refused`
+/// Formats as `task 42 of partition 7, failure 3: connection refused`.
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(task) = &self.task {
@@ -57,17 +57,19 @@ impl fmt::Display for Failure {
     }
 }
 
-/// All failures of one worker. It has its own lock, so that reading it never delays the driver.
+/// All failures of one worker. It has its own lock, so that reading it never delays a renewal.
 #[derive(Clone, Default)]
 pub(crate) struct Failures(Arc<Mutex<Slab<FailureRecord>>>);
 
+/// The failures that one [`Streak`] has counted.
 struct FailureRecord {
     partition: i32,
     task: Option<String>,
-    /// Whether the work has recovered is computed from this on each read, which saves a timer per
-    /// task.
+    /// The number of failures, and the times of the runs. Whether the work has recovered is
+    /// computed from this on each read, which saves a timer per task.
     streak: placement::Streak,
     error: String,
+    /// Whether load balancing should move the partition for these failures, or leave it.
     impact: Impact,
 }
 
@@ -85,6 +87,8 @@ impl FailureRecord {
         })
     }
 
+    /// Converts the record for load balancing. Returns `None` if the partition's number is out of
+    /// range.
     fn to_failed_work(&self) -> Option<FailedWork> {
         let partition = u16::try_from(self.partition).ok()?;
         let mut work = FailedWork::new(partition, self.streak, self.error.clone());
@@ -103,12 +107,14 @@ impl Failures {
         failures
     }
 
-    /// Returns every record, for the core's worker to judge.
+    /// Returns every record, even of work that has recovered. Load balancing, in `n-and-i-core`,
+    /// decides from them whether a partition should move.
     pub(crate) fn failed_work(&self) -> Vec<FailedWork> {
         self.lock().iter().filter_map(|(_, record)| record.to_failed_work()).collect()
     }
 
-    /// Starts to record the failures of a partition, or of one of its tasks.
+    /// Starts to record the failures of a partition, or of one of its tasks. By default, failures
+    /// are a reason to move the partition to another worker.
     pub(crate) fn streak(&self, partition: i32, task: Option<String>) -> Streak {
         let index = self.lock().insert(FailureRecord {
             partition,
@@ -128,11 +134,13 @@ impl Failures {
 /// The consecutive failures of one partition or task. Dropping it clears the record.
 pub(crate) struct Streak {
     failures: Failures,
+    /// The position of this streak's record in `failures`.
     index: usize,
 }
 
 impl Streak {
-    /// Marks the failures as no reason to move the partition.
+    /// Marks the failures as no reason to move the partition, because any other worker would get
+    /// the same input.
     pub(crate) fn for_bad_input(self) -> Self {
         self.mark(Impact::BadInput)
     }
@@ -155,7 +163,7 @@ impl Streak {
         record.error = error;
     }
 
-    /// Notes that the work runs again.
+    /// Records that the work runs again. It counts as recovered if it then runs for long enough.
     pub(crate) fn restart(&self, now: Instant) {
         self.failures.lock()[self.index].streak.handle_restart(now);
     }

@@ -1,7 +1,8 @@
-//! The load that work records on a worker's partitions.
+//! The load that work records on a worker's partitions, for load balancing.
 //!
 //! Work may record load for every request, so recording takes no lock. Each partition has one
-//! atomic sum, which the driver takes and resets when the core wants a sample.
+//! atomic sum, which the worker's background driver takes and resets whenever load balancing wants
+//! a sample.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -19,8 +20,9 @@ pub trait Load {
 
     /// Returns whether the amount is time spent.
     ///
-    /// Load balancing takes a fall in any other load for a slowdown. That would be wrong for time,
-    /// of which a faster worker also spends less.
+    /// If nearly all loads of one worker fall, load balancing concludes that the worker has become
+    /// slow and gets less done. That would be wrong for time spent, which also falls if the worker
+    /// has become faster.
     fn is_time(&self) -> bool {
         false
     }
@@ -55,20 +57,23 @@ impl Load for Duration {
     }
 }
 
-/// A worker's load counters. The default, for a worker that shares by count, records nothing.
+/// A worker's load counters. The default, for a worker without load balancing, records nothing.
 #[derive(Clone, Default)]
 pub(crate) struct Loads(Option<Arc<LoadCounters>>);
 
 struct LoadCounters {
     group: Group,
-    /// For each partition, the bits of an `f64`: no fixed point would suit every unit.
+    /// Each partition's load since the last sample, as the bits of an `f64`. The user chooses the
+    /// unit, so no fixed-point scale would suit all loads.
     sums: Box<[AtomicU64]>,
-    /// Whether any load was a [`Duration`].
+    /// Whether any load was [time spent](Load::is_time), such as a [`Duration`].
     is_time: AtomicBool,
+    /// Whether an invalid load was logged. Only the first one is.
     has_warned: AtomicBool,
 }
 
 impl Loads {
+    /// Creates a counter for each of the group's partitions.
     pub(crate) fn new(group: &Group) -> Self {
         let sums = (0..group.partitions().unwrap_or(0)).map(|_| AtomicU64::new(0)).collect();
         let counters = LoadCounters {
@@ -80,6 +85,8 @@ impl Loads {
         Self(Some(Arc::new(counters)))
     }
 
+    /// Adds to a partition's load. Ignores a negative or non-finite load, and a partition that the
+    /// group does not have, with a warning the first time.
     pub(crate) fn record(&self, partition: i32, load: impl Load) {
         let Some(counters) = &self.0 else { return };
         // Read before writing, so that threads do not contend for the flag on every call.
@@ -96,7 +103,8 @@ impl Loads {
         }
     }
 
-    /// Returns the loads above zero that were recorded since the previous call.
+    /// Returns each partition that has had load since the previous call, with its sum, and resets
+    /// it.
     pub(crate) fn take(&self) -> Vec<(u16, f64)> {
         let sums = (0..=u16::MAX).zip(self.0.iter().flat_map(|counters| &counters.sums));
         sums.filter(|(_, sum)| sum.load(Relaxed) != 0)
@@ -104,11 +112,13 @@ impl Loads {
             .collect()
     }
 
-    /// Returns whether the work has recorded a [`Duration`].
+    /// Returns whether any load was [time spent](Load::is_time), such as a [`Duration`].
     pub(crate) fn is_time(&self) -> bool {
         self.0.as_ref().is_some_and(|counters| counters.is_time.load(Relaxed))
     }
 
+    /// Returns a partition's counter. `None` without load balancing, or if there is no such
+    /// partition.
     fn sum(&self, partition: i32) -> Option<&AtomicU64> {
         self.0.as_ref()?.sums.get(usize::try_from(partition).ok()?)
     }

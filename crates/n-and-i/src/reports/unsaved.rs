@@ -1,8 +1,8 @@
-//! The record of the partitions whose state cannot be saved at present.
+//! The record of the partitions whose state in a `Shards` cannot be saved at present.
 //!
-//! Moving such a partition to another worker would lose that state. So at each renewal the driver
-//! *pins* these partitions, which keeps a rebalance from revoking them. The first failed save
-//! counts, and so does a save that hangs: its timeout may come after the rebalance.
+//! Moving such a partition to another worker would lose that state. So at each renewal the worker
+//! *pins* these partitions, which keeps a rebalance from revoking them. One failed save is enough
+//! for a pin. So is a save that hangs, because a rebalance could come before its timeout.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -17,12 +17,14 @@ pub(crate) struct Unsaved(Arc<Mutex<Slab<SaveRecord>>>);
 
 struct SaveRecord {
     partition: i32,
-    /// From when the partition is pinned. It is compared on read, which saves a timer per save.
+    /// From when the partition is pinned: when the save counts as hanging, or at once after a
+    /// failure. It is compared on read, which saves a timer per save.
     pinned_from: Instant,
 }
 
 impl Unsaved {
-    /// Records that a save begins. Keep the result through all retries, until one has succeeded.
+    /// Records that a save begins. `interval` is the group's interval. Keep the result through all
+    /// retries, until one has succeeded.
     pub(crate) fn begin_save(
         &self,
         partition: i32,

@@ -1,25 +1,30 @@
 //! Decides when saves start and how long they may take, as pure functions of time.
 //!
-//! After a revocation, two things must fit before the drain deadline. First the running requests
-//! finish, which hold *guards* on the state. Then the state is *sealed*, so that the remaining
-//! guards expire, and the final save runs.
+//! After a revocation, two things must fit before the *drain deadline*, from which another worker
+//! may own the partition. First the running requests finish, which hold *guards* on the state. Then
+//! the state is *sealed*, so that the remaining guards expire, and the final save runs.
 
 use std::time::Duration;
 
 use n_and_i_core::Instant;
 
+/// The pause after the first failed final save. It doubles with each failure, up to `MAX_RETRY`.
 const FIRST_RETRY: Duration = Duration::from_millis(50);
 const MAX_RETRY: Duration = Duration::from_millis(400);
+/// The default timeout of a save, if half of the drain timeout is less than this.
 const MIN_SAVE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The shortest timeout of a save that follows a hung one.
+/// The shortest timeout of a final save that follows a hung one.
 const MIN_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The deadlines after a revocation. They take the current drain deadline, which lies at most one
-/// lease ahead, and moves with each renewal until the drain timeout is reached.
+/// Computes the deadlines after a revocation. Each method takes the current drain deadline as
+/// `drain_until`, because it moves: it lies at most one lease ahead, and each renewal postpones it
+/// until the drain timeout is reached.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Deadlines {
     pub(super) revoked_at: Instant,
+    /// The group's interval, by which leases and renewals are timed.
     pub(super) interval: Duration,
+    /// The longest time from the revocation to the drain deadline.
     pub(super) drain_timeout: Duration,
 }
 
@@ -34,8 +39,8 @@ impl Deadlines {
         self.revoked_at.saturating_add(for_guards.min(self.drain_timeout / 2))
     }
 
-    /// Returns when the final save is given up. The task needs the rest to return the error before
-    /// it is cancelled.
+    /// Returns when the final save is given up: shortly before the drain deadline. The partition's
+    /// task is cancelled at that deadline, and needs the margin to return the save's error first.
     pub(super) fn give_up_at(self, drain_until: Instant) -> Instant {
         let window = drain_until.saturating_duration_since(self.revoked_at);
         let margin = (window / 32).min(self.interval / 8);
@@ -47,7 +52,8 @@ impl Deadlines {
 ///
 /// A renewal leaves 7/4 of an interval, and the next follows within a quarter. If the registry
 /// cannot detect data loss, a renewal counts only once the next has confirmed it, which costs
-/// another quarter. The last eighth allows for slow answers.
+/// another quarter. So a healthy lease always has 5/4 of an interval left. The result is an eighth
+/// less, to allow for slow answers.
 pub(super) fn lease_at_risk(interval: Duration) -> Duration {
     interval + interval / 8
 }
@@ -59,14 +65,15 @@ pub(super) fn pause_at_risk(interval: Duration) -> Duration {
 
 /// Chooses the timeout of each save of one partition's state.
 ///
-/// A slow save and a hung one look the same until the timeout. So a save usually gets half of the
-/// drain timeout, which a final save can count on. But a second hang of that length would use up
-/// the drain window. So after a hang, a final save gets only half of the time that is left.
+/// A slow save and a hung one look the same until the timeout. So a save usually gets as long as a
+/// final save can count on: the half of the drain timeout that the guards leave. But a second hang
+/// of that length would use up the drain window. So after a hang, a final save gets only half of
+/// the time that is left.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SaveTimeouts {
     /// The user's timeout, which applies to every save.
     configured: Option<Duration>,
-    /// Whether the latest save has not returned.
+    /// Whether the latest save has not returned, because it timed out, was cancelled or still runs.
     has_hung: bool,
     /// How long the latest successful save took.
     usual: Duration,
@@ -77,8 +84,8 @@ impl SaveTimeouts {
         Self { configured, has_hung: false, usual: Duration::ZERO }
     }
 
-    /// Returns the timeout of a save that starts now. `time_left` is `None` unless the save is
-    /// final.
+    /// Returns the timeout of a save that starts now. `time_left` is the rest of the drain timeout
+    /// for a final save, and otherwise `None`.
     pub(super) fn handle_start(
         &mut self,
         drain_timeout: Duration,
@@ -108,8 +115,8 @@ impl SaveTimeouts {
     }
 }
 
-/// Returns the pause after `failures` failed final saves in a row. It stays short, because requests
-/// wait meanwhile.
+/// Returns the pause after `failures` failed final saves in a row. It stays short, because no
+/// worker serves the partition's requests until this save is over.
 pub(super) fn retry_delay(failures: u32) -> Duration {
     FIRST_RETRY.saturating_mul(1 << failures.saturating_sub(1).min(8)).min(MAX_RETRY)
 }

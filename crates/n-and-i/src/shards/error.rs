@@ -13,14 +13,15 @@ pub enum ShardError {
         /// The key's partition.
         partition: i32,
     },
-    /// This worker owns the partition, but its task has not served any state for 30 seconds.
-    /// Nothing ran.
+    /// This worker owns the partition, but the request has waited 30 seconds for the partition's
+    /// task to load its state and call `serve`. Nothing ran.
     #[error("partition {partition} is not loaded after 30 s: its task must load and call `serve`")]
     NotLoaded {
         /// The key's partition.
         partition: i32,
     },
-    /// The guard has outlasted its partition. The closure did not run. Fail the request.
+    /// The guard is no longer valid: the final save has begun, or another worker may own the
+    /// partition. The closure of `with` did not run. Fail the request.
     #[error("the guard on partition {partition} has expired")]
     Expired {
         /// The guard's partition.

@@ -1,4 +1,4 @@
-//! The only way to a partition's state.
+//! The guard through which requests and saves reach a partition's state. There is no other way.
 //!
 //! A *tenure* is the life of one partition's state, from its load to its final save. It counts the
 //! guards of requests, so that the final save can wait for them.
@@ -14,8 +14,9 @@ use crate::reports::Load;
 /// A guard on the state of one partition, from [`Shards::local`](super::Shards::local). Thread-safe
 /// and cheap to clone.
 ///
-/// The final save waits for it, for at most half of the drain timeout. So hold it for one request,
-/// and let a longer one end on [`revoked`](Shard::revoked).
+/// When the partition is revoked, its final save waits for the guard, for at most half of the drain
+/// timeout. So hold a guard for one request only, and end a long request when
+/// [`revoked`](Shard::revoked) completes.
 #[must_use = "a guard does nothing by itself"]
 #[doc(alias = "guard")]
 pub struct Shard<S> {
@@ -26,12 +27,15 @@ pub struct Shard<S> {
 /// Who has a guard. Only the guards of requests are counted, and expire before the final save.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
+    /// Given to a request handler.
     Request,
-    /// Given to `save`, which must read the state after the requests' guards have expired.
+    /// Given to the user's `save` closure, which must read the state after the requests' guards
+    /// have expired.
     Save,
 }
 
 impl<S> Shard<S> {
+    /// Creates a guard. That of a request is counted until it is dropped.
     pub(super) fn new(tenure: &Arc<Tenure<S>>, role: Role) -> Self {
         if role == Role::Request {
             tenure.add_guard();
@@ -77,7 +81,8 @@ impl<S> Shard<S> {
     }
 
     /// Returns the [generation of the partition's task](crate::Partition::generation), which never
-    /// changes.
+    /// changes for this guard. A task that restarts under the same lease has the same token, but a
+    /// greater generation.
     pub fn generation(&self) -> i64 {
         self.tenure.partition.generation()
     }
@@ -88,8 +93,8 @@ impl<S> Shard<S> {
         self.tenure.partition.record_load(load);
     }
 
-    /// Completes when the partition is revoked or its lease expires. A stream should then end, and
-    /// drop its guard.
+    /// Completes when the partition is revoked or its lease expires. A long request, such as a
+    /// stream, should then end and drop its guard, so that the final save can begin.
     ///
     /// The future is cancel safe, and does not count as a guard.
     pub fn revoked(&self) -> impl Future<Output = ()> + Send + use<S> {

@@ -13,12 +13,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
 type LockId = usize;
 
 thread_local! {
+    /// The locks that this thread holds through `with_lock`, the innermost last.
     static HELD: RefCell<Vec<LockId>> = const { RefCell::new(Vec::new()) };
 }
 
 /// The nested calls that are waiting, in all threads. They never form a cycle.
 static WAITERS: Mutex<Vec<Waiter>> = Mutex::new(Vec::new());
 
+/// A thread that waits for the lock `wanted`, while it holds the locks `held`.
 #[derive(PartialEq, Clone)]
 struct Waiter {
     held: Vec<LockId>,
@@ -37,11 +39,14 @@ pub(super) fn with_lock<C, T>(mutex: &Mutex<C>, access: impl FnOnce(&mut C) -> T
     Some(access(&mut contents))
 }
 
-/// Locks despite poison. After a handler's panic, the state still has the writes of all others.
+/// Locks a mutex, and ignores poisoning. After one handler's panic, the state still has the writes
+/// of all others, so it must still be served and saved.
 pub(super) fn lock<C>(mutex: &Mutex<C>) -> MutexGuard<'_, C> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Waits for a mutex that is locked at present, whose id is `wanted`. Returns `None` instead if
+/// that would deadlock.
 fn wait_for<C>(mutex: &Mutex<C>, wanted: LockId) -> Option<MutexGuard<'_, C>> {
     let held = HELD.try_with(|held| held.borrow().clone()).unwrap_or_default();
     if held.is_empty() {
@@ -60,8 +65,9 @@ fn wait_for<C>(mutex: &Mutex<C>, wanted: LockId) -> Option<MutexGuard<'_, C>> {
 }
 
 impl Waiter {
-    /// Follows the chain from the wanted lock to its holder, and on to the lock which that one
-    /// wants.
+    /// Returns whether this wait would deadlock. Follows the chain from the wanted lock to the
+    /// waiter that holds it, on to the lock which that waiter wants, and so on. It is a deadlock if
+    /// the chain reaches a lock that this thread holds.
     fn closes_cycle(&self, others: &[Self]) -> bool {
         let mut wanted = self.wanted;
         while !self.held.contains(&wanted) {
@@ -79,7 +85,8 @@ struct Held;
 
 impl Held {
     fn begin(id: LockId) -> Self {
-        // The list is gone only while the thread runs its destructors.
+        // This fails only while an exiting thread destroys its thread-locals. The lock then goes
+        // unlisted, which is better than a panic.
         HELD.try_with(|held| held.borrow_mut().push(id)).ok();
         Self
     }

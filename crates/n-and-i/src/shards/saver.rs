@@ -1,12 +1,13 @@
-//! Saves a tenure's state: while it is served, and one last time after its guards.
+//! Saves a partition's state: while it is served, and one last time after its requests have ended.
 //!
 //! While the partition is live, saves follow the user's interval. They also start when the lease's
 //! renewals fail, because an expired lease leaves too little time to save all partitions at once.
 //!
 //! A *tenure* is the life of one partition's state, from its load to its final save. Requests reach
 //! the state only through *guards*. *Sealing* the tenure makes the remaining guards expire, so that
-//! no write follows the final save. Saves that fail are reported to the worker's *hub*, the state
-//! that its driver reads.
+//! no write follows the final save. That save must end by the *drain deadline*, from which another
+//! worker may own the partition. Failed saves are reported through the worker's *hub*, so that the
+//! group leaves the partition on this worker.
 
 use std::fmt::Display;
 use std::panic::AssertUnwindSafe;
@@ -43,7 +44,8 @@ impl<'a, S> Saver<'a, S> {
         Self { hub, tenure, timeouts: Mutex::new(SaveTimeouts::new(timeout)) }
     }
 
-    /// Serves the tenure until its partition ends, and saves its state.
+    /// Saves periodically until the partition is revoked or its lease expires. Then seals the
+    /// tenure, and makes the final save. `pause` is the user's save interval.
     pub(super) async fn serve<W, F, E>(&self, pause: Option<Duration>, save: W) -> Result<(), E>
     where
         W: FnOnce(Shard<S>) -> F + Clone,
@@ -63,8 +65,8 @@ impl<'a, S> Saver<'a, S> {
         F: Future<Output = Result<(), E>>,
         E: From<ShardError> + Display,
     {
-        // The lease is being renewed, so its drain window sets no limit. But a state that the
-        // storage always refuses must not block its partition for ever.
+        // Nothing was revoked, and renewals keep postponing the drain deadline. So set a limit from
+        // now, or a state that the storage always refuses would block its partition for ever.
         let limit = self.hub.time_to_finish().max(MAX_LOAD_WAIT);
         let now = self.hub.time.now();
         let deadlines = Deadlines {
@@ -91,17 +93,18 @@ impl<'a, S> Saver<'a, S> {
         let interval = self.hub.group.interval();
         let mut failures = 0_u32;
         let mut streak = None::<Streak>;
+        // The record that *pins* the partition while a save fails or hangs, so that no rebalance
+        // moves it. It is kept through all retries.
         let mut pending = None;
         loop {
-            // A failed save pins the partition, so that no rebalance moves it. Retry soon, even if
-            // the save interval is long or there is none. Otherwise the pin would outlast the
-            // storage's outage.
+            // Retry a failed save soon, even if the save interval is long or there is none.
+            // Otherwise the pin would outlast the storage's outage.
             let retry = if failures > 0 { Some(interval) } else { None };
             self.until_save_is_due(pause.into_iter().chain(retry).min()).await;
             if !partition.is_live() {
                 return;
             }
-            // While this save fails or hangs, a rebalance leaves the partition here.
+            // Record the save before it starts, so that a hang pins the partition too.
             let pending_save = pending.get_or_insert_with(|| {
                 self.hub.unsaved.begin_save(partition.number(), self.hub.time.now(), interval)
             });
@@ -115,8 +118,9 @@ impl<'a, S> Saver<'a, S> {
                     pending_save.fail();
                     failures = failures.saturating_add(1);
                     self.log_failure(&error, failures);
-                    // Mark the failure as one beside running work. Otherwise load balancing would
-                    // move the failing partition to another worker, which would lose its state.
+                    // Report the failure for the worker's status, but as a reason to leave the
+                    // partition here. Load balancing normally moves a failing partition to another
+                    // worker, which would lose the unsaved state.
                     let begin =
                         || self.hub.failures.streak(partition.number(), None).beside_running_work();
                     streak.get_or_insert_with(begin).fail(self.hub.time.now(), error.to_string());
@@ -125,13 +129,14 @@ impl<'a, S> Saver<'a, S> {
         }
     }
 
-    /// Completes after `pause`, when the lease is at risk, or when the partition has ended.
+    /// Completes after `pause`, or when the partition has ended, or when the lease is *at risk*: so
+    /// little of it is left that its renewals must be failing.
     async fn until_save_is_due(&self, pause: Option<Duration>) {
         let partition = &self.tenure.partition;
         let has_lease_table = self.hub.lock().worker.is_some();
         if !has_lease_table {
-            // Without a lease table, that is in the legacy protocol, even a healthy lease is
-            // renewed only just before it expires. So its remaining time is no warning.
+            // The deprecated legacy protocol has no lease table, and renews even a healthy lease
+            // only just before it expires. So a lease that is nearly over is no sign of risk there.
             return match pause {
                 Some(pause) => partition.pause(pause).await,
                 None => partition.ended().await,
@@ -139,11 +144,15 @@ impl<'a, S> Saver<'a, S> {
         }
         let interval = self.hub.group.interval();
         let due_at = pause.map_or(NEVER, |pause| self.hub.time.now().saturating_add(pause));
+        // Wait before the first check, or a lease that stays at risk would cause saves without a
+        // pause.
         let mut until_at_risk = pause_at_risk(interval);
         loop {
             let until_due = due_at.saturating_duration_since(self.hub.time.now());
             partition.pause(until_due.min(until_at_risk)).await;
-            // Each renewal moves that time. A lease that has ended has nothing remaining.
+            // Compute anew how long it is until the lease is at risk, because each renewal
+            // postpones that. A lease that has ended has no time remaining, so this returns for it
+            // too.
             until_at_risk = partition.remaining().saturating_sub(lease_at_risk(interval));
             if until_at_risk.is_zero() || self.hub.time.now() >= due_at {
                 return;
@@ -189,7 +198,9 @@ impl<'a, S> Saver<'a, S> {
         Err(last_error.unwrap_or_else(|| ShardError::SaveTimedOut { partition }.into()))
     }
 
-    /// Saves once. A hang or a panic is a failure like any other, so that the state survives it.
+    /// Calls `save` once. A timeout or a panic becomes an error, so that the state stays in memory
+    /// for a retry. `time_left` is the rest of the drain timeout for a final save, and otherwise
+    /// `None`.
     async fn attempt<F, E>(
         &self,
         save: impl FnOnce(Shard<S>) -> F,
@@ -214,7 +225,8 @@ impl<'a, S> Saver<'a, S> {
         result
     }
 
-    /// Logs attempts 1, 2, 4, 8 and so on.
+    /// Logs a failed save, but only for attempts 1, 2, 4, 8 and so on, so that retries do not flood
+    /// the log.
     fn log_failure(&self, error: &impl Display, attempt: u32) {
         if attempt.is_power_of_two() {
             let group = self.hub.group.name();
@@ -225,9 +237,12 @@ impl<'a, S> Saver<'a, S> {
     }
 }
 
-/// Runs `serving`, which must not complete before the partition has ended. Then waits for the
-/// guards, and makes them expire. After the revocation, both have only their share of the drain
-/// window.
+/// Runs `serving`, which must not complete before the partition is revoked or its lease expires.
+/// Then waits until no request has a guard, and seals the tenure. Returns the deadlines for the
+/// final save.
+///
+/// At [`Deadlines::seal_at`] it cancels `serving` and seals in any case, to leave time for that
+/// save.
 pub(super) async fn seal_after<S>(
     hub: &Hub,
     tenure: &Tenure<S>,

@@ -1,17 +1,22 @@
-//! The states of one `Shards`: those that are being served, and those that wait for a late save.
+//! The partitions' states in one `Shards`: those that are being served, and those that still wait
+//! to be saved after an expired lease.
+//!
+//! A *tenure* is the life of one partition's state, from its load to its final save. Requests reach
+//! the state only through *guards*.
 //!
 //! State whose lease expired before its final save succeeded is *kept*. No guard reaches it. If the
-//! partition comes back with proof that it had no other owner, its next task saves the kept state.
-//! Otherwise the worker reports it as lost, and the next sweep frees it.
+//! partition comes back with proof that it had no other owner, its next task saves the kept state,
+//! which is a *late save*. Otherwise the worker reports the state as lost, and [`Served::sweep`]
+//! frees it.
 //!
 //! States are the user's values, so their destructors run outside the locks.
 //!
 //! A *tenure* is the life of one partition's state, from its load to its final save. Requests reach
 //! the state only through *guards*.
 //!
-//! A *late save* is that save of kept state. A *claim* is the worker's record of one kept state,
-//! and is *settled* once the state is taken for saving or reported as lost. The worker's *hub*,
-//! which its driver shares, has the proof.
+//! The worker's *hub*, the state that it shares with its driver, has that proof. It tracks each
+//! kept state by a *claim*, which is *settled* once the state is taken for saving or reported as
+//! lost.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -25,16 +30,18 @@ use super::tenure::Tenure;
 use crate::ownership::Claim;
 use crate::worker::Hub;
 
+/// The states of all partitions, shared by the clones of a `Shards`.
 pub(super) struct Served<S> {
     states: Mutex<States<S>>,
     /// Held while a tenure opens or closes, so that a new tenure cannot miss the state that its
-    /// predecessor is about to keep. That may wait for a handler, so requests do not take this
-    /// lock.
+    /// predecessor is about to keep. It is apart from `states`, because closing waits for a handler
+    /// that is inside `Shard::with`, and requests for other partitions must not wait too.
     turnover: Mutex<()>,
-    /// Notified when a partition's state is loaded.
+    /// Notified when a tenure opens, which wakes the requests that wait for a state.
     pub(super) loaded: Event,
 }
 
+/// The open tenures and the kept states, by partition.
 struct States<S> {
     open: BTreeMap<i32, Open<S>>,
     kept: BTreeMap<i32, Kept<S>>,
@@ -46,16 +53,19 @@ struct Open<S> {
     usage: Usage,
 }
 
+/// What a tenure's state is used for, and so whether it must be saved.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Usage {
-    /// It admits requests, and ending it without a save loses writes.
+    /// The tenure admits requests, and ending it without a save loses writes.
     WriteBehind,
-    /// It admits requests, and needs no save.
+    /// The tenure admits requests, and needs no save.
     WriteThrough,
-    /// It holds kept state only to save it. Requests wait for the next task.
+    /// The tenure holds kept state only to save it. Requests wait for the partition's next task,
+    /// which loads what was saved.
     LateSave,
 }
 
+/// State that was not saved before its lease expired, and waits for a late save.
 struct Kept<S> {
     state: S,
     claim: Arc<Claim>,
@@ -67,6 +77,7 @@ impl<S> Served<S> {
         Self { states: Mutex::new(states), turnover: Mutex::new(()), loaded: Event::new() }
     }
 
+    /// Returns the partitions that have an open tenure.
     pub(super) fn partitions(&self) -> Vec<i32> {
         lock(&self.states).open.keys().copied().collect()
     }
@@ -82,6 +93,9 @@ impl<S> Served<S> {
 
     /// Opens a tenure. If its partition has kept state that is still current, that state takes the
     /// place of the tenure's own, which lacks its writes. The result's usage is then `LateSave`.
+    ///
+    /// Fails if the partition is being served already by the same task, or by a later one, which
+    /// has a greater generation.
     pub(super) fn open<'a>(
         &'a self,
         hub: &'a Hub,
@@ -89,6 +103,7 @@ impl<S> Served<S> {
         mut usage: Usage,
     ) -> Result<TenureGuard<'a, S>, ShardError> {
         let partition = tenure.partition();
+        // Collects discarded states, so that their destructors run after the locks are released.
         let mut dropped = Vec::new();
         let turnover = lock(&self.turnover);
         let other = lock(&self.states).open.get(&partition).map(|open| Arc::clone(&open.tenure));
@@ -96,11 +111,14 @@ impl<S> Served<S> {
             if other.partition.generation() >= tenure.partition.generation() {
                 return Err(ShardError::NotServable { partition });
             }
-            // A spawned task was cancelled, but has not been dropped yet.
+            // The open tenure is of an earlier task, which was spawned and cancelled, but has not
+            // been dropped yet. Close it now, as its drop would.
             dropped.extend(self.close(hub, &other, false));
         }
         let kept = lock(&self.states).kept.remove(&partition);
         if let Some(Kept { state, claim }) = kept {
+            // Redeeming succeeds only with proof that the partition has had no other owner.
+            // Rejecting reports the state as lost.
             if usage == Usage::WriteBehind && hub.redeem_claim(&claim) {
                 dropped.extend(tenure.replace_state(state));
                 usage = Usage::LateSave;
@@ -128,8 +146,9 @@ impl<S> Served<S> {
         drop(lost);
     }
 
-    /// Ends a tenure, unless it has ended. Unsaved state is kept or reported as lost. The caller
-    /// holds `turnover`, and drops the returned state after it.
+    /// Ends a tenure, unless it has ended. Unsaved state is kept or reported as lost. Returns the
+    /// state unless it is kept. The caller must hold `turnover`, and release it before dropping
+    /// that state.
     fn close(&self, hub: &Hub, tenure: &Tenure<S>, is_saved: bool) -> Option<S> {
         let partition = tenure.partition();
         let state = tenure.take_state()?;
@@ -138,12 +157,14 @@ impl<S> Served<S> {
             return Some(state);
         }
         let claim = Claim::new(partition, tenure.token, tenure.exclusive_until());
-        // Only an expired lease can come back. After a revocation, the next owner is waiting.
+        // Keep the state only if the lease has expired, because then the partition may come back
+        // without having had another owner. Otherwise, as after a revocation, report it as lost.
         if tenure.partition.life().has_lapsed() {
             hub.add_claim(Arc::clone(&claim));
         } else {
             hub.reject_claim(&claim);
         }
+        // The claim was rejected above, or `add_claim` found that the proof can no longer come.
         if claim.is_settled() {
             return Some(state);
         }
@@ -158,6 +179,8 @@ pub(super) struct TenureGuard<'a, S> {
     hub: &'a Hub,
     tenure: &'a Arc<Tenure<S>>,
     pub(super) usage: Usage,
+    /// Set after a successful final save. Otherwise the drop keeps state that needs a save, or
+    /// reports it as lost.
     pub(super) is_saved: bool,
 }
 

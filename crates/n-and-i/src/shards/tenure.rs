@@ -18,11 +18,13 @@ use super::nesting::{lock, with_lock};
 use crate::ownership::{DrainWindow, Partition};
 use crate::runtime::poll_while;
 
-/// One state under one partition task.
+/// One partition's state, from the call of `serve` that got it until that call ends.
 pub(super) struct Tenure<S> {
     pub(super) partition: Partition,
-    /// Closed for good once another worker may have owned the partition.
+    /// Open while the lease keeps other workers out, and closed for good once another worker may
+    /// have owned the partition.
     pub(super) window: DrainWindow,
+    /// The partition's fencing token when the tenure began.
     pub(super) token: i64,
     contents: Mutex<TenureContents<S>>,
     /// How many guards of requests exist.
@@ -32,15 +34,15 @@ pub(super) struct Tenure<S> {
 }
 
 struct TenureContents<S> {
-    /// `None` after the tenure, although guards may be left.
+    /// `None` once the tenure has ended. Guards may still exist then, and fail.
     state: Option<S>,
     /// Whether the guards of requests have expired.
     is_sealed: bool,
 }
 
 impl<S> Tenure<S> {
-    /// Returns `None` unless the partition is live, and no other worker can have owned it since its
-    /// task started.
+    /// Begins a tenure. Returns `None` if the partition is not live, or another worker may have
+    /// owned it since the task that loaded `state` started, because `state` may then be stale.
     pub(super) fn begin(partition: &Partition, state: S) -> Option<Arc<Self>> {
         let window = partition.first_drain_window();
         let token = partition.token();
@@ -61,7 +63,8 @@ impl<S> Tenure<S> {
         self.partition.number()
     }
 
-    /// Returns the latest time so far at which no other worker can have owned the partition.
+    /// Returns until when the lease has kept other workers out: now, or when the window closed.
+    /// State that is left unsaved may be saved later only with proof of no other owner since then.
     pub(super) fn exclusive_until(&self) -> Instant {
         self.partition.time().now().min(self.window.deadline())
     }
@@ -72,11 +75,12 @@ impl<S> Tenure<S> {
         // the revocation.
         let shard = Shard::new(self, Role::Request);
         // Once this `Partition` has answered that its lease has expired, it is never live again,
-        // even if the lease comes back.
+        // even if the lease comes back. So no request is admitted after the final save has begun.
         if self.partition.is_live() { Some(shard) } else { None }
     }
 
-    /// Runs `access` on the state, if a guard in this role may still reach it.
+    /// Runs `access` on the state. Fails if another worker may own the partition, if the guard is a
+    /// request's and the tenure is sealed, or if waiting for the lock would deadlock.
     pub(super) fn access<T>(
         &self,
         role: Role,
@@ -84,8 +88,8 @@ impl<S> Tenure<S> {
     ) -> Result<T, ShardError> {
         let partition = self.partition();
         let result = with_lock(&self.contents, |contents| {
-            // Read the clock under the lock, because the process may have been frozen while it
-            // waited.
+            // Check the window under the lock, not before. The lease may have expired while this
+            // thread waited for the lock, or was frozen.
             let may_access = (role == Role::Save || !contents.is_sealed) && self.window.is_open();
             match &mut contents.state {
                 Some(state) if may_access => Ok(access(state)),
@@ -95,10 +99,12 @@ impl<S> Tenure<S> {
         result.unwrap_or(Err(ShardError::Nested { partition }))
     }
 
+    /// Counts a new guard of a request, for which the final save will wait.
     pub(super) fn add_guard(&self) {
         self.guards.fetch_add(1, Ordering::SeqCst);
     }
 
+    /// Counts a request's guard as dropped. The last one wakes the final save.
     pub(super) fn remove_guard(&self) {
         if self.guards.fetch_sub(1, Ordering::SeqCst) == 1 {
             self.unguarded.notify(usize::MAX);
@@ -119,11 +125,14 @@ impl<S> Tenure<S> {
     }
 
     /// Puts another state in place of the one that the tenure began with, and returns that one.
+    /// This is how state that was left unsaved after an expired lease gets into a new tenure to be
+    /// saved.
     pub(super) fn replace_state(&self, state: S) -> Option<S> {
         lock(&self.contents).state.replace(state)
     }
 
-    /// Ends the tenure, even if guards are left. Returns the state to the first caller.
+    /// Ends the tenure, even if guards are left. Returns the state, or `None` if the tenure had
+    /// ended already.
     pub(super) fn take_state(&self) -> Option<S> {
         lock(&self.contents).state.take()
     }
