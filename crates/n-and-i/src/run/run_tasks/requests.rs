@@ -15,9 +15,9 @@ use super::schedule::Batch;
 
 /// The unanswered requests, the oldest first.
 #[derive(Default)]
-pub(super) struct Requests(Vec<PendingRequest>);
+pub(super) struct Requests(Vec<WaitingRequest>);
 
-struct PendingRequest {
+struct WaitingRequest {
     /// The partitions that have not been loaded since the request.
     remaining: Batch,
     /// Whether the request is for a single partition, such as that of a key. It then fails if the
@@ -44,7 +44,7 @@ impl Requests {
                 Some(partition) => Batch::from([partition]),
                 None => owned.clone(),
             };
-            self.0.push(PendingRequest { remaining, is_for_key: partition.is_some(), reply });
+            self.0.push(WaitingRequest { remaining, is_for_key: partition.is_some(), reply });
         }
         self.handle_lost(|partition| !owned.contains(partition));
     }
@@ -85,7 +85,7 @@ impl Requests {
     }
 
     /// Answers and removes each request for which `decide` returns a result.
-    fn answer(&mut self, decide: impl Fn(&mut PendingRequest) -> Option<Result<(), ReloadError>>) {
+    fn answer(&mut self, decide: impl Fn(&mut WaitingRequest) -> Option<Result<(), ReloadError>>) {
         self.0.retain_mut(|waiting| {
             let Some(result) = decide(waiting) else { return true };
             if let Some(reply) = waiting.reply.take() {

@@ -12,13 +12,13 @@ use crate::config::{ConfigError, Key};
 
 /// The user's load function. Its future is boxed and its error is turned into text, so that
 /// [`TaskSource`] needs no type parameters for them.
-type Load<K, V> = dyn FnMut(Vec<i32>) -> BoxFuture<'static, Result<Vec<(K, V)>, String>> + Send;
+type LoadFn<K, V> = dyn FnMut(Vec<i32>) -> BoxFuture<'static, Result<Vec<(K, V)>, String>> + Send;
 
 /// Supplies the tasks for [`run_tasks`](crate::Peers::run_tasks), as pairs of a [key](Key) and a
 /// value.
 #[must_use = "it loads nothing until it is passed to `run_tasks`"]
 pub struct TaskSource<K, V = ()> {
-    pub(super) load: Box<Load<K, V>>,
+    pub(super) load: Box<LoadFn<K, V>>,
     /// The pause between two loads of all owned partitions.
     pub(super) period: Duration,
     pub(super) timeout: Duration,
