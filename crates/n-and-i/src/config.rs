@@ -1,8 +1,9 @@
 //! A group's name, timing and way of sharing tasks.
 //!
 //! Each setter of [`Config`] checks its value, so that the rest of the crate never meets an invalid
-//! one. A configuration has two parts: the [`Group`], which goes to the registry with every
-//! request, and the [`Profile`], which only the worker itself reads.
+//! one. A configuration has two parts. The [`Group`] is passed to the registry with every request.
+//! The [`Profile`] has the settings that a registry adapter need not know, such as the worker's
+//! address and weight.
 
 mod balancing;
 mod error;
@@ -32,6 +33,8 @@ pub use sharing::{Pairs, Partitions};
 pub use terms::{Refused, Terms};
 
 /// A worker's validated configuration. Cheap to clone.
+///
+/// `S` is how the group shares its tasks: by [`Pairs`] or by [`Partitions`].
 ///
 /// ```
 /// use std::time::Duration;
@@ -79,10 +82,11 @@ impl Config {
     ///
     /// - `name`: not empty, without `{` and `}`, which would break the Redis hash tag that
     ///   keeps a group's keys together.
-    /// - `interval`: from 1 ms to [`Timing::MAX_INTERVAL`] in whole milliseconds, the same for
-    ///   every worker of the group. With partitions, a worker renews its lease four times per
-    ///   interval, and a lease lasts two. With pairs, it registers once per interval, and a change
-    ///   of membership takes two to four.
+    /// - `interval`: the group's unit of time, from 1 ms to [`Timing::MAX_INTERVAL`] in whole
+    ///   milliseconds, the same for every worker of the group. With partitions, a worker renews its
+    ///   lease four times per interval, and a lease lasts two intervals. With pairs, a worker
+    ///   registers with the registry once per interval, and a change of membership takes two to
+    ///   four intervals.
     ///
     /// # Errors
     /// If the name or the interval is invalid.
@@ -124,7 +128,8 @@ impl Config {
         Ok(Config { group, profile: self.profile, sharing: PhantomData })
     }
 
-    /// Configures a group with one partition, for [`run_singleton`](crate::Peers::run_singleton).
+    /// Configures a group with one partition, so that only one worker at a time does the work. See
+    /// [`run_singleton`](crate::Peers::run_singleton).
     ///
     /// Work that keeps failing moves to another worker, unless you [opt
     /// out](Config::without_load_balancing).
@@ -164,16 +169,18 @@ impl Config<Partitions> {
         Ok(self)
     }
 
-    /// Sets whether a graceful shutdown is announced. The default is `true` for a worker with an
+    /// Sets whether the worker tells the others of a graceful shutdown before it stops working, so
+    /// that they take its partitions over sooner. The default is `true` for a worker with an
     /// [address](Config::with_address), and `false` otherwise.
     ///
-    /// - `true`: the worker keeps working for a quarter of an interval, until the others expect its
-    ///   partitions. They are then without an owner for at most a sixteenth of an interval, and far
-    ///   less if the others have addresses. If a standby takes over, the worker waits half as long,
-    ///   and not at all without an address.
-    /// - `false`: the worker releases its partitions at once, and they stay reserved for half an
-    ///   interval. That suits a StatefulSet, whose next process gets the same partitions back, so
-    ///   that no others move.
+    /// - `true`: the worker keeps working for a quarter of an interval, in which the others start
+    ///   to poll for its partitions. The partitions are then without an owner for at most a
+    ///   sixteenth of an interval, and far less if the others have addresses. If a
+    ///   [standby](Config::with_standby) replaces the worker, it keeps working for half as long, or
+    ///   stops at once if it has no address.
+    /// - `false`: the worker releases its partitions at once, and they stay reserved for a
+    ///   successor for half an interval. That suits a Kubernetes StatefulSet, whose next process
+    ///   gets the same partitions back, so that no others move.
     #[must_use]
     #[doc(alias("departure", "notice", "vacancy"))]
     #[expect(clippy::doc_markdown, reason = "StatefulSet is no code")]
@@ -185,12 +192,13 @@ impl Config<Partitions> {
     /// Sets the drain timeout: how long in-flight tasks may run after a rebalance or a shutdown
     /// revokes their partition. The next owner waits for at most this long.
     ///
-    /// The default is 20 seconds. A loop that calls [`next`](crate::Peers::next) itself might never
-    /// call [`finished`](crate::Peers::finished), so its default in a rebalance is capped at one
-    /// interval.
+    /// The default is 20 seconds. A loop that calls [`next`](crate::Peers::next) itself has to
+    /// report with [`finished`](crate::Peers::finished) that its tasks are done. If it never does,
+    /// every rebalance takes the whole timeout. So for such a loop, the default in a rebalance is
+    /// capped at one interval.
     ///
     /// Work that exceeds the timeout is dropped and logged. Make the process's termination grace
-    /// period a little longer.
+    /// period a little longer than the timeout, or the process may be killed while it drains.
     #[must_use]
     #[doc(alias("drain_timeout", "with_drain_timeout", "grace_period"))]
     pub fn with_time_to_finish(mut self, at_most: Duration) -> Self {
@@ -199,7 +207,8 @@ impl Config<Partitions> {
         self
     }
 
-    /// Returns the partition of a key, for producers that store it in a `partition` column.
+    /// Returns the partition of a task's key. Code that inserts tasks into a table can store it in
+    /// a `partition` column, so that each worker can select the rows of its own partitions.
     ///
     /// Some databases can fill the column themselves, here for 251 partitions and the key `url` in
     /// UTF-8:
@@ -213,6 +222,7 @@ impl Config<Partitions> {
     /// partition int NOT NULL
     /// ```
     pub fn partition_of(&self, key: impl AsRef<[u8]>) -> i32 {
+        // A `Config<Partitions>` always has a count.
         partition_of_key(key.as_ref(), self.group.partitions.unwrap_or(1))
     }
 }
@@ -224,11 +234,12 @@ impl<S> Config<S> {
     /// The gap is timing slack as a fraction of the interval, `0 < gap < 0.5`, kept to the nearest
     /// millionth. It is 0.15 unless set.
     ///
-    /// Registrations stay this far from the interval's boundaries, so the gap bounds the latency
-    /// and clock drift that a group tolerates without losing leases. `gap · interval` should be
-    /// well above the tail latency of the registry. A gap above 0.125 leaves time to retry one
-    /// registration that was not executed. Different gaps within a group are safe, but can make two
-    /// workers swap indices and pause.
+    /// A worker registers with the registry once per interval, and stays this far from the
+    /// interval's boundaries. So the gap bounds the latency and clock drift that a group tolerates
+    /// without losing leases. `gap · interval` should be well above the tail latency of the
+    /// registry. A gap above 0.125 leaves time to retry one registration that was not executed.
+    /// Different gaps within a group are safe, but can change the order in which two workers
+    /// register, so that they swap indices and pause.
     ///
     /// # Errors
     /// If the value is out of range.
@@ -237,7 +248,8 @@ impl<S> Config<S> {
         Ok(self)
     }
 
-    /// Sets the key prefix, such as `prod:`. It must not contain `{` or `}`.
+    /// Sets the prefix of the group's keys in the store, such as `prod:`. Groups with one name and
+    /// different prefixes are separate. The prefix must not contain `{` or `}`.
     ///
     /// # Errors
     /// If the prefix contains a brace.
@@ -253,9 +265,9 @@ impl<S> Config<S> {
     /// Sets the standby period: how long a new worker waits to replace a leaving worker before it
     /// joins as an additional member. The default is 1.5 intervals.
     ///
-    /// Standby lets a rolling update that starts each new worker first avoid a rebalance, but
-    /// delays a scale-up by the same period. Use [`Duration::ZERO`] if your group scales up often
-    /// and is rarely redeployed.
+    /// A new worker that replaces a leaving one gets exactly its tasks, so a rolling update that
+    /// starts each new worker first needs no rebalance. But a scale-up is delayed by the same
+    /// period. Use [`Duration::ZERO`] if your group scales up often and is rarely redeployed.
     #[must_use]
     pub fn with_standby(mut self, standby: Duration) -> Self {
         self.group.standby = Some(standby);
@@ -286,12 +298,13 @@ impl<S> Config<S> {
         self
     }
 
-    /// Returns the settings that the driver passes to the registry.
+    /// Returns the settings that the worker passes to the registry with each request.
     pub fn group(&self) -> &Group {
         &self.group
     }
 }
 
+// Not derived, because that would require `S: Clone`.
 impl<S> Clone for Config<S> {
     fn clone(&self) -> Self {
         Self { group: self.group.clone(), profile: self.profile.clone(), sharing: PhantomData }

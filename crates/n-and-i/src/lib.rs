@@ -32,9 +32,12 @@
 //! # }
 //! ```
 //!
-//! A worker renews its lease in the background and checks expiry on its own clock, so it stops in
-//! time even when the registry is unreachable. Without [`Config::with_partitions`], a group shares
-//! by [`Pairs`]: `task_id % n == i`.
+//! [`discover`] returns the worker's [`Peers`], which run your work, and its *driver*: the future
+//! that talks to the registry. The driver renews the lease in the background. The worker checks
+//! expiry on its own clock, so it stops in time even when the registry is unreachable.
+//!
+//! Without partitions, a group shares by [`Pairs`]: worker `i` of `n` owns the tasks with
+//! `task_id % n == i`.
 //!
 //! To serve requests from memory, [`KeyedState`] keeps a value for each key on the key's owner.
 //!

@@ -1,4 +1,5 @@
 //! The target of all events and metrics.
 
-/// Fixed, so that users' filters do not depend on the module layout.
+/// Replaces the default target, the module's path, so that users' filters do not depend on the
+/// module layout.
 pub(crate) const TARGET: &str = "n_and_i";

@@ -1,4 +1,5 @@
-//! What the driver needs from an async runtime: a clock and a timer.
+//! A clock and a timer: all that a worker's *driver*, the background future that renews its lease,
+//! needs from an async runtime.
 //!
 //! The crate names no runtime, so adapters implement [`Runtime`]. Leases and handles hold it as a
 //! type-erased [`Time`], which keeps a type parameter out of the user's code. The module also has
@@ -43,10 +44,12 @@ pub trait Runtime: Send + Sync + 'static {
     /// Completes once `duration` has passed.
     ///
     /// Waking early is harmless. Waking late delays what is due but never makes a lease look alive.
-    /// The driver has at most one sleep at a time, about two per interval, and drops it before
-    /// starting another. Addresses and owner lookups add sleeps. So do consumers that wait for a
-    /// [`DrainWindow`](crate::DrainWindow) or [run](crate::Peers::run) work. They may do so on any
-    /// thread, within any executor.
+    ///
+    /// To renew its lease, the driver has one sleep at a time, and drops it before starting
+    /// another. That makes about two per interval with pairs, and at least four with partitions.
+    /// Other sleeps may run beside it, for example in an owner lookup, or while your code waits for
+    /// a [`DrainWindow`](crate::DrainWindow) or [runs](crate::Peers::run) work. So this method may
+    /// be called on any thread, within any executor.
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + Send;
 
     /// Replaces a worker's random id, so that a seed determines a simulation. Not part of the
@@ -86,12 +89,12 @@ fn elapsed() -> Duration {
     use rustix::time::{ClockId, clock_gettime};
 
     #[cfg(any(target_os = "linux", target_os = "android", target_os = "openbsd"))]
-    const COUNTS_THROUGH_SUSPEND: ClockId = ClockId::Boottime;
+    const CLOCK: ClockId = ClockId::Boottime;
     #[cfg(not(any(target_os = "linux", target_os = "android", target_os = "openbsd")))]
-    const COUNTS_THROUGH_SUSPEND: ClockId = ClockId::Monotonic;
+    const CLOCK: ClockId = ClockId::Monotonic;
 
     // Readings count from the boot, so neither part is negative.
-    let reading = clock_gettime(COUNTS_THROUGH_SUSPEND);
+    let reading = clock_gettime(CLOCK);
     Duration::new(
         u64::try_from(reading.tv_sec).unwrap_or(0),
         u32::try_from(reading.tv_nsec).unwrap_or(0),
@@ -105,7 +108,7 @@ fn elapsed() -> Duration {
     ORIGIN.get_or_init(std::time::Instant::now).elapsed()
 }
 
-/// A type-erased [`Runtime`], for leases and consumers. Cheap to clone.
+/// A worker's clock and timer: its [`Runtime`], with the type erased. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Time(Arc<dyn AnyRuntime>);
 
@@ -118,7 +121,9 @@ impl Time {
         self.0.now()
     }
 
-    /// Returns whether both belong to one worker. Each worker puts its runtime into its own `Arc`.
+    /// Returns whether both clocks belong to one worker, so that a caller can reject a partition of
+    /// another worker. Comparing pointers is enough, because each worker puts its runtime into an
+    /// `Arc` of its own.
     pub(crate) fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
@@ -128,7 +133,8 @@ impl Time {
         self.clone().sleep_until(self.now().saturating_add(duration))
     }
 
-    /// Sleeps until `time`. May wake late after a system suspend.
+    /// Sleeps until the clock shows `time`, and sleeps again if the timer fires early. May wake
+    /// late after a system suspend, which the runtime's timer need not count.
     pub(crate) async fn sleep_until(self, time: Instant) {
         loop {
             let remaining = time.saturating_duration_since(self.now());
@@ -146,11 +152,14 @@ impl fmt::Debug for Time {
     }
 }
 
-/// The clock of the worker that makes a request, for registries that measure time.
+/// The clock of the worker that makes a request. The registry `Moved` needs it, because it holds a
+/// lease in the old registry for that worker, and must time it as the worker would. The clock is
+/// empty if no driver makes the request, that is, if the user's code calls the registry directly.
 ///
-/// It travels inside the `Group`, but is no part of the group's identity, so all clocks compare as
-/// equal. The reference is weak, so a registry that keeps a `Group` can tell that its worker has
-/// ended.
+/// It is a field of the `Group` that each request carries, but is no part of the group's identity,
+/// so all clocks compare as equal. The reference is weak, so a registry that keeps the clock can
+/// tell that its worker has ended. `AssertUnwindSafe` keeps the trait object from making the public
+/// `Group` and `Config` lose `UnwindSafe`.
 #[derive(Default, Debug)]
 pub(crate) struct WorkerClock(AssertUnwindSafe<Option<Weak<dyn AnyRuntime>>>);
 
@@ -159,16 +168,19 @@ impl WorkerClock {
         Self(AssertUnwindSafe(Some(Arc::downgrade(&time.0))))
     }
 
+    /// Returns the worker's clock and timer, or `None` if no driver makes the request or the worker
+    /// has ended.
     pub(crate) fn time(&self) -> Option<Time> {
         self.0.as_ref()?.upgrade().map(Time)
     }
 
-    /// Reads the runtime's clock, or [`boot_time`] if no driver makes the request.
+    /// Reads the worker's clock, or [`boot_time`] if [`time`](Self::time) has none.
     pub(crate) fn now(&self) -> Instant {
         self.time().map_or_else(boot_time, |time| time.now())
     }
 
-    /// Returns whether both clocks belong to the same driver.
+    /// Returns whether both clocks belong to the same worker, which `==` does not tell. An empty
+    /// clock matches none.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         match (self.0.as_ref(), other.0.as_ref()) {
             (Some(own), Some(other)) => own.ptr_eq(other),
@@ -176,12 +188,14 @@ impl WorkerClock {
         }
     }
 
-    /// Returns whether the worker has ended, or `None` if no driver makes the request.
+    /// Returns whether the worker has ended and all its leases and handles were dropped, or `None`
+    /// if no driver makes the request.
     pub(crate) fn has_ended(&self) -> Option<bool> {
         self.0.as_ref().map(|runtime| runtime.strong_count() == 0)
     }
 }
 
+// Not derived, because `AssertUnwindSafe` is not `Clone`.
 impl Clone for WorkerClock {
     fn clone(&self) -> Self {
         Self(AssertUnwindSafe(self.0.clone()))
@@ -201,6 +215,7 @@ impl Hash for WorkerClock {
 }
 
 /// Completes when `condition` is false. Checks it on every poll, and whenever `event` is notified.
+/// The caller keeps `listener` between polls, starting with `None`.
 pub(crate) fn poll_while(
     cx: &mut Context<'_>,
     event: &Event,
@@ -209,7 +224,8 @@ pub(crate) fn poll_while(
 ) -> Poll<()> {
     while condition() {
         match listener {
-            // Check again after listening, so that no notification is missed.
+            // The loop now checks the condition again. It may have changed just before this, with a
+            // notification that the new listener has missed.
             None => *listener = Some(event.listen()),
             Some(notified) => {
                 ready!(Pin::new(notified).poll(cx));
@@ -232,7 +248,7 @@ pub(crate) async fn first_of(mut a: Pin<&mut impl Future>, mut b: Pin<&mut impl 
     .await;
 }
 
-/// Returns to the executor once.
+/// Returns to the executor once, so that a loop that never has to wait lets other futures run.
 pub(crate) async fn yield_now() {
     let mut has_yielded = false;
     poll_fn(|cx| {
@@ -246,7 +262,7 @@ pub(crate) async fn yield_now() {
     .await;
 }
 
-/// A dyn-compatible [`Runtime`].
+/// A [`Runtime`] whose `sleep` returns a boxed future, so that [`Time`] can hold it as `dyn`.
 trait AnyRuntime: Send + Sync {
     fn now(&self) -> Instant;
     fn sleep(&self, duration: Duration) -> Pin<Box<dyn Future<Output = ()> + Send + '_>>;

@@ -1,5 +1,5 @@
-//! The settings of placement: load balancing, weights and limits. Also converts a whole
-//! configuration to the core's settings.
+//! The settings that decide how many partitions a worker gets: load balancing, weights and limits.
+//! Also converts a whole configuration to the settings of the sans-IO worker in `n-and-i-core`.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -11,30 +11,36 @@ use super::{Config, ConfigError, Partitions};
 /// The settings that describe one worker, and may differ within a group.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Profile {
+    /// The address that owner lookups in other processes return for this worker.
     pub(crate) address: Option<Arc<str>>,
+    /// `None` if load balancing is off.
     pub(crate) balancing: Option<Balancing>,
+    /// The most partitions that the worker holds at once, or `None` for no limit.
     pub(crate) max_partitions: Option<NonZeroU32>,
-    /// Whether a shutdown is announced, so that the others expect the partitions before the worker
-    /// releases them. With `None`, it is announced if the worker has an address.
+    /// Whether the worker tells the others of a graceful shutdown before it releases its
+    /// partitions, so that they take over sooner. With `None`, it does so if it has an address.
     pub(super) announces_stop: Option<bool>,
 }
 
 impl Profile {
-    /// Returns whether the user turned load balancing on, as opposed to a singleton's default.
+    /// Returns whether the user turned load balancing on. Only then does the worker log that it
+    /// cannot balance. A singleton balances by default, so its user would not expect such warnings.
     pub(crate) fn asks_for_balancing(&self) -> bool {
         self.balancing.is_some_and(|balancing| balancing.is_explicit)
     }
 }
 
-/// How a worker takes part in placement by load.
+/// The settings of a worker that has load balancing on.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Balancing {
+    /// The worker's capacity, relative to the other workers.
     pub(crate) weight: NonZeroU32,
-    /// Whether the user asked for it, and so must be warned if it is unavailable.
+    /// Whether the user asked for load balancing. It is false for a singleton's default.
     is_explicit: bool,
 }
 
 impl Balancing {
+    /// Load balancing with a weight of 1, as a singleton has it without being asked.
     pub(super) const DEFAULT: Self = Self { weight: NonZeroU32::MIN, is_explicit: false };
 }
 
@@ -44,7 +50,8 @@ impl Config {
 }
 
 impl<S> Config<S> {
-    /// Converts the configuration to the settings of the core's worker.
+    /// Converts the configuration to the settings of the sans-IO worker that runs the partitions
+    /// protocol.
     pub(crate) fn settings(&self) -> Settings {
         let group = &self.group;
         let profile = &self.profile;
@@ -81,7 +88,8 @@ impl Config<Partitions> {
     /// and moves them off workers on which their work keeps failing.
     ///
     /// It takes effect once all members have it, so a rolling update turns it on or off. Until
-    /// then, and on a registry that cannot store plans, the group shares by count and logs why.
+    /// then, all workers get equally many partitions, and log why. The same holds on a registry
+    /// that cannot store the balancer's plan of who should own which partitions.
     ///
     /// ```
     /// let config = n_and_i::Config::partitioned("feeds", 251)?.with_load_balancing();
@@ -94,8 +102,9 @@ impl Config<Partitions> {
         self
     }
 
-    /// Shares by count, and leaves failing work where it is. That is the default, except for a
-    /// [singleton](Config::singleton). It also undoes [`with_weight`](Config::with_weight).
+    /// Gives all workers equally many partitions, and leaves failing work where it is. That is the
+    /// default, except for a [singleton](Config::singleton). It also undoes
+    /// [`with_weight`](Config::with_weight).
     #[must_use]
     pub fn without_load_balancing(mut self) -> Self {
         self.profile.balancing = None;
@@ -119,13 +128,14 @@ impl Config<Partitions> {
         Ok(self)
     }
 
-    /// Limits how many partitions this worker holds at once, including those that still drain. Use
-    /// it if a worker would crash under more, so that the loss of some workers does not take down
-    /// the others.
+    /// Limits how many partitions this worker holds at once, including revoked ones whose work is
+    /// still finishing. Use it if a worker would crash under more, so that the loss of some workers
+    /// does not take down the others.
     ///
     /// Partitions that nobody has room for stay unowned until a worker joins, and the workers log a
-    /// warning. Shares by count stay even, so give all workers the same limit, or turn on [load
-    /// balancing](Config::with_load_balancing).
+    /// warning. Without [load balancing](Config::with_load_balancing), a worker with spare room
+    /// does not take what exceeds another's limit. So give all workers the same limit, or turn load
+    /// balancing on.
     ///
     /// ```
     /// // Three workers can serve everything, so run four.

@@ -10,13 +10,16 @@ use n_and_i_core::Timing;
 use super::terms::Terms;
 use crate::runtime::WorkerClock;
 
-/// The drain timeout, unless the user sets one.
+/// The drain timeout, unless the user sets one: how long in-flight work may run after its partition
+/// was revoked.
 const DEFAULT_DRAIN_TIMEOUT_MILLIS: u32 = 20_000;
 
-/// A group's name, keys and parameters, as the driver passes them to a registry. Cheap to clone.
+/// A group's name, key namespace and parameters, as a worker passes them to the registry with each
+/// request. Cheap to clone.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Group {
-    /// `<prefix>{<name>}:`. The name and the prefix are stored only here.
+    /// `<prefix>{<name>}:`, the start of all the group's keys in the store. The name and the prefix
+    /// have no fields of their own, and are parsed from this.
     pub(super) tag: Arc<str>,
     pub(super) timing: Timing,
     /// The partition count, or `None` for pairs.
@@ -29,13 +32,16 @@ pub struct Group {
     pub(super) worker: Arc<str>,
     /// The worker's clock, for a registry that has to measure time as the worker does.
     pub(crate) clock: WorkerClock,
-    /// Set by a registry that migrates the group, to tell the worker so.
+    /// A flag by which a [`Moved`](crate::Moved) tells the worker that the group is migrating from
+    /// another registry, where other workers may have owned its partitions.
     pub(crate) migration: super::Migration,
+    /// Whether the request that carries this group is an owner lookup.
     pub(crate) purpose: Purpose,
 }
 
-/// Tells a [`Moved`](crate::Moved) which view requests are owner lookups, because it may have to
-/// send those to the old registry.
+/// Marks a call of `Registry::view` as an owner lookup. While a group migrates, its owners may
+/// still be in the old registry. So a [`Moved`](crate::Moved) tries lookups there first, and sends
+/// all other calls straight to the new one.
 ///
 /// It is a field of the group, so that every wrapper around the registry passes it on without
 /// knowing of it. All values are equal, so that it does not affect comparisons of groups.
@@ -96,12 +102,12 @@ impl Group {
         self.timing.interval()
     }
 
-    /// Interval and gap together, as the core takes them.
+    /// The interval and the [gap](crate::Config::with_gap) together, as `n-and-i-core` takes them.
     pub fn timing(&self) -> Timing {
         self.timing
     }
 
-    /// The worker's name in logs and for `inspect`.
+    /// The worker's name in logs and in the command `n-and-i inspect`.
     pub fn worker_name(&self) -> &str {
         &self.worker
     }
@@ -111,22 +117,24 @@ impl Group {
         self.standby.unwrap_or(self.interval() * 3 / 2)
     }
 
-    /// The drain timeout for revoked partitions.
+    /// The drain timeout: how long in-flight work may run after its partition was revoked.
     #[doc(alias = "drain_timeout")]
     pub fn time_to_finish(&self) -> Duration {
         let millis = self.drain_timeout_millis.unwrap_or(DEFAULT_DRAIN_TIMEOUT_MILLIS);
         Duration::from_millis(millis.into())
     }
 
-    /// Returns a scratch group: a throwaway group with which a migration tests whether two
-    /// registries are one store. Its keys are inside this group's key space, so that the same
-    /// permissions and the same hash slot apply.
+    /// Returns a scratch group: a throwaway group named after the random `id`. A migration creates
+    /// it through one registry and looks for it through the other, to test whether both are one
+    /// store. Its keys start with this group's tag, so that the same permissions and the same Redis
+    /// Cluster hash slot apply.
     pub(crate) fn scratch(&self, id: u128) -> Self {
         let tag = format!("{}{{{id:032x}}}:", self.tag).into();
         Self { tag, partitions: Some(1), ..self.clone() }
     }
 
-    /// Returns the name in a tag, unless the tag has another prefix or belongs to a scratch group.
+    /// Returns the group's name in a stored [tag](Self::tag), for listing the groups with `prefix`.
+    /// Returns `None` if the tag has another prefix or belongs to a scratch group.
     pub(crate) fn name_in_tag<'a>(prefix: &str, tag: &'a str) -> Option<&'a str> {
         let name = tag.strip_prefix(prefix)?.strip_prefix('{')?.strip_suffix("}:")?;
         if name.contains(['{', '}']) { None } else { Some(name) }
@@ -138,7 +146,8 @@ impl Group {
         self.prefix().contains('{')
     }
 
-    /// Returns whether the user set the drain timeout explicitly.
+    /// Returns whether the user set the drain timeout. If not, the worker may use a shorter one
+    /// than the default, for a loop that might never report its work as finished.
     pub(crate) fn has_time_to_finish(&self) -> bool {
         self.drain_timeout_millis.is_some()
     }

@@ -9,7 +9,10 @@ use super::sharing::partition_of_key;
 /// | an integer | `key % partitions`, as in [`Lease::owns`](crate::Lease::owns). Do not use negative keys |
 /// | any `AsRef<[u8]>`, such as `String` or `Uuid` | [`Config::partition_of`](crate::Config::partition_of) |
 ///
-/// The compiler infers `Kind`. For a key type of your own, delegate to a field:
+/// A negative integer can have a negative remainder, which is no partition, so no worker runs its
+/// task. `Kind` only keeps the two implementations apart, and the compiler infers it.
+///
+/// For a key type of your own, delegate to a field:
 ///
 /// ```
 /// struct DeviceId { tenant: String, serial: u32 }

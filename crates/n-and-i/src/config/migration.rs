@@ -1,20 +1,23 @@
 //! Tells a worker that its registry is a [`Moved`](crate::Moved), even through a wrapper.
 //!
-//! During a migration, workers in the old registry may have owned a partition without the new
-//! registry knowing. So the worker must not conclude from its answers that nobody else had the
-//! partition. A method of `Registry` could not tell it that, because a user's wrapper might not
-//! forward the method. Instead, `Moved` sets a flag in the group that each request carries.
+//! When a worker gets a partition back after its lease has expired, it tries to prove from the
+//! registry's answers that nobody else had the partition meanwhile. During a migration the answers
+//! prove nothing, because the new registry does not know of owners in the old one. A method of
+//! `Registry` could not tell the worker so, because a user's wrapper might not forward the method.
+//! Instead, `Moved` sets a flag in the `Group` that each request carries.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// A flag that the clones of one worker's group share. It is no part of the group's identity.
+/// The flag that says that the worker's registry is a `Moved`. The clones of one worker's `Group`
+/// share it. All values compare as equal, so that it does not affect comparisons of groups.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Migration(Arc<AtomicBool>);
 
 impl Migration {
-    /// Sets the flag. Nothing clears it, so it lasts as long as the worker.
+    /// Sets the flag. `Moved` does so with each lease request. Nothing clears the flag, so it lasts
+    /// as long as the worker.
     pub(crate) fn begin(&self) {
         self.0.store(true, Ordering::Release);
     }

@@ -17,8 +17,8 @@ pub enum Pairs {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Partitions {}
 
-/// Hashes a key to its partition: the first 28 bits of its MD5 modulo `count`, which SQL can
-/// compute too.
+/// Hashes a key to its partition: the first 28 bits of its MD5, modulo `count`. That is the first
+/// seven hexadecimal digits, so SQL can compute it too, and it is never negative as an `i32`.
 pub(crate) fn partition_of_key(key: &[u8], count: i32) -> i32 {
     const HASH_BITS: u32 = 28;
     let [a, b, c, d, ..] = md5::compute(key).0;

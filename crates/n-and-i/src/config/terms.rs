@@ -37,8 +37,8 @@ impl Terms {
     }
 }
 
-/// Converts to the core's representation, for a [`Table`](partitions::Table) or a
-/// [`Machine`](partitions::Machine).
+/// Converts to the type of `n-and-i-core`, for a [`Table`](partitions::Table) or a
+/// [`Machine`](partitions::Machine). That type represents pairs as 0 partitions.
 impl From<Terms> for partitions::Terms {
     fn from(terms: Terms) -> Self {
         let Terms { interval_millis, partitions } = terms;
