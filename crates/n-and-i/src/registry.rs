@@ -1,7 +1,8 @@
-//! The interface between the driver and a shared store.
+//! The interface between a shared store and a worker's *driver*, the background future that renews
+//! its lease.
 //!
 //! The driver names no database. It sends each request through [`Registry`], which the adapter
-//! crates implement. All its requests have defaults, so that a registry implements only the
+//! crates implement. All request methods have defaults, so that a registry implements only the
 //! protocols that it serves.
 
 mod error;
@@ -53,8 +54,9 @@ pub(crate) use random::random;
 ///
 /// # The contract for pairs
 ///
-/// The registry keeps one counter per group and interval. Exclusivity depends on each registration
-/// doing these steps atomically:
+/// Each worker *registers* once per interval, and the registry keeps one counter per group and
+/// interval. A worker's position in the count becomes its `i`, and the final count its `n`.
+/// Exclusivity depends on each registration doing these steps atomically:
 ///
 /// 1. It reads the registry's clock, `at`, and takes `N = floor(at / T)` with the interval `T`
 ///    of the [group](Request::group).
@@ -104,14 +106,15 @@ pub trait Registry: Send + Sync + 'static {
     }
 
     /// Returns whether [`register`](Registry::register) counts an [`IdempotencyKey`] only once per
-    /// interval. If so, a worker with pairs retries at once after a broken connection. If not, the
-    /// worker waits for the next interval, and the whole group pauses.
+    /// interval. If so, a worker with pairs retries at once after a broken connection. If not, a
+    /// retry could count the worker twice, so it waits for the next interval, and the whole group
+    /// pauses.
     ///
     /// The registry stores the index that it gave to a [request's key](Request::idempotency_key),
-    /// atomically with counting it. While the interval and its stamp stay the same, the registry
-    /// answers that key with the same index and its *current* time, and counts nothing. Under
-    /// another stamp it counts the key again, because another worker may have got the index
-    /// meanwhile.
+    /// atomically with counting it. While the interval and its counter's [stamp](Request::stamp)
+    /// stay the same, the registry answers that key with the same index and its *current* time, and
+    /// counts nothing. A new stamp means that the counter has lost writes. The registry then counts
+    /// the key again, because another worker may have got the index meanwhile.
     ///
     /// [`scripts::register`](crate::scripts::register) does all this. A wrapper that passes
     /// requests on unchanged should forward this method.
@@ -120,8 +123,8 @@ pub trait Registry: Send + Sync + 'static {
         false
     }
 
-    /// Returns whether the registry supports the legacy protocol, which derives partitions from
-    /// sticky indices.
+    /// Returns whether the registry supports the legacy protocol. In it, workers register as with
+    /// pairs, but keep their indices (*places*), and compute their partitions from them.
     ///
     /// **Deprecated:** implement [`LeaseStore`] instead. Existing implementations keep working.
     ///
@@ -135,19 +138,21 @@ pub trait Registry: Send + Sync + 'static {
     }
 
     /// Returns whether the registry supports the partitions protocol. If so, workers with
-    /// partitions send only [`lease`](Registry::lease) requests.
+    /// partitions call [`lease`](Registry::lease), and never [`register`](Registry::register).
     fn keeps_leases(&self) -> bool {
         false
     }
 
-    /// Applies a request of the partitions protocol to the group's lease table.
-    /// [`LeaseStore::execute`] has the contract.
+    /// Applies a request of the partitions protocol to the group's lease table, the record of which
+    /// worker owns which partitions. [`LeaseStore::execute`] has the contract.
     ///
     /// # Errors
     /// The same as [`register`](Registry::register). [`RegistrationError::Configuration`] if the
-    /// request carries [other terms](partitions::Request::terms) than `group`. An implementation
-    /// may instead apply it on its own terms, as `Table::answer` and `Call::lease` do, but never on
-    /// the group's.
+    /// request carries [another interval or partition count](partitions::Request::terms) than
+    /// `group`. An implementation may instead apply it with the request's values, as
+    /// `Table::answer` and `Call::lease` do. It must never use the group's: the worker times its
+    /// lease by the request's interval, so the table could give away partitions that the worker
+    /// still uses.
     fn lease(
         &self,
         _group: &Group,
@@ -156,10 +161,13 @@ pub trait Registry: Send + Sync + 'static {
         ready(Err(RegistrationError::NotExecuted("this registry keeps no leases".into())))
     }
 
-    /// Reads the group's [view](partitions::View), or publishes a worker's note.
-    /// [`Notes`](partitions::Notes) is the reference implementation.
+    /// Reads the group's [view](partitions::View), which lists the workers and their partitions for
+    /// owner lookups and load balancing. Or stores something that the view shows, such as a
+    /// worker's *note*: a line of text with its address and loads. [`Notes`](partitions::Notes) is
+    /// the reference implementation.
     ///
-    /// Any process may read: the group's terms are ignored, and a read writes nothing.
+    /// Any process may read, also one that is no worker: the interval and partition count in
+    /// `group` are ignored, and a read writes nothing.
     ///
     /// # Errors
     /// The same as [`lease`](Registry::lease). The default returns [`RegistrationError::NoView`].
@@ -183,8 +191,8 @@ pub trait Registry: Send + Sync + 'static {
         ready(Err(RegistrationError::NoView { registry: self.kind() }))
     }
 
-    /// Returns whether the worker may use its [grants](Registry::lease). It is false while a
-    /// [migration](Registry::moved_from) waits for the old group.
+    /// Returns whether the worker may work on the partitions that [`lease`](Registry::lease) has
+    /// granted it. It is false while a [migration](Registry::moved_from) waits for the old group.
     ///
     /// A wrapper need not forward this: [`Moved`] grants nothing while it waits.
     fn may_own(&self, _worker: WorkerId) -> bool {
@@ -219,8 +227,9 @@ pub trait Registry: Send + Sync + 'static {
         Moved::new(self, old)
     }
 
-    /// Exchanges a [`HandOff`] message of the pairs protocol, by which a standby replaces a leaving
-    /// worker. The default returns an error, and workers then join and leave without hand-offs.
+    /// Exchanges a [`HandOff`] message of the pairs protocol. In a hand-off, a new worker waits to
+    /// take over the index of a leaving one, so that the others need not pause. The default returns
+    /// an error, and workers then join and leave without hand-offs.
     ///
     /// # Errors
     /// The same as [`register`](Registry::register). Hand-off messages are safe to retry.
@@ -233,7 +242,8 @@ pub trait Registry: Send + Sync + 'static {
         ready(Err(RegistrationError::NotExecuted("this registry knows no hand-offs".into())))
     }
 
-    /// Offers a worker's slot to a successor after a graceful shutdown in the pairs protocol.
+    /// Offers the index of a worker with pairs to a successor, after a graceful shutdown. This is
+    /// the leaving worker's last step in a [hand-off](Registry::hand_off).
     ///
     /// This is best effort: safety does not depend on it, and the driver cancels it after a short
     /// timeout.

@@ -20,8 +20,8 @@ pub enum RegistrationError {
     #[error("registration was not made: {}", causes(.0))]
     NotExecuted(BoxError),
     /// The request may have been executed. A worker with pairs retries at once if the registry
-    /// [recognizes repeats](crate::Registry::recognizes_repeats), and otherwise in the next
-    /// interval.
+    /// [recognizes repeats](crate::Registry::recognizes_repeats). Otherwise it could be counted
+    /// twice, so it waits for the next interval.
     #[error("registration may have been counted or not: {}", causes(.0))]
     Unknown(BoxError),
     /// The request timed out: after half an interval with partitions, and after one with pairs. It
@@ -45,7 +45,8 @@ pub enum RegistrationError {
         /// The group's parameters.
         group: Terms,
     },
-    /// The group's current members use the incompatible legacy protocol. This worker takes over
+    /// The group's current members use the deprecated [legacy
+    /// protocol](crate::Registry::keeps_places), which is incompatible. This worker takes over
     /// automatically once they are gone.
     #[error(
         "the group is run by workers of an older version of n-and-i, this one takes \
@@ -58,8 +59,8 @@ pub enum RegistrationError {
         /// The registry's time when it refused.
         at: ServerTime,
     },
-    /// The reply is inconsistent. The request was probably executed, so it is retried in the next
-    /// interval.
+    /// The reply is inconsistent. The request was probably executed, so a worker with pairs waits
+    /// for the next interval, to avoid being counted twice.
     #[error("registry gave an answer that makes no sense: {0}")]
     InvalidReply(InvalidReply),
     /// The registry does not implement [`view`](crate::Registry::view) or
@@ -71,8 +72,9 @@ pub enum RegistrationError {
     },
 }
 
-/// The error reply of a script that counted a registration, but failed before it recorded the
-/// idempotency key. A repeat would be counted again.
+/// The error reply of a Redis script that counted a registration, but failed before it recorded the
+/// idempotency key. A repeat would be counted again, so `idempotent_failure` looks for this type,
+/// and does not let the worker retry in the same interval.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct CountedWithoutRecord(pub(crate) String);
@@ -100,7 +102,8 @@ impl From<InvalidReply> for RegistrationError {
 
 impl RegistrationError {
     /// Returns whether a registry has answered, and refuses this worker only until other workers
-    /// are gone: those with other parameters, or the old workers of a migration.
+    /// are gone: those with other parameters, or the old workers of a migration. Such a worker
+    /// reports itself as ready, because a rolling update stops the others only then.
     pub(crate) fn waits_for_other_workers(&self) -> bool {
         match self {
             Self::Mismatch { .. } | Self::Older => true,
@@ -114,10 +117,11 @@ impl RegistrationError {
         }
     }
 
-    /// Classifies the error for the pairs machine, if all of the worker's registrations carry its
-    /// [`IdempotencyKey`](crate::IdempotencyKey) to a registry that recognizes repeats, as
-    /// [`Call::register`](crate::scripts::Call::register) does. A broken connection is then
-    /// [`Failure::Repeatable`].
+    /// Like [`failure`](Self::failure), for a worker whose registrations all carry its
+    /// [`IdempotencyKey`](crate::IdempotencyKey) to a registry that recognizes repeats, as the
+    /// script of [`Call::register`](crate::scripts::Call::register) does. A broken connection or a
+    /// timeout is then [`Failure::Repeatable`], so the worker retries without waiting for the next
+    /// interval.
     pub fn idempotent_failure(&self) -> Failure {
         match self {
             Self::Unknown(cause) if cause.is::<CountedWithoutRecord>() => Failure::Unknown,
@@ -126,7 +130,9 @@ impl RegistrationError {
         }
     }
 
-    /// Classifies the error for the pairs machine, if the registry would count a repeat again.
+    /// Converts the error to the input of the sans-IO [`Machine`](n_and_i_core::Machine) for pairs,
+    /// which decides from it when to retry. Use this if the registry would count a repeated
+    /// registration again, and otherwise [`idempotent_failure`](Self::idempotent_failure).
     pub fn failure(&self) -> Failure {
         match self {
             Self::NotExecuted(_) | Self::Configuration(_) | Self::Older | Self::NoView { .. } => {

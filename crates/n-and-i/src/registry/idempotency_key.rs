@@ -7,14 +7,16 @@ use super::random::random;
 
 /// Makes the registrations of one worker with pairs safe to repeat.
 ///
-/// A registry that [recognizes repeats](crate::Registry::recognizes_repeats) counts a key once per
-/// interval, and answers a repeat with the same index. Create one key for each
-/// [`Machine`](n_and_i_core::Machine), and [send it](crate::Request::with_idempotency_key) with all
-/// of that machine's registrations.
+/// A worker with pairs registers once per interval to be counted. A retry after a lost reply could
+/// count it twice, which would pause the group. A registry that [recognizes
+/// repeats](crate::Registry::recognizes_repeats) counts a key once per interval, and answers a
+/// repeat with the same index. Create one key for each [`Machine`](n_and_i_core::Machine), and
+/// [send it](crate::Request::with_idempotency_key) with all of that machine's registrations.
 ///
 /// **Two workers with the same key own the same tasks.** That is why the key is not the worker's
-/// id, which a hand-off passes on. If your process may be restored from a snapshot more than once,
-/// create a new key after each reply that leaves the machine without a lease.
+/// id, which a successor inherits from the worker that it replaces. Processes that are restored
+/// from one snapshot share a key too. If that can happen to yours, create a new key after each
+/// reply that leaves the machine without a lease.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct IdempotencyKey([u8; 16]);
 

@@ -11,10 +11,12 @@ use crate::config::Group;
 /// A store that keeps one lease [`Table`](crate::partitions::Table) per group. Implement this to
 /// add a backend.
 ///
+/// The table records which worker owns which partitions. It makes all decisions, so the store only
+/// needs an atomic read-modify-write.
+///
 /// Every `LeaseStore` is a [`Registry`] for groups that share by [partitions](crate::Partitions).
-/// The table makes all decisions, so the store only needs an atomic read-modify-write. Test your
-/// implementation with the crate `n-and-i-contract`. The example `file-registry` has a complete one
-/// for `SQLite`.
+/// Test your implementation with the crate `n-and-i-contract`. The example `file-registry` has a
+/// complete one for `SQLite`.
 ///
 /// ```
 /// use std::collections::HashMap;
@@ -53,8 +55,8 @@ pub trait LeaseStore: Send + Sync + 'static {
     /// 2. Call [`Table::answer`](crate::partitions::Table::answer) with `group.terms().into()`.
     /// 3. Save the table, and commit before you return the answer.
     ///
-    /// The driver drops the future on a timeout. The request may still commit later: the table
-    /// rejects stale requests.
+    /// The worker drops the future on a timeout. It is safe if the request still commits later,
+    /// because the table ignores it once it has seen a newer one from that worker.
     ///
     /// # Errors
     /// [`RegistrationError::NotExecuted`] if nothing was committed,
@@ -66,8 +68,9 @@ pub trait LeaseStore: Send + Sync + 'static {
         request: Request,
     ) -> impl Future<Output = Result<Answer, RegistrationError>> + Send;
 
-    /// Serves [`Registry::view`], which owner lookups need. To offer it, store the group's
-    /// [`Notes`](crate::partitions::Notes) beside its table:
+    /// Serves [`Registry::view`], which owner lookups and load balancing need. To offer it, store
+    /// the group's [`Notes`](crate::partitions::Notes), which hold the workers' addresses and
+    /// loads, beside its table:
     ///
     /// - Here, load both, call [`Notes::answer`](crate::partitions::Notes::answer), and save the
     ///   notes.
@@ -114,7 +117,9 @@ impl<S: LeaseStore> Registry for S {
         group: &Group,
         request: Request,
     ) -> impl Future<Output = Result<Answer, RegistrationError>> + Send {
-        // Call `execute` before the first poll, and only if the terms match.
+        // Refuse a request with another interval or partition count than the group's. Otherwise
+        // call `execute` at once, as if it were this method: an `async fn` would put that off until
+        // the first poll.
         let execution = wire::check_terms(group, &request).map(|()| self.execute(group, request));
         async { execution?.await }
     }

@@ -27,13 +27,15 @@ pub enum LookupError {
         /// The partition to which the key maps.
         partition: i32,
     },
-    /// The request for the view failed. A later call may succeed.
+    /// The request for the view, the registry's list of workers and their partitions, failed. A
+    /// later call may succeed.
     #[error("cannot read the group's owners: {0}")]
     Unavailable(Arc<RegistrationError>),
-    /// The view did not arrive within a second. A later call may succeed.
+    /// The registry did not send the owners within a second. A later call may succeed.
     #[error("cannot read the group's owners: no answer within a second")]
     Timeout,
-    /// The driver has ended.
+    /// The driver, the background future that talks to the registry, has ended. Later calls fail
+    /// too.
     #[error("cannot look up owners: the driver has ended")]
     Stopped,
 }

@@ -15,8 +15,8 @@ use crate::registry::{Registered, RegistrationError, Registry, Request, wire};
 use crate::runtime::boot_time;
 use crate::store::{Refusal, Registration, Store};
 
-/// The id by which a store detects a failover. It is constant, because process memory is never
-/// rolled back.
+/// The server id that [`Store`] compares between requests, to detect a failover that may have lost
+/// writes. It is constant, because process memory is never rolled back.
 const SERVER_ID: u64 = 0;
 
 /// An in-memory registry, for tests and for groups within one process. Supports every protocol.
@@ -32,7 +32,7 @@ pub struct MemoryRegistry {
 /// The data that all clones of a registry share.
 struct MemoryServer {
     clock: Box<dyn Fn() -> ServerTime + Send + Sync>,
-    /// The store of each group, by the group's tag.
+    /// The store of each group, by the group's tag, which is its prefix and name.
     groups: Mutex<HashMap<String, Store>>,
 }
 
@@ -71,7 +71,7 @@ impl MemoryRegistry {
         run(groups.entry(group.tag().to_owned()).or_insert(Store::new(group.terms())), at)
     }
 
-    /// Counts a registration of the pairs protocol or the legacy protocol.
+    /// Serves `register`: counts the worker in the current interval, and returns its index.
     fn count(&self, request: Request<'_>) -> Result<Registered, RegistrationError> {
         let group = request.group();
         let registration = Registration {

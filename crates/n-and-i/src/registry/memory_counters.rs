@@ -13,7 +13,8 @@ use crate::store::{Registration, Store};
 /// [`n_and_i_core::Machine`].
 ///
 /// It answers registrations as Redis does, at the time that you pass in. Replace it with a new one
-/// to simulate data loss. It does not answer hand-off requests.
+/// to simulate data loss. It does not answer hand-off requests, by which a new worker takes over
+/// the index of a leaving one.
 ///
 /// ```
 /// use std::time::Duration;
@@ -74,6 +75,7 @@ impl MemoryCounters {
         self.count(at, stamp, not_after, Some(key))
     }
 
+    /// Counts a registration for both public methods. One without a `key` is always counted.
     fn count(
         &mut self,
         at: ServerTime,
@@ -81,7 +83,8 @@ impl MemoryCounters {
         not_after: Option<ServerTime>,
         key: Option<IdempotencyKey>,
     ) -> Result<Reply, Failure> {
-        // There is no failover, and counters ignore the worker's id.
+        // Any constants will do. The server's id only has to change in a failover, which never
+        // happens here, and only the legacy protocol reads the worker's id.
         let server = 0;
         let registration = Registration { worker: WorkerId::from_u128(0), stamp, not_after, key };
         let reply = self.store.count(at, server, self.terms, registration);

@@ -2,11 +2,12 @@
 //!
 //! During the rollout, old and new workers use different lease tables, so both could own the same
 //! tasks. To prevent that, each new worker also holds a *guard*: a membership under the old name in
-//! the old registry, with parameters that no service uses. That registry refuses the guards while
-//! old workers run, and old workers while guards run. A worker renews its guard before each of its
-//! own requests, so the guard outlasts the lease.
+//! the old registry, with *terms* (interval and partition count) that no service uses. A registry
+//! refuses workers whose terms differ from those of the running group. So it refuses the guards
+//! while old workers run, and old workers while guards run. A worker renews its guard before each
+//! of its own requests, so the guard outlasts the lease.
 //!
-//! The core's [`Guard`] decides what to ask whom. This module makes the requests.
+//! The sans-IO [`Guard`] decides which request goes to which registry. This module sends them.
 
 mod lookups;
 
@@ -22,8 +23,9 @@ use crate::config::{Config, ConfigError, Group};
 use crate::log_target::TARGET;
 use crate::registry::{Registered, RegistrationError, Registry, Request, random, wire};
 use crate::runtime::{WorkerClock, boot_time};
-/// How many intervals the state of a worker without a driver is kept after its latest request. Such
-/// a worker builds its own requests, and nothing shows when it has ended.
+
+/// For how many intervals after its latest request a worker's state is kept, if the worker has no
+/// driver: the user's code calls the registry directly, so nothing shows when it has ended.
 const KEPT_INTERVALS: u32 = 10;
 
 /// A registry that migrates a group from another registry or name: see [`Registry::moved_from`].
@@ -50,10 +52,12 @@ pub struct Moved<R, O> {
 #[derive(Debug)]
 struct WorkerMigration {
     guard: Guard,
+    /// The worker's clock. It shows when the worker has ended, and which lookups are the worker's.
     clock: WorkerClock,
     /// When to forget a worker that has no driver, unless it makes another request.
     keep_until: Instant,
-    /// Whether the new registry has accepted a registration of this worker.
+    /// With pairs: whether the new registry has accepted a registration of this worker. A worker
+    /// that waits for the old group registers only until then, to show that the new registry works.
     has_registered: bool,
 }
 
@@ -93,7 +97,8 @@ impl<R, O> Moved<R, O> {
         Ok(self)
     }
 
-    /// Returns the guard group in the old registry, whose parameters no service uses.
+    /// Returns the group as which the guards join the old registry. It has the old name and prefix,
+    /// and terms that no service uses.
     fn old_group(&self, group: &Group) -> Result<Group, RegistrationError> {
         let name = self.old_name.as_deref().unwrap_or(group.name());
         let prefix = self.old_prefix.as_deref().unwrap_or(group.prefix());
@@ -144,13 +149,18 @@ impl<R, O> Moved<R, O> {
     }
 }
 
+/// Locks a mutex, even if a panic has poisoned it.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl<R: Registry, O: Registry> Moved<R, O> {
-    /// Performs the steps that the guard demands before a request may go to the new registry.
-    /// Returns the lease request to send there, or `None` if the request is a registration.
+    /// Renews the worker's guard in the old registry, which must precede each request to the new
+    /// one. `check` holds that request, and how far its steps have come.
+    ///
+    /// Returns the lease request to send to the new registry, which the guard may have changed, or
+    /// `None` if the request is a registration of the pairs protocol. Returns an error if the
+    /// request must not be sent, for example because old workers are back.
     async fn check(
         &self,
         group: &Group,
@@ -178,6 +188,8 @@ impl<R: Registry, O: Registry> Moved<R, O> {
                     let answer = self.old.lease(&old, request).await?;
                     lock(migration).guard.handle_old_answer(old.clock.now(), check, &answer);
                 }
+                // The old group has gone silent, and can be taken over at `at`. Without a driver
+                // there is no timer, and the guard leaves the takeover to a later request.
                 Step::SleepUntil(at) => {
                     if let Some(time) = old.clock.time() {
                         time.sleep_until(at).await;
@@ -214,6 +226,8 @@ impl<R: Registry, O: Registry> Moved<R, O> {
         if old.tag() != group.tag() || !self.is_same_store(group, worker).await? {
             return Ok(false);
         }
+        // The old registry is a `Moved` too. Without a guard, this one would send its lease
+        // requests only to the new registry, and so bypass the inner migration's guard.
         if !self.old.may_own(worker) {
             let text = "moved_from names the group's own place, which is itself moving: \
                         remove the outer moved_from";
@@ -228,7 +242,7 @@ impl<R: Registry, O: Registry> Moved<R, O> {
     /// Returns whether both registries lead to one store. It creates a scratch group through the
     /// new registry, and looks for it through the old one. The scratch group expires by itself.
     ///
-    /// Comparing existing data would not do, because a copy of the old server has the same.
+    /// Comparing existing data would not do, because the new server may be a copy of the old one.
     async fn is_same_store(
         &self,
         group: &Group,
@@ -266,7 +280,8 @@ impl<R: Registry, O: Registry> Moved<R, O> {
 }
 
 /// Returns the era (epoch) of a scratch group's lease table, and creates the table if necessary.
-/// The request names no era, so the table answers with its own.
+/// The request names no era, so the table answers with its own, and grants nothing. Returns `None`
+/// for any other answer.
 async fn era_of(
     registry: &impl Registry,
     scratch: &Group,
@@ -286,10 +301,11 @@ impl<R: Registry, O: Registry> Registry for Moved<R, O> {
         let waiting = match self.check(group, worker, &migration, &mut Check::registration()).await
         {
             Ok(_) => None,
-            // A worker that waits for the old group counts as ready, and the rollout then stops the
-            // old workers. So it must first show that the new registry works: register once, and
-            // drop the reply. That is safe, because to the other workers it looks like the
-            // registration of a worker that has crashed.
+            // The error says that the worker waits for the old group. That makes it report itself
+            // as ready, and the rollout then stops the old workers. So it must first show that the
+            // new registry works: register once, drop the reply, and only then return the error.
+            // That is safe, because to the other workers it looks like the registration of a worker
+            // that has crashed.
             Err(error) if error.waits_for_other_workers() && !lock(&migration).has_registered => {
                 Some(error)
             }
@@ -336,7 +352,8 @@ impl<R: Registry, O: Registry> Registry for Moved<R, O> {
         if group.is_scratch() {
             return self.new.lease(group, request).await;
         }
-        // Tell the worker that this registry's answers say nothing about owners in the old one.
+        // Tell the worker that it is migrating. The new registry does not know of owners in the old
+        // one, so its answers cannot prove that nobody else has had a partition.
         group.migration.begin();
         let worker = request.worker;
         let migration = self.migration_of(worker, group);
@@ -344,6 +361,7 @@ impl<R: Registry, O: Registry> Registry for Moved<R, O> {
         let request = self.check(group, worker, &migration, &mut check).await?;
         let request = request.expect("the check of a lease request ends with a lease request");
         let answer = self.new.lease(group, request).await?;
+        // While the old group runs, the guard removes the granted partitions from the answer.
         Ok(lock(&migration).guard.handle_new_answer(check, answer))
     }
 
@@ -352,6 +370,8 @@ impl<R: Registry, O: Registry> Registry for Moved<R, O> {
         group: &Group,
         request: ViewRequest,
     ) -> Result<ViewReply, RegistrationError> {
+        // Only owner lookups may need the old registry. Addresses, loads and plans that the new
+        // workers exchange always go through the new one.
         if group.purpose.is_lookup {
             return self.look_up(group, request).await;
         }

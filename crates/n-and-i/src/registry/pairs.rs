@@ -21,8 +21,9 @@ pub struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    /// Creates a request with a fresh worker id, derived from `stamp`. Useful for testing a
-    /// registry.
+    /// Creates a request with this [nonce](Self::stamp) and [deadline](Self::not_after). The
+    /// worker's id is derived from `stamp` unless you [set it](Self::with_worker), so in a test
+    /// each request looks like another worker's.
     pub fn new(group: &'a Group, stamp: Stamp, not_after: Option<ServerTime>) -> Self {
         let worker = WorkerId::from_u128(stamp.as_u128());
         Self { group, worker, stamp, not_after, idempotency_key: None }
@@ -57,7 +58,7 @@ impl<'a> Request<'a> {
         self.worker
     }
 
-    /// The group, its terms and its keys.
+    /// Returns the group in which the worker registers.
     pub fn group(&self) -> &'a Group {
         self.group
     }
@@ -83,9 +84,11 @@ impl<'a> Request<'a> {
 pub struct Registered {
     /// The registry's answer.
     pub reply: Reply,
-    /// Workers that were rejected for their parameters. Only some replies report them.
+    /// Workers that were rejected because their interval or partition count differs from the
+    /// group's. Redis reports them only to the first registration of an interval.
     pub refused: Option<Refused>,
-    /// A problem with the registry. Only some replies report it.
+    /// A problem with the registry. Redis reports it only to the first registration of an interval,
+    /// so `None` does not mean that the problem is gone.
     pub warning: Option<Warning>,
 }
 

@@ -1,8 +1,9 @@
 //! Decides when a reader checks that its connection still leads to the group's server.
 //!
 //! After a failover, a worker notices the former primary because its writes fail. A process that
-//! only reads gets no error, and would see the same outdated view forever. So when a group looks
-//! silent, the adapter repeats the read on a new connection.
+//! only reads the group's *view*, its list of workers and partitions, gets no error, and would see
+//! the same outdated view forever. So when a group looks silent, the adapter repeats the read on a
+//! new connection. If the group is active there, the adapter switches to that connection.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -18,7 +19,8 @@ const MAX_PAUSE: u32 = 8;
 /// The schedule on which an adapter repeats a read on a new connection.
 ///
 /// A former primary refuses writes, but keeps answering reads. A reader sees only that the group
-/// has gone silent, which may also be true. So the checks back off while the group stays silent.
+/// has gone silent. But the workers may really have stopped, and then new connections do not help.
+/// So the checks back off while the group stays silent.
 #[derive(Debug, Default)]
 pub struct Recheck {
     /// The silent groups, by tag.
@@ -66,6 +68,7 @@ impl Recheck {
     /// for an interval.
     pub fn is_silent(reply: &ViewReply) -> bool {
         match reply {
+            // `Phase::Member` selects the limit of one interval.
             ViewReply::View(view) => view.is_overdue(Phase::Member, view.last_request),
             ViewReply::NoGroup => true,
             _ => false,

@@ -6,8 +6,8 @@
 //! specifies the replies.
 //!
 //! *Terms* are a group's interval and partition count. The *view* is the list of its workers and
-//! their partitions, and the *plan* is the load balancer's choice of owners. A *stamp* is a version
-//! number.
+//! their partitions, and the *plan* is the load balancer's choice of owners. A *stamp* is the
+//! version number of a stored plan, part of a plan, or command.
 
 use std::time::Duration;
 
@@ -22,7 +22,8 @@ use crate::config::Group;
 
 pub use super::recheck::Recheck;
 
-/// Checks that the sender of a request times its lease by the group's terms.
+/// Checks that the sender of a request times its lease by the group's terms. If the worker used one
+/// interval and the store another, a partition could get two owners.
 ///
 /// # Errors
 /// [`RegistrationError::Configuration`] if the request carries other terms.
@@ -41,8 +42,12 @@ pub fn check_terms(group: &Group, request: &Request) -> Result<(), RegistrationE
 }
 
 /// Returns whether a request only renews a lease, so that a store may serve it on its fast path.
-/// That path skips the steps that handle all the fields checked here.
+/// That path would ignore anything else that the request asks for.
 pub fn is_plain_renewal(request: &Request) -> bool {
+    // In this order: the worker stays in the group, and holds an assignment. It has no fencing
+    // token to restore after data loss, and is no standby that waits for an overdue worker. It
+    // releases no partitions, and asks for none back. It does not take over from a group with other
+    // terms, and lacks no partition of its plan.
     request.says == Says::Stays
         && request.revision != 0
         && request.token == 0
@@ -53,7 +58,9 @@ pub fn is_plain_renewal(request: &Request) -> bool {
         && request.planned.as_ref().is_none_or(PartitionSet::is_empty)
 }
 
-/// Returns the version in the renewals of a store whose schema predates views, plans and drains.
+/// Returns the view version that the PostgreSQL adapter puts into a renewal if the installed schema
+/// is too old to report one. It tells the worker that the store cannot hold views, plans or an
+/// operator's command to drain a worker.
 pub fn outdated_schema() -> ViewVersion {
     ViewVersion::outdated_schema()
 }
@@ -99,7 +106,8 @@ pub fn parse_view_reply(reply: &str) -> Option<ViewReply> {
     })
 }
 
-/// Parses `<id> <phase>` in a worker's line of a view.
+/// Parses `<id> <phase>` in a worker's line of a view. The phase `w` stands for waiting: a standby,
+/// which is to replace a member that leaves.
 pub fn parse_worker<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<WorkerView> {
     let id = WorkerId::from_u128(u128::from_str_radix(words.next()?, 16).ok()?);
     let phase = match words.next()? {
@@ -111,24 +119,28 @@ pub fn parse_worker<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Wor
     Some(WorkerView::new(id, phase))
 }
 
-/// Parses `<stamp> <text>`. A damaged value counts as none, so that it cannot fail a renewal.
+/// Parses `<stamp> <text>`, the form of a plan's header and of a worker's part of the plan. A
+/// damaged value counts as absent, with the stamp 0, so that it cannot fail a renewal.
 pub(crate) fn parse_stamped(stored: &str) -> Stamped {
     let (stamp, text) = stored.split_once(' ').unwrap_or_default();
     stamp.parse().map(|stamp| Stamped { stamp, text: text.into() }).unwrap_or_default()
 }
 
-/// Tells a worker what the store holds for it, so that it can notice what to publish or read again.
+/// The versions of what the store holds for one worker. Each renewal carries them, so that the
+/// worker notices when to publish its note again, or to read its part of the plan again.
 pub(crate) struct Receipt {
-    /// The number of the worker's stored note, which is the text that it has published.
+    /// The sequence number of the worker's stored note: the line of text that it has published,
+    /// such as its address.
     pub(crate) note: u64,
     /// The stamp of the worker's part of the load-balancing plan.
     pub(crate) part: u64,
-    /// An operator's latest command to drain or resume.
+    /// An operator's latest command to take the worker out of service (drain), or to resume.
     pub(crate) command: Option<Command>,
 }
 
 impl Receipt {
-    /// Parses `<note number>/<part stamp>/<command>`. A missing or damaged value counts as none.
+    /// Parses `<note number>/<part stamp>/<command>`. The command is the stamp of a drain, or the
+    /// negated stamp of a resume. A missing or damaged value counts as none.
     pub(crate) fn parse(word: &str) -> Self {
         let values = &mut word.split('/');
         Self {
@@ -156,7 +168,8 @@ pub(crate) fn next<'a, T: std::str::FromStr>(
     words.next()?.parse().ok()
 }
 
-/// Parses a renewal without a change: `<number> <revision> <members>`.
+/// Parses a renewal that changes nothing: `<number> <revision> <members>`. These are the answer's
+/// sequence number, the version of the worker's assignment, and the group's size.
 fn parse_same<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer> {
     let mut renewed = Renewed::default();
     renewed.number = next(words)?;
@@ -166,8 +179,13 @@ fn parse_same<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer> {
     Some(Answer::Renewed(renewed))
 }
 
-/// Parses a full renewal: `<number> <revision> <members> <surplus> <more> <standby> <recovering>`
-/// and `<token> <partitions>`.
+/// Parses a full renewal. It starts like an unchanged one, with `<number> <revision> <members>`.
+/// Then follow:
+///
+/// - `<surplus>`: how many partitions the worker should release.
+/// - `<more> <standby> <recovering>`: 1 if more grants will follow, if the worker waits to replace
+///   a member, and if the store is recovering from data loss.
+/// - `<token> <partitions>`: the fencing token and the worker's assignment.
 fn parse_renewed<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer> {
     let mut renewed = Renewed::default();
     renewed.number = next(words)?;
@@ -190,7 +208,8 @@ fn parse_renewed<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer
     Some(Answer::Renewed(renewed))
 }
 
-/// Parses a renewal's optional parts: the refused workers, and `v <view version> <receipt>`.
+/// Parses a renewal's optional parts: `<count> <interval> <partitions>` if workers were refused for
+/// other terms, and `v <view version> <receipt>`.
 fn parse_optional<'a>(
     words: &mut impl Iterator<Item = &'a str>,
     renewed: &mut Renewed,
@@ -211,7 +230,8 @@ fn parse_optional<'a>(
     Some(())
 }
 
-/// Parses the announcement of an era (epoch): `<era> <number> <detects data loss>`.
+/// Parses the reply to a worker that does not know the current *era*, the lease table's lifetime
+/// between two data losses: `<era> <answer's number> <1 if the store detects data loss>`.
 fn parse_era<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer> {
     let era: Era = next(words)?;
     let number = next(words)?;
@@ -222,8 +242,8 @@ fn parse_era<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer> {
 }
 
 /// Parses the refusal by a group with other terms: `<is legacy> <fingerprint> <terms>`. The first
-/// word is 1 only for the legacy protocol, not for pairs. The fingerprint changes with any activity
-/// in that group.
+/// word is 1 if that group runs the deprecated protocol for partitions. The fingerprint changes
+/// with any activity in that group, so the worker can tell when it is idle and may be taken over.
 fn parse_other<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer> {
     let is_older = words.next()? == "1";
     let seen = Seen(u128::from_str_radix(words.next()?, 16).ok()?);

@@ -24,10 +24,13 @@ impl<R: Registry, O: Registry> Moved<R, O> {
         request: ViewRequest,
     ) -> Result<ViewReply, RegistrationError> {
         let old = self.old_group(group)?;
+        // A worker needs the old registry for its own lease, so it waits for the reply. Any other
+        // reader gives up early.
         let reply = match self.may_reader_own(group) {
             Some(_) => self.old.view(&old, request.clone()).await,
             None => self.ask_old_as_gateway(&old, &request).await,
         };
+        // Check again, because the worker may have taken over during the request.
         let is_waiting = self.may_reader_own(group) == Some(false);
         let location = {
             let mut locators = lock(&self.locators);
@@ -40,8 +43,9 @@ impl<R: Registry, O: Registry> Moved<R, O> {
         }
     }
 
-    /// Returns whether the worker that reads has taken over, or `None` if the reader is no worker.
-    /// A view request names no worker, so the reader is recognized by its clock.
+    /// Returns whether the worker that makes the lookup has taken over from the old group, or
+    /// `None` if the lookup comes from no known worker. The request names no worker, so the worker
+    /// is recognized by its clock, which `group` carries.
     fn may_reader_own(&self, group: &Group) -> Option<bool> {
         lock(&self.workers).values().find_map(|migration| {
             let migration = lock(migration);
@@ -56,9 +60,10 @@ impl<R: Registry, O: Registry> Moved<R, O> {
     /// Reads from the old registry for a gateway, a reader that is no member of the group.
     ///
     /// A gateway may still run after the old server was shut down. A request that hangs there would
-    /// use up the lookup's time, and the new registry would never be asked. So this first asks for
-    /// the version with a short timeout. The view itself has none, because a large one may take
-    /// longer.
+    /// use up the lookup's time, and the new registry would never be asked. So this first tests the
+    /// server with a short timeout, by asking only for the version of the *view*, the list of
+    /// workers and their partitions. Reading the view itself has no timeout here, because a large
+    /// one may take longer.
     async fn ask_old_as_gateway(
         &self,
         old: &Group,
