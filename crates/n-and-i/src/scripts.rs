@@ -1,8 +1,9 @@
 //! The Lua scripts for Redis, for authors of client adapters.
 //!
-//! An adapter for an async client implements [`Client`]. It calls [`lease`] and [`view()`] for
-//! partitions, and [`register`], [`hand_off`] and [`release`] for pairs. Registering a group that
-//! has partitions uses the deprecated legacy protocol.
+//! An adapter for an async client implements [`Client`]. Its [`Registry`](crate::Registry) then
+//! forwards each request to the function of the same name: [`lease`] and [`view()`] for partitions,
+//! and [`register`], [`hand_off`] and [`release`] for pairs. Registering a group that has
+//! partitions uses the deprecated legacy protocol.
 //!
 //! Every request can also be built and parsed without async code:
 //!
@@ -19,9 +20,10 @@
 //! to [`server_error`]. Any other error after sending is
 //! [`RegistrationError::Unknown`](crate::RegistrationError::Unknown).
 //!
-//! Give the registrations of a worker with pairs an [`IdempotencyKey`](crate::IdempotencyKey), so
-//! that a broken connection does not pause the group. An adapter asks for that with
-//! [`recognizes_repeats`](crate::Registry::recognizes_repeats).
+//! Give the registrations of a worker with pairs an [`IdempotencyKey`](crate::IdempotencyKey). The
+//! worker can then retry after a broken connection without being counted twice, so the group does
+//! not pause. Workers from [`discover`](crate::discover) send one if the adapter's
+//! [`recognizes_repeats`](crate::Registry::recognizes_repeats) returns `true`.
 
 mod call;
 mod error;

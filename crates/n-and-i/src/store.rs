@@ -34,9 +34,14 @@ pub use pairs::counters::Counters;
 pub struct Store {
     /// The state of the counter-based protocols: pairs, or the legacy protocol.
     pub counted: Counted,
+    /// For the counter-based protocols: the leaving workers, the new workers that wait to replace
+    /// them, and the workers that were refused.
     hand_offs: HandOffs,
-    /// The leases of a group that shares by partitions.
+    /// The leases of a group that shares by partitions. An expired table stays until a request
+    /// replaces it.
     pub table: Option<Table>,
+    /// What the table's workers have published, such as their addresses, and the load balancer's
+    /// plan.
     notes: Notes,
 }
 
@@ -73,8 +78,9 @@ impl Store {
         }
     }
 
-    /// Applies a request of the partitions protocol. `server` is as in [`count`](Store::count), or
-    /// `None` if the registry cannot detect data loss.
+    /// Applies a request of the partitions protocol, unless a counter-based group still has the
+    /// name. `server` is as in [`count`](Store::count), or `None` to model a server that does not
+    /// show when it has lost writes.
     pub fn lease(
         &mut self,
         at: ServerTime,
@@ -99,12 +105,16 @@ impl Store {
             (&self.counted, server).hash(&mut state);
             let seen = Seen(state.finish().into());
             if request.silent != Some(seen) {
+                // A counter-based group with partitions runs the legacy protocol, so its workers
+                // are of an older version. One without partitions shares by pairs.
                 let is_older = theirs.partitions().is_some();
                 return Answer::Occupied { terms: theirs.into(), is_older, seen };
             }
+            // The fingerprint still matches, so all of that group's leases have expired, and the
+            // new table may grant its partitions without waiting.
             self.table = Some(Table::vacant(own, request, at, server));
         }
-        // The table replaces the counters, as it does under Redis's one key.
+        // Empty the counter-based group's data. In Redis, the table overwrites its guard key.
         if let Some(theirs) = stored {
             self.counted = Counted::new(theirs);
         }
@@ -113,7 +123,8 @@ impl Store {
         answer
     }
 
-    /// Reads the group's view, or publishes a note.
+    /// Reads the group's view, the list of its workers and their partitions, or stores a note, a
+    /// plan or an operator's command.
     pub fn view(&mut self, at: ServerTime, request: &ViewRequest) -> ViewReply {
         self.notes.answer(self.table.as_ref(), request, at)
     }
@@ -134,8 +145,9 @@ impl Store {
         self.count(at, server, terms, Registration { worker, stamp, not_after, key: None })
     }
 
-    /// Makes one registration. `server` is any number that changes whenever the server may have
-    /// lost its latest writes, as Redis's replication id does.
+    /// Counts a worker in the interval that contains `at`, and returns its index there. `server` is
+    /// any number that changes whenever the server may have lost its latest writes, as Redis's
+    /// replication id does.
     ///
     /// # Errors
     /// If the script would refuse it.
@@ -157,7 +169,8 @@ impl Store {
         // Delete an expired table. It knows nothing of the leases that the counters grant from now
         // on, so a later lease request must not take it up again.
         self.table = None;
-        // In Redis each counter is a key of its own, and may outlive the guard key.
+        // If the group has expired, start afresh in the caller's protocol. But keep the counters if
+        // pairs follow pairs: in Redis each is a key of its own, and may outlive the guard key.
         let keeps_counters =
             matches!(self.counted, Counted::Counters(_)) && terms.partitions().is_none();
         match self.terms(at) {
@@ -171,10 +184,12 @@ impl Store {
         }
     }
 
-    /// Applies a hand-off message.
+    /// Applies a message of a *hand-off*, in which a new worker stands by to take over the index of
+    /// a leaving one. `terms` and `timing` are the sender's.
     ///
     /// # Errors
-    /// If the group has different parameters.
+    /// If a worker asks to stand by in a group with other terms. [`refused`](Store::refused) then
+    /// reports that worker.
     pub fn hand_off(
         &mut self,
         at: ServerTime,
@@ -199,12 +214,14 @@ impl Store {
         Ok(self.hand_offs.answer(at, timing, snapshot, worker, message))
     }
 
-    /// Offers a departed worker's slot to a successor.
+    /// Offers a departed worker's index to a successor, who asks for it with
+    /// [`hand_off`](Store::hand_off).
     pub fn release(&mut self, at: ServerTime, timing: Timing, worker: WorkerId, left: Left) {
         self.hand_offs.keep(at, timing, worker, left);
     }
 
-    /// Returns the workers that were recently rejected for their parameters.
+    /// Returns the workers that [`hand_off`](Store::hand_off) has recently refused, so that the
+    /// members can log them. `terms` are the group's.
     pub fn refused(&self, at: ServerTime, terms: Terms) -> Option<Refused> {
         self.hand_offs.refused(at, terms)
     }
@@ -228,7 +245,9 @@ impl Store {
         }
     }
 
-    /// Whether every key has expired.
+    /// Returns whether the whole store may be deleted: its counter-based data have expired, and so
+    /// has its table, if any. Unless all its workers have left, a table counts for a day longer,
+    /// because a step of the clock can expire it while leases are live.
     pub fn is_expired(&self, at: ServerTime) -> bool {
         if self.table.as_ref().is_some_and(|table| !table.is_abandoned(at)) {
             return false;
@@ -239,7 +258,8 @@ impl Store {
         }
     }
 
-    /// Simulates `DEL` or eviction of an interval's counter. A legacy group loses its only key.
+    /// Simulates `DEL` or eviction of an interval's counter. A legacy group keeps its counts in the
+    /// guard key, and so loses all of them.
     pub fn lose_counter(&mut self, interval: u64) {
         match &mut self.counted {
             Counted::Counters(counters) => counters.lose_counter(interval),
@@ -273,6 +293,8 @@ impl Store {
 }
 
 impl Counted {
+    /// Returns empty data for the protocol that counts workers with these terms. A group with
+    /// partitions is counted only by the legacy protocol.
     fn new(terms: Terms) -> Self {
         match terms.partitions() {
             None => Self::Counters(Counters::default()),
@@ -292,7 +314,8 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// Classifies a rejection at time `at` for the pairs machine.
+    /// Converts a refusal at server time `at` to the input of the sans-IO machine for pairs, which
+    /// decides from it when to retry.
     pub fn failure(self, at: ServerTime) -> Failure {
         match self {
             Self::TooLate => Failure::TooLate { at },

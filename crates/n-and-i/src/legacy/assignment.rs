@@ -47,8 +47,8 @@ struct FixedAssignment {
     owned: Vec<Vec<i32>>,
 }
 
-/// Returns the assignment from a small cache, because all workers in a process need it at the same
-/// time.
+/// Returns the assignment of `count` partitions to a group of `workers`. The latest few are cached,
+/// because when a group's size changes, all its workers in this process need the same ones.
 fn table(workers: u32, count: i32) -> Arc<FixedAssignment> {
     const KEPT: usize = 4;
     static LATEST: Mutex<VecDeque<Arc<FixedAssignment>>> = Mutex::new(VecDeque::new());

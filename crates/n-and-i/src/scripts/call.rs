@@ -20,21 +20,23 @@ pub struct Script {
 pub struct Call {
     /// The script.
     pub script: Script,
-    /// The only key.
+    /// `KEYS[1]`, the only declared key. A script derives the group's other keys from it, which are
+    /// in the same cluster slot.
     pub key: String,
     /// The script's `ARGV`.
     pub arguments: Vec<String>,
 }
 
 impl Call {
-    /// Returns the group's name, which is the part of the key in braces. Neither a prefix nor a
-    /// name contains braces.
+    /// Returns the group's name for the log. It is the key's first part in braces, because users
+    /// cannot put a brace into a prefix or a name.
     fn group_name(&self) -> &str {
         self.key.split(['{', '}']).nth(1).unwrap_or_default()
     }
 }
 
-/// Returns the one key that every script receives. It holds the group's terms.
+/// Returns the group's main key, which every script receives. All protocols store the group's
+/// interval and partition count there, so it *guards* the group against workers with other ones.
 #[doc(hidden)]
 pub fn guard_key(group: &Group) -> String {
     format!("{}guard", group.tag())

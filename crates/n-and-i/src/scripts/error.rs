@@ -8,8 +8,9 @@ use crate::registry::{CountedWithoutRecord, RegistrationError};
 
 /// Classifies an error reply. `message` is the whole line, starting with the error code.
 ///
-/// An error means that the registration was not counted, except for the code `COUNTED`, which the
-/// script returns when a later command fails.
+/// An error means that the request was not executed, so a retry is safe. The exception is the code
+/// `COUNTED`: the script had already counted a worker with pairs when a later command failed, so a
+/// retry would count it twice.
 pub fn server_error(message: String) -> RegistrationError {
     /// Permanent errors, which need an operator.
     const CONFIGURATION: [&str; 14] = [
@@ -19,7 +20,9 @@ pub fn server_error(message: String) -> RegistrationError {
         "WRONGPASS",
         "NOPERM",
         "WRONGTYPE",
+        // From our scripts: the group's key holds foreign data.
         "BADGUARD",
+        // From our scripts: the server does not show whether it has lost writes, which pairs need.
         "NOINFO",
         "ERR unknown command",
         "ERR Unknown command called from script",
@@ -79,7 +82,8 @@ pub fn is_of_another_server(message: &str) -> bool {
     CODES.iter().any(|code| raised.starts_with(code))
 }
 
-/// Whether a script hit an ACL error. The wording depends on the Redis version.
+/// Returns whether a script hit an ACL error. Inside a script, such an error need not start with
+/// `NOPERM`, and its wording depends on the Redis version.
 fn lacks_permission(message: &str) -> bool {
     message.contains("ACL failure in script")
         || message.contains("The user executing the script can't")

@@ -17,14 +17,14 @@ use crate::registry::{Registered, RegistrationError, Request};
 
 pub use answer::{parse, parse_hand_off};
 
-/// Registers a worker. Uses TIME, GET, SET, SETRANGE, INCR, PEXPIRE and INFO, and hash commands for
-/// warnings.
+/// Registers a worker. Uses TIME, GET, SET, SETRANGE, INCR, PEXPIRE and INFO, and hash commands to
+/// detect data loss and to report warnings.
 pub(super) const REGISTER: Script = Script {
     text: concat!(include_str!("pairs/server.lua"), include_str!("pairs/register.lua")),
     sha1: "9a3caabf4f221e4d02bebb2930a64e2141b759fc",
 };
 
-/// Passes the indexes of leaving workers to standbys. Uses the same commands as a registration.
+/// Passes the places of leaving workers to standbys. Uses no command that a registration does not.
 pub(super) const HAND_OFF: Script = Script {
     text: include_str!("pairs/hand-off.lua"),
     sha1: "cb82684d6862bc484a464e1d8dee9506798d0637",
@@ -66,12 +66,14 @@ impl Call {
         }
     }
 
-    /// Builds the call that releases a worker's index to a successor.
+    /// Builds the call by which a leaving worker offers its index to a successor.
     pub fn release(group: &Group, worker: WorkerId, left: Left) -> Self {
         let mut call = Self::hand_off_command(group, worker, "leave");
         let place = left.place;
         let [from, to] = left.between;
         let [pair, previous] = place.share.pairs().map(|pair| format!("{} {}", pair.i(), pair.n()));
+        // The script accepts the place only if it has the worker's announcement with this time, and
+        // its own time is between `from` and `to`. It stores the last argument for the successor.
         call.arguments.extend([left.announced, from, to].map(|time| time.as_micros().to_string()));
         call.arguments.push(format!(
             "{} {} {} {} {pair} {previous} {}",
@@ -88,8 +90,9 @@ impl Call {
     }
 }
 
-/// Encodes the group's terms: the interval in milliseconds and, for a legacy group, the partition
-/// count and the version.
+/// Encodes the parameters that a group's workers must agree on: the interval in milliseconds and,
+/// for a legacy group, the partition count and the protocol's version. The numbers have a fixed
+/// width, because the scripts store them in fixed columns and compare them as text.
 fn terms(group: &Group) -> String {
     let millis = group.terms().interval_millis();
     match group.partitions() {
@@ -98,7 +101,8 @@ fn terms(group: &Group) -> String {
     }
 }
 
-/// Returns the key of an interval's counter in a group that shares by pairs.
+/// Returns the key of an interval's counter in a group that shares by pairs, for `n-and-i inspect`.
+/// The script derives the same key by itself.
 #[doc(hidden)]
 pub fn counter_key(group: &Group, interval: u64) -> String {
     format!("{}{interval}", group.tag())
@@ -118,7 +122,8 @@ pub async fn register(
     }
 }
 
-/// Sends a hand-off message.
+/// Sends a hand-off message: a new worker polls for the index of a leaving one, or a worker
+/// announces that it will leave.
 ///
 /// # Errors
 /// If the script failed.

@@ -10,8 +10,8 @@ use super::error::server_error;
 use crate::config::Group;
 use crate::registry::{RegistrationError, wire};
 
-/// The lease table. Uses TIME, HMGET, HGET, HSET, HDEL, PEXPIRE, GET and INFO, and UNLINK if the
-/// ACL allows it.
+/// The script that applies a request to the lease table. Uses TIME, HMGET, HGET, HSET, HDEL,
+/// PEXPIRE, GET and INFO, and UNLINK if the ACL allows it.
 pub(super) const LEASE: Script = Script {
     text: concat!(
         include_str!("partitions/request.lua"),
@@ -32,14 +32,17 @@ pub(super) const LEASE: Script = Script {
 impl Call {
     /// Builds the call that renews a worker's lease and returns its assignment.
     ///
-    /// The call has the [request's terms](Request::terms) if they differ from those of `group`.
-    /// Workers that run on the group's terms then refuse the sender.
+    /// If the [request's interval or partition count](Request::terms) differs from that of `group`,
+    /// the call has the request's, because the worker times its lease by them. While other workers
+    /// run the group with its own values, the script then refuses the sender.
     pub fn lease(group: &Group, request: &Request) -> Self {
+        // A plain renewal only extends the lease, and omits the optional arguments. `latest` is one
+        // of them, and is set only on a server that cannot detect its own data loss.
         let is_plain = wire::is_plain_renewal(request) && request.latest == 0;
         let intent = match request.says {
             Says::StandsBy => "stands by",
-            // A plain renewal omits the load balancer's plan, so this intent says that the worker
-            // has one, and lacks nothing of it.
+            // A plain renewal has no argument for the load balancer's plan. So this intent says
+            // that the worker follows a plan, and owns all partitions that the plan gives it.
             Says::Stays if is_plain && request.planned.is_some() => "keeps",
             Says::Stays => "stays",
             Says::Claims => "claims",
@@ -52,9 +55,11 @@ impl Call {
             format!("{:015}", request.number),
             request.era.map_or_else(|| "-".to_owned(), |era| era.to_string()),
             format!("{:09}", request.revision),
+            // The expiry watermark: all leases from answers up to this number have expired.
             format!("{:016}", request.over),
             intent.to_owned(),
         ];
+        // The fingerprint of an idle group with other terms, which this worker takes over.
         let silent = request.silent.map_or_else(String::new, |Seen(state)| format!("{state:032x}"));
         // Most requests are plain renewals, for which the script needs none of these.
         if !is_plain {
@@ -74,7 +79,8 @@ impl Call {
     }
 }
 
-/// The protocol version in the stored terms. Version 1 is the legacy protocol.
+/// The protocol's version. It is stored with the terms, so that workers of different protocols
+/// refuse each other. Version 1 is the deprecated legacy protocol.
 const VERSION: &str = "2";
 
 /// Encodes terms as the table stores them, so that the script can compare them as text.

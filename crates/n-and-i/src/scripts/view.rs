@@ -1,8 +1,8 @@
 //! Requests for a group's view. `view/main.lua` reads the arguments that this file writes.
 //!
 //! The *view* lists the group's workers, their partitions and their *notes*: the line that each has
-//! published, such as its address. The same script stores notes, the load balancer's plan, and
-//! commands to drain or resume.
+//! published, such as its address. The same script stores notes, the load balancer's plan, and an
+//! operator's commands to take a worker out of service (drain) or to resume.
 
 mod pages;
 
@@ -16,7 +16,8 @@ use crate::registry::{RegistrationError, wire};
 use pages::Pages;
 pub use pages::answer_numbers;
 
-/// Reading uses TIME and HMGET. Writing also uses HGET, HSET and HDEL.
+/// The script that serves all view requests. Reading uses TIME and HMGET. Writing also uses HGET,
+/// HSET and HDEL.
 pub(super) const VIEW: Script = Script {
     text: concat!(
         include_str!("view/request.lua"),
@@ -31,7 +32,8 @@ pub(super) const VIEW: Script = Script {
     sha1: "bd07a5072938311214c2cc675d99f2a7fa4624dc",
 };
 
-/// One [`ViewRequest`] without I/O. A large view is read in pages, so that renewals run in between.
+/// Builds the calls for one [`ViewRequest`] and parses their replies, without I/O. A script blocks
+/// the server, so a large view is read in several calls, and lease renewals run in between.
 ///
 /// Send [`call`](Self::call) and pass the reply to [`handle_reply`](Self::handle_reply), until that
 /// returns the result. If a call fails, drop the exchange.
@@ -55,7 +57,7 @@ pub(super) const VIEW: Script = Script {
 #[derive(Debug)]
 pub struct ViewExchange {
     first_call: Call,
-    /// The call for the next page, and the pages so far.
+    /// The call for the next page, and the pages so far. `None` until a first page calls for more.
     reading: Option<(Call, Pages)>,
 }
 
@@ -87,7 +89,7 @@ impl ViewExchange {
     pub fn handle_reply(&mut self, reply: &str) -> Result<Option<ViewReply>, RegistrationError> {
         let pages = if let Some((_, pages)) = self.reading.take() {
             add_page(pages, reply)?
-        // The reply is complete in itself. Only the first page of a view does not parse here.
+        // Every first reply except a page of a view parses here, and is the whole result.
         } else if let Some(result) = wire::parse_view_reply(reply) {
             return Ok(Some(result));
         } else {
@@ -160,7 +162,9 @@ fn arguments(request: &ViewRequest) -> Option<Vec<String>> {
     })
 }
 
-/// Adds a further page. It must be of the same era (epoch), or the view would mix two tables.
+/// Adds a further page. It must be of the same *era*, one lifetime of the lease table, as the
+/// first. Otherwise the table was replaced in between, as after data loss, and the view would mix
+/// two tables.
 fn add_page(mut pages: Pages, page: &str) -> Result<Pages, RegistrationError> {
     if !pages.is_of_same_era(page) {
         let text = "the group's lease table was replaced while its view was read";
@@ -170,6 +174,8 @@ fn add_page(mut pages: Pages, page: &str) -> Result<Pages, RegistrationError> {
     Ok(pages)
 }
 
+/// Returns the error for a reply that does not parse. It quotes only the start, because a page can
+/// be long.
 fn malformed(reply: &str) -> RegistrationError {
     const QUOTED_CHARACTERS: usize = 200;
     let start: String = reply.chars().take(QUOTED_CHARACTERS).collect();

@@ -1,3 +1,4 @@
-//! Deprecated: the registry's side of [counted partitions](crate::legacy).
+//! Deprecated: the registry's side of the [legacy protocol](crate::legacy), in which a worker
+//! computes its partitions from its index.
 
 pub(super) mod places;

@@ -57,14 +57,16 @@ fn parse_news<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<HandOffRe
     let at = parse_time(words)?;
     let news = match kind {
         "none" => {
-            // The registrations of this interval and the one before. They are dashes if the worker
-            // should not stand by.
+            // No place is free for this worker. The counts of this interval and the one before
+            // follow. They are dashes if waiting for a place is pointless, so that the worker joins
+            // at once. The last word is 1 if a place is free for others.
             let count = words.next()?.parse().ok();
             let previous_count = words.next()?.parse().ok();
             let counts = count.zip(previous_count).map(|(now, before)| [now, before]);
             News::NoPlace { counts, is_for_others: words.next()? == "1" }
         }
         "place" => News::Place {
+            // The leaving worker's id, which has the same format as a stamp.
             worker: WorkerId::from_u128(parse_stamp(words.next()?)?.as_u128()),
             place: parse_place(words)?,
         },
@@ -95,7 +97,8 @@ fn malformed(answer: &str) -> RegistrationError {
 /// Returns the error for a refusal by a group with the terms `theirs`.
 fn mismatch(group: &Group, theirs: Terms) -> RegistrationError {
     let own = group.terms();
-    // The script also compares the protocol's version, so that must be what differs.
+    // The script refused equal terms. It also compares the protocol's version, which `theirs`
+    // omits, so that must be what differs.
     if own == theirs {
         let reason = "the group hands out partitions by another table: use one version of n-and-i";
         return RegistrationError::Configuration(reason.into());
@@ -109,8 +112,9 @@ fn parse_registered<'a>(
     words: &mut impl Iterator<Item = &'a str>,
 ) -> Option<Registered> {
     let mut registered = Registered::from(parse_reply(words)?);
-    // In the legacy protocol, a worker keeps its index, or gets one that no worker had in the
-    // interval before. Either way, the index is valid for that interval too.
+    // Only the legacy protocol registers a group with partitions. There a worker keeps its index,
+    // or gets one that no worker had in the interval before. Either way, the index is valid for
+    // that interval too.
     registered.reply.is_kept = group.partitions().is_some();
     while let Some(note) = words.next() {
         match note {
@@ -119,7 +123,8 @@ fn parse_registered<'a>(
                 registered.warning = Some(Warning::ClockSetBack { by: ahead });
             }
             "unprotected" => registered.warning = Some(Warning::TwoPrimaries),
-            // This always comes last, because terms have one word or three.
+            // Workers with other terms were refused. This always comes last, because terms have one
+            // word or three, and only the end of the reply tells which.
             "refused" => {
                 let workers = words.next()?.parse().ok()?;
                 registered.refused = Some(Refused { workers, terms: parse_terms(words)? });
@@ -143,7 +148,9 @@ fn parse_terms<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Terms> {
     Some(Terms::new(Duration::from_millis(millis), partitions))
 }
 
-/// Parses `<index + 1> <time> <replicas> <stamp> <previous stamp> <interval>`.
+/// Parses `<index + 1> <time> <replicas> <stamp> <previous stamp> <interval>`. `replicas` is the
+/// final count of the interval before, or -1 if unknown. The previous stamp is a dash if that count
+/// may have lost writes.
 fn parse_reply<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Reply> {
     let count = parse_number(words)?;
     let at = parse_time(words)?;

@@ -1,4 +1,5 @@
-//! Assembles a view from the pages that `read.lua` returns.
+//! Assembles a *view*, the list of a group's workers and their partitions, from the pages in which
+//! `read.lua` returns the lease table.
 //!
 //! A script blocks the server, so a large group is read in several calls. The table keeps its
 //! workers in numbered *slots*, and the pages run from the last slot down. The group can change
@@ -16,21 +17,27 @@ use n_and_i_core::{ServerTime, WorkerId};
 
 use crate::registry::wire::{Receipt, next, parse_stamped, parse_worker};
 
-/// The most requests per interval from a member that has its share, and renews four times in one.
+/// The assumed maximum of requests per interval from a member that has its share. It renews four
+/// times per interval, and the rest is a margin.
 const STABLE_REQUEST_RATE: u64 = 5;
-/// The most requests per interval from a worker that waits for something, and so asks more often.
+/// The assumed maximum of requests per interval from any other worker, such as one that waits for
+/// partitions. It usually polls 16 times per interval, and the rest is a margin. A worker with an
+/// address polls faster during a change, which can make healthy members look silent.
 const WAITING_REQUEST_RATE: u64 = 18;
 
 /// A partly read view. Its parsers return `None` for a malformed page.
 #[derive(Debug)]
 pub(super) struct Pages {
+    /// The lifetime of the table that the first page is from. All pages must be from the same.
     era: Era,
+    /// How many slots are still unread.
     remaining: u32,
+    /// The group's data from the first page. [`finish`](Self::finish) adds the workers.
     view: View,
-    /// The table's answer count, or the time of its latest answer if the server cannot detect data
-    /// loss.
+    /// The number of the table's latest answer to any worker. The table counts its answers, or
+    /// numbers them by the time in microseconds if the server cannot detect data loss.
     answers: u64,
-    /// In the order of reading, from the last slot down.
+    /// The workers read so far, from the last slot down.
     records: Vec<WorkerLine>,
 }
 
@@ -40,8 +47,8 @@ struct WorkerLine {
     worker: WorkerView,
     /// The number of the latest answer to the worker.
     answer: u64,
-    /// The time of the worker's latest request. Plain renewals do not update this, so it is current
-    /// only for a standby.
+    /// The time of the worker's latest request. A member's ordinary renewals do not update this, so
+    /// it is current only for a standby: a new worker that waits to replace a member.
     last_request: ServerTime,
 }
 
@@ -96,6 +103,7 @@ impl Pages {
             record.worker.is_silent = self.is_silent(&record, group_rate);
             self.view.workers.push(record.worker);
         }
+        // The lists of unowned partitions come last, because they are from the first page.
         let View { workers, free, unknown, .. } = &mut self.view;
         make_disjoint(
             workers.iter_mut().map(|worker| &mut worker.partitions).chain([free, unknown]),
@@ -103,8 +111,8 @@ impl Pages {
         self.view
     }
 
-    /// Returns whether a worker has stopped sending requests. `group_rate` is the most requests
-    /// that all workers together send in an interval.
+    /// Estimates whether a worker has stopped sending requests. `group_rate` is the assumed maximum
+    /// of requests that all workers together send in an interval.
     ///
     /// The table has no current time for a member's latest request, only the number of its latest
     /// answer. So the answers serve as a clock: a member is silent once the table has given more
@@ -118,7 +126,8 @@ impl Pages {
         let answers_per_interval = if view.detects_data_loss {
             group_rate - record.request_rate()
         } else {
-            // Such a server numbers its answers by its clock, in microseconds.
+            // A server that cannot detect data loss numbers its answers by its clock, in
+            // microseconds.
             u64::from(view.terms.interval_millis) * 1_000
         };
         // If the whole group is silent, the answers stand still, and only the time shows it.
@@ -128,6 +137,11 @@ impl Pages {
 }
 
 impl WorkerLine {
+    /// Parses a line with these words:
+    /// `<id> <phase> <answer> <last request> <token> <target> <partitions> <name> <receipt>`.
+    /// The worker's published note and its part of the load balancer's plan follow, each after a
+    /// tab. The receipt has the versions of both, and an operator's latest command. The target is
+    /// how many partitions the worker should own, or a dash if that is not yet known.
     fn parse(line: &str) -> Option<Self> {
         let texts = &mut line.split('\t');
         let words = &mut texts.next()?.split(' ');
@@ -145,8 +159,8 @@ impl WorkerLine {
         Some(Self { worker, answer, last_request })
     }
 
-    /// Returns the maximum number of requests per interval, which is higher while the worker is
-    /// waiting.
+    /// Returns the assumed maximum of this worker's requests per interval. It is higher unless the
+    /// worker is a member with as many partitions as it should own.
     fn request_rate(&self) -> u64 {
         let WorkerView { phase, target, partitions, .. } = &self.worker;
         let is_stable = *phase == Phase::Member && *target == Some(partitions.len());
@@ -154,8 +168,9 @@ impl WorkerLine {
     }
 }
 
-/// Returns the number of the latest answer to each worker on a page. `inspect` compares these
-/// numbers over time, which shows silence sooner than one view can.
+/// Returns the number of the latest answer to each worker on a page. The command `n-and-i inspect`
+/// compares these numbers over time. A worker whose number stands still is silent, and that shows
+/// sooner than from one view.
 pub fn answer_numbers(page: &str) -> impl Iterator<Item = (WorkerId, u64)> {
     page.lines().filter_map(WorkerLine::parse).map(|record| (record.worker.id, record.answer))
 }
@@ -167,7 +182,8 @@ fn split_page(page: &str) -> Option<(Era, u32, Lines<'_>)> {
     Some((next(words)?, next(words)?, lines))
 }
 
-/// Returns the view without its workers, and the table's answer count.
+/// Parses the first page's line about the whole group. Returns the view without its workers, and
+/// the number of the table's latest answer.
 fn parse_group(line: &str) -> Option<(View, u64)> {
     let words = &mut line.split(' ');
     let version = ViewVersion::of(words.next()?);
@@ -183,6 +199,7 @@ fn parse_group(line: &str) -> Option<(View, u64)> {
     Some((view, answers))
 }
 
+/// Parses a group's `<interval in ms> <partition count>`. An interval of 0 is malformed.
 fn parse_terms<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Terms> {
     let terms = Terms { interval_millis: next(words)?, partitions: next(words)? };
     if terms.interval_millis > 0 { Some(terms) } else { None }
@@ -194,7 +211,8 @@ fn parse_lists(text: &str) -> Option<PartitionSet> {
     Some(sets.iter().flat_map(PartitionSet::iter).collect())
 }
 
-/// Keeps each partition only in the first set that has it.
+/// Keeps each partition only in the first set that has it, so that one that moved between two pages
+/// is not listed twice.
 fn make_disjoint<'a>(sets: impl Iterator<Item = &'a mut PartitionSet>) {
     let mut is_taken = vec![false; 1 << u16::BITS];
     for set in sets {

@@ -6,7 +6,8 @@
 //! lowest index that nobody has or may still keep.
 //!
 //! A *stamp* is a nonce that names one interval's count. A reply has the previous interval's stamp
-//! only if that count cannot have lost writes.
+//! only if that count cannot have lost writes. Without it, the worker does not base a lease on the
+//! count, because two workers may have had the same index.
 
 use std::collections::BTreeMap;
 
@@ -20,10 +21,11 @@ use crate::store::pairs::hand_offs::LatestIntervals;
 /// that protocol.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Places {
+    /// `None` until the first registration, and after the hash was lost.
     group: Option<OpenInterval>,
     /// Each worker's latest registration.
     workers: BTreeMap<WorkerId, HeldIndex>,
-    /// The latest holder of each index.
+    /// The latest holder of each index. That worker may have left since, or have another index.
     holders: Vec<Option<WorkerId>>,
 }
 
@@ -31,26 +33,31 @@ pub struct Places {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct OpenInterval {
     terms: Terms,
+    /// The interval's number, counted from the Unix epoch.
     interval: u64,
     /// A sequence number that advances by one for a consecutive interval, and by two otherwise. So
-    /// a registration with the position just before is from the interval just before.
+    /// a registration with the position just before is from the interval just before. Unlike the
+    /// interval's number, it never repeats when the clock steps back.
     position: u64,
     /// The number of workers that have registered in this interval.
     count: u32,
     /// One more than the highest index taken.
     top: u32,
-    /// No lower index is free for a new worker.
+    /// Where the search for a free index starts. No lower index is free for a new worker.
     free: u32,
     stamp: Stamp,
     /// The final count of the interval before.
     closing: Option<u32>,
     /// The stamp of the interval before, unless its count may have lost writes.
     previous: Option<Stamp>,
+    /// The server's id at the interval's first registration. A failover or a restart changes it.
     server: u64,
+    /// When the whole hash expires, unless another interval is opened.
     expires: ServerTime,
 }
 
-/// A worker's latest registration.
+/// The index that a worker got in its latest registration, and the
+/// [position](OpenInterval::position) of that interval.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct HeldIndex {
     position: u64,
@@ -58,7 +65,9 @@ struct HeldIndex {
 }
 
 impl Places {
-    /// Registers a worker. The caller has checked that `terms` match the group's.
+    /// Counts a worker in the interval that contains `at`, and returns its index. `stamp` is used
+    /// only if this is the interval's first registration. The caller has checked that `terms`, the
+    /// worker's interval and partition count, match the group's.
     pub(crate) fn register(
         &mut self,
         at: ServerTime,
@@ -95,6 +104,8 @@ impl Places {
         let mut reply = Reply::new(group.interval, index, at, group.stamp);
         reply.replicas = group.closing;
         reply.previous_stamp = group.previous;
+        // The worker may use the index for the interval before too: either it had the index then,
+        // or no other worker can have a valid pair with it there.
         reply.is_kept = true;
         reply
     }
@@ -127,7 +138,8 @@ impl Places {
             if group.server == server {
                 opened.previous = Some(group.stamp);
             }
-            // If the indices are contiguous, the first free index follows them.
+            // If that interval used exactly the indices below its count, their holders may keep all
+            // of them, so the search for a free index can start after them.
             if group.top == group.count {
                 opened.free = group.count;
             }
@@ -154,15 +166,15 @@ impl Places {
         index
     }
 
-    /// Returns the sequence number at which this index was last used, unless its holder has changed
-    /// index since.
+    /// Returns the position of the latest interval in which a worker had this index, or `None` if
+    /// nobody had it, or if that worker has got another index since.
     fn taken_at(&self, index: u32) -> Option<u64> {
         let worker = self.holders.get(to_usize(index)).copied().flatten()?;
         let place = self.workers.get(&worker).filter(|place| place.index == index);
         place.map(|place| place.position)
     }
 
-    /// Records the index's new holder.
+    /// Records the index's new holder, and forgets the worker that it replaces.
     fn take(&mut self, index: u32, worker: WorkerId, group: &OpenInterval) {
         let place = to_usize(index);
         if self.holders.len() <= place {
@@ -175,7 +187,8 @@ impl Places {
         self.workers.insert(worker, HeldIndex { position: group.position, index });
     }
 
-    /// Removes up to two unused trailing indices, which bounds the cost per request.
+    /// Forgets the highest indices and their holders if no worker can keep them, so that the data
+    /// shrink with the group. Removing at most two bounds the cost of a request.
     fn prune_indices(&mut self, group: &OpenInterval) {
         let lowest = to_usize(group.top.max(group.closing.unwrap_or(0)));
         for _ in 0..2 {
@@ -188,14 +201,16 @@ impl Places {
         }
     }
 
-    /// Forgets a worker, unless it has had another index since.
+    /// Forgets the former holder of `index`, unless that worker has got another index since.
     fn forget_worker(&mut self, worker: WorkerId, index: u32) {
         if self.workers.get(&worker).is_some_and(|place| place.index == index) {
             self.workers.remove(&worker);
         }
     }
 
-    /// Returns a snapshot of the group, or `None` after a failover or restart.
+    /// Returns the stamps and counts by which a hand-off decides whether a leaving worker's index
+    /// can still pass to a successor. Returns `None` after a failover or restart, which may have
+    /// lost the record that another worker took the index.
     pub(crate) fn snapshot(&self, server: u64) -> Option<LatestIntervals> {
         let group = self.group.filter(|group| group.server == server)?;
         let counts = [group.count, group.closing.unwrap_or(0)];
@@ -207,12 +222,14 @@ impl Places {
         })
     }
 
-    /// The terms of the group, unless the key has expired.
+    /// Returns the group's interval and partition count, or `None` if the hash is empty or has
+    /// expired.
     pub(crate) fn terms(&self, at: ServerTime) -> Option<Terms> {
         self.group.filter(|group| group.expires >= at).map(|group| group.terms)
     }
 
-    /// Returns the numbers of stored workers and indices.
+    /// Returns the numbers of stored workers and indices, so that tests can check that they shrink
+    /// with the group.
     pub fn size(&self) -> (usize, usize) {
         (self.workers.len(), self.holders.iter().flatten().count())
     }

@@ -1,4 +1,4 @@
-//! The data of a group that shares by pairs.
+//! An in-memory model of the Redis keys of a group that shares by pairs.
 //!
 //! Each registration increments its interval's counter, and takes the old value as its index. If
 //! the counter is lost or rolled back, two workers get the same index. The *guard key* detects
@@ -19,10 +19,12 @@ pub struct Counters {
     /// The counters, in the order of their creation. There are few, because they expire.
     by_interval: Vec<Counter>,
     guard: Option<GuardKey>,
-    /// The index that each idempotency key got under the guard's stamp, sorted by key.
+    /// The index that each idempotency key got under the guard's stamp, sorted by key. A worker
+    /// that retries sends the same key, and gets the same index instead of being counted twice.
     receipts: Vec<(IdempotencyKey, u32)>,
 }
 
+/// The key that counts one interval's registrations.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Counter {
     interval: u64,
@@ -42,11 +44,13 @@ struct GuardKey {
     replicas: Option<u32>,
     /// The stamp of the interval before, unless its counter may have lost writes.
     previous: Option<Stamp>,
+    /// The server's id at the interval's first registration. A failover or a restart changes it.
     server: u64,
     expires: ServerTime,
 }
 
 impl GuardKey {
+    /// Returns the reply to a worker that has `index` in the guard's interval.
     fn reply(&self, index: u32, at: ServerTime) -> Reply {
         let mut reply = Reply::new(self.interval, index, at, self.stamp);
         reply.replicas = self.replicas;
@@ -56,7 +60,9 @@ impl GuardKey {
 }
 
 impl Counters {
-    /// Registers a worker. The caller has checked that `terms` match the group's.
+    /// Counts a worker in the interval that contains `at`, and returns its index. `stamp` is used
+    /// only if the counter needs a new one. The caller has checked that `terms`, the worker's
+    /// interval and way of sharing, match the group's.
     pub(crate) fn register(
         &mut self,
         at: ServerTime,
@@ -81,9 +87,9 @@ impl Counters {
             None => self.opened(guard, interval, at, server, terms),
         };
         let value = self.increment(at, terms, false);
-        // A new interval needs a new stamp. So does a counter that has not risen above the guard's
-        // copy: it has lost writes, and hands out indices for the second time. The receipts go too,
-        // because another worker may now get their indices.
+        // A new interval needs a new stamp, and so does one whose guard was lost. So does a counter
+        // that has not risen above the guard's copy: it has lost writes, and hands out indices for
+        // the second time. The receipts go too, because another worker may now get their indices.
         if current.is_none_or(|guard| value <= guard.count) {
             next.stamp = stamp;
             self.receipts.clear();
@@ -106,8 +112,8 @@ impl Counters {
         self.receipts.binary_search_by_key(&key, |(key, _)| *key)
     }
 
-    /// Returns the guard of an interval that begins with this registration. The caller sets its
-    /// count, stamp and expiry.
+    /// Returns the new guard for a registration that finds none of its own interval. `guard` is the
+    /// stored one, if any. The caller sets the count, the stamp and the expiry.
     fn opened(
         &self,
         guard: Option<GuardKey>,
@@ -117,8 +123,9 @@ impl Counters {
         terms: Terms,
     ) -> GuardKey {
         let replicas = interval.checked_sub(1).and_then(|before| self.value(before, at));
-        // Pass the old stamp on only if `replicas` is certainly complete: the old guard is of the
-        // interval just before, there was no failover, and the counter is not behind its copy.
+        // Workers base their leases on `replicas` only if it comes with its stamp. So pass the
+        // stamp on only if that count is certainly complete: the old guard is of the interval just
+        // before, there was no failover, and the counter is not behind its copy.
         let previous = guard.filter(|guard| {
             guard.interval.checked_add(1) == Some(interval)
                 && guard.server == server
@@ -136,8 +143,11 @@ impl Counters {
         }
     }
 
-    /// Registers like an implementation without the guard: `INCR`, plus `PEXPIRE` if the counter is
-    /// new or `expire` is set. Returns the new value.
+    /// Increments the counter of the interval that contains `at`, and returns the new value. A new
+    /// counter gets a time to live, and `expire` renews that of an existing one.
+    ///
+    /// It leaves the guard alone, so tests also call it to act as a worker of another
+    /// implementation, which sends only `INCR` and `PEXPIRE`.
     pub fn increment(&mut self, at: ServerTime, terms: Terms, expire: bool) -> u32 {
         let interval = interval_at(at, terms);
         self.by_interval.retain(|counter| counter.expires >= at);
@@ -156,18 +166,22 @@ impl Counters {
         }
     }
 
-    /// The value of an interval's counter.
+    /// Returns the value of an interval's counter, or `None` if it is missing or has expired at
+    /// `at`.
     pub fn value(&self, interval: u64, at: ServerTime) -> Option<u32> {
         let counter = self.by_interval.iter().rev().find(|counter| counter.interval == interval)?;
         if counter.expires >= at { Some(counter.value) } else { None }
     }
 
-    /// The terms that the guard names, unless it has expired.
+    /// Returns the parameters that the group runs on, or `None` if the guard is missing or has
+    /// expired.
     pub(crate) fn terms(&self, at: ServerTime) -> Option<Terms> {
         self.guard.filter(|guard| guard.expires >= at).map(|guard| guard.terms)
     }
 
-    /// Returns a snapshot of the guard, or `None` after a failover or restart.
+    /// Returns the stamps and counts by which a hand-off decides whether a leaving worker's index
+    /// can still pass to a successor. Returns `None` after a failover or restart, which may have
+    /// lost the record that another worker took the index.
     pub(crate) fn snapshot(&self, server: u64) -> Option<LatestIntervals> {
         let guard = self.guard.filter(|guard| guard.server == server)?;
         let counts = [guard.count, guard.replicas.unwrap_or(0)];
@@ -185,10 +199,12 @@ impl Counters {
             && self.by_interval.iter().all(|counter| counter.expires < at)
     }
 
+    /// Simulates the loss of an interval's counter, for tests.
     pub(crate) fn lose_counter(&mut self, interval: u64) {
         self.by_interval.retain(|counter| counter.interval != interval);
     }
 
+    /// Simulates the loss of the guard key, for tests.
     pub(crate) fn lose_guard(&mut self) {
         self.guard = None;
     }

@@ -5,9 +5,8 @@
 //! queue. A leaving worker announces its stop, finishes its work, and releases its place. The first
 //! standby then gets the place, and registers under the old worker's id.
 //!
-//! A *place*, or slot, is a worker's index with its tasks. It is valid only under the *stamp* of
-//! its interval: the nonce that names that interval's counter, and changes if the counter loses
-//! writes.
+//! A *place* is a worker's index with its tasks. It is valid only under the *stamp* of its
+//! interval: the nonce that names that interval's counter, and changes if the counter loses writes.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,7 +14,8 @@ use n_and_i_core::{HandOff, HandOffReply, Left, News, Place, ServerTime, Stamp, 
 
 use crate::config::{Refused, Terms};
 
-/// The part of the group's state that decides whether an offered slot is still valid.
+/// The part of the group's state that decides whether an offered place is still valid, and whether
+/// a new worker should wait for one.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LatestIntervals {
     /// The latest interval in which a worker registered.
@@ -40,7 +40,9 @@ impl LatestIntervals {
         stamp == Some(place.stamp)
     }
 
-    /// Returns the counts as of `interval`, or `None` if the group is not running.
+    /// Returns the registration counts of `interval` and of the one before. Returns `None` if there
+    /// is no steady group to stand by for: it is new, has lost writes or has stopped registering,
+    /// or the clock has stepped back.
     fn counts(&self, interval: u64) -> Option<[u32; 2]> {
         self.previous?;
         match interval.checked_sub(self.interval) {
@@ -52,19 +54,21 @@ impl LatestIntervals {
     }
 }
 
-/// The state of the hand-off script.
+/// An in-memory model of the data that the Redis hand-off script keeps for one group.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(crate) struct HandOffs {
     /// The workers that are leaving or have left.
     places: BTreeMap<WorkerId, Departure>,
     /// The FIFO queue of standbys, each with the time of its latest request. A standby that has
-    /// left the queue becomes `None`, and is removed when it reaches the front.
+    /// left the queue becomes `None`, and is removed only when it reaches the front, as in the
+    /// script.
     waiting: VecDeque<Option<(WorkerId, ServerTime)>>,
-    /// Rejected workers, with the time and the parameters of their latest request.
+    /// The workers that asked to stand by with another interval or partition count than the
+    /// group's, with the time and the parameters of their latest request.
     refused: BTreeMap<WorkerId, (ServerTime, Terms)>,
 }
 
-/// A leaving worker's latest message, and its time.
+/// How far a worker's departure has come, and the time of the latest step.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Departure {
     at: ServerTime,
@@ -75,7 +79,8 @@ struct Departure {
 enum DepartureStep {
     /// The worker has announced its shutdown.
     Leaves,
-    /// The worker has released its slot, which a successor may have claimed.
+    /// The worker has released its place, which `successor` may have claimed. A claimed place stays
+    /// here, so that a successor whose reply was lost gets it again.
     Left { timing: Timing, place: Place, successor: Option<WorkerId> },
 }
 
@@ -83,6 +88,7 @@ enum DepartureStep {
 struct Offer {
     /// False if the standby has already claimed the place, and is retrying.
     is_free: bool,
+    /// When the place was released, if it is free.
     since: ServerTime,
     worker: WorkerId,
     place: Place,
@@ -94,8 +100,8 @@ fn age(at: ServerTime, since: ServerTime) -> u64 {
     at.as_micros().abs_diff(since.as_micros())
 }
 
-/// Returns whether a worker that was rejected at `asked` may still be retrying. It counts for two
-/// of the group's intervals plus two of its own.
+/// Returns whether a worker that was rejected at `asked` may still be retrying, and so is worth
+/// reporting. `terms` are the group's and the worker's, and it counts for two intervals of each.
 fn is_recent(at: ServerTime, asked: ServerTime, terms: [Terms; 2]) -> bool {
     let window_millis = 2 * terms.iter().map(|terms| terms.interval_millis()).sum::<u64>();
     at.as_micros().saturating_sub(asked.as_micros()) < window_millis * 1_000
@@ -115,7 +121,8 @@ impl HandOffs {
         worker: WorkerId,
         message: HandOff,
     ) -> HandOffReply {
-        // Evict standbys that have been silent for a quarter of an interval.
+        // A standby polls many times per interval. Evict those at the front that have been silent
+        // for a quarter of one, so that no place is kept for a worker that is gone.
         while let Some(first) = self.waiting.front()
             && first.is_none_or(|(_, asked)| 4 * age(at, asked) >= interval_micros(timing))
         {
@@ -132,8 +139,9 @@ impl HandOffs {
         HandOffReply { at, news }
     }
 
-    /// Assigns the oldest free slot, giving priority to the longest-waiting standbys. A retry gets
-    /// the same slot.
+    /// Answers the poll of the standby `successor`, whose interval and gap are `own`. It gets the
+    /// oldest free place, unless standbys that have waited longer need all of them. A retry gets
+    /// the same place. Without a place, it joins the queue or stays in it, if there is room.
     fn take(
         &mut self,
         at: ServerTime,
@@ -149,6 +157,10 @@ impl HandOffs {
             DepartureStep::Left { place, .. } => snapshot.is_valid(place),
         });
         let interval = own.interval_at(at);
+        // Whether some place is unclaimed, which the reply tells a standby that does not get it.
+        // That place's worker has already stopped watching for steps of the server's clock. So if
+        // the standby gets a place at its next poll, it may have missed a step, and must not start
+        // at once.
         let mut is_for_others = false;
         let mut offers = Vec::new();
         for (&worker, entry) in &self.places {
@@ -189,7 +201,8 @@ impl HandOffs {
         News::Place { worker, place }
     }
 
-    /// Sets or clears an entry in the standby queue.
+    /// Stores a standby's latest poll at its `position` in the queue, or appends it if the standby
+    /// is new. `None` takes the standby out of the queue.
     fn wait(&mut self, position: usize, waits: Option<(WorkerId, ServerTime)>) {
         match self.waiting.get_mut(position) {
             Some(present) => *present = waits,
@@ -216,8 +229,10 @@ impl HandOffs {
         self.refused.insert(worker, (at, terms));
     }
 
-    /// Stores a released slot. Ignores late and duplicate releases.
+    /// Stores a released place, so that a standby can get it. Ignores late and duplicate releases.
     pub(crate) fn keep(&mut self, at: ServerTime, timing: Timing, worker: WorkerId, left: Left) {
+        // The worker expects its release to arrive between these times. Any other time suggests
+        // that the server's clock has stepped, and neither the worker nor its successor would know.
         let [from, to] = left.between;
         let announced = Departure { at: left.announced, step: DepartureStep::Leaves };
         let since_announcement = at.as_micros().saturating_sub(left.announced.as_micros());
