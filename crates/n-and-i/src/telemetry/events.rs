@@ -25,7 +25,7 @@ pub(crate) enum HandOffRole {
 }
 
 impl HandOffRole {
-    /// Returns the value of the field and label `part`.
+    /// Returns the value of `part`, which is both a field of the event and a label of the metric.
     pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::StandingBy => "standing-by",
@@ -40,6 +40,7 @@ impl HandOffRole {
 pub(crate) struct Reporter<'a>(pub(crate) &'a Group);
 
 impl Reporter<'_> {
+    /// Logs the worker's start. `registry` is the registry's kind, such as `redis`.
     pub(crate) fn started(self, registry: &str) {
         tracing::info!(
             target: TARGET,
@@ -53,7 +54,8 @@ impl Reporter<'_> {
         );
     }
 
-    /// Explains the delay before the first grant.
+    /// Logs why a worker that has joined owns nothing yet: earlier leases must expire first, which
+    /// takes about two intervals. Without this event, the worker would look stuck.
     pub(crate) fn waits(self) {
         let group = self.0.name();
         let about = 2 * self.0.interval();
@@ -67,6 +69,8 @@ impl Reporter<'_> {
         );
     }
 
+    /// Logs that the worker ends at once, because it shares by pairs and its registry does not
+    /// serve them.
     pub(crate) fn cannot_start(self, error: &RegistrationError) {
         tracing::error!(
             target: TARGET,
@@ -76,16 +80,20 @@ impl Reporter<'_> {
         );
     }
 
+    /// Logs that the registry has not stored the worker's address, so others cannot forward
+    /// requests to it yet. `attempt` counts the consecutive failures.
     pub(crate) fn address_not_published(self, error: &RegistrationError, attempt: u32) {
         let group = self.0.name();
         let error = printable(error);
         tracing::warn!(target: TARGET, group, %error, attempt, "address not published");
     }
 
+    /// Warns of an address such as `0.0.0.0:8080`, at which a peer would reach its own machine.
     pub(crate) fn address_is_wildcard(self, address: &str) {
         tracing::warn!(target: TARGET, group = self.0.name(), address, "address is a wildcard");
     }
 
+    /// Warns that this many workers have published one address, so requests reach the wrong one.
     pub(crate) fn address_shared(self, address: &str, workers: usize) {
         tracing::warn!(
             target: TARGET,
@@ -96,12 +104,16 @@ impl Reporter<'_> {
         );
     }
 
+    /// Warns that requests cannot be forwarded to a peer, although it keeps renewing its lease. It
+    /// keeps its partitions, so their requests fail.
     pub(crate) fn peer_unreachable(self, peer: &Peer) {
         let group = self.0.name();
         let address = peer.address();
         tracing::warn!(target: TARGET, group, address, peer = %peer.id(), "peer is unreachable");
     }
 
+    /// Takes back [`peer_unreachable`](Self::peer_unreachable): the peer has answered, has left, or
+    /// has not been tried for a long time.
     pub(crate) fn peer_no_longer_unreachable(self, peer: &Peer) {
         let group = self.0.name();
         let address = peer.address();
@@ -114,25 +126,31 @@ impl Reporter<'_> {
         );
     }
 
+    /// Logs a failed read of who owns which partitions. Lookups keep answering from the cache.
     pub(crate) fn owners_not_refreshed(self, error: &impl ToString, attempt: u32) {
         let group = self.0.name();
         let error = printable(error);
         tracing::warn!(target: TARGET, group, %error, attempt, "owners not refreshed");
     }
 
+    /// Logs a failed request of load balancing, such as a report of loads. The lease is not
+    /// affected.
     pub(crate) fn placement_failed(self, error: &RegistrationError, attempt: u32) {
         let group = self.0.name();
         let error = printable(error);
         tracing::warn!(target: TARGET, group, %error, attempt, "placement request failed");
     }
 
-    /// Logs a diagnostic of load balancing.
+    /// Logs a diagnostic of load balancing. A worker either follows a *plan*, which assigns
+    /// partitions by load, or falls back to sharing *by count*, with equally many for each worker.
     pub(crate) fn placement(self, diagnostic: &placement::Diagnostic) {
         use placement::Diagnostic as Placed;
         let group = self.0.name();
         let worker = self.0.worker_name();
         match diagnostic {
             Placed::FollowsPlan => tracing::info!(target: TARGET, group, "shares by load"),
+            // Warn if the cause lasts: the registry cannot store plans, or the group is too large.
+            // The other causes usually pass by themselves, for example when a rolling update ends.
             Placed::SharesByCount(why @ (ByCount::NoView | ByCount::TooLarge)) => {
                 tracing::warn!(
                     target: TARGET,
@@ -180,7 +198,9 @@ impl Reporter<'_> {
         }
     }
 
-    /// Logs how many partitions stay unowned because of the workers' limits, or that none do.
+    /// Logs how many of the group's partitions stay unowned because the workers are at their
+    /// limits, or that none do any more. `max` is this worker's limit, from
+    /// `Config::with_max_partitions`.
     pub(crate) fn no_room(self, partitions: u32, max: Option<u32>) {
         let group = self.0.name();
         if partitions > 0 {
@@ -190,8 +210,9 @@ impl Reporter<'_> {
         }
     }
 
-    /// Logs how many partitions stay here until their state is saved, or that none do. The level is
-    /// only `info`, because each failed save has its own warning.
+    /// Logs how many partitions this worker keeps beyond its share because it cannot save their
+    /// state, or that it no longer keeps any. The level is only `info`, because each failed save
+    /// has its own warning.
     pub(crate) fn moves_postponed(self, partitions: u32) {
         let group = self.0.name();
         if partitions > 0 {
@@ -201,7 +222,8 @@ impl Reporter<'_> {
         }
     }
 
-    /// Logs a step in taking this worker out of service.
+    /// Logs a step in draining this whole worker, that is, in taking it out of service. `step` is
+    /// `started`, `completed` or `resumed`.
     pub(crate) fn drain(self, step: &str) {
         tracing::info!(
             target: TARGET,
@@ -212,15 +234,19 @@ impl Reporter<'_> {
         );
     }
 
-    /// Logs that partitions were released at their drain deadline. The level is only `info`,
-    /// because the loops warn of the work that they drop. For a permit that was never dropped, this
-    /// is the only trace of why its partition moved late.
+    /// Logs that revoked partitions were released while still in use, because the time for their
+    /// in-flight work to finish has run out. Here, "drain" means that wait for a partition's work.
+    ///
+    /// The level is only `info`, because `run` and `run_each` warn of the work that they cancel.
+    /// But if the user never dropped a `Permit`, which holds a partition for a request, this is the
+    /// only trace of why the partition moved late.
     pub(crate) fn drain_timed_out(self, partitions: &PartitionSet) {
         tracing::info!(target: TARGET, group = self.0.name(), %partitions, "drain timed out");
     }
 
-    /// Logs that a drained worker pauses its renewals for `delay`, so that workers with other
-    /// parameters can take the group over.
+    /// Logs that a worker that was taken out of service pauses its renewals for `delay`. It does so
+    /// when no member is left, because its renewals would keep out workers with another interval or
+    /// partition count.
     pub(crate) fn falls_silent(self, delay: Duration) {
         tracing::info!(
             target: TARGET,
@@ -231,6 +257,8 @@ impl Reporter<'_> {
         );
     }
 
+    /// Logs that this worker returns to service by itself, because taking it out has left the group
+    /// without a member.
     pub(crate) fn drain_cancelled(self) {
         tracing::warn!(target: TARGET, group = self.0.name(), "drain of the last worker cancelled");
     }
@@ -245,7 +273,7 @@ impl Reporter<'_> {
         }
     }
 
-    /// Logs a failed hand-off. The worker falls back to a normal join or leave.
+    /// Logs a failed request of a hand-off. The worker falls back to a normal join or leave.
     pub(crate) fn hand_off_failed(self, error: &RegistrationError) {
         tracing::warn!(
             target: TARGET,
@@ -255,6 +283,8 @@ impl Reporter<'_> {
         );
     }
 
+    /// Logs that this worker has begun to wait for a leaving one, has replaced one, or was
+    /// replaced.
     pub(crate) fn handed_off(self, part: HandOffRole) {
         let group = self.0.name();
         let part = part.as_str();
@@ -294,7 +324,8 @@ impl Reporter<'_> {
         }
     }
 
-    /// Logs a change of assignment.
+    /// Logs a change of what the worker owns. `owned` is its new lease, or the reason why it has
+    /// none.
     pub(crate) fn changed(self, before: Option<&Lease<()>>, owned: Result<&Lease<()>, Reason>) {
         let describe = |lease: Option<&Lease<()>>| {
             lease.map_or_else(|| "nothing".to_owned(), ToString::to_string)
@@ -310,6 +341,7 @@ impl Reporter<'_> {
         }
     }
 
+    /// Traces the start of a lease.
     pub(crate) fn granted(self, lease: &Lease<()>) {
         let token = lease.token();
         let (i, n) = pair_fields(self.pair_of(lease));
@@ -324,6 +356,7 @@ impl Reporter<'_> {
         );
     }
 
+    /// Traces the end of a lease, whether it was replaced, given up or has expired.
     pub(crate) fn released(self, lease: &Lease<()>) {
         let token = lease.token();
         let (i, n) = pair_fields(self.pair_of(lease));
@@ -338,8 +371,9 @@ impl Reporter<'_> {
         );
     }
 
-    /// Logs that the consumer has taken a change. A worker with pairs logs even a change to no
-    /// lease, without `i` and `n`.
+    /// Traces that the user's loop has taken a change of ownership from `Peers`. `lease` is `None`
+    /// if the worker now owns nothing. Only a worker with pairs logs that case, without `i` and
+    /// `n`.
     pub(crate) fn handed_to_loop(self, lease: Option<&Lease<()>>) {
         let group = self.0.name();
         if let Some(lease) = lease {
@@ -356,7 +390,8 @@ impl Reporter<'_> {
         if self.0.partitions().is_none() { Some(lease.tasks().pair) } else { None }
     }
 
-    /// Logs a failed request, and the delay before its retry.
+    /// Logs a failed request to join or renew, and the delay before its retry. `attempt` counts the
+    /// consecutive failures.
     pub(crate) fn failed(self, error: &RegistrationError, attempt: u32, delay: Duration) {
         let group = self.0.name();
         tracing::error!(
@@ -369,11 +404,13 @@ impl Reporter<'_> {
         );
     }
 
-    /// Logs a successful renewal.
+    /// Logs a successful renewal of a worker with partitions. `replicas` is the group's size.
     pub(crate) fn renewed(self, replicas: u32) {
         tracing::trace!(target: TARGET, group = self.0.name(), replicas, "registration completed");
     }
 
+    /// Logs that a worker with partitions has lost its lease. `after` is the time since it sent its
+    /// last successful renewal.
     pub(crate) fn lease_expired(self, after: Duration) {
         tracing::warn!(
             target: TARGET,
@@ -389,7 +426,9 @@ impl Reporter<'_> {
         tracing::info!(target: TARGET, group = self.0.name(), "registry has lost data");
     }
 
-    /// Logs a diagnostic of the pairs machine.
+    /// Logs a diagnostic of the state machine that runs the pairs protocol. In each interval, a
+    /// worker registers and learns a pair `(i, n)`, which must agree with the previous interval's.
+    /// The fields `pi` and `pn` are that previous pair.
     pub(crate) fn report(self, diagnostic: Diagnostic) {
         let group = self.0.name();
         match diagnostic {
@@ -454,7 +493,8 @@ fn pair_fields(pair: Option<Pair>) -> (Option<u32>, Option<u32>) {
     (pair.map(Pair::i), pair.map(Pair::n))
 }
 
-/// Escapes control characters, because an error can quote text from the store.
+/// Formats an error with its control characters escaped. An error can quote text from the store,
+/// and a line break in that would split the log line.
 pub(crate) fn printable(error: &impl ToString) -> String {
     let mut text = String::new();
     for character in error.to_string().chars() {

@@ -1,9 +1,12 @@
 //! A worker's metrics, recorded through the `metrics` facade.
 //! `docs/reference/events-and-metrics.md` defines them.
 //!
-//! All handles are registered when the worker is created, so every series starts at zero and
-//! recording does not allocate. Workers of one group in one process share their series, so gauges
-//! that count workers are incremented and decremented, never set.
+//! [`Meter`] registers its series when the worker is created, so they exist before anything
+//! happens, and recording through it does not allocate. The free functions are for rare events in
+//! code without access to the `Meter`, and look their series up on each call.
+//!
+//! Workers of one group in one process share their series. So gauges that add up over workers are
+//! incremented and decremented, never set.
 
 mod placement;
 
@@ -45,7 +48,7 @@ const GROUP_SIZE: &str = "n_and_i_group_size";
 const INTERVAL: &str = "n_and_i_interval_seconds";
 const GAP: &str = "n_and_i_gap_seconds";
 
-/// Registers the units and help texts.
+/// Registers the units and help texts of the series that every worker has.
 fn describe() {
     describe_counter!(REGISTRATIONS, Unit::Count, "Registrations that ended, by outcome.");
     describe_histogram!(
@@ -96,7 +99,8 @@ const STOP_REASONS: &[StopReason] =
 const ROLES: &[HandOffRole] =
     &[HandOffRole::StandingBy, HandOffRole::TookOver, HandOffRole::HandedOver];
 
-/// The values of the label `outcome`. A request is abandoned if its worker stops before the reply.
+/// The values of the label `outcome`, which says how a request to join or renew has ended. It is
+/// `counted` if it succeeded, and `abandoned` if its worker stopped before the reply.
 const OUTCOMES: &[&str] = &[
     COUNTED,
     "not-executed",
@@ -151,9 +155,9 @@ struct Instruments {
     registrations: LabeledCounters<&'static str, { OUTCOMES.len() }>,
     round_trip: Histogram,
     lease_remaining: Histogram,
-    /// Counts the changes to a lease.
+    /// Counts how often the worker got a new lease.
     granted: Counter,
-    /// Counts the changes to no lease, by their reason.
+    /// Counts how often the worker was left without a lease, by the reason.
     idle: LabeledCounters<Reason, { Reason::ALL.len() }>,
     clock_steps: Counter,
     stops: LabeledCounters<StopReason, { STOP_REASONS.len() }>,
@@ -165,17 +169,17 @@ struct Instruments {
     index: Gauge,
     group_size: Gauge,
 
-    /// Whether the gauges include this worker.
+    /// Whether the gauge `workers` includes this worker, so that dropping it must subtract one.
     started: bool,
     /// When the request in flight was sent.
     sent: Option<Instant>,
-    /// When the latest answer came.
+    /// When the latest request completed or failed.
     answered: Instant,
-    /// The owned fraction of the group's tasks.
+    /// The fraction of the group's tasks that this worker has added to the gauge `owned`.
     part: f64,
-    /// When the current lease expires.
+    /// When the current lease expires, or `None` if the worker owns nothing.
     ends: Option<Instant>,
-    /// The worker's index if the group shares by pairs, otherwise NaN.
+    /// The `i` of the worker's pair. It is NaN without a lease, and in a group with partitions.
     owned_index: f64,
 }
 
@@ -188,7 +192,8 @@ impl Meter {
         let timing = group.timing();
         gauge!(target: TARGET, INTERVAL, &labels()).set(timing.interval());
         gauge!(target: TARGET, GAP, &labels()).set(timing.gap_length());
-        // Create these series at zero. The run loops look them up on demand.
+        // Create these series at zero, so that an alert sees their first increase. The code that
+        // counts them has no `Meter`, and looks them up by itself.
         counter!(target: TARGET, WORK_DROPPED, &labels()).increment(0);
         counter!(target: TARGET, WORK_FAILED, &labels()).increment(0);
         counter!(target: TARGET, NOT_SAVED, &labels()).increment(0);
@@ -230,6 +235,7 @@ impl Meter {
         }))
     }
 
+    /// Adds this worker to the gauge of running workers.
     pub(crate) fn started(&mut self) {
         self.0.started = true;
         self.0.workers.increment(1);
@@ -240,12 +246,14 @@ impl Meter {
         self.0.sent = Some(time.now());
     }
 
-    /// Records when the request completed or failed.
+    /// Notes when the request completed or failed. Call this before [`succeeded`](Self::succeeded)
+    /// and [`renewed`](Self::renewed), which measure from that time.
     pub(crate) fn answered(&mut self, now: Instant) {
         self.0.answered = now;
     }
 
-    /// Records a successful request, and the group size if the reply has one.
+    /// Records a successful request, its round trip, and the group's size, which is 0 if the reply
+    /// has none.
     pub(crate) fn succeeded(&mut self, group_size: Option<u32>) {
         let state = &mut *self.0;
         state.registrations.increment(COUNTED);
@@ -260,6 +268,7 @@ impl Meter {
         self.0.group_size.set(0);
     }
 
+    /// Counts a jump of the registry's clock, which only a worker with pairs notices.
     pub(crate) fn clock_stepped(&mut self) {
         self.0.clock_steps.increment(1);
     }
@@ -270,7 +279,7 @@ impl Meter {
         self.0.registrations.increment(outcome(error));
     }
 
-    /// Records a change of assignment.
+    /// Records a change of what the worker owns: its new lease, or the reason why it has none.
     pub(crate) fn changed(&mut self, owned: Result<&Lease<()>, Reason>) {
         match owned {
             Ok(lease) => {
@@ -284,7 +293,9 @@ impl Meter {
         }
     }
 
-    /// Records a renewal if the expiry time has moved.
+    /// Records how much time was left on the lease when it was extended to `until`, which shows how
+    /// close it came to expiring. Does nothing if the worker has no lease, or the expiry is
+    /// unchanged.
     pub(crate) fn renewed(&mut self, until: Instant) {
         let state = &mut *self.0;
         if let Some(ends) = &mut state.ends
@@ -292,16 +303,18 @@ impl Meter {
         {
             state.lease_remaining.record(ends.saturating_duration_since(state.answered));
             *ends = until;
-            // The workers of a process share this gauge, and one that lost its lease has set it to
-            // NaN. Restore it with each renewal.
+            // The workers of a process share this gauge, and another one may have set it to NaN on
+            // losing its lease. So restore it with each renewal.
             state.index.set(state.owned_index);
         }
     }
 
+    /// Counts workers that the group refuses, because their interval or partition count differs.
     pub(crate) fn refuses(&mut self, refused: &Refused) {
         self.0.refused.increment(refused.workers.into());
     }
 
+    /// Counts this worker's part in a hand-off, in which a new worker replaces a leaving one.
     pub(crate) fn handed_off(&mut self, part: HandOffRole) {
         self.0.hand_offs.increment(part);
     }
@@ -355,13 +368,14 @@ impl Drop for Meter {
     }
 }
 
-/// Counts work that was cancelled at its drain deadline.
+/// Counts work that was cancelled, because it did not finish in time after the worker lost its
+/// tasks.
 pub(crate) fn work_dropped(group: &Group) {
     counter!(target: TARGET, WORK_DROPPED, "group" => group.name().to_owned()).increment(1);
 }
 
-/// Counts a failure of the user's code: a partition task, a task of `run_tasks`, or a load of its
-/// tasks.
+/// Counts a failure of the user's code: the work on a partition, or in `run_tasks` a task or the
+/// loading of the tasks.
 pub(crate) fn work_failed(group: &Group) {
     counter!(target: TARGET, WORK_FAILED, "group" => group.name().to_owned()).increment(1);
 }
@@ -371,14 +385,16 @@ pub(crate) fn state_not_saved(group: &Group) {
     counter!(target: TARGET, NOT_SAVED, "group" => group.name().to_owned()).increment(1);
 }
 
-/// Records how many partitions of the whole group stay unowned because of limits.
+/// Records how many partitions of the whole group stay unowned, because the workers are at their
+/// limits from `Config::with_max_partitions`.
 pub(crate) fn without_room(group: &Group, partitions: u32) {
     describe_gauge!(WITHOUT_ROOM, Unit::Count, "Partitions that stay unowned because of limits.");
     gauge!(target: TARGET, WITHOUT_ROOM, "group" => group.name().to_owned()).set(partitions);
 }
 
-/// One worker's or gateway's share of the gauge of unreachable peers. Dropping it removes the
-/// share.
+/// Counts the peers that keep their leases, but to which requests cannot be forwarded. Each worker
+/// and each gateway (a process that only routes requests) adds its own count to one gauge. Dropping
+/// this takes the count back.
 pub(crate) struct UnreachablePeers {
     gauge: Gauge,
     count: u32,
@@ -409,7 +425,7 @@ impl Drop for UnreachablePeers {
     }
 }
 
-/// Counts the failed loads and saves of keys.
+/// Counts the failed loads and saves of a `KeyedState`'s values.
 pub(crate) struct StorageMeter {
     loads: Counter,
     saves: Counter,

@@ -1,6 +1,6 @@
 //! Plain text for event fields whose types have only a debug form.
 //!
-//! Events pass these with `%`. An optional field is absent instead of `None`.
+//! Events record these wrappers with `tracing`'s `%`, which uses `Display`.
 
 use std::fmt::{self, Debug, Display};
 use std::time::Duration;
@@ -34,7 +34,8 @@ impl<K: Debug> Display for PlainKey<'_, K> {
     }
 }
 
-/// Returns the value of a field that is absent if there is no duration.
+/// Returns an event field for an optional duration. Without a duration, the event omits the field
+/// instead of showing `None`.
 pub(crate) fn optional_duration(duration: Option<Duration>) -> impl tracing::Value {
     duration.map(|duration| tracing::field::display(PlainDuration(duration)))
 }

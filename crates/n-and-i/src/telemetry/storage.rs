@@ -15,8 +15,8 @@ use crate::config::Group;
 use crate::log_target::TARGET;
 use crate::runtime::Time;
 
-/// The minimum time between two events for one operation. It applies to the whole worker, not to
-/// each key, because in an outage every key fails.
+/// The minimum time between two log events for failed loads, and likewise for failed saves. It
+/// applies to the whole worker, not to each key, because in an outage every key fails.
 const LOG_PAUSE: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy)]
@@ -34,7 +34,7 @@ pub(crate) struct StorageFailures {
     saves: Mutex<Throttle>,
 }
 
-/// Limits the events for one operation.
+/// Limits the log events for failed loads, or for failed saves, to one per [`LOG_PAUSE`].
 #[derive(Default)]
 struct Throttle {
     quiet_until: Instant,
@@ -69,7 +69,8 @@ impl StorageFailures {
         }
     }
 
-    /// Returns the number of failures since the previous event, if it is time for the next.
+    /// Notes a failure. If it is time for another log event, returns the number of failures since
+    /// the previous one, including this.
     fn count_for_log(&self, operation: Operation) -> Option<u64> {
         let throttle = match operation {
             Operation::Load => &self.loads,

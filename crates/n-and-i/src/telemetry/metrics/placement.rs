@@ -1,5 +1,6 @@
-//! The metrics of a worker that balances by load. Partition numbers are values, never labels, which
-//! bounds the series.
+//! The metrics of a worker that balances by load. A label for each partition would create too many
+//! series. So only the worker's three hottest partitions, those with the most load, are reported,
+//! and their numbers are the values of a gauge.
 //!
 //! The *placer* is the core's load balancer in one worker. It follows a *plan*, the stored list of
 //! which worker should own which partitions.
@@ -19,6 +20,7 @@ const PLANNED: &str = "n_and_i_following_plan";
 const SLOW: &str = "n_and_i_slow_workers";
 const MOVES: &str = "n_and_i_moves_total";
 
+/// The values of the label `rank`, from the hottest partition down.
 const RANKS: [&str; 3] = ["1", "2", "3"];
 const CAUSES: [Cause; 3] = [Cause::Membership, Cause::Load, Cause::Failure];
 
@@ -35,13 +37,14 @@ fn describe() {
     describe_counter!(MOVES, Unit::Count, "Partitions that a plan moved here, by reason.");
 }
 
-/// Records one worker's placement. Dropping it removes the worker's part from every gauge.
+/// Records one worker's metrics of load balancing. Dropping it removes the worker's part from every
+/// gauge.
 pub(crate) struct PlacementMeter {
     load: Contribution,
     too_hot: Contribution,
     planned: Contribution,
     slow: Contribution,
-    /// The partition and its load, for each rank.
+    /// The gauges for the partition's number and for its load, for each rank.
     hottest: [(Gauge, Gauge); RANKS.len()],
     moves: [(Cause, Counter); CAUSES.len()],
 }
@@ -49,8 +52,11 @@ pub(crate) struct PlacementMeter {
 /// The values of the gauges at one moment.
 pub(crate) struct Readings {
     load: f64,
+    /// How many of the worker's partitions have more load than any worker's fair share.
     too_hot: u32,
+    /// Whether the worker follows a plan. If not, all workers get equally many partitions.
     is_planned: bool,
+    /// Whether the plan says that this worker has slowed down.
     is_slow: bool,
     /// The partitions with the highest loads, and those loads, in descending order.
     hottest: Vec<(u16, f64)>,
@@ -79,8 +85,9 @@ impl PlacementMeter {
         meter
     }
 
-    /// Reads the placer. The caller holds the lock of the core's worker, so this must not call the
-    /// user's metrics recorder.
+    /// Copies the gauges' values out of the placer, for [`update`](Self::update). The two are
+    /// separate because the caller holds the worker's lock here, and the user's metrics recorder
+    /// must not run under it.
     pub(crate) fn read(placer: &Placer) -> Readings {
         let mut hottest: Vec<(u16, f64)> = Vec::new();
         for (partition, load) in placer.loads().filter(|&(_, load)| load > 0.0) {
@@ -112,6 +119,8 @@ impl PlacementMeter {
         }
     }
 
+    /// Sets the gauges of each rank. A rank without a partition shows NaN and no load, because 0 is
+    /// a partition's number.
     fn set_hottest(&self, hottest: &[(u16, f64)]) {
         for (rank, (partition, load)) in self.hottest.iter().enumerate() {
             partition.set(hottest.get(rank).map_or(f64::NAN, |&(partition, _)| partition.into()));
@@ -133,6 +142,8 @@ struct Contribution {
 }
 
 impl Contribution {
+    /// Replaces this worker's part. It adds only the difference, so that the other workers' parts
+    /// stay in the gauge.
     fn set(&mut self, value: f64) {
         self.gauge.increment(value - self.value);
         self.value = value;
