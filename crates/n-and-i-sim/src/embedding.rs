@@ -81,7 +81,7 @@ pub use crate::partitions::messages::Input;
 pub use failure::{Failure, Problem};
 pub use host::{Host, PairsInput};
 
-/// The intervals before the faults begin, and the intervals with faults.
+/// How many intervals pass before the faults begin (`WARM_UP`), and how many have faults (`STORM`).
 const WARM_UP: u64 = 5;
 const STORM: u64 = 24;
 
@@ -231,7 +231,8 @@ impl Expectations {
         let mut scenario = Scenario::new(case.processes(), case.supported_faults())
             .with_partitions(self.group.partitions())
             .with_weather(STORM, WARM_UP)
-            // The operator ends the run, and has a timeout for each of its steps.
+            // Set no time limit. The operator ends the run, and has a timeout for each of its
+            // steps.
             .with_intervals(u64::MAX);
         scenario.timing = self.group.timing();
         scenario.to_finish = self.drain_timeout().saturating_add(2 * self.group.interval());
@@ -252,7 +253,7 @@ impl Expectations {
         self.group.partitions().is_some()
     }
 
-    /// Returns how long a job can delay a move. With pairs it cannot.
+    /// Returns how long a job can delay the move of its task. With pairs, no job can delay a move.
     fn drain_timeout(&self) -> Duration {
         if self.has_partitions() { self.group.time_to_finish() } else { Duration::ZERO }
     }

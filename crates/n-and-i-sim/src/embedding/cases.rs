@@ -23,8 +23,9 @@ impl Case {
     /// Returns a case with about a third of all kinds of fault, at up to eight times their usual
     /// rates.
     ///
-    /// A mix of all kinds would leave the group little time to work, and only work shows a mistake.
-    /// Seed 1 has no faults, so a mistake that needs none gets the shortest timeline.
+    /// A mix of all kinds would leave the group little time to work, and a loop's mistake shows
+    /// only while the loop works. Seed 1 has no faults, so a mistake that needs no fault is
+    /// reported with the shortest timeline.
     pub(super) fn generate(seed: u64) -> Self {
         let mut random = Random::new(seed).fork();
         let mut faults = Faults::none();
@@ -42,7 +43,8 @@ impl Case {
         [2, 3, 4][(self.seed % 3) as usize]
     }
 
-    /// Returns the faults that apply to processes with one configuration.
+    /// Returns the case's faults with clock drift added. Leaves out those that need a second
+    /// interval length, because all processes of a test share one configuration.
     pub(super) fn supported_faults(&self) -> Faults {
         let mut faults = Faults::none();
         for fault in self.faults.kinds().filter(|fault| !fault.is_of_other_intervals()) {
@@ -67,7 +69,8 @@ impl fmt::Display for Case {
 /// Returns the probability that a generated case has this kind of fault.
 fn chance_of(fault: Fault) -> f64 {
     match fault {
-        // Only a long stall shows a check that comes too late, or uses a stale time.
+        // Make long stalls common. Only they reveal a loop that checks its lease too late, or with
+        // a stale reading of the clock.
         Fault::LongStall => 0.7,
         // This fault tests the protocol rather than the user's loop, and starts a dozen processes.
         // Its parts, such as clock steps and crashes, also occur as other kinds of fault.

@@ -1,10 +1,13 @@
 //! Times the drain of a worker in a healthy group, to find holds that never end.
 //!
 //! Such a hold delays the release of its partition until the drain timeout has passed since the
-//! revocation. The store does not see the revocation, only the announcement of the drain. The
-//! revocation follows that at once, or after a notice of a quarter of an interval. So a drain that
-//! lasts the timeout plus the notice is too slow in any case. One that lasts only the timeout may
-//! also be a notice and a long job. It is too slow unless it ends because a job has completed.
+//! revocation. The kit cannot see the revocation. It sees only that the worker announces its drain
+//! to the store. The revocation follows at once, or after a notice period of a quarter of an
+//! interval. So the kit applies two rules:
+//!
+//! - A drain that lasts the timeout plus the notice period is always too slow.
+//! - A drain that lasts only the timeout may be a notice period followed by a long job. It passes
+//!   if a job has completed just before the release, and none was abandoned.
 
 use n_and_i::partitions::{Phase, View, WorkerView};
 use n_and_i_core::WorkerId;
@@ -32,7 +35,8 @@ impl Drain {
         Self { worker, commanded_at: now, announced_at: now, kept, interval, timeout }
     }
 
-    /// Takes the view after a request. Returns `None` once the worker has released all partitions.
+    /// Checks the drain against the store's view after a request. Returns the updated drain, or
+    /// `None` once the worker has released all partitions.
     pub(super) fn follow(mut self, ledger: &mut Ledger, view: &View) -> Option<Self> {
         self.check_duration(ledger);
         let worker = view.workers.iter().find(|worker| worker.id == self.worker)?;
@@ -52,8 +56,8 @@ impl Drain {
 
     /// Fails if the drain has outlasted the notice and the timeout.
     pub(super) fn check_duration(&self, ledger: &mut Ledger) {
-        // A very short timeout cannot be told from no delay at all. Then only a drain that never
-        // ends fails.
+        // A very short timeout disappears in the notice period, so a leaked hold looks like a
+        // prompt release. In that case, fail only a drain that never seems to end.
         let limit = if self.timeout < self.interval / 8 {
             10 * self.interval
         } else {
@@ -66,7 +70,8 @@ impl Drain {
 
     /// Fails if the last release has come after the timeout, and not because a job has completed.
     fn check_release(&self, ledger: &mut Ledger) {
-        // The notice alone could outlast a short timeout.
+        // Skip short timeouts, because the notice period alone could make a correct drain last that
+        // long.
         if self.timeout <= self.interval / 2 || !self.has_lasted(ledger, self.timeout) {
             return;
         }

@@ -66,7 +66,7 @@ impl<'a> Program for Examiner<'_, '_, 'a> {
         Some(self.operator.step(&mut self.ledger.borrow_mut(), &self.ports))
     }
 
-    /// A case has only one storm.
+    /// Reports a recovery that never ends, so that the world starts no second period of faults.
     fn is_recovering(&self) -> bool {
         self.operator.is_past_storm()
     }
@@ -98,13 +98,14 @@ impl<'a> Program for Examiner<'_, '_, 'a> {
         let port = struck.and_then(|who| self.port_of(who));
         match (fault, port) {
             (Fault::BlackHole, Some(port)) => port.borrow().note("is cut off from the store"),
-            // The process has its own line in the timeline.
+            // The process adds its own line to the timeline when it stalls, stops or starts.
             (_, Some(_)) => {}
             (_, None) => self.ledger.borrow_mut().disturb(format!("fault: {fault}")),
         }
     }
 
-    /// Each stall also freezes some process for as long, in its next write.
+    /// Records the stall, and makes a random process freeze for as long in its next write. The
+    /// world itself stalls a process only between turns.
     fn on_stall(&mut self, who: Incarnation, until: u64) {
         if let Some(port) = self.port_of(who) {
             port.borrow().note(&format!("freezes until {}", seconds(until)));

@@ -132,7 +132,8 @@ impl Host<Pairs> {
         self.port.borrow_mut().send(worker, Request::HandOff { attempt, message });
     }
 
-    /// Sends the place from [`Machine::left`], as the last request before the process exits.
+    /// Sends the result of [`Machine::left`], so that a successor can take over the worker's index
+    /// and lease. This is the last request before the process exits.
     pub fn release(&self, worker: WorkerId, left: Left) {
         self.port.borrow_mut().send(worker, Request::Release(left));
     }

@@ -24,7 +24,8 @@ pub(super) struct Ledger {
     pub(super) report: Report,
     /// When the latest fault or change of membership ends.
     pub(super) disturbed_until: u64,
-    /// When the server's clock has made up for all its steps back.
+    /// When the server's clock has caught up again after its backward steps. `None` if it has never
+    /// stepped back.
     pub(super) behind_until: Option<u64>,
     pub(super) has_lost_data: bool,
     now: u64,
@@ -32,7 +33,8 @@ pub(super) struct Ledger {
     interval: u64,
     tasks: Vec<Task>,
     ids: BTreeMap<WorkerId, usize>,
-    /// The actions of frozen processes, which lie in the future.
+    /// The actions of frozen processes. Such a process runs ahead of the world, so its actions wait
+    /// here until the world reaches their time.
     pending: Vec<Entry>,
     timeline: Timeline,
     finding: Option<Finding>,
@@ -105,7 +107,7 @@ impl Ledger {
         &self.tasks
     }
 
-    /// Returns what the user calls a task.
+    /// Returns the task's name in messages: `partition 3`, or `task 3` with pairs.
     pub(super) fn name(&self, task: usize) -> String {
         format!("{} {task}", if self.has_partitions { "partition" } else { "task" })
     }
@@ -193,11 +195,13 @@ impl Ledger {
 
     /// Returns whether the guarantees allow the next owner a token below that of `previous`.
     ///
-    /// Tokens come from the server's clock, so that takes a clock that has stepped back and not
-    /// caught up by the time of the grant. The grant came after the previous owner's last write. A
-    /// lease table stores its highest token, so it must have lost data as well.
+    /// Tokens come from the server's clock. So a lower token needs a clock that has stepped back,
+    /// and has not caught up by the time of the grant. The kit does not see the grant, but knows
+    /// that it came after the previous owner's last write. With partitions, the store remembers its
+    /// highest token, so it must also have lost data.
     fn may_lower_token(&self, previous: &Tenure) -> bool {
-        // A stage lasts an interval, and several grants in a millisecond push a token ahead.
+        // A token can be ahead of the server's clock. With pairs, tokens advance in whole
+        // intervals. With partitions, each further grant in one millisecond pushes the token ahead.
         let margin = 2 * self.interval + nanos(Duration::from_secs(1));
         let was_behind = self.behind_until.is_some_and(|until| previous.until <= until + margin);
         was_behind && (self.has_lost_data || !self.has_partitions)

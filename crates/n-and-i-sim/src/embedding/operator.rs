@@ -23,19 +23,20 @@ use crate::process::Step;
 use crate::random::Random;
 use crate::scenario::Scenario;
 
-/// How many intervals after the last disturbance a group has settled.
+/// How many intervals a group gets to settle after the last disturbance.
 const PARTITIONS_RECOVERY: u64 = 10;
 const PAIRS_RECOVERY: u64 = 20;
 /// For how many intervals at least a healthy group is watched for abandoned jobs.
 const WATCH: u64 = 10;
-/// How many intervals a healthy group may take to follow a plan. A worker that could not read its
-/// part during the faults suspends planning for up to 120 intervals.
+/// How many intervals a healthy group may take to follow a load balancing plan. A worker that could
+/// not read its part of the plan during the faults suspends planning for up to 120 intervals.
 const PLAN_TIMEOUT: u64 = 180;
 
 pub(super) struct Operator<'e> {
     expected: &'e Expectations,
     phase: Phase,
-    /// Whether a process has been replaced, after which the next check of the work is the last.
+    /// Whether the operator has replaced a process. The case then ends after one more `Work` phase
+    /// and its checks.
     has_replaced: bool,
     interval: u64,
     /// The probability per step of a drain or resume command during the storm.
@@ -103,7 +104,8 @@ impl<'e> Operator<'e> {
         self.phase == Phase::Finished
     }
 
-    /// Does what needs no store, twice per interval.
+    /// Runs the checks and the steps that need no access to the store. The world calls this twice
+    /// per interval.
     pub(super) fn step(&mut self, ledger: &mut Ledger, ports: &[Rc<RefCell<Port>>]) -> Step {
         let now = ledger.now();
         let mut step = Step { start: false, stop: None, kill: None, next: now + self.interval / 2 };
@@ -136,7 +138,7 @@ impl<'e> Operator<'e> {
             }
             Phase::Drain(drain) => drain.check_duration(ledger),
             Phase::StartShutdown => {
-                // The owner of the first task is certain to have work.
+                // Stop a process that is certain to have work: the latest writer of task 0.
                 let process = ledger.tasks()[0].tenures.last().map_or(0, |tenure| tenure.process);
                 step.start = true;
                 step.stop = Some(ports[process].borrow().who);
@@ -148,7 +150,8 @@ impl<'e> Operator<'e> {
         step
     }
 
-    /// Does what needs the store, which has just answered a request.
+    /// Runs the checks and the commands that need the store. The world calls this whenever the
+    /// store has answered a request.
     pub(super) fn use_store(&mut self, ledger: &mut Ledger, store: &mut Store, at: ServerTime) {
         let is_due = std::mem::take(&mut self.is_read_due);
         let needs_view = match self.phase {
@@ -157,7 +160,7 @@ impl<'e> Operator<'e> {
             | Phase::Addresses { .. }
             | Phase::Plan { .. }
             | Phase::StartDrain { .. } => is_due,
-            // A drain is timed, so see each of its requests.
+            // Read after every request, so that the drain is timed precisely.
             Phase::Drain(_) => true,
             _ => false,
         };
@@ -177,9 +180,10 @@ impl<'e> Operator<'e> {
                 ledger.note_command(worker.id, drain);
             }
             Phase::Recovery => {
-                // Send one command at a time, because each changes the stamp that the next must
-                // expect. A leaving worker without a command needs a resume too: the store may have
-                // lost the drain command, which the worker still obeys.
+                // Send one command at a time. Each command changes the view's `command_stamp`, and
+                // the store refuses a command that expects an older stamp. A leaving worker without
+                // a command needs a resume too: the store may have lost the drain command, which
+                // the worker still obeys.
                 let needs_resume = |worker: &&WorkerView| {
                     is_leaving(worker) && worker.command.is_none_or(|command| command.drain)
                 };
@@ -221,11 +225,13 @@ impl<'e> Operator<'e> {
             return false;
         }
         let settled_at = if self.expected.has_partitions() {
-            // A job that has lost its lease may notice that only at its end.
+            // A job whose lease has expired may notice that only at its end. Wait for the longest
+            // job, or it would count as abandoned by a healthy group.
             let longest_job = nanos(self.expected.drain_timeout());
             ledger.disturbed_until + PARTITIONS_RECOVERY * self.interval + longest_job
         } else {
-            // Pairs wait for counters to expire by the server's clock.
+            // With pairs, recovery waits for counters to expire by the server's clock. So count
+            // from the time at which a clock that has stepped back has caught up.
             let calm_from = ledger.disturbed_until.max(ledger.behind_until.unwrap_or(0));
             calm_from + PAIRS_RECOVERY * self.interval
         };
@@ -260,10 +266,11 @@ impl<'e> Operator<'e> {
         ledger.fail(Problem::WorkNotDone, Some(task), description);
     }
 
-    /// Goes on to check what the workers must publish, if anything.
+    /// Starts the phase that waits for a plan or for addresses, if the configuration calls for one.
     fn watch_notes(&mut self, now: u64) {
         if self.expected.is_balanced {
-            // A plan needs every worker's note, which has its address too.
+            // The addresses need no phase of their own. A plan needs every worker's note, and the
+            // note carries the address.
             self.phase = Phase::Plan { since: now };
         } else if self.expected.has_address {
             self.phase = Phase::Addresses { since: now };

@@ -103,7 +103,7 @@ impl<'a> LoopProcess<'a> {
             Ok(None) => port.fail("returned `None` without a shutdown. Return `poll_timeout`"),
             Err(payload) => port.fail_by_panic(&*payload),
         }
-        // The loop's destructors may use its host.
+        // Release the borrow first, because the loop's destructors may call its host.
         drop(port);
         self.turn = None;
     }
@@ -172,7 +172,7 @@ impl Process for LoopProcess<'_> {
 }
 
 impl Drop for LoopProcess<'_> {
-    /// The world drops a process when it exits or is killed.
+    /// Records how the process has ended. The world drops a process when it exits or is killed.
     fn drop(&mut self) {
         let has_exited = self.is_done();
         let mut port = self.port.borrow_mut();
@@ -231,7 +231,7 @@ impl Port {
 
     /// Passes an action to the ledger, with the true time at which the loop performs it.
     pub(super) fn record(&self, task: u64, action: Action) {
-        // A crash runs no destructors, so ignore what those of the loop do.
+        // A crash runs no destructors, but dropping a killed loop does. Ignore what they report.
         if self.is_alive() {
             self.ledger.borrow_mut().record(self.clock.when(self.now), self.number, task, action);
         }

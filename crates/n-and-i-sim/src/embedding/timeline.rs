@@ -48,7 +48,8 @@ impl Timeline {
         name: &str,
         tenures: &[Tenure],
     ) -> Vec<String> {
-        // Two owners make three tenures: the old owner's, the successor's, and the late write.
+        // Show the last three series of writes. A case of two owners needs them all: the old
+        // owner's writes, the successor's, and the old owner's late write.
         let tenures = &tenures[tenures.len().saturating_sub(3)..];
         let mut subjects = vec![Subject::Group, Subject::Task(task)];
         subjects
