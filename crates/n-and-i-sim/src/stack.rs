@@ -4,6 +4,11 @@
 //! Each seed enables a random subset of the faults and operations, so that no feature masks another
 //! in every run.
 //!
+//! A run alternates between *storms*, in which faults and operations happen, and recoveries.
+//! Whatever may legitimately delay work declares a *disturbance*. Once the group has been
+//! undisturbed for long enough, it is *calm*: every task must be served, and every request must
+//! succeed.
+//!
 //! | to add | extend |
 //! |---|---|
 //! | a consumer loop | `Loop` in `profile.rs`, and `consumer.rs` |
@@ -52,7 +57,8 @@ const INTERVALS: u64 = 150;
 /// The length of a run with HTTP requests or `KeyedState`, whose intervals take longer to compute.
 const INTERVALS_WITH_CALLERS: u64 = 70;
 
-/// Faults that also run by themselves, because others tend to repair or exempt their damage.
+/// Sets of faults that some runs inject alone. In a full mix, other faults tend to repair their
+/// damage, or to exempt it from the checks.
 const FOCUSED_FAULTS: &[&[Fault]] = &[
     &[Fault::BlackHole],
     &[Fault::LeapAndJoin],
@@ -72,8 +78,8 @@ fn simulate(seed: u64, trace: bool) -> Run {
     simulate_on(&SharedLedger::default(), None, seed, trace)
 }
 
-/// With a `network`, the processes also serve HTTP requests through the forwarding layer.
-/// If the `ledger` has a database, they serve `KeyedState`.
+/// Runs one seed. With a `network`, the processes also serve HTTP requests through the forwarding
+/// layer. If the `ledger` has a database, they serve `KeyedState`.
 fn simulate_on(
     ledger: &SharedLedger,
     network: Option<SharedNetwork>,
@@ -93,7 +99,9 @@ fn simulate_on(
     // The world ends a stopping process after this time. Make it longer than any shutdown may take,
     // or the world would hide a shutdown that hangs.
     scenario.to_finish = Duration::from_secs(120);
-    // A server that hides a failover must not also set its clock back.
+    // A server that hides data loss numbers its answers by its clock, and detects a failover by
+    // those numbers. A clock that steps back would defeat that, and the protocol assumes that it
+    // does not happen. So never hide data loss in a run with both faults.
     let occurs = |fault| scenario.faults.rate(fault) > 0.0;
     let may_hide =
         !(occurs(Fault::Rollback) && (occurs(Fault::ClockStep) || occurs(Fault::SmallStep)));

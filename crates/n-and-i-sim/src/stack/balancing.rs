@@ -7,7 +7,7 @@ use n_and_i::{Handle, WorkerState};
 use super::release::Balancing;
 use super::task::Worker;
 
-/// Never returns.
+/// Reports loads, and drains or resumes the worker, at random times. Never returns.
 pub(super) async fn report_and_drain(handle: &Handle, worker: &Worker) {
     let mut was_drained = false;
     loop {
@@ -33,8 +33,10 @@ fn report_load(handle: &Handle, worker: &Worker) {
     }
 }
 
-/// A storm may drain every worker, so all of them resume after it, except those that the operator
-/// keeps.
+/// Randomly drains the worker during a storm, or resumes it.
+///
+/// A storm may drain every worker, and then nobody would serve the tasks. So all workers resume
+/// after the storm, except those that the operator deliberately keeps drained.
 fn drain_or_resume(handle: &Handle, worker: &Worker, was_drained: &mut bool) {
     *was_drained = match handle.status().state {
         WorkerState::Draining | WorkerState::Drained => true,

@@ -12,7 +12,8 @@ use n_and_i::{Partitions, Peers, Reloader, Task, TaskSource};
 use super::TASKS;
 use super::task::{InjectedPanic, Outcome, Worker};
 
-/// Each worker has its own catalog, so workers disagree as they would with stale replicas.
+/// One worker's list of tasks. Each worker edits its own, so workers disagree as they would if they
+/// read from stale database replicas.
 struct Catalog {
     worker: Arc<Worker>,
     /// The version of each listed task.

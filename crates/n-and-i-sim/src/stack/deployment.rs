@@ -30,7 +30,8 @@ pub(super) struct Deployment {
     misconfigured: f64,
     /// The longest time between two steps, in nanoseconds.
     pace: u64,
-    /// The world asks for this interval, unless a fault brings in another one.
+    /// The scenario's interval. If the world starts a process with another one, a fault has asked
+    /// for it, and it overrides the release's interval.
     default_interval: Duration,
     saboteur: Saboteur,
     true_time: TrueTime,
@@ -50,7 +51,8 @@ impl Deployment {
     ) -> Self {
         let mut current = Release::generate(scenario.workers, &mut random);
         if network.is_some() || ledger.lock().database.is_some() {
-            // Pairs have no lookups and no state. An operation may still switch to them.
+            // Start with partitions, because pairs have no lookups and no state. An operation may
+            // still switch to pairs later.
             current.partitions.get_or_insert(4);
         }
         let true_time = ledger.lock().history.true_time.clone();
@@ -88,15 +90,17 @@ impl Deployment {
         }
     }
 
-    /// Keeps outdated processes that are drained, until the next operation. Returns the other
-    /// replicas.
+    /// Leaves drained processes of an outdated release running until the next operation, instead of
+    /// replacing them. Returns the other replicas.
     fn keep_drained(&self, replicas: &[Replica]) -> Vec<Replica> {
         let mut ledger = self.ledger.lock();
         let mut others = Vec::new();
         for &who in replicas {
             let pod = ledger.history.pod(who);
             let is_outdated = pod.release.version != self.current.version;
-            // A drained worker does not notice refused workers with pairs.
+            // Keep none if the new release uses pairs. A drained worker gives up the group's name
+            // when it sees that others are refused, but it cannot see refused workers that use
+            // pairs. It would lock them out for good.
             let may_keep = is_outdated && self.current.partitions.is_some();
             if pod.is_drained && may_keep && !pod.is_kept {
                 pod.is_kept = true;
@@ -198,7 +202,8 @@ impl Program for Deployment {
         {
             self.ledger.lock().history.refuse(terms);
         }
-        // A forged note can make an address unreachable, or say so itself.
+        // Check the notes only until the saboteur has forged one. A forged note can publish a wrong
+        // address, or falsely call another worker unreachable.
         if let (Some(network), Answer::Viewed(ViewReply::Published { .. })) =
             (&self.network, answer)
             && !self.saboteur.has_forged_notes()

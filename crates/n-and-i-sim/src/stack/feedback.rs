@@ -1,6 +1,8 @@
 //! The closed-loop simulation: work whose load and failures depend on where it runs.
 //!
-//! Each case runs twice, by count and by load, and the checks compare how much of the demand was served.
+//! Exclusivity does not show that work gets done, and a balancing rule can turn a small fault into
+//! an outage. So each case runs twice for hours of virtual time: with partitions shared by count,
+//! and balanced by load. The checks compare how much of the demand each run has served.
 
 mod bounds;
 mod case;

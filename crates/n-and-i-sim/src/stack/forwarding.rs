@@ -3,7 +3,8 @@
 //! The layer uses Tokio's timers, which the simulator cannot see. So each process has a Tokio
 //! [scheduler](super::scheduler) whose paused clock follows the simulation's, and wakes up every
 //! [`TICK`]. Tokio's timers fire, and messages from other processes arrive, at the next wake-up. A
-//! suspended process has none, so it accepts connections and answers nothing, like a real one.
+//! suspended process does not wake up, so it accepts connections and answers nothing, like a real
+//! one.
 
 mod callers;
 mod network;

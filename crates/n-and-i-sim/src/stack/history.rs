@@ -20,13 +20,13 @@ pub(super) struct History {
     pub(super) hides_data_loss: bool,
     /// Every process so far, in order of start.
     pub(super) pods: Vec<PodRecord>,
-    /// The workers whose note the saboteur has forged under the very number that they published
-    /// next.
+    /// The workers whose note the saboteur has forged under the very number that they then used for
+    /// their own next note. The forged note hides the real one.
     pub(super) shadowed_notes: BTreeSet<WorkerId>,
     servers: [ServerRecord; 2],
     storm_began: Duration,
-    /// The longest interval of a table that has refused a worker since the storm began. Its group
-    /// may be long gone.
+    /// The longest interval of a lease table that has refused a worker since the storm began. The
+    /// refused worker must wait for that table's leases, even if its workers are long gone.
     refusing_interval: Duration,
     /// When the last fault, rollout, long job or retry backoff ends.
     disturbed_until: Duration,
@@ -49,7 +49,7 @@ pub(super) struct PodRecord {
 struct ServerRecord {
     lost_data: Option<Duration>,
     stepped_forward: Option<Duration>,
-    /// When the clock has made up for all steps back.
+    /// When the clock has caught up again after all its backward steps.
     behind_until: Option<Duration>,
     era: Option<Era>,
     era_began: Option<Duration>,
@@ -141,8 +141,9 @@ impl History {
         if self.is_storming || self.running().any(|pod| pod.asked_to_stop.is_some()) {
             return false;
         }
-        // Pairs renew the guard of a move too rarely for a server on which each renewal needs a
-        // confirmation.
+        // Expect no progress from pairs that migrate between servers that hide data loss. They must
+        // keep a lease on the old server, which then needs several renewals per interval. Workers
+        // with pairs send only one.
         let is_moving_pairs =
             |pod: &PodRecord| pod.release.partitions.is_none() && pod.release.moved_from.is_some();
         if self.hides_data_loss && self.running().any(is_moving_pairs) {
@@ -150,22 +151,25 @@ impl History {
         }
         let releases = || self.releases_since(self.storm_began);
         let interval = releases().map(|release| release.interval).max().unwrap_or_default();
-        // A refused worker outwaits the table's leases, and once more if the server has restarted
-        // since.
+        // A refused worker waits two of the refusing table's intervals for its leases to expire,
+        // and two more if the server has restarted since. That needs extra time only if the table's
+        // interval is longer than ours.
         let takeover = 4 * self.refusing_interval.saturating_sub(interval);
         if releases().all(|release| release.partitions.is_some()) {
             return self.now() > self.disturbed_until + 8 * interval + takeover;
         }
-        // Pairs wait for keys to expire by the server's clock.
+        // With pairs, recovery waits for keys to expire by the server's clock. So count from the
+        // time at which a clock that has stepped back has caught up.
         let behind = self.servers.iter().filter_map(|server| server.behind_until);
         self.now() > behind.fold(self.disturbed_until, Duration::max) + 16 * interval + takeover
     }
 
-    /// Whether another worker may be granted a task while a worker of `owner` still has a lease on
-    /// it.
+    /// Returns whether another worker may be granted a task that a worker of the release `owner`
+    /// still has a lease on.
     ///
-    /// That takes a server that has lost the lease, and a newcomer that cannot know how long to
-    /// wait for it.
+    /// That happens only if the server has lost the lease, and a newcomer of another release waits
+    /// for less time than the lease lasts. The newcomer cannot know better, because the old
+    /// parameters are lost too.
     pub(super) fn may_lose_lease(&self, owner: &Release) -> bool {
         let lease = owner.interval.mul_f64(if owner.partitions.is_some() { 2.01 } else { 3.0 });
         let since = self.now().saturating_sub(lease);
@@ -173,11 +177,13 @@ impl History {
         servers.any(|(index, server)| {
             self.releases_since(since).filter(|other| other.uses(index)).any(|other| {
                 let has_pairs = owner.partitions.is_none() || other.partitions.is_none();
-                // A step forward expires the keys on which pairs rely.
+                // For pairs, a forward step of the clock is data loss too, because it expires their
+                // keys.
                 let expired = if has_pairs { server.stepped_forward } else { None };
                 let lost = server.lost_data.max(expired);
-                // In an empty registry, partitions are granted after two intervals, and pairs after
-                // little more than one.
+                // After data loss, a newcomer waits by its own interval: two intervals with
+                // partitions, and little more than one with pairs. So a newcomer with pairs needs
+                // twice the interval to outwait a lease on partitions.
                 let to_pairs = owner.partitions.is_some() && other.partitions.is_none();
                 let is_sooner = other.interval < owner.interval * if to_pairs { 2 } else { 1 };
                 lost >= Some(since) && is_sooner
@@ -190,11 +196,14 @@ impl History {
         self.running().any(|pod| self.may_lose_lease(&pod.release))
     }
 
-    /// Whether a token of `next` may be lower than the one that `last` first used at `used`.
+    /// Returns whether a token of the release `next` may be lower than the previous owner's. That
+    /// owner ran the release `last`, and first used its token at `used`.
     ///
-    /// That takes a server that does not know the last token, and whose clock is behind it.
+    /// A lower token needs a server that does not know the previous token, and whose clock is
+    /// behind it.
     pub(super) fn may_lower_token(&self, last: &Release, used: Duration, next: &Release) -> bool {
-        // The consumer may have been busy or suspended since the grant.
+        // The ledger sees only the token's first use. The grant may be much earlier, if the
+        // consumer was busy or suspended in between.
         let granted = Some(used.saturating_sub(Duration::from_secs(45)));
         let server = &self.servers[next.server];
         let is_unknown = last.partitions.is_none()

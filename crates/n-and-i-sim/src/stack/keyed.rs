@@ -110,7 +110,8 @@ pub(super) async fn host(
         callers::call(&service).await;
         unreachable!("the callers never end")
     };
-    // The order decides who runs first when a frozen process thaws.
+    // Try both orders. When a frozen process thaws, the order decides whether the callers run
+    // before the partition tasks have seen their leases end.
     if worker.random().chance(0.5) {
         or(callers, partitions).await
     } else {
@@ -121,13 +122,15 @@ pub(super) async fn host(
 async fn serve_partition(partition: Partition, service: Arc<Service>) -> Result<(), BoxError> {
     let Service { worker, state, .. } = &*service;
     let keys: Vec<_> = (0..TASKS).filter(|&key| partition.owns(key)).collect();
-    // A handle remembers a lapse that it has seen, so the callers get one of their own.
+    // Give the callers their own clone. A `Partition` remembers that `is_live` has returned false,
+    // so their checks would otherwise change what the task sees.
     let for_callers = Arc::new(partition.clone());
     for &key in &keys {
         service.partitions.lock().unwrap()[usize::from(key)] = Arc::downgrade(&for_callers);
     }
     let serve = async { state.serve(&partition).await.map_err(BoxError::from) };
-    // These show the ledger that the tasks are served. Their failures cancel `serve`.
+    // Run ordinary jobs beside `serve`, so that the ledger sees the tasks being served. A job that
+    // fails cancels `serve`, which tests that path too.
     let jobs = keys.iter().map(|&task| worker.serve_while_live(task, &partition));
     let jobs = async { try_join_all(jobs).await.map_err(BoxError::from) };
     try_join(serve, jobs).await.map(drop)

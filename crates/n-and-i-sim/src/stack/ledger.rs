@@ -1,4 +1,12 @@
 //! The outside observer: records who works on each task, and checks the guarantees.
+//!
+//! The ledger sees only what the consumers do, and nothing of the library's state. A consumer
+//! reports each turn on a task as a [`Job`]. When a job begins, no other worker may have a job on
+//! that task, and a new owner's fencing token must be greater.
+//!
+//! One overlap is allowed: a suspended process cannot end its job. Such a job is marked as
+//! superseded, and fails the run only if it still performs its side effect. The history exempts the
+//! documented limits of the guarantees.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -50,8 +58,9 @@ struct TaskRecord {
     served: Duration,
     /// The latest owner, its token, and when it first used that token.
     fence: Option<(Owner, i64, Duration)>,
-    /// When the latest job began, and when the latest job of the owner before did, unless the two
-    /// may overlap.
+    /// When the latest job began (`begun`), and when the previous owner's last job began
+    /// (`begun_by_predecessor`). The latter is zero if the guarantees allow the two owners to
+    /// overlap.
     begun: Duration,
     begun_by_predecessor: Duration,
     writes: Writes,
@@ -161,7 +170,8 @@ impl Ledger {
             self.has_recovered = true;
             return self.count("recoveries", 1);
         };
-        // A task may be between two owners, for example when a long standby ends.
+        // Allow a gap of three intervals, because a task may be between two owners. That happens,
+        // for example, when a standby stops waiting and joins.
         let now = self.history.now();
         let release = self.history.running().last().expect("the rollout is complete").release;
         if now > self.tasks[task].served + 3 * release.interval {

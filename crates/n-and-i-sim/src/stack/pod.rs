@@ -149,7 +149,7 @@ impl Pod {
 
     fn run_until_idle(&mut self, now: Instant, input: impl FnOnce(&mut Actor)) {
         let Some(tokio) = &mut self.tokio else { return input(&mut self.actor) };
-        // Only the forwarding layer uses Tokio's timers.
+        // Advance Tokio's clock only in runs with HTTP, because only the forwarding layer uses it.
         if self.network.is_some() {
             tokio.advance_to(self.time.true_time());
         }
@@ -194,7 +194,7 @@ impl Process for Pod {
         self.time.note("is asked to stop");
         self.ledger.lock().history.pods[self.index].asked_to_stop = Some(self.time.true_time());
         self.handle(now, |actor| actor.stop(now));
-        // A second signal stops the workers at once.
+        // Sometimes send a second signal, which stops the workers without a drain.
         if self.random.chance(0.05) {
             self.time.note("is asked to stop again");
             self.handle(now, |actor| actor.stop(now));
@@ -226,7 +226,8 @@ impl Process for Pod {
     }
 }
 
-/// A user's wrapper that forwards only the methods without which nothing works.
+/// A user's `Registry` wrapper that forwards only the essential methods. It offers no view, and
+/// does not forward `may_own`, so a migration must be safe without them.
 struct MinimalWrapper<R>(R);
 
 impl<R: Registry> Registry for MinimalWrapper<R> {

@@ -8,7 +8,8 @@ pub(super) struct Consumer {
     pub(super) main_loop: Loop,
     pub(super) fan_out: FanOut,
     pub(super) gate: Gate,
-    /// Read it through [`Consumer::only_pauses`].
+    /// Whether tasks would skip their gate. Read it through [`Consumer::only_pauses`], which
+    /// ignores it where that is unsafe.
     skips_gate: bool,
     /// Whether `run_each` serves state in memory, in place of `fan_out` and `gate`.
     pub(super) has_state: bool,
@@ -63,8 +64,8 @@ impl Consumer {
             && !matches!(self.fan_out, FanOut::Reference | FanOut::MixedArc)
     }
 
-    /// Whether tasks skip their gate in storms, and await only `pause`. That is safe only where the
-    /// library drops them.
+    /// Returns whether tasks skip their lease check in storms, and await only `pause`. That is safe
+    /// only in loops in which the library cancels the work at its drain deadline.
     pub(super) fn only_pauses(&self) -> bool {
         self.skips_gate
             && !matches!(self.main_loop, Loop::Next | Loop::Stream)
@@ -101,7 +102,7 @@ impl Consumer {
     }
 }
 
-/// What a task asks before each job.
+/// The lease check that a task makes before each job.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Gate {
     IsLive,

@@ -29,14 +29,14 @@ pub(super) struct Release {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Balancing {
     ByCount,
-    /// Each worker draws its weight.
+    /// By load. Each worker gets a random weight.
     ByLoad,
-    /// By count and like `601fc46`: no notes, plans, lookups or drains.
+    /// By count, like release `601fc46` of the library: no notes, plans, lookups or drains.
     Released,
 }
 
-/// A name, and a function that edits the current release. Its second argument is the previous
-/// release.
+/// An operation's name, and a function that turns a copy of the current release into the next one.
+/// The function's second argument is the previous release.
 pub(super) type Operation = (&'static str, fn(&mut Release, &Release, &mut Random));
 
 pub(super) const OPERATIONS: &[Operation] = &[
@@ -85,8 +85,10 @@ impl Release {
         self.balancing == Balancing::Released
     }
 
-    /// Returns the workers' limit, which leaves room for all partitions only while all processes
-    /// run. It counts on one worker per process, because a process goes on after an error has ended
+    /// Returns the most partitions that a worker may own, if the release has a limit. The limit
+    /// leaves room for all partitions only while all processes run.
+    ///
+    /// It assumes one worker per process, because a process keeps running after an error has ended
     /// one of its two workers.
     pub(super) fn max_partitions(&self) -> Option<u32> {
         let replicas = u32::try_from(self.replicas).expect("a group is small");

@@ -1,5 +1,8 @@
-//! A generated request handler. It checks that a permit is exclusive, and that hints converge after
-//! a storm.
+//! A generated request handler that looks up the owner of a task.
+//!
+//! If the task is local, the lookup returns a permit, and work under it must be exclusive.
+//! Otherwise it returns a hint that names another worker. A hint may be stale during a storm, but
+//! must be right once the group has recovered.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -89,7 +92,8 @@ fn check_hint(answer: &Result<Owner, LookupError>, task: u8, worker: &Worker) {
         Ok(Owner::Remote(peer)) => {
             peer.address().map_or(may_lack_view, |hint| hint == address(owner))
         }
-        // A late rebalance may just have revoked the partition.
+        // Accept `Unassigned` on the owner too, because a late rebalance may just have revoked the
+        // partition.
         Ok(Owner::Local(_) | Owner::Unassigned) => owner == worker.owner,
         Err(error) => may_lack_view && matches!(error, LookupError::NoView { .. }),
     };

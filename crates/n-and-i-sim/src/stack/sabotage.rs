@@ -1,4 +1,8 @@
 //! Damages plans and notes in the store, kills planners, and sends drain commands.
+//!
+//! Plans and notes steer load balancing, but only the lease table grants partitions. So no damage
+//! to them may lead to two owners, and the group must recover from it. The saboteur writes to the
+//! store during storms, and the ledger's usual checks test both claims.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +15,8 @@ use super::ledger::SharedLedger;
 use crate::random::Random;
 use crate::server::Answer;
 
-/// A name, and a function that makes a write for a view with at least one worker.
+/// An act of sabotage: its name, and a function that builds the request from the store's view. The
+/// view has at least one worker.
 pub(super) type Act = (&'static str, fn(&View, &mut Random) -> ViewRequest);
 
 pub(super) const ACTS: &[Act] = &[
@@ -48,7 +53,8 @@ impl Saboteur {
         if !self.acts.is_empty() && self.chance_in_storm(0.02) {
             self.write(store, at);
         }
-        // A planner writes twice: to take its turn, and to store the plan.
+        // A planner writes twice: to take its turn, and to store the plan. The store answers both
+        // with `Accepted`, so a crash here strikes between the writes or after them.
         if !matches!(answer, Answer::Viewed(ViewReply::Accepted { .. })) {
             return false;
         }
@@ -70,7 +76,8 @@ impl Saboteur {
         if let ViewRequest::Publish { worker, note } = request {
             self.forged.insert(worker, note.number());
         }
-        // Only a write into a group with a plan counts towards coverage.
+        // Count the act only if the group has a plan. Otherwise the search could pass without ever
+        // damaging a balanced group.
         self.ledger.lock().count(name, Summary::of(&view).is_planned.into());
     }
 

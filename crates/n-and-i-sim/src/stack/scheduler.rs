@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use tokio::runtime::{Builder, EnterGuard, Runtime};
 
-/// Has no I/O and no thread, and its clock is paused. So it runs only when the simulation says.
+/// A Tokio runtime without I/O or threads, whose clock is paused. So its tasks run only when the
+/// simulation calls it.
 pub(super) struct Scheduler {
     runtime: Runtime,
     /// The simulated time up to which Tokio's clock has advanced.

@@ -14,9 +14,15 @@ pub(super) fn variable(name: &str) -> Option<u64> {
     Some(text.parse().unwrap_or_else(|_| panic!("{name} is {text:?}, must be a whole number")))
 }
 
-/// `WORKER_INTERVALS` sets the length and `FIRST_SEED` the start. `SEED` prints the trace of one
-/// run instead. `QUICK=1` makes the search too short to reach every fault and event, so it checks
-/// only the guarantees. Returns the coverage, unless one of these two has cut the search short.
+/// Runs seed after seed until `usual_length` worker-intervals are simulated, and panics on a
+/// violation. Returns the coverage, or `None` with `SEED` or `QUICK`.
+///
+/// These environment variables change the search:
+///
+/// - `WORKER_INTERVALS` sets the length, and `FIRST_SEED` the first seed.
+/// - `SEED` prints the trace of one run instead.
+/// - `QUICK=1` shortens the search. It then checks the guarantees, but cannot reach every fault and
+///   event.
 pub(super) fn search(usual_length: u64, simulate: impl Fn(u64, bool) -> Run) -> Option<Coverage> {
     if let Some(seed) = variable("SEED") {
         let run = simulate(seed, true);

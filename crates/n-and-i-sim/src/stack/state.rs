@@ -23,9 +23,11 @@ const HANDLERS: usize = 2;
 
 struct State {
     loaded_at: Duration,
-    /// The generation of the task that loaded it. A save under a later one is a late save.
+    /// The partition's generation when the state was loaded. A save under a later generation is a
+    /// *late save*: the lease had expired, and the partition has come back to this worker.
     generation: i64,
-    /// The latest write of each task that this state has acknowledged. It outlives the state.
+    /// The latest write of each task that this state has acknowledged. It is shared, so that the
+    /// check for lost writes can read it after the state is gone.
     written: Arc<Mutex<BTreeMap<u8, u64>>>,
 }
 
@@ -33,7 +35,8 @@ struct State {
 struct Service {
     worker: Arc<Worker>,
     shards: Shards<State>,
-    /// The guard of a handler that hangs until the guard expires, and writes at the worst moments.
+    /// The shard and the task of a handler that hangs until its shard expires. It writes at the
+    /// worst moments, such as just after a save has taken its snapshot.
     hung: Mutex<Option<(Shard<State>, u8)>>,
     /// By partition, the generation of the state that has accepted the latest write.
     latest_writers: Mutex<BTreeMap<i32, i64>>,
@@ -85,7 +88,8 @@ async fn serve_partition(partition: Partition, service: Arc<Service>) -> Result<
     let state = State { loaded_at, generation: partition.generation(), written: Arc::default() };
     let written = Arc::clone(&state.written);
     if worker.chance_in_storm(0.3) {
-        // The partition may be another worker's meanwhile.
+        // Wait between loading the state and serving it. Another worker may own the partition
+        // meanwhile, which makes the state stale.
         let duration = worker.up_to(12 * worker.release.interval);
         worker.disturb(duration);
         partition.pause(duration).await;
@@ -110,7 +114,8 @@ async fn serve_partition(partition: Partition, service: Arc<Service>) -> Result<
         }
         result
     };
-    // These show the ledger that the tasks are served. Their failures cancel `serve`.
+    // Run ordinary jobs beside `serve`, so that the ledger sees the tasks being served. A job that
+    // fails cancels `serve`, which tests that path too.
     let jobs = tasks.iter().map(|&task| worker.serve_while_live(task, &partition));
     let jobs = async { try_join_all(jobs).await.map_err(BoxError::from) };
     try_join(serve, jobs).await.map(drop)
@@ -128,7 +133,8 @@ async fn save(
     check_right_to_save(&shard, service)?;
     let snapshot = shard.with(|state| state.written.lock().unwrap().clone())?;
     service.wake_hung_handler();
-    // An outage of the registry often takes the storage with it. Only a late save can then help.
+    // Fail the final save if the lease has expired, because an outage of the registry often takes
+    // the storage with it. The state can then be saved only after the partition has come back.
     let has_expired = partition.drain_window().remaining() <= worker.release.interval / 4;
     if has_expired && worker.chance_in_storm(1.0) {
         worker.expect_backoff();

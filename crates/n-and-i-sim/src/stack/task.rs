@@ -96,7 +96,9 @@ impl Worker {
             }
             pause.await;
             if self.time.now() == began && !at_most.is_zero() {
-                // The lease has ended, and a real loop would spin. Skip some of its turns.
+                // `pause` returned at once, because the lease has ended. A real loop would spin
+                // until it is cancelled, but virtual time stands still while it spins. So sleep
+                // instead.
                 self.ledger.lock().count("pauses while draining", 1);
                 self.disturb(interval / 4);
                 self.time.sleep(self.up_to(interval / 4)).await;
@@ -104,8 +106,8 @@ impl Worker {
         }
     }
 
-    /// Runs one job and the pause after it. The ledger sees both as work, so it misses no overlap,
-    /// however short.
+    /// Runs one job and the pause after it. The ledger counts both as work, so a task has no gaps
+    /// in which a short overlap with another owner could hide.
     async fn job(&self, task: u8, ownership: &impl Ownership) -> Outcome {
         let Release { consumer, interval, .. } = self.release;
         let token = ownership.token();
@@ -150,7 +152,8 @@ impl Worker {
         Err("injected failure")
     }
 
-    /// Declares an upper bound of the backoff of `run_each` after a failure, with jitter.
+    /// Declares a disturbance that outlasts the backoff with which `run_each` restarts failed work,
+    /// including its jitter.
     pub(super) fn expect_backoff(&self) {
         let earlier = self.failures.fetch_add(1, Ordering::Relaxed);
         self.disturb(Duration::from_millis(1_500 << earlier.min(6)));
@@ -179,9 +182,9 @@ impl Worker {
         let end = self.time.now().saturating_add(duration);
         let is_due = || self.time.now() >= end || ownership.remaining().is_zero();
         self.on_time("pause()", ownership.pause(duration), is_due).await;
-        // `is_due` looks at the lease, and a partition remembers that it was seen to end. Looking
-        // could thus hide a fault that shows only if nobody looks. So only the few workers with a
-        // watchdog make this check.
+        // `is_due` reads the lease, and a `Partition` remembers that its end was seen. The check
+        // could thus hide a bug that shows only if nobody reads the lease. So only the few workers
+        // with a watchdog make it.
         self.check(self.watchdog.is_none() || is_due(), "pause() is early");
     }
 
@@ -195,7 +198,8 @@ impl Worker {
         self.check(!window.is_open(), "closed() is early");
     }
 
-    /// Awaits a future that must not stay pending once it `is_due`.
+    /// Awaits `future`. If the process has a watchdog, fails the run when the future misses a
+    /// wake-up, or stays pending although `is_due` returns true.
     pub(super) async fn on_time<F: Future>(
         &self,
         name: &str,

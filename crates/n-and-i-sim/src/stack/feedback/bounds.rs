@@ -76,7 +76,8 @@ fn a_worker_that_passes_its_probes_and_fails_at_its_share_relapses_ever_less_oft
     let relapses = third_hour.windows(2).filter(is_relapse).count();
     let served = run.served(repair - HOUR, repair);
     println!("{relapses} relapses in the third hour, which served {served:.1} %");
-    // By count, the worker's quarter of the work fails all the time.
+    // For comparison, sharing by count would serve 75 %: the victim's quarter of the work would
+    // fail all the time.
     assert!((3..=4).contains(&relapses) && served > 98.0);
     assert!(run.at(case.length - 1).on_victims >= 15);
 }

@@ -15,8 +15,8 @@ pub(super) struct Case {
     pub(super) length: u64,
     pub(super) style: Style,
     pub(super) demand: Demand,
-    /// How much each partition's demand varies from minute to minute, as a fraction. It is steady for the last 90
-    /// minutes.
+    /// How much each partition's demand varies from minute to minute, as a fraction. It is steady
+    /// for the last 90 minutes.
     pub(super) noise: f64,
     /// Replaces the demand: each partition's load in each minute.
     pub(super) recording: Option<Recording>,
@@ -47,7 +47,7 @@ pub(super) enum Style {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Demand {
     Even,
-    /// The `k`-th busiest partition has `1 / (k + 3)`.
+    /// The `k`-th busiest partition has a demand in proportion to `1 / (k + 3)`.
     Skewed,
     /// One partition in eight has any work. The others never fail.
     Sparse,
@@ -63,7 +63,8 @@ pub(super) enum Unit {
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) enum Bottleneck {
-    /// A worker's partitions share a capacity of this many even shares, and all fall behind in proportion.
+    /// A worker's partitions share its capacity, which is this multiple of the demand per worker.
+    /// If they need more, they all fall behind in proportion.
     Capacity(f64),
     /// Each partition waits for its own requests, so its throughput follows the worker's speed.
     Latency,
@@ -105,7 +106,8 @@ pub(super) enum Event {
     Traffic(f64),
     Crash(Victim),
     Add(usize),
-    /// Replaces a worker every 20 s. The work of each new one fails for its first `warm_up`.
+    /// Replaces a worker every 20 s. The work of each new worker fails for its first `warm_up`
+    /// seconds.
     RollingUpdate {
         warm_up: u64,
     },
@@ -122,10 +124,11 @@ pub(super) enum Victim {
 }
 
 impl Case {
-    /// When most events happen. The loads are known by then.
+    /// When the group has settled and knows its loads. Most events happen at this time.
     pub(super) const SETTLED: u64 = 20 * MINUTE;
 
-    /// Returns a healthy service that records what it has done.
+    /// Returns a case without events, whose workers record the items that they have done as their
+    /// load.
     pub(super) fn new(workers: usize, partitions: u16) -> Self {
         Self {
             seed: 1,
@@ -161,7 +164,7 @@ impl Case {
         self
     }
 
-    /// Returns how many partitions a worker has by count at first, rounded up.
+    /// Returns how many partitions each worker has at the start if they share by count, rounded up.
     pub(super) fn share(&self) -> usize {
         usize::from(self.partitions).div_ceil(self.workers)
     }

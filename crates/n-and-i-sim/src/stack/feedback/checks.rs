@@ -35,7 +35,8 @@ impl Comparison {
         (Case::SETTLED..=self.case.length - HOUR).step_by(10 * 60)
     }
 
-    /// Compares each hour, so that a long calm does not hide an outage.
+    /// Checks that balancing serves about as much as sharing by count, or more. Compares each hour
+    /// separately, so that a long healthy period does not hide an outage.
     fn check_work(&self) -> Result<(), String> {
         for from in self.hours() {
             let [count, load] =
@@ -50,8 +51,11 @@ impl Comparison {
         Ok(())
     }
 
-    /// The last hour must have few moves, or a quarter of those of the busiest hour, or moves that
-    /// still get more work served. Trials and probes never stop altogether.
+    /// Checks that moves die down. The last hour may have a few moves, or a quarter as many as the
+    /// busiest hour. It may have more if the served share still rises.
+    ///
+    /// Zero moves would be too strict. The planner keeps moving a few partitions to test whether
+    /// failing work succeeds elsewhere, and whether a failed worker has recovered.
     fn check_moves(&self) -> Result<(), String> {
         let Case { length, workers, .. } = self.case;
         let in_hour = |from| self.by_load.moves(from, from + HOUR);
@@ -59,11 +63,13 @@ impl Comparison {
         let busiest = self.hours().map(in_hour).max().unwrap_or(0);
         let served_until = |end| self.by_load.served(end - HOUR, end);
         let is_improving = served_until(length) > served_until(length - 15 * MINUTE) + 0.5;
-        // A worker that fails only at its full share gets that share after every probation, and
-        // loses it again. No probation waits longer than 16 minutes, so that is four times an hour.
+        // A worker that fails only at its full share relapses: it passes its probation with a few
+        // partitions, gets its share back, and loses it again. The wait between probations grows to
+        // 16 minutes. So allow four relapses an hour, each of which moves the share twice.
         let relapsing = self.case.count_events(|event| matches!(event, Event::Shrink { .. }));
         let mut few = 8 + 4 * workers + relapsing * 4 * 2 * self.case.share();
         // A singleton that fails slowly on every worker is tried elsewhere every four minutes.
+        // Allow for 15 trials an hour, each with a move there and back.
         if self.case.partitions == 1 && self.case.fails_after >= 10 {
             few = few.max(2 * 15);
         }
@@ -90,9 +96,11 @@ impl Comparison {
         Ok(())
     }
 
-    /// However often a worker has failed, it must have work after the longest wait for a probe.
+    /// Checks that every worker has work again after the last recurring fault, however often it has
+    /// failed before.
     fn check_return(&self) -> Result<(), String> {
-        // The last fault lasts up to five minutes, the wait 16, and the probes a few more.
+        // The last fault lasts up to five minutes. The worker then waits up to 16 minutes for trial
+        // partitions, and needs a few more to prove itself on them.
         let end = self.by_load.during(RECURS_UNTIL + 25 * MINUTE, self.case.length);
         if end.iter().any(|second| second.without_work > 0) {
             return Err("a worker has no work long after the last fault".into());
@@ -109,8 +117,8 @@ impl Comparison {
         if lasts <= deadline || limit < usize::MAX {
             return Ok(());
         }
-        // A program's idle partitions fail too, and a lone crash does not tell which partition is
-        // at fault.
+        // Allow more time for a program that crashes as a whole. Its idle partitions fail too, and
+        // one crash does not tell the planner which partition is at fault.
         let deadline = if style == Style::Program { deadline + 20 } else { deadline };
         let fewest =
             self.by_load.during(start + 2, start + deadline).iter().map(|second| second.on_victims);

@@ -31,18 +31,20 @@ impl Service {
             } else {
                 peers.run_each(move |partition| service.serve_partition(partition)).await
             };
-            // Work may fail during a shutdown too.
+            // Ignore the result, because injected failures may also strike during a shutdown.
             result.ok();
         };
         or(serve, self.tick(&handle, &time, style)).await;
     }
 
-    /// Does the work of all partitions once per second, which is much cheaper than a timer for each.
+    /// Does the work of all partitions once per second, which is much cheaper than a timer for
+    /// each.
     async fn tick(&self, handle: &Handle, time: &Time, style: Style) {
         let mut program = Program::default();
         let unit = self.site.lock().case.unit;
         loop {
-            // In the middle of a second, so that each second of the history gets one turn of each worker.
+            // Wake in the middle of the next second. Clock drift then cannot give one second of the
+            // history two turns of a worker, or none.
             let past = Duration::from_nanos(time.true_time().subsec_nanos().into());
             time.sleep(Duration::from_millis(1_500).saturating_sub(past)).await;
             let loads = self.site.lock().work(self.host, handle.status().partitions);

@@ -1,4 +1,5 @@
-//! Random cases. The last hour of each is left to settle.
+//! Generates random cases. No fault begins or ends in the last hour of a case, so that the checks
+//! can expect the group to settle.
 
 use super::case::{Bottleneck, Case, Demand, Event, LASTING, Style, Unit, Victim};
 use super::{HOUR, MINUTE};
@@ -23,18 +24,21 @@ pub(super) fn generate(seed: u64) -> Case {
         fails_after: random.pick(&[0, 0, 1, 10, 70]),
         ..Case::new(workers, partitions)
     };
-    // With few partitions, luck decides how much of an uneven demand a fault hits.
+    // Use uneven demand only with many partitions. With few, luck decides how much of the demand a
+    // fault hits, and the two runs cannot be compared.
     if usize::from(partitions) >= 16 * workers {
         case.demand = random.pick(&[Demand::Even, Demand::Skewed, Demand::Sparse]);
     }
-    // The guide lists cold caches with few busy partitions per worker under its limits.
+    // Leave out a documented limit of load balancing: with cold caches and few busy partitions per
+    // worker, one move can cause the next indefinitely.
     case.has_cold_caches &=
         usize::from(partitions) >= 16 * workers && case.demand != Demand::Sparse;
     if usize::from(partitions) >= 4 * workers {
         if random.chance(0.5) {
             case.bottleneck = Bottleneck::Capacity(random.pick(&[1.1, 1.5, 3.0]));
         }
-        // The guide also lists slow failures on workers without room for a further share.
+        // Leave out another documented limit: if work takes a minute to fail, trial moves can
+        // overload healthy workers that have no room for a further share.
         if random.chance(0.3) && case.fails_after < MINUTE {
             case.limit = case.share() * random.pick(&[12, 16]) / 10 + 1;
         }
@@ -48,7 +52,8 @@ pub(super) fn generate(seed: u64) -> Case {
     }
     case.knows_limit = case.limit < usize::MAX && random.chance(0.5);
     if case.knows_limit && random.chance(0.5) {
-        // Workers that are full can only exchange partitions.
+        // Sometimes make the limit so tight that all workers are full, and can only exchange
+        // partitions.
         case.limit = case.share();
     }
     case.events.sort_by_key(|(time, _)| *time);
@@ -83,7 +88,7 @@ pub(super) fn generate_recurring(seed: u64) -> Case {
     let faults: Vec<_> = case.events.iter().map(|(time, _)| *time).collect();
     let update = Event::RollingUpdate { warm_up: random.pick(&[0, 8]) };
     for operation in [update, Event::Add(1), Event::Crash(Victim::Busiest)] {
-        // Early in a fault, late in it, or just after its end.
+        // The operator acts early in a fault, late in it, or just after its end.
         let time = random.pick(&faults) + random.pick(&[10, lasts - 5, lasts + 2]);
         if random.chance(0.7) {
             case.events.push((time, operation));
@@ -106,7 +111,8 @@ fn event(case: &Case, random: &mut Random) -> Event {
         }
         5 => Event::Shrink { victim, limit: case.share() * 2 / 3 },
         6 => {
-            // Which programs a third of the partitions happen to spare is luck.
+            // A program crashes as a whole if one of its partitions fails. In a partial outage,
+            // luck would decide which programs survive, so give programs only total outages.
             let every = if case.style == Style::Program { 1 } else { 3 };
             Event::Outage { every: random.pick(&[1, 1, every]), lasts }
         }

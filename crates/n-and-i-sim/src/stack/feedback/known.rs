@@ -1,4 +1,5 @@
-//! Cases in which plausible rules turn a fault into an outage.
+//! Hand-written cases in which a plausible balancing rule would turn a fault into an outage. Each
+//! demands a minimum of served work, on top of the checks of the generated cases.
 
 use super::case::{Bottleneck, Case, Event, LASTING, Style, Unit, Victim};
 use super::checks::Comparison;
@@ -6,8 +7,8 @@ use super::{HOUR, MINUTE, Run};
 
 const START: u64 = Case::SETTLED;
 
-/// Runs the checks of every case, and expects balancing to serve `at_least` percent in the first
-/// hour.
+/// Runs the case by count and by load, and applies the usual checks. Also expects balancing to
+/// serve `at_least` percent in the first hour after the group has settled.
 #[track_caller]
 fn expect_percent_served(case: Case, at_least: f64) -> Comparison {
     let comparison = Comparison::of(case);

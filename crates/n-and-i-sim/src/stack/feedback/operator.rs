@@ -24,7 +24,8 @@ pub(super) struct Operator {
     config: Config<Partitions>,
     site: SharedSite,
     events: Vec<(u64, Event)>,
-    /// The changes of membership that wait for their second.
+    /// The queued membership changes. One entry is applied per second, and `None` is a second
+    /// without a change.
     changes: VecDeque<Option<Change>>,
     warm_up: u64,
     /// The time of the latest move that was recorded.
@@ -128,7 +129,9 @@ fn choose(victim: Victim, site: &mut Site, replicas: &[Replica]) -> usize {
     let is_running = |host: &usize| replicas.contains(&site.hosts[*host].who);
     let mut hosts: Vec<_> = (0..site.hosts.len()).filter(is_running).collect();
     let busiest = site.partitions[0].owner.map(|(host, _)| host);
-    // A first worker that is slow must be the same victim, or no victim, in both runs.
+    // Put the owner of the busiest partition first, unless the case has a slow first worker. That
+    // owner differs between the two runs, so the event could hit the slow worker in only one of
+    // them.
     if site.case.first_speed >= 1.0 && !matches!(victim, Victim::Nth(_)) {
         hosts.sort_by_key(|host| Some(*host) != busiest);
     }

@@ -13,7 +13,8 @@ pub(super) const PARTITIONS: u16 = 251;
 pub(super) struct Recording(Arc<[Vec<f64>]>);
 
 impl Recording {
-    /// Parses a header, and a row of a key and its numbers for each key. The seed salts the keys.
+    /// Parses CSV text: a header, and then a row for each key with its load in each minute. The
+    /// seed salts the keys, so each seed groups them into different partitions.
     pub(super) fn parse(text: &str, seed: u64) -> Self {
         let config = Config::new("replay", Duration::from_secs(5)).unwrap();
         let config = config.with_partitions(PARTITIONS.into()).unwrap();

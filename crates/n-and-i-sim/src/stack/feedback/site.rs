@@ -28,7 +28,7 @@ pub(super) struct Site {
     pub(super) history: Vec<Second>,
     /// A task that began on a worker while it ran on another.
     pub(super) overlap: Option<Key>,
-    /// Only the demand draws from it, so that both runs of a case get the same.
+    /// Used only for the demand, so that both runs of a case get the same demand.
     random: Random,
 }
 
@@ -91,7 +91,7 @@ impl SharedSite {
     pub(super) fn new(case: &Case) -> Self {
         let mut random = Random::new(!case.seed);
         let mut means: Vec<_> = (0..case.partitions).map(|rank| mean(case.demand, rank)).collect();
-        // Partition 0 stays the busiest.
+        // Shuffle the demands, except that partition 0 stays the busiest.
         for index in 2..means.len() {
             means.swap(index, 1 + random.index(index));
         }

@@ -24,7 +24,7 @@ use crate::stack::task::Worker;
 #[derive(Default)]
 pub(super) struct Calls {
     records: Vec<Record>,
-    /// Each request that must succeed holds a clone while it is under way.
+    /// Counts the requests that must succeed: each holds a clone while it is under way.
     calm: Arc<()>,
 }
 
@@ -153,7 +153,8 @@ fn must_succeed(task: u8, worker: &Worker) -> bool {
     let history = &ledger.history;
     let Some(owner) = ledger.settled_owner(task, worker.release.interval) else { return false };
     let owner_id = Time::worker_id(history.pods[owner.pod].who.id(), owner.worker);
-    // These are the limits of lookups, which `requests.rs` explains.
+    // Lookups may fail in three cases. The caller is a drained process of an earlier release, or a
+    // migration may hide the view, or the saboteur has forged the owner's note.
     !history.pods[worker.owner.pod].is_kept
         && worker.release.moved_from.is_none()
         && !history.shadowed_notes.contains(&owner_id)

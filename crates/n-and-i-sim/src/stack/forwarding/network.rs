@@ -53,7 +53,7 @@ pub(super) struct Network {
     staging: Staging,
     /// The workers whose address is blocked in storms, although they run.
     blocked: BTreeSet<WorkerId>,
-    /// The probability that a new worker is one of them.
+    /// The probability that a new worker's address is among the `blocked` ones.
     blocked_share: f64,
     /// The probability that a connection breaks in a storm, after the request was sent.
     resets: f64,
@@ -66,7 +66,7 @@ pub(super) struct Network {
 #[derive(Clone)]
 enum Endpoint {
     Worker(WorkerId, UnboundedSender<Connection>),
-    /// A replica of another group has got the address.
+    /// A replica of another group, `staging`, has taken over the address.
     Staging,
     /// The host refuses connections.
     Closed,
@@ -103,8 +103,8 @@ impl SharedNetwork {
         self.lock().calls.has_calm()
     }
 
-    /// Checks that notes call a worker unreachable only if its address was blocked. So no crash,
-    /// stall or deployment may look like that.
+    /// Checks that the workers' notes call a worker unreachable only if its address was blocked. A
+    /// crash, a stall or a deployment must not raise that alarm.
     pub(in crate::stack) fn check_notes(&self, view: &View) {
         let network = self.lock();
         let mut ledger = network.ledger.lock();
@@ -182,7 +182,8 @@ impl SharedNetwork {
             Endpoint::Vanished => sender.time.sleep(CONNECT_TIMEOUT).await,
             Endpoint::Closed => {}
         }
-        // Only this kind of error tells the layer that a custom client has sent nothing.
+        // Report a timeout as a refusal too. Only this kind of error tells the layer that a custom
+        // client has sent nothing, so that a retry is safe.
         Err(io::ErrorKind::ConnectionRefused.into())
     }
 }
@@ -191,7 +192,7 @@ impl Network {
     /// Returns what a new connection finds at an address.
     fn resolve(&mut self, address: &str) -> Endpoint {
         let mut ledger = self.ledger.lock();
-        // The saboteur's notes can name any address.
+        // The address may be unknown, because the saboteur's forged notes can name any.
         let Some(endpoint) = self.endpoints.get_mut(address) else { return Endpoint::Closed };
         if let Endpoint::Worker(id, server) = endpoint {
             let blocks = ledger.history.is_storming || self.defect == Some(Defect::StaysDown);

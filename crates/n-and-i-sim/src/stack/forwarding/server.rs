@@ -23,15 +23,16 @@ use crate::stack::task::Worker;
 
 /// The handler's status if it has started, but could not finish.
 pub(super) const ABANDONED: StatusCode = StatusCode::CONFLICT;
-/// The layer reads a body of this length before it takes the permit, if the length is declared.
+/// The layer reads a body of up to this length before it takes a permit on the partition, if the
+/// length is declared. So a caller that stalls in such a body cannot hold up a move.
 const SMALL_BODY: usize = 64 << 10;
 
 pub(super) type Service = BoxCloneSyncService<Request<Upload>, Response<Body>, Infallible>;
 
 pub(super) struct Server {
     pub(super) service: Service,
-    /// The layer's timeout. It is shorter than the time that a group gets to recover, so no request
-    /// of a storm is left when the group must work again.
+    /// The layer's timeout. It is shorter than the time that a group gets to recover, so every
+    /// request from a storm has ended when the checks expect the group to work again.
     pub(super) timeout: Duration,
     worker: Arc<Worker>,
     network: SharedNetwork,

@@ -20,7 +20,8 @@ use crate::stack::task::InjectedPanic;
 const BURST: Duration = Duration::from_millis(150);
 /// How long a call may wait for its partition's task to call `serve`.
 const MAX_SERVE_WAIT: Duration = Duration::from_secs(30);
-/// The unit in which a caller waits. A freeze of any length uses up only one.
+/// A caller counts its waiting time in sleeps of this length. A freeze of any length uses up only
+/// one sleep, so it is not mistaken for a call that hangs.
 const TICK: Duration = Duration::from_secs(2);
 
 /// Makes calls for ever.
@@ -39,7 +40,8 @@ async fn burst(service: &Service) {
     let Some(key) = choose_key(service) else { return };
     let size = worker.random().pick(&[1, 1, 3, 6]);
     let calls = (0..size).map(|index| async move {
-        // In a process that thaws, the first call may run before any task has seen its lease end.
+        // Make the first call without a delay. In a process that has just thawed, it may then run
+        // before any partition task has seen its lease end.
         if index > 0 {
             worker.time.sleep(worker.up_to(BURST)).await;
         }
@@ -90,7 +92,8 @@ struct Call<'a> {
     /// The key's partition, if the worker was serving it when the call began.
     partition: Weak<Partition>,
     began_calm: bool,
-    /// The row's count of surprises when the call began.
+    /// The row's `surprises` when the call began: saves that were refused because of a version that
+    /// their worker could not know.
     surprises: u64,
 }
 
@@ -226,7 +229,8 @@ impl<'a> Call<'a> {
                 }
                 None => {
                     self.check(partition.strong_count() > 0, "a watch outlives its partition");
-                    // After a failed save, a slow watcher must wait for the key to be loaded.
+                    // Expect the latest value only in a calm group. After a failed save, a slow
+                    // watcher must wait until the key is loaded again.
                     let is_calm = was_calm && worker.ledger.lock().history.is_recovery_due();
                     if is_calm && is_live(&partition) {
                         self.check(seen >= Some(required), "a watch misses a change");
@@ -267,7 +271,8 @@ impl<'a> Call<'a> {
     fn check_error(&self, error: &StateError) {
         let Service { worker, database, .. } = self.service;
         worker.note(format_args!("call {} on key {} fails: {error}", self.id, self.key));
-        // A save that has landed late costs one conflict, however long ago the storm was.
+        // A save that has landed late changes the version behind the owner's back. That explains
+        // one conflict on the owner's next save, however long ago the storm was.
         let is_surprised = database.lock().row(self.key).surprises > self.surprises;
         let has_moved = !is_live(&self.partition);
         let is_refusal = matches!(error, StateError::NotOwner { .. });

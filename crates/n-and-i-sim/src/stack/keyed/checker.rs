@@ -51,7 +51,8 @@ pub(super) struct Checker {
     /// How much of the log a call that begins now must see. It lags behind `shown` only after
     /// [`Checker::excuse_open_calls`].
     required: usize,
-    /// The calls below this id do not raise `required`.
+    /// Calls with a lower id may have overlapped with a second owner, so their answers do not raise
+    /// `required`.
     first_binding: CallId,
 }
 

@@ -1,7 +1,7 @@
 //! The database that all workers share. Its only fence is a version check.
 //!
 //! A save is a message: once it is sent, it lands whatever becomes of its sender. The dangerous
-//! moment to land is just after somebody has loaded the key again. Random delays rarely hit it, so
+//! moment to land is just after a worker has loaded the key again. Random delays rarely hit it, so
 //! some saves wait for that load.
 
 use std::collections::BTreeMap;
@@ -14,10 +14,11 @@ use crate::random::Random;
 use crate::stack::TASKS;
 use crate::stack::ledger::{Ledger, Owner, SharedLedger};
 
-/// How long callers only read a key that was saved behind its owner's back.
+/// For how long callers make no updates to a key after a late save has changed it without its new
+/// owner's knowledge.
 const ONLY_READS: Duration = Duration::from_secs(15);
 
-/// Lock it before the ledger.
+/// The database, as all workers share it. To avoid a deadlock, lock it before the ledger.
 #[derive(Clone)]
 pub(in crate::stack) struct SharedDatabase(Arc<Mutex<Database>>);
 
@@ -59,7 +60,7 @@ pub(super) struct Database {
 
 #[derive(Default)]
 pub(super) struct Row {
-    /// Also holds the stored value.
+    /// Checks the key's history, and holds its stored value.
     pub(super) checker: Checker,
     pub(super) version: u64,
     /// The latest version that a load or a save has returned to each worker.
@@ -85,7 +86,8 @@ pub(super) struct Write {
     pub(super) lands_at: Duration,
     /// Whether the next load of the key makes the save land at once.
     pub(super) follows_load: bool,
-    /// Receives the new version, or `None` for a conflict. It is gone if nobody waits any more.
+    /// Receives the new version, or `None` for a conflict. It is gone once the sender stops
+    /// waiting.
     pub(super) reply: Weak<OnceLock<Option<u64>>>,
 }
 

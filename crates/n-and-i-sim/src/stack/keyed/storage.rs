@@ -12,9 +12,10 @@ use crate::stack::task::Worker;
 
 /// The longest way to or from a healthy database.
 const LATENCY: Duration = Duration::from_millis(40);
-/// The longest delay of a call, and the longest outage. It outlasts a lease and a takeover.
+/// The longest delay of a call, and the longest outage. It is long enough for a lease to expire and
+/// for another worker to take over.
 const LONGEST_DELAY: Duration = Duration::from_secs(40);
-/// How often a save whose landing is not scheduled looks for its reply.
+/// How often a save checks whether it has landed, once its usual delay has passed.
 const POLL: Duration = Duration::from_millis(500);
 
 pub(super) struct Connection {
@@ -133,7 +134,8 @@ impl Storage for Connection {
             follows_load,
             reply: Arc::downgrade(&reply),
         });
-        // The margin covers the drift of the worker's clock.
+        // Sleep 1 % longer than the delay. The worker's clock may run fast, and the save lands by
+        // true time.
         worker.time.sleep(delay.mul_f64(1.01)).await;
         if fault == Some(Fault::Reset) {
             return Err(SaveError::Unknown("the connection is reset".into()));
@@ -152,7 +154,7 @@ impl Storage for Connection {
         Ok(version)
     }
 
-    /// Varies with the value, and goes down as well as up.
+    /// Returns a weight that both rises and falls as the log grows, to exercise the capacity limit.
     fn weight(&self, log: &Log) -> usize {
         1 + log.len() % 3
     }
