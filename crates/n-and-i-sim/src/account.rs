@@ -1,4 +1,9 @@
 //! Run statistics: task coverage, idle time and time to the first lease.
+//!
+//! Coverage is the fraction of all tasks that have an owner. The world reports each lease once it
+//! has ended, and the account adds the lease's fraction of the tasks to the intervals that it
+//! spanned. The cost of a planned membership change is the coverage that is missing between that
+//! change and the next.
 
 use n_and_i::Reason;
 
@@ -13,7 +18,7 @@ pub(crate) struct Account {
     /// The share of the tasks that had an owner, by interval.
     served: Vec<f64>,
     changes: Vec<Change>,
-    /// Indexed like [`Reason::ALL`].
+    /// The workers' idle time for each reason, indexed like [`Reason::ALL`].
     idle: [u64; Reason::ALL.len()],
     lived: u64,
     first_leases: u64,
@@ -77,7 +82,10 @@ impl Account {
         self.changes.push(Change { at, what, served: 0.0 });
     }
 
-    /// Returns the mean work lost per change of this kind, in intervals. The last change counts
+    /// Returns the mean work lost per change of this kind. The unit is the work of the whole group
+    /// in one interval.
+    ///
+    /// Each change is measured until the next one. The last change has no next one, so it counts
     /// only if `end` is given.
     pub(crate) fn lost_per(&self, what: Planned, end: Option<u64>) -> Option<f64> {
         let nexts = self.changes.iter().skip(1).map(|next| next.at).chain(end);
@@ -112,7 +120,8 @@ impl Account {
         self.lived / self.interval
     }
 
-    /// Mean and minimum of the share served, by whole intervals after the first `skipped`.
+    /// Returns the mean and the minimum coverage of the whole intervals before `end`, without the
+    /// first `skipped` ones.
     pub(crate) fn share(&self, end: u64, skipped: u64) -> (f64, f64) {
         let skipped = usize::try_from(skipped).unwrap_or(usize::MAX);
         let whole = usize::try_from(end / self.interval).unwrap_or(usize::MAX);
@@ -151,7 +160,7 @@ mod tests {
     use super::*;
     use crate::tasks::Tasks;
 
-    /// Half of the tasks.
+    /// Returns a claim on half of the tasks.
     fn claim(from: u64, until: u64) -> Claim {
         let interval = Duration::from_nanos(100);
         let pair = Pair::new(0, 2).unwrap();
@@ -177,7 +186,7 @@ mod tests {
         let close = |(mean, least): (f64, f64), expected: (f64, f64)| {
             assert!((mean - expected.0).abs() < 1e-9 && (least - expected.1).abs() < 1e-9);
         };
-        // 0, then a quarter, all, a half.
+        // The coverage of the four intervals is 0, 0.25, 1 and 0.5.
         close(account.share(400, 0), (1.75 / 4.0, 0.0));
         close(account.share(499, 2), (0.75, 0.5));
         close(account.share(100, 1), (0.0, 0.0));
@@ -191,7 +200,7 @@ mod tests {
         assert!(is_close(account.lost_per(Planned::Join, Some(150)), 0.5));
         account.served(&claim(50, 150));
         account.changes(300, Planned::Leave);
-        // Begins before the first and ends after the second.
+        // This lease begins before the first change and ends after the second.
         account.served(&claim(0, 350));
         account.changes(400, Planned::Join);
         account.changes(500, Planned::Leave);

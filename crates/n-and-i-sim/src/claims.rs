@@ -1,7 +1,7 @@
 //! The safety invariants, checked at every event.
 //!
 //! A claim is one worker's lease, in true time. Each new claim is compared with the present and the
-//! recent ones that share a task with it: the earlier lease must have ended, its drain deadline
+//! recent ones that share a task with it. The earlier lease must have ended, its drain deadline
 //! must have passed, and the fencing token must have risen.
 
 use std::collections::VecDeque;
@@ -25,11 +25,11 @@ pub struct Claim {
     pub worker: usize,
     /// The incarnation number, which distinguishes successive workers in one slot.
     pub life: u32,
-    /// The pairs behind the grant. For a partitioned group, use [`partitions`](Claim::partitions)
-    /// instead.
+    /// The worker's pairs in the last two intervals. For a partitioned group, use
+    /// [`partitions`](Claim::partitions) instead.
     pub share: Share,
     pub(crate) tasks: Tasks,
-    /// The stage at which it was granted; 0 in a group that shares by partitions.
+    /// The number of the interval in which the lease was granted, or 0 in a partitioned group.
     pub stage: u64,
     /// The fencing token, if the registry gave one.
     pub(crate) token: Option<i64>,
@@ -49,7 +49,8 @@ impl Claim {
         self.tasks.partitions()
     }
 
-    /// Returns the fencing token. With pairs, this is the stage in milliseconds.
+    /// Returns the fencing token. With pairs, this is the start of the [`stage`](Claim::stage), in
+    /// milliseconds.
     pub fn token(&self) -> u64 {
         if let Some(token) = self.token {
             return token.unsigned_abs();
@@ -202,7 +203,8 @@ impl Claims {
         }
     }
 
-    /// Records the drain deadline of a worker's revoked partitions.
+    /// Extends the open drain windows of a worker's past claims to `until`, which is the drain
+    /// deadline of its revoked partitions.
     pub(crate) fn revoke(&mut self, who: Incarnation, now: u64, until: u64) {
         for claim in &mut self.past {
             if (claim.worker, claim.life) == (who.worker, who.life) && claim.drain_until > now {
@@ -211,7 +213,7 @@ impl Claims {
         }
     }
 
-    /// The worker's consumer has finished all its work at `now`.
+    /// Closes the worker's drain windows at `now`, because its consumer has finished all its work.
     pub(crate) fn drained(&mut self, who: Incarnation, now: u64) {
         for claim in &mut self.past {
             if (claim.worker, claim.life) == (who.worker, who.life) {
@@ -226,13 +228,13 @@ impl Claims {
         self.tokens_from = self.tokens_from.max(time);
     }
 
-    /// What this worker owns at `now`.
+    /// Returns the tasks that this worker owns at `now`.
     pub(crate) fn of(&self, worker: usize, now: u64) -> Option<&Tasks> {
         let claim = self.present.get(worker)?.as_ref()?;
         if claim.until > now { Some(&claim.tasks) } else { None }
     }
 
-    /// What is owned at `now`.
+    /// Returns the claims that have not ended at `now`.
     pub(crate) fn live(&self, now: u64) -> impl Iterator<Item = &Claim> {
         self.present.iter().flatten().filter(move |claim| claim.until > now)
     }
@@ -299,7 +301,8 @@ mod tests {
             let interval = Duration::from_millis(millis);
             Claim { interval, ..claim(1, pair(1, 3), stage, 200) }
         };
-        // Stage 7 at 5 s is 35 s.
+        // The first claim's token is stage 7 times 5 s, or 35 s. Only a later stage start is
+        // greater.
         assert!(matches!(second(other(8, 4_000)), Some(Violation::Token(..))));
         assert_eq!(second(other(9, 4_000)), None);
         assert_eq!(second(other(4, 9_000)), None);
@@ -312,7 +315,8 @@ mod tests {
         assert_eq!(claims.grant(lease(0, [pair(0, 2); 2], 7, 0)), None);
         claims.end(0, 50, 140);
         assert_eq!(claims.grant(lease(0, [pair(0, 3), pair(0, 2)], 8, 50)), None);
-        // The newcomer takes some of what 0 of 2 had.
+        // The newcomer's pair covers some partitions that worker 0 had as `0 of 2`, and still
+        // drains.
         let early = claims.grant(lease(1, [pair(2, 3); 2], 9, 139));
         assert!(matches!(early, Some(Violation::DrainWindow(..))));
         assert_eq!(claims.grant(lease(1, [pair(2, 3); 2], 9, 140)), None);

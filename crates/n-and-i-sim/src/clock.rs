@@ -1,4 +1,8 @@
-//! True time, in nanoseconds since the run began, and a worker's own clock in it.
+//! Converts between true time and a worker's own clock.
+//!
+//! True time is the simulator's reference, in nanoseconds since the run began. No worker can read
+//! it. Each worker's clock has another origin and may drift, so code that compares the readings of
+//! two workers fails here as it would in production.
 
 use n_and_i_core::Instant;
 
@@ -7,7 +11,7 @@ const MILLION: u64 = 1_000_000;
 /// A clock with an offset and drift.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WorkerClock {
-    /// The true time at which it read `origin`.
+    /// The true time at which the clock read `origin`.
     start: u64,
     origin: u64,
     /// Clock nanoseconds per million true nanoseconds.
@@ -15,7 +19,8 @@ pub(crate) struct WorkerClock {
 }
 
 impl WorkerClock {
-    /// `fast` is the drift in parts per million.
+    /// Creates a clock that reads `origin` at the true time `start`. `fast` is its drift in parts
+    /// per million, and is negative for a slow clock.
     pub(crate) fn new(start: u64, origin: u64, fast: i64) -> Self {
         Self { start, origin, pace: MILLION.saturating_add_signed(fast) }
     }

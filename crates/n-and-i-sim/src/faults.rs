@@ -98,8 +98,9 @@ impl Fault {
         matches!(self, Self::SlowMessage | Self::LostRequest | Self::LostReply | Self::Duplicate)
     }
 
-    /// Returns whether the fault introduces a second interval length. Exclusivity then holds only
-    /// if no data is lost, or if it is lost just after a refusal.
+    /// Returns whether the fault introduces a second interval length. With such a fault, tasks stay
+    /// exclusive only if the server loses no data, or loses it just after it has refused the worker
+    /// with the other interval.
     pub const fn is_of_other_intervals(self) -> bool {
         matches!(self, Self::OtherInterval | Self::LostAfterRefusal)
     }

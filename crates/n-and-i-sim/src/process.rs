@@ -1,4 +1,8 @@
 //! The interface between the event loop and simulated processes.
+//!
+//! The loop in `world.rs` knows no protocol. It runs a [`Program`], which starts a [`Process`] for
+//! each worker and may act as an operator. The bare state machines, the rehearsals, the embedding
+//! kit and the stack simulation each implement these two traits.
 
 use std::fmt;
 
@@ -33,7 +37,8 @@ pub(crate) enum Grant {
     Partitions(PartitionLease),
 }
 
-/// What a worker's holds say about its lease.
+/// A partition worker's lease, as read from its holds. A hold is a job's claim on one partition,
+/// and carries a fencing token and a deadline.
 #[derive(Clone, Debug)]
 pub(crate) struct PartitionLease {
     pub(crate) partitions: PartitionSet,
@@ -63,7 +68,7 @@ impl Grant {
     }
 }
 
-/// For the trace.
+/// A state machine's diagnostic, for the trace.
 pub(crate) enum Report {
     Counting(Diagnostic),
     Leasing(worker::Diagnostic),
@@ -81,7 +86,8 @@ impl fmt::Display for Report {
 
 /// One worker, as the world sees it.
 pub(crate) trait Process {
-    /// Whether the process reports its assignments to the event loop.
+    /// Whether the process reports its assignments to the event loop, which then checks them. For
+    /// an unobserved process, the program or the user's consumer does the checking.
     const IS_OBSERVED: bool;
 
     /// Returns the ID used in requests.
@@ -149,12 +155,14 @@ pub(crate) trait Program {
     /// Reports the current true time.
     fn at(&mut self, _now: u64) {}
 
-    /// Returns the operator's next step, given the running processes. `None` ends these calls.
+    /// Returns the next step of the program's operator, which starts and stops processes. After
+    /// `None`, the world stops calling this.
     fn operate(&mut self, _replicas: &[Replica]) -> Option<Step> {
         None
     }
 
-    /// Whether the next storm must wait.
+    /// Returns whether the group is still recovering, which postpones the next storm (a period with
+    /// faults).
     fn is_recovering(&self) -> bool {
         false
     }
@@ -194,7 +202,8 @@ pub(crate) trait Program {
     fn on_era(&mut self, _server: usize, _era: Era) {}
 }
 
-/// A process that counts towards the size of the deployment: not a visitor, and not asked to stop.
+/// A process that counts towards the size of the deployment. That excludes the temporary workers
+/// that faults add, and workers that were asked to stop.
 pub(crate) type Replica = Incarnation;
 
 /// One step of an operator.

@@ -1,4 +1,9 @@
 //! Your own consumers in simulated groups: real drivers and async code, in virtual time.
+//!
+//! Each simulated process runs the driver of `n-and-i` and a consumer on a minimal executor. The
+//! driver's registry sends its requests into the simulated network, and its runtime reads the
+//! simulated clock. So the code under test is what runs in production, and the seed still decides
+//! the whole run.
 
 mod actor;
 mod connection;

@@ -242,7 +242,7 @@ pub struct Outcome {
     pub changes: u64,
     /// The number of hand-offs from a departing worker to a standby.
     pub hand_offs: u64,
-    /// What a planned restart cost on average, where 1 is the work of the whole group in one
+    /// The mean cost of a planned restart, where 1 is the work of the whole group in one
     /// interval. It counts the tasks without an owner until the next restart. None if there was no
     /// restart.
     pub lost_per_restart: Option<f64>,

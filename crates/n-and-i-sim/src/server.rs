@@ -1,4 +1,8 @@
 //! The simulated server: its data, its clock and their faults.
+//!
+//! The server keeps the real in-memory `Store`, and adds what can go wrong around it: refusals,
+//! stalls, clock steps, restarts and failovers. For a failover that loses writes, it keeps a
+//! snapshot from before each recent request.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -15,8 +19,8 @@ const EPOCH_MICROS: i64 = 1_800_000_000_000_000;
 const NANOS_PER_MICRO: u64 = 1_000;
 /// How many past states a rollback may return to.
 const SNAPSHOTS: usize = 64;
-/// How many nanoseconds of writes a hidden rollback may lose: a tenth of the shortest simulated
-/// interval.
+/// How many nanoseconds of writes a failover may lose if the server hides data loss. The protocol
+/// assumes at most a tenth of an interval there, so this is a tenth of the shortest simulated one.
 const HIDDEN_LOSS: u64 = 25_000_000;
 
 /// One process in a worker slot.
@@ -41,11 +45,13 @@ pub(crate) struct Envelope {
     pub(crate) worker: WorkerId,
     /// The index of the server.
     pub(crate) server: usize,
-    /// The sender's parameters. `None` means those that the world chose for its place.
+    /// The sender's group parameters and timing. `None` means those that the world chose for its
+    /// slot.
     pub(crate) terms: Option<(Terms, Timing)>,
     /// The tag of the group, unless it is the simulated group.
     pub(crate) other_group: Option<Box<str>>,
-    /// Whether the request bypasses notes, plans and commands, as the script of `601fc46` does.
+    /// Whether the request bypasses notes, plans and commands, as the Redis script of release
+    /// `601fc46` does.
     pub(crate) is_table_only: bool,
 }
 
@@ -93,9 +99,11 @@ pub(crate) struct Server {
     other_groups: BTreeMap<Box<str>, Option<Table>>,
     /// How far its clock is ahead of true time, in microseconds.
     offset: i64,
-    /// Changes with every restart and promotion.
+    /// Identifies the server instance, so that the store can detect lost writes. Changes with every
+    /// restart and promotion.
     identity: u64,
-    /// Whether the lease table cannot see the identity.
+    /// Whether the lease table is not told the `identity`, as on a Redis service that hides its
+    /// replication id.
     pub(crate) hides_data_loss: bool,
     /// The state before each recent write, and the write's true time.
     snapshots: VecDeque<(Store, u64)>,
@@ -111,9 +119,10 @@ pub(crate) struct Server {
     pub(crate) counted: u64,
     /// The number of completed hand-offs.
     pub(crate) hand_offs: u64,
-    /// The era of the table, and since when.
+    /// The lease table's era (its epoch), and the true time at which that era began.
     era: Option<(Era, u64)>,
-    /// The latest time that its clock has shown before it was set back.
+    /// An upper bound on the fencing tokens that were issued before the latest clock step, as a
+    /// server time.
     latest: ServerTime,
 }
 
@@ -215,7 +224,8 @@ impl Server {
         terms: Terms,
         request: &partitions::Request,
     ) -> partitions::Answer {
-        // Swaps everything but the leases.
+        // Set the notes, the plan and the commands aside, so that the request sees none of them.
+        // `swap` exchanges two stores, except for their lease tables and counters.
         let swap = |one: &mut Store, other: &mut Store| {
             mem::swap(one, other);
             mem::swap(&mut one.table, &mut other.table);
@@ -258,8 +268,12 @@ impl Server {
         answer
     }
 
-    /// Returns when the server lost its highest token, if its clock is far enough behind to issue
-    /// lower ones.
+    /// Returns since when fencing tokens may be lower than earlier ones, or `None` if they cannot
+    /// be.
+    ///
+    /// Tokens come from the server's clock, and the lease table remembers the highest. So they can
+    /// fall only while the clock is behind, and only from the start of a new era, which has lost
+    /// that token.
     pub(crate) fn forgot_tokens(&self, now: u64) -> Option<u64> {
         let is_behind = self.time(now) <= self.latest;
         if is_behind { self.era.map(|(_, since)| since) } else { None }
@@ -285,7 +299,8 @@ impl Server {
 
     /// Steps the clock by this many microseconds.
     pub(crate) fn step(&mut self, now: u64, by: i64) {
-        // Several grants in one millisecond push the token ahead of the clock.
+        // Add a second, because several grants in one millisecond push the token ahead of the
+        // clock.
         let ahead = self.time(now).as_micros() + 1_000_000;
         self.latest = self.latest.max(ServerTime::from_micros(ahead));
         self.offset += by;

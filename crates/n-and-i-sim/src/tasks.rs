@@ -1,4 +1,8 @@
 //! Task sets for the invariant checks.
+//!
+//! To find two owners, the checks must know whether two leases have a task in common. A lease
+//! covers either a pair `(i, n)` or a set of partitions. Neither needs a list of tasks: arithmetic
+//! decides for pairs, and bitmaps for partitions.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,7 +16,7 @@ use n_and_i_core::{Pair, Share};
 pub(crate) enum Tasks {
     /// Those with `task % n == i`.
     Pair(Pair),
-    /// A bit for each partition that is owned, and how many there are in all.
+    /// A bitmap of the owned partitions, and the group's partition count.
     Partitions(Arc<[u64]>, i32),
 }
 

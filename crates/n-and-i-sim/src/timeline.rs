@@ -65,8 +65,8 @@ pub enum State {
     Idle(Reason),
     /// It owned some tasks of this share.
     Owns {
-        /// The pairs behind the grant. For a partitioned group, use [`Timeline::partitions`]
-        /// instead.
+        /// The worker's pairs in the last two intervals. For a partitioned group, use
+        /// [`Timeline::partitions`] instead.
         share: Share,
         /// The owned fraction of all tasks, from 0 to 1.
         part: f64,

@@ -33,7 +33,8 @@ use worker::{Leaving, Worker};
 /// The warm-up intervals that coverage statistics exclude.
 const SETTLING: u64 = 5;
 
-/// The storm number that marks a fault aimed at a critical moment.
+/// Replaces the storm number in an [`Event::Fault`] that is aimed at a hand-off. Such a fault
+/// strikes once, and schedules no next one.
 const AMBUSH: u64 = u64::MAX;
 
 /// A scheduled event.
@@ -43,19 +44,19 @@ pub(super) enum Event {
     Request(Incarnation, Envelope, Request),
     /// An answer reaches the worker.
     Answer(Incarnation, AttemptId, Answer),
-    /// The worker in this slot wakes up, unless it was rescheduled.
+    /// The worker in this slot wakes up, unless its wake-up has been rescheduled since.
     Wake(usize),
     /// A worker starts in this slot.
     Start(usize),
-    /// This worker leaves.
+    /// This worker is asked to stop, or is killed if it was asked before.
     End(Incarnation),
-    /// A kind of fault happens, in the storm of this number.
+    /// A fault strikes, unless the storm with this number has ended.
     Fault(Fault, u64),
     /// The server resumes, unless its stall was extended.
     Resume(usize),
     /// A worker of another implementation registers.
     Foreign,
-    /// The storm begins, or ends.
+    /// A storm, which is a period with faults, begins (`Storm`) or ends (`Peace`).
     Storm,
     Peace,
     /// The recovery period ends, and every task must have an owner.

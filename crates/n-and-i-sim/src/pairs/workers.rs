@@ -33,7 +33,7 @@ pub(crate) struct Peer {
 }
 
 impl PairWorkers {
-    /// `standby` is in intervals.
+    /// Creates the program. `standby` is how many intervals a new worker waits for a hand-off.
     pub(crate) fn new(standby: f64, seed: u64) -> Self {
         Self { standby, random: Random::new(!seed) }
     }
@@ -70,7 +70,8 @@ impl Process for Peer {
         // The machine rejects replies to attempts that have timed out.
         let _ = match answer {
             Answer::Counted(reply) => self.machine.handle_reply(now, attempt, reply),
-            // A broken connection. The server recognizes the repeat by its key.
+            // The connection broke. The worker may retry, because the server recognizes a repeated
+            // registration by its idempotency key.
             Answer::Failed(Failure::Unknown) => {
                 self.machine.handle_failure(now, attempt, Failure::Repeatable)
             }
@@ -108,7 +109,8 @@ impl Process for Peer {
                     Output::Ask(Request::HandOff { attempt, message })
                 }
                 MachineOutput::Yield(lease) => Output::Own(Grant::Share(lease)),
-                // A `Yield` follows, and the tasks of its share keep running.
+                // The machine already has a new lease, so a `Yield` follows. Skip the expiry,
+                // because the tasks that both leases cover keep running.
                 MachineOutput::Expire(_) if self.machine.lease().is_some() => continue,
                 MachineOutput::Expire(reason) => {
                     if reason == MachineReason::Stopped && !self.machine.is_stopped() {
@@ -140,7 +142,8 @@ impl Process for Peer {
     }
 
     fn take_release(&mut self) -> Option<Request> {
-        // The process exits after this request.
+        // A machine that has left offers its place to a successor. The process exits after this
+        // request, so the request is sent only once.
         self.machine.left().map(Request::Release)
     }
 

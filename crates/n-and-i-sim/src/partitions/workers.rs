@@ -37,7 +37,7 @@ pub(crate) struct PartitionWorkers {
 }
 
 impl PartitionWorkers {
-    /// `standby` is in intervals.
+    /// Creates the program. `standby` is how many intervals a new worker waits for a hand-off.
     pub(crate) fn new(partitions: i32, standby: f64, is_fault_free: bool, seed: u64) -> Self {
         let drain = if is_fault_free { DRAIN.0 } else { SLOW };
         Self { partitions, standby, drain, random: Random::new(!seed) }

@@ -1,4 +1,8 @@
 //! A process's connection to the simulated servers.
+//!
+//! It implements `Registry` for a real driver. A call queues its request, which the world picks up
+//! and sends through the simulated network. The call completes when the world delivers the answer.
+//! Random ids and keys are replaced on the way, or two runs of one seed would differ.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,7 +26,8 @@ pub(crate) struct SimulatedRegistry {
     tag: Arc<str>,
     server: usize,
     keeps_leases: bool,
-    /// See [`Envelope::is_table_only`].
+    /// Whether the process acts like release `601fc46`, which knows the lease table but no notes,
+    /// plans or commands.
     pub(crate) is_table_only: bool,
     connection: Arc<Mutex<Connection>>,
 }
@@ -71,7 +76,8 @@ impl SimulatedRegistry {
 
     /// Replaces a driver's random ID with one that depends only on the seed.
     fn stable_id(&self, worker: WorkerId) -> WorkerId {
-        // Already stable: the runtime has chosen the ID, or the server has handed it over.
+        // The simulator's own ids have 64 zero bits at the end. Such an id is already stable: the
+        // simulated runtime has chosen it, or the server has handed it over.
         if worker.as_u128().trailing_zeros() >= 64 {
             return worker;
         }
@@ -157,7 +163,9 @@ impl Registry for SimulatedRegistry {
         mut request: partitions::Request,
     ) -> Result<partitions::Answer, RegistrationError> {
         let worker = self.stable_id(request.worker);
-        // `Moved` looks for its own ID in the epoch of a scratch group.
+        // Keep the random ID in requests for other groups. A migration (`Moved`) creates a scratch
+        // group to test whether two registries are one store, and expects to find its own ID in
+        // that group's epoch.
         if group.tag() == &*self.tag {
             request.worker = worker;
         }

@@ -57,7 +57,8 @@ impl Time {
     }
 
     pub(crate) const fn worker_id(process: WorkerId, index: usize) -> WorkerId {
-        // Counting down avoids the ids that the connection substitutes for random ones.
+        // Count down from 0xffff. `SimulatedRegistry` replaces random ids by counting up in the
+        // same bits, and the two kinds of id must not collide.
         WorkerId::from_u128(process.as_u128() | (0xffff - index as u128) << 80)
     }
 

@@ -1,4 +1,8 @@
 //! Fault injection.
+//!
+//! During a storm, each enabled kind of fault strikes at random times. Some races need a fault
+//! within milliseconds of a certain request, which random times would almost never hit. So an
+//! *ambush* waits for that request, and strikes right after the server has answered it.
 
 use n_and_i_core::Timing;
 
@@ -8,7 +12,7 @@ use crate::clock::{from_f64, to_f64};
 use crate::faults::Fault;
 use crate::process::{Process, Program};
 
-/// Faults that a registration triggers.
+/// Faults that are armed, and wait for the server's answer to a registration.
 #[derive(Default, Debug)]
 pub(crate) struct Ambush {
     leap_and_join: bool,
@@ -129,7 +133,7 @@ impl<P: Program> World<P> {
                 let by = self.span(0.0, tolerance);
                 self.step(server, by);
             }
-            // The data of a partitioned group can be lost only as a whole.
+            // A lease table has no counters. Lose the whole table instead.
             Fault::LoseOpen | Fault::LoseClosed if self.scenario.leased().is_some() => {
                 self.servers[server].store().lose_guard();
             }
@@ -144,7 +148,7 @@ impl<P: Program> World<P> {
         }
     }
 
-    /// Draws whether this fault affects a worker's message.
+    /// Decides at random whether this fault strikes a message of the worker, and records it if so.
     pub(super) fn meets(&mut self, fault: Fault, number: usize) -> bool {
         let met = self.storming && self.random.chance(self.scenario.faults.rate(fault));
         if met {
@@ -184,7 +188,7 @@ impl<P: Program> World<P> {
         }
     }
 
-    /// A span of time between two multiples of the interval, in nanoseconds.
+    /// Returns a random duration from `least` to `most` intervals, in nanoseconds.
     fn span(&mut self, least: f64, most: f64) -> u64 {
         let interval = to_f64(self.interval());
         from_f64(interval * (least + (most - least) * self.random.unit()))
@@ -207,7 +211,8 @@ impl<P: Program> World<P> {
             None => Some(self.now),
         };
         if let Some(since) = since {
-            // An earlier reply arrives within an interval or is discarded.
+            // Exempt two more intervals. A reply that is still in flight carries a token from
+            // before the fault, and the worker accepts it for up to an interval.
             self.claims.ignore_tokens_until(since + 2 * self.interval());
         }
     }
@@ -219,7 +224,9 @@ impl<P: Program> World<P> {
         self.record(|recorder, now| recorder.stepped(now, ahead));
     }
 
-    /// Triggers pending faults right after the server has replied to a worker.
+    /// Triggers the armed faults, right after the server has answered the worker in slot `number`.
+    /// `refused` means that the request failed because the worker's parameters differ from the
+    /// group's.
     pub(super) fn ambush(&mut self, server: usize, number: usize, failed: bool, refused: bool) {
         if self.ambush.loss == Some(number) {
             self.ambush.loss = None;
@@ -229,7 +236,8 @@ impl<P: Program> World<P> {
                 self.servers[server].flush();
             }
         }
-        // Assume that an unobserved worker owns something.
+        // The clock leap matters only to a worker that has a lease. The world cannot see the lease
+        // of an unobserved process, so it assumes one.
         let owns = |world: &Self| {
             !P::Process::IS_OBSERVED
                 || world.claims.live(world.now).any(|claim| claim.worker == number)
@@ -283,7 +291,7 @@ impl<P: Program> World<P> {
         struck
     }
 
-    /// Picks a live worker that is not leaving.
+    /// Picks a random live worker. Skips the temporary workers that faults have added.
     fn some_worker(&mut self) -> Option<usize> {
         let alive = |worker: &&Worker<P::Process>| worker.is_alive() && !worker.visits;
         let count = self.workers.iter().filter(alive).count();

@@ -96,7 +96,8 @@ impl<P: Program> World<P> {
         self.leavers().nth(chosen)
     }
 
-    /// Returns the median worker by assignment, or by slot if assignments are unknown.
+    /// Returns the owner with the median index. If the world sees no leases, returns the worker in
+    /// the median slot.
     fn middle(&self) -> Option<usize> {
         let mut owners: Vec<_> = self.claims.live(self.now).collect();
         owners.sort_unstable_by_key(|claim| claim.share.pairs()[0].i());

@@ -55,7 +55,8 @@ impl<P: Program> World<P> {
             return;
         };
         self.note(|| match P::SERVERS {
-            // Keep the random ID out of the trace.
+            // Omit the answer. It is for a migration's scratch group and has a random ID, so traces
+            // of one seed would differ.
             _ if !is_of_group => {
                 format!("worker {worker}: server {server} answers for another group")
             }

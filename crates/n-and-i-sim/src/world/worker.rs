@@ -1,4 +1,9 @@
 //! Worker slots: a process, its clock and its connection.
+//!
+//! A slot outlives its processes, so a replacement has the same number in the trace. After each
+//! input, the world takes the process's outputs, turns its leases into claims for the safety
+//! checks, and schedules its next wake-up. It sleeps exactly to the reported deadline, so a state
+//! machine that forgets a timer gets stuck and is caught.
 
 use n_and_i::Reason;
 use n_and_i_core::{AttemptId, Instant, Pair, Share, Timing};
@@ -13,7 +18,7 @@ use crate::tasks::Tasks;
 const MILLION: f64 = 1_000_000.0;
 /// The shutdown grace period, in intervals.
 const GRACE: u64 = 2;
-/// A placeholder for workers with partitions.
+/// Fills the `share` of a claim on partitions, which has no pair.
 const NO_PAIR: Pair = Pair::new(0, 1).expect("0 is less than 1");
 
 /// A slot that runs one worker process at a time.
@@ -101,7 +106,8 @@ impl<P> Worker<P> {
 }
 
 impl<P: Process> Worker<P> {
-    /// Its index and the size of the group, if the last two intervals agree on them.
+    /// Returns the worker's pair, if its lease is live and the last two intervals gave it the same
+    /// pair.
     pub(super) fn pair(&self, now: u64) -> Option<Pair> {
         let Grant::Share(lease) = self.process.as_ref()?.lease()? else { return None };
         if self.clock.when(lease.ends) > now { lease.share.pair() } else { None }
@@ -303,7 +309,8 @@ impl<P: Program> World<P> {
 
     fn owns_nothing(&mut self, number: usize, reason: Reason) {
         self.end_lease(number, false);
-        // An idle worker keeps its original reason, unless the new reason is a persistent one.
+        // Keep the reason for which the worker first became idle. Only `NoPartition` replaces it,
+        // because that state can last for good.
         let known = self.workers[number].idle.map(|(_, known)| known);
         if known.is_none() || (reason == Reason::NoPartition && known != Some(reason)) {
             self.end_idle(number);
@@ -312,7 +319,8 @@ impl<P: Program> World<P> {
         }
     }
 
-    /// Ends the lease and records the drain deadline.
+    /// Ends the lease and records its drain deadline. If the worker `loses_nothing`, because its
+    /// next lease covers all these tasks, there is nothing to drain.
     fn end_lease(&mut self, number: usize, loses_nothing: bool) {
         let worker = &self.workers[number];
         let drain_until = if loses_nothing { 0 } else { worker.clock.when(worker.drain_until) };
@@ -354,7 +362,8 @@ impl<P: Program> World<P> {
         }
     }
 
-    /// Starts a graceful shutdown. The worker is killed after the grace period.
+    /// Starts a graceful shutdown, and schedules a second call for the end of the grace period.
+    /// That call kills the worker if it still runs. A stalled worker ignores the first call.
     pub(super) fn leave(&mut self, who: Incarnation, leaving: Leaving) {
         let number = who.worker;
         let worker = &mut self.workers[number];
