@@ -1,32 +1,33 @@
-//! What can happen next.
+//! The steps by which the model gets from one state to the next.
 
 use std::fmt;
 
-/// One step of the model. Workers are named by their place.
+/// One step of the model. A worker is identified by its place, which is its index in the group's
+/// list of workers.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Action {
     /// Time passes to the next event.
     Wait,
-    /// A worker starts, in a place where none is.
+    /// A worker starts in an empty place.
     Start(usize),
-    /// A worker vanishes.
+    /// A worker crashes.
     Crash(usize),
-    /// A worker is stopped at once.
+    /// A worker is stopped at once, without a hand-off.
     Leave(usize),
-    /// A worker is to leave, and its place to a successor.
+    /// A worker begins a graceful shutdown, in which it hands its lease to a successor.
     HandOver(usize),
     /// A worker handles its deadline.
     Wake(usize),
     /// A worker handles the answer that has arrived first.
     Hear(usize),
-    /// A worker with something to handle does not, for this many milliseconds.
+    /// A worker that has an answer or a deadline to handle stalls for this many milliseconds.
     Stall(usize, u64),
-    /// What becomes of the request that a worker has just made.
+    /// The network decides the fate of the request that a worker has just made.
     Send(usize, Fate),
-    /// A request that was late is executed: the one at this place in the list of messages. Its
-    /// answer takes this many milliseconds.
+    /// The server executes a delayed request. The fields are its index in the list of messages, and
+    /// the delay of its answer in milliseconds.
     Execute(usize, u64),
-    /// Something happens to the server just before it executes a request.
+    /// A fault strikes the server just before it executes a request.
     Server(ServerFault),
 }
 
@@ -35,13 +36,13 @@ pub enum Action {
 pub enum Fate {
     /// Executed and answered at once.
     Prompt,
-    /// Lost, and nobody tells.
+    /// Lost; the worker gets no error.
     Lost,
     /// Lost; the worker is told that it was certainly not counted.
     Refused,
     /// Lost; the worker is told that it may have been counted.
     LostUnknown,
-    /// Executed; the answer is lost, and nobody tells.
+    /// Executed; the answer is lost, and the worker gets no error.
     ReplyLost,
     /// Executed; the worker is told that it may have been counted.
     ReplyUnknown,
@@ -51,22 +52,23 @@ pub enum Fate {
     RequestLate(u64),
     /// Executed and answered at once, and executed again later.
     Twice(u64),
-    /// The worker is told that it may have been counted. It is executed later, after its repeat.
+    /// The worker gets an error at once, and is told that the request may have been counted. The
+    /// request is executed this much later, so the worker's retry can overtake it.
     Overtaken(u64),
 }
 
-/// What happens to the server.
+/// A fault of the server.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum ServerFault {
     /// Its clock steps by this many milliseconds.
     Step(i64),
-    /// The counter of the open interval is lost.
+    /// The counter of the current interval is lost.
     LoseOpen,
-    /// The counter of the interval before is lost.
+    /// The counter of the previous interval is lost.
     LoseClosed,
-    /// The guard is lost.
+    /// The guard key, which holds the group's state, is lost.
     LoseGuard,
-    /// Another server takes over that has not seen this many of the latest writes.
+    /// A failover to a replica that lacks this many of the latest writes.
     RollBack(usize),
 }
 

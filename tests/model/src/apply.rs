@@ -11,6 +11,8 @@ use crate::worker::{Worker, as_u64};
 use crate::world::{Content, Message, World};
 
 impl World {
+    /// Changes the state by one action.
+    ///
     /// # Panics
     /// If the action was not offered in this state.
     pub(crate) fn apply(&mut self, setup: &Setup, action: Action) {
@@ -27,7 +29,7 @@ impl World {
             }
             Action::Crash(place) => {
                 self.changed = now;
-                // Its work in flight is gone with it.
+                // A crashed worker drains nothing, so its drain windows no longer matter.
                 self.drains.retain(|(owner, _)| *owner != Some(place));
                 self.remove_worker(place);
             }
@@ -83,7 +85,7 @@ impl World {
     fn remove_worker(&mut self, place: usize) {
         self.disown(place);
         self.workers[place] = None;
-        // Its requests are executed all the same; their answers reach nobody.
+        // The worker's requests in flight are still executed, but their answers reach nobody.
         self.messages.retain(|message| {
             message.worker != Some(place) || matches!(message.content, Content::Request { .. })
         });
@@ -103,7 +105,8 @@ impl World {
         }
     }
 
-    /// Once it has stopped, a worker tells the server what it left.
+    /// Removes the worker if its machine has stopped, and sends the release request that offers its
+    /// lease to a successor.
     fn see_off(&mut self, place: usize) {
         let worker = self.worker(place);
         if !worker.machine.is_stopped() {
@@ -169,11 +172,13 @@ impl World {
             Request::Leave(left) => {
                 let left = setup.broken.map_or(left, |rule| rule.distort_place(left));
                 self.server.release(self.now, setup.of(place).1, id, left);
-                return Answer::Failed(Failure::Unknown); // nobody hears it
+                // The sender has exited, so this answer is never delivered.
+                return Answer::Failed(Failure::Unknown);
             }
         };
-        // Unique for ever, and the same whatever happened before: no worker makes two
-        // attempts at once, and a late one has another number than the one after it.
+        // Derive the stamp from the time, the place and the attempt. A counter would depend on the
+        // history, and keep equal states from merging. The stamp is still unique: a worker makes
+        // one attempt at a time, and a delayed request has another attempt id than its retry.
         let unique = [self.now, as_u64(place), attempt.get()].map(u128::from);
         let stamp = Stamp::from_u128(unique[0] << 32 | unique[1] << 16 | unique[2]);
         let key = if setup.breaks(BrokenRule::BlindRepeat) { None } else { key };
@@ -210,7 +215,7 @@ impl World {
     }
 }
 
-/// Whether the action is paid for from the budget of faults.
+/// Returns whether the action counts against the budget of faults.
 fn is_fault(action: Action) -> bool {
     match action {
         Action::Send(_, fate) => fate != Fate::Prompt,

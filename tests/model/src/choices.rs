@@ -1,8 +1,13 @@
-//! What can happen next in a state.
+//! Lists the actions that are possible in a state.
 //!
-//! At one moment, first the workers handle what is due, then the server executes what has arrived,
-//! in every order; then workers may crash, leave and start; then time passes. The order
-//! of inputs to different workers makes no difference, so only one is tried.
+//! Trying every interleaving would multiply the states without finding more. So each instant has
+//! four phases, and a phase begins only when the earlier ones have nothing left to do:
+//!
+//! - The workers handle their answers and deadlines. Inputs to different workers are independent,
+//!   so only one order of the workers is tried.
+//! - The server executes the requests that have arrived, in every order.
+//! - Workers may crash, leave and start.
+//! - Time passes.
 
 use crate::action::{Action, Fate, ServerFault};
 use crate::setup::{Fault, Setup};
@@ -29,7 +34,7 @@ fn allowed(setup: &Setup, world: &World, fault: Fault) -> bool {
     world.budget > 0 && setup.faults.contains(&fault)
 }
 
-/// What the first worker with something to handle may do.
+/// Adds the actions of the first worker that has an answer or a deadline to handle.
 fn inputs(setup: &Setup, world: &World, actions: &mut Vec<Action>) {
     for (place, worker) in world.workers.iter().enumerate() {
         let Some(worker) = worker.as_ref().filter(|worker| worker.stalled_until.is_none()) else {
@@ -51,7 +56,8 @@ fn inputs(setup: &Setup, world: &World, actions: &mut Vec<Action>) {
     }
 }
 
-/// What the server may do with the requests that reach it now.
+/// Adds each fate of the requests that reach the server now, and the server faults that may come
+/// before them.
 fn executions(setup: &Setup, world: &World, actions: &mut Vec<Action>) {
     let before = actions.len();
     for (place, worker) in world.workers.iter().enumerate() {
@@ -121,7 +127,8 @@ fn server_faults(setup: &Setup, world: &World, actions: &mut Vec<Action>) {
 
 fn comings_and_goings(setup: &Setup, world: &World, actions: &mut Vec<Action>) {
     for (place, worker) in world.workers.iter().enumerate() {
-        // A worker that is gone later, before its next event, has done nothing more.
+        // Let a worker go only at an instant at which it has acted. It does nothing until its next
+        // event, so going later would lead to no new behaviour.
         if worker.as_ref().is_some_and(|worker| worker.acted) {
             if allowed(setup, world, Fault::Crash) {
                 actions.push(Action::Crash(place));

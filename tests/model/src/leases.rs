@@ -1,7 +1,10 @@
-//! Every placement of a few faults in a small group that leases partitions.
+//! A model of the partitions protocol, which tries every combination of a few faults in a small
+//! group.
 //!
-//! Workers are real machines, and the registry keeps the real table. Time jumps from request to request. At each of
-//! them, everything is tried that can become of it, of its worker and of the registry.
+//! The workers are real state machines, and the registry is the real lease table. Time jumps from
+//! request to request. At each request, the checker tries every fault of the request, of its worker
+//! and of the registry. No partition may ever have two owners, and all must have an owner at the
+//! end.
 
 use std::fmt;
 use std::time::Duration;
@@ -29,11 +32,12 @@ pub struct LeasedPartitions {
     pub budget: u8,
     /// For how many quarters of an interval faults happen.
     pub quarters: u64,
-    /// Whether workers return partitions on which they still work, to see that the check notices.
+    /// Whether workers release partitions on which they still work. This deliberate bug shows that
+    /// the check finds overlaps.
     pub is_broken: bool,
 }
 
-/// What becomes of a request. Spans of time are in eighths of an interval.
+/// What happens at a request. Durations are in eighths of an interval.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Event {
     /// It is executed and answered at once.
@@ -42,21 +46,21 @@ pub enum Event {
     Lost,
     /// It is executed, and the answer is lost.
     AnswerLost,
-    /// It arrives so much later.
+    /// It arrives after this delay, and its answer is lost.
     Late(u64),
-    /// It is executed at once, and again so much later.
+    /// It is executed at once, and again after this delay.
     Twice(u64),
-    /// It is executed, and its worker stands still for so long.
+    /// It is executed, and its worker stalls for this long.
     Stall(u64),
-    /// It is executed, and its worker vanishes.
+    /// It is executed, and its worker crashes.
     Crash,
     /// It is executed, and its worker is told to leave.
     Leave,
     /// It is executed, and another worker starts.
     Join,
-    /// The registry has lost everything before.
+    /// The registry loses all its data, and then executes the request.
     LoseData,
-    /// Another server has taken over before, without so many of the latest writes.
+    /// A replica that lacks this many of the latest writes takes over, and executes the request.
     Failover(usize),
 }
 
@@ -80,12 +84,13 @@ const FAULTS: [Event; 17] = [
     Event::Failover(4),
 ];
 
-/// A group at one moment: just when a worker asks.
+/// A state of the model: the group at the moment at which a worker sends a request.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Group {
     now: u64,
     table: Option<Table>,
-    /// What the table was before the latest writes, the oldest first.
+    /// The table before each of the latest writes, oldest first. A failover returns to one of
+    /// these.
     before: Vec<Option<Table>>,
     server: u128,
     members: Vec<Member>,
@@ -103,9 +108,10 @@ struct Member {
     machine: Machine,
     stalled_until: u64,
     answer: Option<(u64, Answer)>,
-    /// When its consumer has finished its work on what it gives back.
+    /// When the consumer finishes its work on the revoked partitions.
     done_at: Option<u64>,
-    /// What it works on though it was returned, and until when.
+    /// With `is_broken`: until when the worker keeps working on partitions that it has released,
+    /// and which those are.
     unfinished: (u64, PartitionSet),
 }
 
@@ -119,7 +125,7 @@ impl Member {
         if now < self.unfinished.0 { leased.union(&self.unfinished.1) } else { leased }
     }
 
-    /// When it has something to handle.
+    /// Returns the next time at which the worker has something to handle.
     fn next(&self) -> u64 {
         let timeout = self.machine.poll_timeout().map_or(u64::MAX, Instant::as_nanos);
         let answered = self.answer.as_ref().map_or(u64::MAX, |_| 0);
@@ -160,7 +166,7 @@ impl LeasedPartitions {
         });
     }
 
-    /// Goes on until a worker asks.
+    /// Advances the group until a worker sends a request, or until the run ends.
     fn go_on(&self, group: &mut Group) {
         loop {
             for place in 0..group.members.len() {
@@ -226,12 +232,13 @@ impl LeasedPartitions {
     }
 }
 
-/// When the group has settled, and how long it is watched after the faults.
+/// The time by which the group has settled, and faults may begin. `AFTERMATH` is how long the group
+/// is watched after the faults.
 const SETTLED: u64 = 6 * INTERVAL;
 const AFTERMATH: u64 = 8 * INTERVAL;
 
 impl Group {
-    /// No two workers may work on one partition.
+    /// Sets `has_conflict` if two workers work on one partition now.
     fn look(&mut self) {
         let mut all = PartitionSet::new();
         for member in &self.members {
@@ -356,10 +363,10 @@ impl fmt::Debug for Group {
     }
 }
 
-/// Walks through all states, and returns how many there are, or how a property was broken.
+/// Explores all states of the model, and returns their number.
 ///
 /// # Errors
-/// If a property does not hold: the events that led there.
+/// If a property does not hold. The error lists the events that led to the violation.
 pub fn check_leases(model: LeasedPartitions) -> Result<usize, String> {
     let checker = model.checker().spawn_dfs().join();
     println!("{model:?}: {} states", checker.unique_state_count());

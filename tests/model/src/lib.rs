@@ -1,16 +1,20 @@
-//! Every placement of a few faults in a small group, checked with `stateright`.
+//! An exhaustive check of small groups: `stateright` tries every combination of a few faults.
 //!
-//! The workers are real [`Machine`](n_and_i_core::Machine)s and the registry is the real
-//! [`Store`](n_and_i::store::Store); only time, transport and faults are the model's.
-//! A [`Setup`] says which faults may happen and how many of them; [`LeaseModel`] is what the
-//! checker walks through; [`check`] walks and prints what it counted.
+//! The workers are real [`Machine`](n_and_i_core::Machine)s, and the registry is the real
+//! [`Store`](n_and_i::store::Store). Only time, the network and the faults are modelled. A
+//! [`Setup`] says which faults may happen, and how many. [`check`] explores the [`LeaseModel`] of a
+//! setup, and prints how many states it has. [`check_leases`] does the same for the partitions
+//! protocol.
 //!
-//! Time jumps from event to event. That loses nothing: what a server forgets, and how its clock
-//! steps, shows only at the next registration that it executes, and a worker that crashes, leaves
-//! or stalls differs only in which of its own events it still handles and when. So a fault
-//! of the server is tried just before each execution and a fault of a worker at each
-//! of its events, which stands for all the time between. How long a delay or a stall takes does
-//! matter; the setup lists the lengths, chosen to end before, at and after turns and leases.
+//! Time jumps from event to event, which misses no behaviour:
+//!
+//! - Data loss and clock steps show only at the next registration that the server executes. So the
+//!   model tries each server fault just before each execution.
+//! - A crash, a stop or a stall changes only which of its own events a worker still handles, and
+//!   when. So the model tries each worker fault at each of that worker's events.
+//!
+//! The length of a delay or a stall does matter. The setup lists the lengths to try. They are
+//! chosen to end before, at and after a worker's next registration and the end of its lease.
 
 mod action;
 mod apply;

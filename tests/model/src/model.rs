@@ -1,4 +1,4 @@
-//! The model as the checker sees it.
+//! The pairs model as `stateright` sees it: its initial state, its steps and its properties.
 
 use stateright::{Model, Property};
 
@@ -11,10 +11,10 @@ use crate::setup::{INTERVAL, SETTLING, Setup};
 use crate::worker::as_u64;
 use crate::world::World;
 
-/// When the first worker starts; the others follow at this distance.
+/// The first worker starts at this time, and each further one this much later.
 const FIRST_STARTS: u64 = INTERVAL / 5;
 
-/// A group under every placement of the faults of a setup.
+/// A group under every combination of the faults that a setup allows.
 #[derive(Clone, Debug)]
 pub struct LeaseModel {
     /// What is checked.
@@ -24,23 +24,26 @@ pub struct LeaseModel {
 impl LeaseModel {
     /// No two workers own one task.
     pub const EXCLUSIVE: &str = "no task has two owners";
-    /// What was lost may be drained.
+    /// No worker gets a task while its previous owner may still finish work on it.
     pub const DRAINED: &str = "no task is handed out before its drain deadline";
-    /// Stages are fencing tokens.
+    /// A task's fencing token rises from owner to owner. The token is the stage: the number of the
+    /// interval in which the lease was granted.
     pub const FENCED: &str = "of two owners of a task the later has the greater token";
-    /// The machine always knows what to wait for.
+    /// Every running machine has a deadline in the future, so none gets stuck.
     pub const AWAKE: &str = "every machine has a deadline in the future";
-    /// Not vacuous: the faults leave somebody to own something.
+    /// In some run, every worker owns tasks at the end. Without this, a group that never grants
+    /// anything would pass all safety checks.
     pub const SERVED: &str = "every worker owns a share at the end";
-    /// A group whose members come and go owns everything by the end of the fourth interval after
-    /// that in which the last of them did.
+    /// If the only faults are crashes and stops, every task has an owner again by the end of the
+    /// fourth interval after the last membership change.
     pub const RESTORED: &str = "three intervals after the change shows all is owned again";
-    /// A registration is safe to repeat.
+    /// A connection reset pauses no worker, because the worker can safely repeat its registration.
     pub const UNINTERRUPTED: &str = "a reset connection pauses no worker";
-    /// Not vacuous either: whoever owns partitions keeps serving.
+    /// With partitions, in some run a worker keeps working while its pair changes. This shows that
+    /// the safety checks cover that case.
     pub const NARROWED: &str = "a worker owns what two intervals have in common";
 
-    /// The group after it has settled in peace, by all rules.
+    /// Returns the initial state: a group that has settled without faults, and with no rule broken.
     fn settled(&self) -> World {
         let setup = Setup { broken: None, ..self.setup.clone() };
         let mut world = World::empty(&setup);

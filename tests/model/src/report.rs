@@ -1,4 +1,4 @@
-//! Runs the checker, and says what it counted or found.
+//! Runs the checker, and prints the number of states or a readable counterexample.
 
 use std::fmt::Write as _;
 use std::time::Instant;
@@ -11,18 +11,18 @@ use crate::safety::owned;
 use crate::setup::{INTERVAL, SETTLING, Setup};
 use crate::world::World;
 
-/// Both cores of a small machine.
+/// The checker's threads, for a machine with two cores.
 const THREADS: usize = 2;
 const NANOS_PER_MICRO: u64 = 1_000;
 
-/// States, each with the action taken in it; none in the last.
+/// A path: each state with the action taken in it. The last state has no action.
 type Steps = Vec<(World, Option<Action>)>;
 
-/// Walks through every state of the setup; prints and returns how many differ.
+/// Explores every state of the setup. Prints and returns the number of distinct states.
 ///
 /// # Panics
-/// With a readable path, if a state breaks the promise; and if no state shows what the
-/// setup should make possible.
+/// If a state violates a safety property, with the path to that state. Also if no state has a
+/// property that some state must have, such as [`LeaseModel::SERVED`].
 pub fn check(setup: Setup) -> usize {
     let started = Instant::now();
     let name = format!("{}, {}", setup.name, setup.terms());
@@ -46,11 +46,12 @@ pub fn check(setup: Setup) -> usize {
     states
 }
 
-/// The shortest path to a state that breaks the promise in this way, printed and returned.
+/// Prints and returns the shortest path to a state that violates `property`, if there is one.
 pub fn counterexample(setup: &Setup, property: &'static str) -> Option<String> {
     let model = LeaseModel { setup: setup.clone() };
     let mut shortest = find(&model, property, None)?;
-    // The checker keeps the last one that it met before it noticed that it was done.
+    // The checker reports the last violation that it found before it stopped, which need not be the
+    // nearest. So search again with a lower depth limit, until there is no shorter path.
     while let Some(shorter) = find(&model, property, Some(shortest.len())) {
         shortest = shorter;
     }
@@ -59,7 +60,7 @@ pub fn counterexample(setup: &Setup, property: &'static str) -> Option<String> {
     Some(text)
 }
 
-/// A path to a state that breaks the promise in this way, with fewer states than `fewer_than`.
+/// Returns a path to a state that violates `property`, with fewer states than `fewer_than`.
 fn find(model: &LeaseModel, property: &'static str, fewer_than: Option<usize>) -> Option<Steps> {
     let wanted = HasDiscoveries::AnyOf([property].into());
     let checker = model.clone().checker().finish_when(wanted);
@@ -67,8 +68,8 @@ fn find(model: &LeaseModel, property: &'static str, fewer_than: Option<usize>) -
     Some(checker.spawn_bfs().join().discovery(property)?.into_vec())
 }
 
-/// One line for each action, with the time at which it happens and, where it changed, who
-/// owns and drains what after it.
+/// Formats a path with one line for each action and its time. If the action changes who owns or
+/// drains which tasks, the line shows the result.
 fn describe(model: &LeaseModel, steps: &Steps) -> String {
     let mut text = String::new();
     let mut before = String::new();
@@ -90,7 +91,7 @@ fn describe(model: &LeaseModel, steps: &Steps) -> String {
     text
 }
 
-/// Who owns and drains what.
+/// Describes which tasks each worker owns and drains.
 fn standing(model: &LeaseModel, world: &World) -> String {
     let owns =
         owned(&model.setup, world).map(|(worker, tasks)| format!("{} owns {tasks}", worker.place));

@@ -1,14 +1,14 @@
-//! The promise, as conditions on a state.
+//! The guarantees, as conditions on one state.
 //!
-//! Who owns what changes only at events, apart from leases that end, so a condition that
-//! holds after every event holds at all times between.
+//! Between two events, a lease can end but none can begin. So a safety condition that holds after
+//! every event also holds at all times between them.
 
 use crate::setup::{INTERVAL, Setup};
 use crate::tasks::Tasks;
 use crate::worker::Worker;
 use crate::world::World;
 
-/// Nobody shares a task with another.
+/// Returns whether no two workers own the same task.
 pub(crate) fn is_exclusive(setup: &Setup, world: &World) -> bool {
     let owned: Vec<_> = owned(setup, world).collect();
     owned
@@ -17,8 +17,10 @@ pub(crate) fn is_exclusive(setup: &Setup, world: &World) -> bool {
         .all(|(place, (_, tasks))| owned[place + 1..].iter().all(|(_, other)| !tasks.meet(*other)))
 }
 
-/// Nobody owns a task that another may still be finishing. An earlier owner could only be so
-/// if two had owned it at once, which is wrong anyway.
+/// Returns whether no worker owns a task that another worker may still be draining.
+///
+/// This does not check which of the two got the task first. If the owner had it before the draining
+/// worker did, both owned it at once, which is a violation anyway.
 pub(crate) fn respects_drains(setup: &Setup, world: &World) -> bool {
     owned(setup, world).all(|(worker, tasks)| {
         let mut others = world.drains.iter().filter(|(owner, _)| *owner != Some(worker.place));
@@ -26,23 +28,28 @@ pub(crate) fn respects_drains(setup: &Setup, world: &World) -> bool {
     })
 }
 
-/// Of two owners of a task, the later has the greater token. Not so across a server's clock
-/// that was set back.
+/// Returns whether each owner's token is greater than those of the earlier owners of its tasks.
+/// Always true once the server's clock has stepped back, because tokens may then fall.
 pub(crate) fn tokens_rise(setup: &Setup, world: &World) -> bool {
     let Some(fences) = &world.fences else { return true };
     owned(setup, world).all(|(worker, _)| {
         let Some(ours) = worker.handed else { return true };
         let place = worker.place;
         let past = fences.iter().filter(|(owner, _)| *owner != Some(place)).map(|(_, past)| *past);
-        // Leases that are over, though their workers have not noticed.
+        // Also compare with the other workers' latest leases. One that has expired joins `fences`
+        // only when its worker notices the expiry.
         let others = world.workers.iter().flatten().filter(|other| other.place != place);
         past.chain(others.filter_map(|other| other.handed))
             .all(|past| past.token < ours.token || !past.tasks.meet(ours.tasks))
     })
 }
 
-/// If members only come and go: from the last turn of the fourth interval after the one in which the
-/// last of them did, each owns the whole of a pair, all of one count, which is theirs.
+/// Returns whether the group has recovered in time from its last membership change. Always true if
+/// the setup has other faults than crashes and stops.
+///
+/// The deadline is near the end of the fourth interval after the change, when all workers have had
+/// their turn to register. From then on, each worker must own a pair whose `n` is the number of
+/// workers.
 pub(crate) fn is_restored(setup: &Setup, world: &World) -> bool {
     let last_slots = (world.changed / INTERVAL + 5) * INTERVAL - INTERVAL / 10;
     if !setup.only_membership_changes() || world.now < last_slots {
@@ -55,7 +62,8 @@ pub(crate) fn is_restored(setup: &Setup, world: &World) -> bool {
     owned(setup, world).filter(|(worker, _)| whole(worker)).count() == members
 }
 
-/// If only connections are reset: every worker owns the whole of its pair, at all times.
+/// Returns whether every worker owns its whole pair. Always true if the setup has other faults than
+/// connection resets.
 pub(crate) fn is_uninterrupted(setup: &Setup, world: &World) -> bool {
     if !setup.only_resets() {
         return true;
@@ -64,7 +72,7 @@ pub(crate) fn is_uninterrupted(setup: &Setup, world: &World) -> bool {
     working.count() == setup.running
 }
 
-/// What each worker owns at this moment, by its own clock, also while it stalls.
+/// Returns what each worker owns now by its own clock, even if it is stalled.
 pub(crate) fn owned<'a>(
     setup: &'a Setup,
     world: &'a World,

@@ -1,4 +1,5 @@
-//! The server: a group's real store, a clock that may step, and an identity.
+//! The modelled server: a real store, a clock that may step, and an identity that a failover
+//! changes.
 
 use std::collections::BTreeMap;
 
@@ -14,16 +15,16 @@ const EPOCH_MILLIS: i64 = 1_000_000;
 const MICROS_PER_MILLI: i64 = 1_000;
 const NANOS_PER_MICRO: u64 = 1_000;
 
-/// What a worker wants of the server.
+/// A worker's request to the server.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Request {
     Register(Option<ServerTime>, Option<IdempotencyKey>),
     HandOff(HandOff),
-    /// It has left, and waits for no answer.
+    /// A worker that has stopped offers its lease to a successor. It waits for no answer.
     Leave(Left),
 }
 
-/// What a worker hears.
+/// The server's reply, or the error that the worker gets instead.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Answer {
     Counted(Reply),
@@ -38,9 +39,10 @@ pub(crate) struct Server {
     ahead_millis: i64,
     /// Changes when another server takes over.
     identity: u64,
-    /// What the store was before each of the latest writes, the oldest first.
+    /// The store before each of the latest writes, oldest first. A failover returns to one of
+    /// these.
     before_writes: Vec<Store>,
-    /// With stale receipts: the first index of each key.
+    /// For `BrokenRule::StaleReceipt`: the first index that each idempotency key got.
     stale_receipts: BTreeMap<IdempotencyKey, u32>,
 }
 
@@ -62,7 +64,7 @@ impl Server {
         ServerTime::from_micros(u64::try_from(micros).unwrap_or(0))
     }
 
-    /// The stamp must be a new one.
+    /// Executes a registration, whose stamp must never have been used before.
     pub(crate) fn register(
         &mut self,
         now: u64,
@@ -77,12 +79,13 @@ impl Server {
         result.map_or_else(|refusal| Answer::Failed(refusal.failure(at)), Answer::Counted)
     }
 
-    /// Returns the index that `key` got the first time, in whichever interval and under whichever stamp.
+    /// Returns the index that `key` got the first time, in whichever interval and under whichever
+    /// stamp.
     pub(crate) fn first_index(&mut self, key: IdempotencyKey, index: u32) -> u32 {
         *self.stale_receipts.entry(key).or_insert(index)
     }
 
-    /// A worker starts or will leave.
+    /// Executes a hand-off request, from a worker that stands by or is about to leave.
     pub(crate) fn hand_off(
         &mut self,
         now: u64,
@@ -96,13 +99,13 @@ impl Server {
         result.map_or_else(|refusal| Answer::Failed(refusal.failure(at)), Answer::HandOff)
     }
 
-    /// A worker leaves its place.
+    /// Stores the place (index and lease) of a worker that has left, for a successor to take.
     pub(crate) fn release(&mut self, now: u64, timing: Timing, worker: WorkerId, left: Left) {
         self.before_writes.push(self.store.clone());
         self.store.release(self.time(now), timing, worker, left);
     }
 
-    /// Keeps only what was before this many of the latest writes.
+    /// Drops all snapshots but those of the latest `writes`, so that no failover can lose more.
     pub(crate) fn forget_before(&mut self, writes: usize) {
         let excess = self.before_writes.len().saturating_sub(writes);
         self.before_writes.drain(..excess);
@@ -113,7 +116,8 @@ impl Server {
         self.before_writes.len()
     }
 
-    /// `renamed` is whether a server that takes over has a name of its own.
+    /// Applies a fault. `renamed` says whether a failover changes the server's identity, as it
+    /// should.
     pub(crate) fn suffer(&mut self, fault: ServerFault, now: u64, renamed: bool) {
         let open =
             self.time(now).as_micros() / (INTERVAL_MILLIS * NANOS_PER_MILLI / NANOS_PER_MICRO);
@@ -133,7 +137,7 @@ impl Server {
         }
     }
 
-    /// Whether the fault would change anything.
+    /// Returns whether the fault would change the server's state.
     pub(crate) fn would_suffer(&self, fault: ServerFault, now: u64) -> bool {
         let mut after = self.clone();
         after.suffer(fault, now, true);

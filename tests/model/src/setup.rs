@@ -1,4 +1,4 @@
-//! What is checked: the group, its faults, how long, and which rule is broken on purpose.
+//! The configuration of a check: the group, its faults, its length, and a rule to break on purpose.
 
 use std::time::Duration;
 
@@ -11,10 +11,11 @@ use crate::server::Answer;
 pub(crate) const INTERVAL_MILLIS: u64 = 1_000;
 pub(crate) const NANOS_PER_MILLI: u64 = 1_000_000;
 pub(crate) const INTERVAL: u64 = INTERVAL_MILLIS * NANOS_PER_MILLI;
-/// How many intervals the group has run in peace before the faults begin.
+/// How many intervals the group runs before the faults begin.
 pub(crate) const SETTLING: u64 = 5;
 
-/// How many partitions the tests take: every worker of a small group has some, and parts of them move.
+/// The tests' partition count. Every worker of a small group gets several partitions, and a
+/// membership change moves only some of them.
 pub const PARTITIONS: i32 = 12;
 
 /// One kind of fault.
@@ -28,35 +29,37 @@ pub enum Fault {
     LostReply,
     /// A request is counted at once and its answer arrives later.
     LateReply,
-    /// A request reaches the server later, where its time limit may have passed.
+    /// A request reaches the server later, possibly after its deadline.
     LateRequest,
     /// A request is executed twice, the second time later.
     Duplicate,
-    /// A request fails at once. It was refused or lost, or it was executed, or it will be later.
+    /// A request fails at once, as on a connection reset. It may have been refused, lost or
+    /// executed, or it may still be executed later.
     Reset,
-    /// A worker vanishes.
+    /// A worker crashes.
     Crash,
-    /// A worker is stopped at once.
+    /// A worker is stopped at once, without a hand-off.
     Leave,
-    /// A worker leaves in order, and its place to a successor.
+    /// A worker shuts down gracefully, and hands its lease to a successor.
     HandOver,
-    /// A worker handles nothing for a while, then everything with the later time.
+    /// A worker stalls, and handles its pending inputs when it resumes.
     Stall,
     /// The server's clock steps.
     ClockStep,
-    /// The server loses the counter of the open interval.
+    /// The server loses the counter of the current interval.
     LoseOpen,
-    /// The server loses the counter of the interval before.
+    /// The server loses the counter of the previous interval.
     LoseClosed,
-    /// The server loses the guard.
+    /// The server loses the guard key, which holds the group's state.
     LoseGuard,
-    /// Another server takes over that has not seen the latest writes.
+    /// A failover to a replica that lacks the latest writes.
     RollBack,
 }
 
 impl Fault {
-    /// Every kind but [`HandOver`](Self::HandOver), which wants workers that [stand by](Setup::standby),
-    /// and [`Reset`](Self::Reset), which mostly repeats the lost requests and replies.
+    /// Every kind except two. [`HandOver`](Self::HandOver) needs workers that [stand
+    /// by](Setup::standby), and [`Reset`](Self::Reset) mostly duplicates the lost requests and
+    /// replies.
     pub const ALL: [Self; 13] = [
         Self::LostRequest,
         Self::LostReply,
@@ -74,46 +77,53 @@ impl Fault {
     ];
 }
 
-/// A rule that the model leaves out, to show that the check notices. The machine itself is never
-/// changed: what it is told is, or what is made of what it says.
+/// A protocol rule that the model breaks on purpose, to show that the check finds the resulting
+/// bug.
+///
+/// The state machine itself is never changed. The model distorts its inputs, or misuses its
+/// outputs. The rule numbers are those of `docs/internals/pairs-protocol.md`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum BrokenRule {
     /// Every reply carries the same stamp, so a recreated counter is not noticed (rule 8).
     ConstantStamp,
-    /// A server that takes over keeps the name of the one before (rule 8).
+    /// A failover keeps the server's identity, so lost writes are not noticed (rule 8).
     SameServer,
-    /// Of the two pairs of a share, only the newer one is asked (rule 2).
+    /// A worker owns all tasks of its newer pair, even those outside its older pair (rule 2).
     ServeNewest,
-    /// Of the two pairs of a share, only the older one is asked (rule 2).
+    /// A worker owns all tasks of its older pair, even those outside its newer pair (rule 2).
     ServePrevious,
     /// A worker's token stays that of its first lease.
     StaleToken,
-    /// A lease is used until the worker hears that it is over (rule 5).
+    /// A consumer ignores the lease's deadline, and works until the machine reports the expiry
+    /// (rule 5).
     IgnoreLeaseEnd,
     /// A lease is used for an interval longer than it says, past the cap of `(1 + g) · T` (rule 3).
     StretchedLease,
-    /// A lease is counted from when the reply arrived (rule 3).
+    /// A lease is timed from the arrival of the reply, instead of from the request (rule 3).
     ReplyAnchor,
     /// Work on a lost share goes on for half an interval after its drain deadline.
     LongDrain,
-    /// What a change takes away is worked on until the drain deadline of the new lease.
+    /// Tasks that a new lease takes away are drained until the new lease's deadline, instead of the
+    /// old one's.
     NewDrain,
-    /// The worker is told a time just before its deadline when it wakes up at it.
+    /// A worker that wakes at its deadline passes the machine a time just before that deadline.
     StaleReading,
-    /// A worker leaves its place while its consumer still works.
+    /// A worker hands its lease to a successor while its consumer still works.
     UndrainedPlace,
-    /// A place is kept though the server's clock has stepped.
+    /// A successor may take over a lease although the server's clock has stepped since its release.
     StalePlace,
-    /// A worker that takes a place does not know at which stage the lease was granted.
+    /// A successor does not learn in which interval its predecessor's lease was granted, so it may
+    /// reuse the token.
     UnknownStage,
     /// A worker repeats a registration, but the server does not recognize the repeat (rule 7).
     BlindRepeat,
-    /// A key keeps its index, although the interval or the stamp has changed (rules 7 and 8).
+    /// A repeated registration gets its first index again, although the interval or the stamp has
+    /// changed (rules 7 and 8).
     StaleReceipt,
 }
 
 impl BrokenRule {
-    /// What a worker hears in a hand-off.
+    /// Returns the answer to a hand-off request, as this broken rule changes it.
     pub(crate) fn distort(self, answer: Answer) -> Answer {
         let Answer::HandOff(HandOffReply { at, news }) = answer else { return answer };
         let news = match (self, news) {
@@ -125,7 +135,7 @@ impl BrokenRule {
         Answer::HandOff(HandOffReply { at, news })
     }
 
-    /// What a worker leaves.
+    /// Returns the release that a leaving worker sends, as this broken rule changes it.
     pub(crate) fn distort_place(self, left: Left) -> Left {
         match self {
             Self::StalePlace => {
@@ -139,43 +149,44 @@ impl BrokenRule {
 /// A configuration of the model.
 #[derive(Clone, Debug)]
 pub struct Setup {
-    /// What it is called in reports.
+    /// The setup's name in reports.
     pub name: &'static str,
-    /// The gap of each worker, and so how many there are.
+    /// The gap of each worker, as a fraction of the interval. The length is the number of workers.
     pub gaps: Vec<f64>,
-    /// How many partitions there are, at most 64; none if the group shares by pairs.
+    /// The partition count, which is at most 64. `None` if the group shares by pairs.
     pub partitions: Option<i32>,
-    /// How many of them are running and settled at the start; the others may start later.
+    /// How many workers are running and settled at the start. The others may start later.
     pub running: usize,
-    /// How many of the first places have workers that send no idempotency key, as released ones.
+    /// How many workers, from place 0 on, send no idempotency key, like those of earlier releases.
     pub without_key: usize,
     /// How many workers may start, or start again.
     pub starts: u8,
-    /// For how many milliseconds they stand by to take the place of a worker that leaves.
+    /// For how many milliseconds a new worker waits as a standby, to take over from one that
+    /// leaves.
     pub standby: u64,
-    /// At the multiples of how many milliseconds they start.
+    /// Workers start only at multiples of this many milliseconds.
     pub starts_every: u64,
     /// How many faults happen at most.
     pub budget: u8,
-    /// Which kinds of them.
+    /// The kinds of fault that may happen.
     pub faults: Vec<Fault>,
-    /// How long delays and stalls take, in milliseconds.
+    /// The lengths of delays and stalls to try, in milliseconds.
     pub delays: Vec<u64>,
-    /// By how much the server's clock steps, in milliseconds.
+    /// The steps of the server's clock to try, in milliseconds.
     pub steps: Vec<i64>,
     /// How many of the latest writes are lost at most when another server takes over.
     pub lost_writes: usize,
     /// For how many intervals faults and starts happen.
     pub intervals: u64,
-    /// How many more intervals are watched after those.
+    /// For how many more intervals the group is watched after the faults.
     pub aftermath: u64,
     /// The rule that is broken on purpose.
     pub broken: Option<BrokenRule>,
 }
 
 impl Setup {
-    /// Three settled workers with the gap of 0.2, watched for five intervals, with this many
-    /// faults of these kinds.
+    /// Creates a setup with up to `budget` faults of these kinds. It has three settled workers with
+    /// a gap of 0.2, and lasts five intervals.
     pub fn new(name: &'static str, budget: u8, faults: &[Fault]) -> Self {
         Self {
             name,
@@ -197,7 +208,7 @@ impl Setup {
         }
     }
 
-    /// With this rule broken.
+    /// Returns the setup with this rule broken.
     #[must_use]
     pub fn breaking(mut self, rule: BrokenRule) -> Self {
         self.broken = Some(rule);
@@ -208,7 +219,8 @@ impl Setup {
         self.broken == Some(rule)
     }
 
-    /// What the worker at this place is told of a registration whose fate is unknown.
+    /// Returns the failure that the worker at this place gets if its registration may have been
+    /// counted. It says whether the worker may safely repeat the registration.
     pub(crate) fn unknown(&self, place: usize) -> Failure {
         if self.partitions.is_some() || place >= self.without_key {
             Failure::Repeatable
@@ -217,28 +229,30 @@ impl Setup {
         }
     }
 
-    /// Whether nothing happens but that connections of a settled group are reset.
+    /// Returns whether the only faults are connection resets, in a settled group whose workers all
+    /// send idempotency keys.
     pub(crate) fn only_resets(&self) -> bool {
         let is_settled = self.running == self.gaps.len();
         self.faults == [Fault::Reset] && is_settled && self.without_key == 0
     }
 
-    /// Whether nothing happens but that workers come and go.
+    /// Returns whether the only faults are crashes and immediate stops.
     pub(crate) fn only_membership_changes(&self) -> bool {
         self.faults.iter().all(|fault| matches!(fault, Fault::Crash | Fault::Leave))
     }
 
-    /// Whether one place is as good as another.
+    /// Returns whether all workers have the same gap. It then does not matter in which empty place
+    /// a worker starts.
     pub(crate) fn has_equal_places(&self) -> bool {
         self.gaps.iter().all(|gap| gap.to_bits() == self.gaps[0].to_bits())
     }
 
-    /// What the group runs on.
+    /// Returns the group's parameters: its interval and its partition count.
     pub(crate) fn terms(&self) -> Terms {
         Terms::new(self.timing(0).interval(), self.partitions)
     }
 
-    /// What a worker at this place comes with.
+    /// Returns the group's parameters, and the timing of the worker at this place.
     pub(crate) fn of(&self, place: usize) -> (Terms, Timing) {
         (self.terms(), self.timing(place))
     }
@@ -248,8 +262,10 @@ impl Setup {
         self.starts_every * NANOS_PER_MILLI
     }
 
+    /// Returns the interval and the gap of the worker at this place.
+    ///
     /// # Panics
-    /// If the gap is not a valid one.
+    /// If the gap is out of range.
     pub(crate) fn timing(&self, worker: usize) -> Timing {
         Timing::new(Duration::from_millis(INTERVAL_MILLIS), self.gaps[worker])
             .expect("the gap is between 0 and 0.5")

@@ -1,4 +1,4 @@
-//! What a consumer makes of a share.
+//! The set of tasks that a lease covers, and whether two such sets overlap.
 
 use std::fmt;
 
@@ -8,14 +8,16 @@ use n_and_i_core::{Pair, Share};
 /// Tasks that one worker owns.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) enum Tasks {
-    /// All of a pair.
+    /// All tasks with `task % n == i`.
     Pair(Pair),
-    /// Those of some partitions, a bit for each.
+    /// The tasks of some partitions, as a bitmap.
     Partitions(u64),
 }
 
 impl Tasks {
-    /// What the share gives in a group with so many partitions, or without any.
+    /// Returns the tasks of a share, which is a worker's pairs in the last two intervals.
+    /// `partitions` is the group's partition count, if it has one. Returns `None` if the share has
+    /// no tasks.
     pub(crate) fn of(share: Share, partitions: Option<i32>) -> Option<Self> {
         let Some(count) = partitions else { return share.pair().map(Self::Pair) };
         let owned = partitions_of(share, count).iter().fold(0, |set, one| set | 1 << one);
@@ -38,7 +40,7 @@ impl Tasks {
         }
     }
 
-    /// Whether all of these are among the others.
+    /// Returns whether `others` contains all of these tasks.
     pub(crate) fn are_among(self, others: Self) -> bool {
         match (self, others) {
             (Self::Partitions(own), Self::Partitions(others)) => own & !others == 0,

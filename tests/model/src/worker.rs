@@ -1,4 +1,5 @@
-//! A worker: a real machine, a clock of its own and what its consumer was handed.
+//! A modelled worker: a real state machine, its own clock, and the tasks that its consumer was
+//! given.
 
 use std::time::Duration;
 
@@ -9,53 +10,56 @@ use crate::server::{Answer, Request};
 use crate::setup::{BrokenRule, INTERVAL, Setup};
 use crate::tasks::Tasks;
 
-/// How far apart the workers' clocks are. Nobody may depend on them agreeing.
+/// The offset between the clocks of neighbouring workers, in nanoseconds. It exposes code that
+/// expects the clocks to agree.
 const CLOCKS_APART: u64 = 7_777_777_777;
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Worker {
     pub(crate) machine: Machine,
-    /// Tells it from all others, also from those before it at its place.
+    /// Distinguishes the worker from all others, including earlier ones at its place.
     pub(crate) id: WorkerId,
-    /// Stays its own when it takes another worker's place and id.
+    /// The idempotency key. Unlike `id`, it does not change when the worker takes over in a
+    /// hand-off.
     key: Option<IdempotencyKey>,
     pub(crate) place: usize,
-    /// The request that was asked for and not yet sent.
+    /// The request that the machine has emitted, and whose fate is not decided yet.
     pub(crate) outgoing: Option<(AttemptId, Request)>,
     /// Whether it was told to leave.
     pub(crate) leaves: bool,
-    /// What its consumer has, as long as the machine's lease lasts.
+    /// The tasks and the token that the consumer was given. They count only while the lease lasts.
     pub(crate) handed: Option<Fence>,
-    /// Until when, in true time, it handles nothing.
+    /// The true time at which the worker's stall ends.
     pub(crate) stalled_until: Option<u64>,
-    /// Whether it handled something at this moment.
+    /// Whether the worker has handled an input at the current instant.
     pub(crate) acted: bool,
-    /// With the reply anchor: how long the last reply took.
+    /// For `BrokenRule::ReplyAnchor`: the round-trip time of the latest request.
     took: u64,
     sent: u64,
-    /// With stale tokens: the token of its first lease.
+    /// For `BrokenRule::StaleToken`: the token of the worker's first lease.
     first_token: Option<u64>,
 }
 
-/// Tasks that were lost at least in part, and until when, in true time, work on it may still go on.
+/// The tasks of a lease that has ended or shrunk, and the true time until which work on them may go
+/// on.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Drain {
     pub(crate) tasks: Tasks,
     pub(crate) until: u64,
 }
 
-/// Tasks that were handed out, under this token.
+/// Tasks that a consumer was given, with their fencing token.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Fence {
     pub(crate) tasks: Tasks,
     pub(crate) token: u64,
 }
 
-/// What one input led to.
+/// The effects of one input that the safety checks need.
 #[derive(Default)]
 pub(crate) struct Outcome {
     pub(crate) lost: Option<Drain>,
-    /// What was handed out before, if that changed.
+    /// The consumer's previous tasks and token, if the input has replaced them.
     pub(crate) past: Option<Fence>,
     /// The machine has a deadline in the past, or none though it is not stopped.
     pub(crate) silent: bool,
@@ -89,7 +93,7 @@ impl Worker {
         self.machine.poll_timeout().map(|deadline| self.when(deadline))
     }
 
-    /// The pair that both of the last two intervals gave.
+    /// Returns the worker's pair, if the last two intervals gave it the same one.
     pub(crate) fn pair(&self) -> Option<Pair> {
         self.machine.lease()?.share.pair()
     }
@@ -118,7 +122,8 @@ impl Worker {
                 place_of.map(|place_of| self.id = place_of.unwrap_or(self.id))
             }
         };
-        // What was refused changed nothing: a deadline that is due is still to be handled.
+        // The machine has rejected a late answer, and is unchanged. Return early, or a deadline
+        // that is due and not yet handled would count as a missed one.
         if accepted.is_err() {
             return Outcome::default();
         }
@@ -134,7 +139,7 @@ impl Worker {
         self.drain(setup, now, before)
     }
 
-    /// It is to leave in order.
+    /// Begins a graceful shutdown with a hand-off.
     pub(crate) fn leave(&mut self, setup: &Setup, now: u64) -> Outcome {
         self.leaves = true;
         let before = self.machine.lease();
@@ -142,7 +147,7 @@ impl Worker {
         self.drain(setup, now, before)
     }
 
-    /// What its consumer takes itself to own at this moment, by its own clock.
+    /// Returns the tasks that the consumer believes it owns now, by the worker's own clock.
     pub(crate) fn owns(&self, setup: &Setup, now: u64) -> Option<Tasks> {
         let longer = match setup.broken {
             Some(BrokenRule::StretchedLease) => INTERVAL,
@@ -154,7 +159,7 @@ impl Worker {
         self.handed.filter(|_| now < ends).map(|handed| handed.tasks)
     }
 
-    /// Does what the machine says, which owned this `before`.
+    /// Handles the machine's outputs after an input. `before` is the lease from before that input.
     fn drain(&mut self, setup: &Setup, now: u64, before: Option<Lease>) -> Outcome {
         self.acted = true;
         let mut outcome = Outcome::default();
@@ -170,12 +175,14 @@ impl Worker {
                     self.outgoing = Some((attempt, Request::HandOff(message)));
                 }
                 Output::Yield(lease) => self.change(setup, now, Some(lease), before, &mut outcome),
-                // A `Yield` follows, and the tasks of its share keep running.
+                // The machine already has a new lease, so a `Yield` follows. Skip the expiry,
+                // because the tasks that both leases cover keep running.
                 Output::Expire(_) if self.machine.lease().is_some() => {}
                 Output::Expire(reason) => {
                     self.change(setup, now, None, before, &mut outcome);
                     if reason == Reason::Stopped && !self.machine.is_stopped() {
-                        // Its consumer has nothing to finish.
+                        // The consumer finishes at once, so it leaves nothing to drain. With
+                        // `UndrainedPlace`, it reports that but keeps working.
                         outcome.lost.take_if(|_| !setup.breaks(BrokenRule::UndrainedPlace));
                         self.machine.handle_drained(local(self.place, now));
                     }
@@ -190,8 +197,10 @@ impl Worker {
         outcome
     }
 
-    /// The machine owns this, and its consumer is told so as the library does: what it has already
-    /// goes on if nothing of it is lost, under its old token unless it grows.
+    /// Passes a new lease, or the end of one, to the consumer as the driver would.
+    ///
+    /// If the tasks are unchanged, the consumer keeps them under its old token. If they only grow,
+    /// it gets the new token and drains nothing. Otherwise its old tasks begin to drain.
     fn change(
         &mut self,
         setup: &Setup,
@@ -222,13 +231,13 @@ impl Worker {
         });
     }
 
-    /// The true time at which its clock shows this.
+    /// Returns the true time at which the worker's clock shows `reading`.
     fn when(&self, reading: Instant) -> u64 {
         reading.as_nanos() - CLOCKS_APART * as_u64(self.place)
     }
 }
 
-/// What the consumer makes of a share.
+/// Returns the share that the consumer works on. A broken rule may ignore one of its two pairs.
 fn served(setup: &Setup, share: Share) -> Share {
     let [newest, previous] = share.pairs();
     match setup.broken {
@@ -238,7 +247,7 @@ fn served(setup: &Setup, share: Share) -> Share {
     }
 }
 
-/// What the clock of the worker at this place shows.
+/// Returns what the clock of the worker at this place shows at the true time `now`.
 fn local(place: usize, now: u64) -> Instant {
     Instant::from_nanos(now + CLOCKS_APART * as_u64(place))
 }

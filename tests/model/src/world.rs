@@ -1,4 +1,7 @@
 //! A state of the model.
+//!
+//! The checker explores each distinct state once. So a state holds only what can still matter, in a
+//! canonical order, and different histories often lead to the same state.
 
 use n_and_i::WorkerId;
 use n_and_i_core::AttemptId;
@@ -10,31 +13,35 @@ use crate::worker::{Drain, Fence, Outcome, Worker};
 /// A group at one moment.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct World {
-    /// True time in nanoseconds, which nobody in it knows.
+    /// True time in nanoseconds, which neither the workers nor the server can read.
     pub now: u64,
     pub(crate) server: Server,
     pub(crate) workers: Vec<Option<Worker>>,
-    /// On their way, the one that arrives first at the front.
+    /// The messages in flight, in order of arrival.
     pub(crate) messages: Vec<Message>,
-    /// Tasks that were lost and are still worked on, by the place of who lost them; of those who
-    /// have left, without a place.
+    /// Lost tasks that may still be worked on, each with the place of the worker that drains them.
+    /// The place is `None` if that worker has left.
     pub(crate) drains: Vec<(Option<usize>, Drain)>,
-    /// What was handed out and is not any more, in some fixed order, by the place of who had it; of
-    /// those who are gone, without a place. None once the server's clock was set back.
+    /// The tasks and tokens of past leases, each with the place of its worker, or `None` if that
+    /// worker is gone. The list is sorted, so that equal states compare equal.
+    ///
+    /// The whole field is `None` once the server's clock has stepped back, because tokens may then
+    /// fall.
     pub(crate) fences: Option<Vec<(Option<usize>, Fence)>>,
     pub(crate) budget: u8,
     pub(crate) starts: u8,
-    /// When somebody came or went last.
+    /// The true time at which a worker last started, crashed or left.
     pub(crate) changed: u64,
-    /// Who was found without a deadline, or with one in the past.
+    /// The place of a worker whose machine has no deadline, or one in the past.
     pub(crate) silent: Option<usize>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Message {
-    /// In true time.
+    /// The true time of arrival.
     pub(crate) arrives: u64,
-    /// Whose registration it belongs to, unless that worker is gone or the answer will be lost.
+    /// The place of the worker that gets the answer. `None` if that worker is gone, or if the
+    /// answer will be lost.
     pub(crate) worker: Option<usize>,
     pub(crate) attempt: AttemptId,
     pub(crate) content: Content,
@@ -42,7 +49,8 @@ pub(crate) struct Message {
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Content {
-    /// The place is part of the stamp that it proposes.
+    /// A request in flight. It keeps its sender's place, from which the registration's stamp is
+    /// derived.
     Request {
         place: usize,
         id: WorkerId,
@@ -72,7 +80,7 @@ impl World {
         self.messages.insert(place, message);
     }
 
-    /// Takes note of what an input to the worker at this place led to.
+    /// Records the effects of an input to the worker at this place.
     pub(crate) fn note(&mut self, place: usize, outcome: &Outcome) {
         if let Some(drain) = outcome.lost.filter(|drain| drain.until > self.now) {
             self.drains.push((Some(place), drain));
@@ -94,7 +102,8 @@ impl World {
         }
     }
 
-    /// Whoever starts at this place is another worker.
+    /// Detaches the past leases and the drains of a departing worker from its place. The next
+    /// worker there is a different owner, so the checks must compare it with them.
     pub(crate) fn disown(&mut self, place: usize) {
         let handed = self.workers[place].as_ref().and_then(|worker| worker.handed);
         let fences = self.fences.as_mut().map(std::mem::take).unwrap_or_default();
@@ -106,7 +115,7 @@ impl World {
         }
     }
 
-    /// The first answer that has arrived for the worker at this place.
+    /// Returns the index of the first answer that has arrived for the worker at this place.
     pub(crate) fn answer_for(&self, place: usize) -> Option<usize> {
         self.messages.iter().position(|message| {
             message.worker == Some(place)
@@ -115,7 +124,7 @@ impl World {
         })
     }
 
-    /// Requests that have arrived, by their places in the list of messages.
+    /// Returns the indices of the requests that have arrived at the server.
     pub(crate) fn arrived_requests(&self) -> impl Iterator<Item = usize> {
         let arrived = self.messages.iter().enumerate();
         arrived.filter_map(|(place, message)| {
@@ -129,7 +138,7 @@ impl World {
         worker.deadline().is_some_and(|deadline| deadline <= self.now)
     }
 
-    /// When the next thing happens.
+    /// Returns the true time of the next deadline, arrival or possible start of a worker.
     pub(crate) fn next_event(&self, setup: &Setup) -> Option<u64> {
         let wakes = self
             .workers
@@ -146,7 +155,8 @@ impl World {
         wakes.chain(arrivals).chain(starts).min()
     }
 
-    /// Forgets what cannot matter any more, so that histories that come to the same are one state.
+    /// Forgets what can no longer affect the run, so that equivalent states compare equal and are
+    /// explored only once.
     pub(crate) fn normalize(&mut self, setup: &Setup) {
         let now = self.now;
         self.drains.retain(|(_, drain)| drain.until > now);
