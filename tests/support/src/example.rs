@@ -1,10 +1,12 @@
-//! The programs of examples.
+//! Finds the executables of examples.
 
 use std::env;
 use std::path::PathBuf;
 
-/// The program of an example of the package whose test calls this. `cargo test` builds it with the tests, but
-/// `cargo test --test NAME` takes the one that is there.
+/// Returns the path of an example's executable.
+///
+/// `cargo test` builds the examples with the tests. But `cargo test --test NAME` does not, so the
+/// executable may then be outdated or missing.
 pub fn example(name: &str) -> PathBuf {
     let test = env::current_exe().expect("a test has a program");
     let profile = test.ancestors().nth(2).expect("target/PROFILE/deps/TEST");

@@ -9,17 +9,18 @@ use crate::ledger::Sharing;
 use crate::members::Members;
 use crate::wait::eventually_async;
 
-/// [`Members`] that a test on Tokio watches without blocking. They vanish with the group.
+/// [`Members`] for async tests on Tokio, whose waits do not block. Dropping the group drops its
+/// workers.
 #[derive(Debug)]
 pub struct Group<S: Sharing = Pairs> {
     members: Members<S>,
     running: JoinSet<()>,
-    /// By the worker's number.
+    /// The consumers' tasks, indexed by worker number.
     consumers: Vec<AbortHandle>,
 }
 
 impl Group {
-    /// A group without workers that shares by pairs.
+    /// Creates an empty group that shares by pairs.
     #[expect(clippy::new_without_default, reason = "a group is made to be joined, not filled in")]
     pub fn new() -> Self {
         Self { members: Members::new(), running: JoinSet::new(), consumers: Vec::new() }
@@ -27,12 +28,12 @@ impl Group {
 }
 
 impl<S: Sharing> Group<S> {
-    /// A group without workers that shares as configured.
+    /// Creates an empty group that shares as `config` says.
     pub fn of(config: &Config<S>) -> Self {
         Self { members: Members::of(config), running: JoinSet::new(), consumers: Vec::new() }
     }
 
-    /// A new worker joins. Returns its number.
+    /// Starts a worker, and returns its number.
     pub fn join<R: Registry>(&mut self, registry: R, config: &Config<S>) -> usize {
         let peers = n_and_i_tokio::discover(registry, config.clone()).expect("a Tokio runtime");
         let (worker, consumer) = self.members.join(peers);
@@ -40,17 +41,18 @@ impl<S: Sharing> Group<S> {
         worker
     }
 
-    /// The worker stops in order. Returns all that its consumer saw, to the end of the stream.
+    /// Stops the worker gracefully. Returns all changes that its consumer saw, up to the end of the
+    /// stream.
     pub async fn leave(&mut self, worker: usize) -> Vec<Change<S>> {
         self.members.lose(worker).stop();
         self.ends(worker).await;
         self.seen(worker)
     }
 
-    /// The worker vanishes without a word.
+    /// Drops the worker without a graceful shutdown.
     pub async fn crash(&mut self, worker: usize) {
         self.members.lose(worker);
-        // Drops the stream, and with it the worker.
+        // Aborting the consumer drops its `Peers`, which ends the worker.
         self.consumers[worker].abort();
         self.ends(worker).await;
     }

@@ -20,10 +20,12 @@ const OPEN: u64 = u64::MAX;
 /// - A new owner has a strictly greater fencing token.
 /// - The token of one owner never falls.
 ///
-/// Work in this process calls [`begin`](Self::begin). Work elsewhere is replayed with [`of_jobs`](Self::of_jobs).
+/// Work in this process calls [`begin`](Self::begin). Work elsewhere is replayed with
+/// [`of_jobs`](Self::of_jobs).
 ///
-/// `begin` does not panic, because the library would catch a panic in the work. So give the work clones, which share
-/// their record, and keep the original in the test. Dropping the original fails on a violation that the test has not read.
+/// `begin` does not panic, because the library would catch a panic in the work. So give the work
+/// clones, which share their record, and keep the original in the test. Dropping the original fails
+/// on a violation that the test has not read.
 #[derive(Debug)]
 pub struct Ledger<K = i32> {
     entries: Arc<Mutex<Entries<K>>>,
@@ -62,7 +64,8 @@ enum OwnOverlap {
 }
 
 impl Tenure {
-    /// Returns the rule that `next` breaks, if any. `next` is on the same task, and starts no earlier.
+    /// Returns the rule that `next` breaks, if any. `next` is on the same task, and starts no
+    /// earlier.
     fn conflict(&self, next: &Self, own_overlap: OwnOverlap) -> Option<&'static str> {
         let overlaps = next.from < self.until;
         let tokens = self.token.zip(next.token);
@@ -83,7 +86,8 @@ impl<K: Ord + Clone + Debug> Ledger<K> {
         Self::replay(jobs, OwnOverlap::Forbidden)
     }
 
-    /// Like [`of_jobs`](Self::of_jobs), for a program in which an owner may run several jobs on a task at once.
+    /// Like [`of_jobs`](Self::of_jobs), for a program in which an owner may run several jobs on a
+    /// task at once.
     pub fn of_concurrent_jobs(jobs: impl IntoIterator<Item = (K, Tenure)>) -> Self {
         Self::replay(jobs, OwnOverlap::Allowed)
     }
@@ -193,7 +197,8 @@ impl<K: Ord + Clone + Debug> Entries<K> {
                 self.violation.get_or_insert_with(describe);
             }
             self.moves += u32::from(latest.worker != next.worker);
-            // A short job must not hide a longer one that began before it.
+            // Keep the later end. Only the latest job on a task is stored, so a short job would
+            // otherwise hide a longer one that began before it.
             next.until = next.until.max(latest.until);
         }
         self.served.insert((task.clone(), next.worker));

@@ -1,7 +1,7 @@
 //! The test kit of the driver, the adapters and the programs.
 //!
-//! The core, the simulator, the model checker and the contract have their own checks, so that one mistake here
-//! cannot blind them all.
+//! The core, the simulator, the model checker and the contract have their own checks, so that one
+//! mistake here cannot blind them all.
 //!
 //! # What the kit has
 //!
@@ -20,8 +20,8 @@
 //!
 //! `.github/CONTRIBUTING.md` says where a new test belongs.
 //!
-//! Add a new fault to [`Link`], and report ownership to the [`Ledger`]. Write a registry in a test only if its
-//! implementation of the traits is the subject.
+//! Add a new fault to [`Link`], and report ownership to the [`Ledger`]. Write a registry in a test
+//! only if its implementation of the traits is the subject.
 #![allow(clippy::missing_panics_doc, clippy::missing_errors_doc, reason = "a test wants to fail")]
 
 mod checks;

@@ -1,4 +1,4 @@
-//! The faulty registry.
+//! A registry wrapper that injects faults into a worker's requests, and records them.
 
 mod server;
 
@@ -17,10 +17,12 @@ use n_and_i::{
 
 pub use server::{Clock, Server};
 
-/// A connection to a registry that injects faults and records requests. Clones share their faults and records.
+/// A connection to a registry that injects faults and records requests. Clones share their faults
+/// and records.
 ///
-/// It forwards registrations and lease requests. Views and hand-offs are optional for a registry, so a test opts in
-/// to them. Like a careless wrapper, it never forwards `may_own`.
+/// It forwards registrations and lease requests. Views and hand-offs are optional for a registry,
+/// so a test opts in to them. It never forwards `Registry::may_own`, because the library must be
+/// safe with wrappers that omit it.
 #[derive(Clone)]
 pub struct Link<R = MemoryRegistry> {
     server: Server<R>,
@@ -28,7 +30,7 @@ pub struct Link<R = MemoryRegistry> {
     keeps_leases: bool,
     keeps_places: bool,
     lease_latency: Option<Duration>,
-    /// None if it serves no views.
+    /// The delay of each view request. `None` if the link serves no views.
     view_latency: Option<Duration>,
 }
 
@@ -41,7 +43,7 @@ struct State {
     views: Vec<ViewRequest>,
     /// The group of the latest registration.
     group: Option<Group>,
-    /// Each pending registration holds a clone.
+    /// Counts the pending registrations: each holds a clone.
     waiting: Arc<()>,
 }
 
@@ -62,7 +64,8 @@ pub enum Fault {
     LoseAnswer,
     /// Counted, but the answer names another interval.
     WrongInterval,
-    /// Counted. The driver then stalls at its next reading of a manual clock: see [`on_stall`](crate::manual::on_stall).
+    /// Counted. The driver then stalls at its next reading of a manual clock: see
+    /// [`on_stall`](crate::manual::on_stall).
     Stall,
     /// The registry panics.
     Panic,

@@ -1,4 +1,4 @@
-//! What was logged through `tracing`.
+//! Captures `tracing` events, so that tests can assert on them.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
@@ -36,7 +36,8 @@ impl Log {
         Self { targets: "", ..Self::default() }
     }
 
-    /// Removes the events so far, and returns each as `LEVEL message field=value`. All must be from the driver.
+    /// Removes the events so far, and returns each as `LEVEL message field=value`. All must be from
+    /// the driver.
     pub fn take_lines(&self) -> Vec<String> {
         let events =
             std::mem::take(&mut *self.events.lock().unwrap_or_else(PoisonError::into_inner));
@@ -66,8 +67,9 @@ impl Log {
 
 impl Default for Log {
     fn default() -> Self {
-        // With only one subscriber in the process, `tracing` lets the first thread that reaches a callsite decide whether
-        // it is enabled. A parallel test without a subscriber would disable the event for this log too.
+        // With only one subscriber in the process, `tracing` lets the first thread that reaches a
+        // callsite decide whether it is enabled. A parallel test without a subscriber would disable
+        // the event for this log too.
         static SECOND: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(NoSubscriber::new()));
         LazyLock::force(&SECOND);
         Self { events: Arc::default(), targets: "n_and_i" }

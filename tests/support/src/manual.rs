@@ -1,4 +1,5 @@
-//! Workers without an executor: a test polls their drivers by hand, on a clock that moves only when told.
+//! Workers without an executor: a test polls their drivers by hand, on a clock that moves only when
+//! told.
 
 mod driver;
 mod time;
@@ -21,7 +22,8 @@ use crate::{Link, Server};
 /// The interval of [`config`].
 pub const INTERVAL: Duration = Duration::from_secs(10);
 
-/// The drain deadline of a grant at 2.5 intervals: 1.5 intervals later, minus the allowance for clock drift.
+/// The drain deadline of a lease that is granted 2.5 intervals after the start. It comes 1.5
+/// intervals later, minus the allowance for clock drift.
 pub const DRAINED: Instant = Instant::from_nanos(39_437_500_000);
 
 /// Returns a group with pairs.
@@ -35,12 +37,13 @@ pub fn partitioned() -> Config<Partitions> {
     config().with_partitions(4).unwrap()
 }
 
-/// Returns a worker with pairs that was not polled yet, alone with its registry.
+/// Starts a worker with pairs, alone on a new server. Its driver has not been polled yet.
 pub fn start() -> (Time, Link, Driver, Peers) {
     start_with(config())
 }
 
-/// Like [`start`], in any group. Partitions use the legacy protocol, whose requests meet the planned faults.
+/// Like [`start`], with any configuration. Partitions use the legacy protocol, because
+/// [`Link::plan`] injects faults only into registrations, and not into lease requests.
 pub fn start_with<S>(config: Config<S>) -> (Time, Link, Driver, Peers<S>) {
     let time = Time::default();
     let registry = Server::on(time.clone()).link().legacy();
@@ -49,8 +52,8 @@ pub fn start_with<S>(config: Config<S>) -> (Time, Link, Driver, Peers<S>) {
     (time, registry, driver, peers)
 }
 
-/// Enables hand-offs, and stops a lone worker whose consumer has nothing to finish. The next planned fault applies to
-/// the worker's last message.
+/// Enables hand-offs, and stops a lone worker whose consumer has nothing to finish. The next
+/// planned fault applies to the worker's last message.
 pub fn stop_with_hand_off<S: Debug>(registry: &Link, driver: &mut Driver, peers: &mut Peers<S>) {
     registry.enable_hand_offs();
     peers.stop();

@@ -8,23 +8,24 @@ use n_and_i::{Change, Config, Handle, Instant, Lease, Pairs, Peers, Reason, boot
 use crate::ledger::{Sharing, Span, Tasks};
 use crate::wait::eventually;
 
-/// Workers of one group, each with a consumer that takes every change at once. They are watched
-/// from the test's own thread, which blocks, while their runtime runs on others.
+/// The workers of one group, each with a consumer that records every change at once. The waiting
+/// methods block the test's thread, so the workers' runtime must run on other threads.
 ///
-/// Dropping the group [checks](Self::check) its whole history, so no test and no attempt can skip that.
+/// Dropping the group [checks](Self::check) its whole history, so no test can skip that check.
 #[derive(Debug)]
 pub struct Members<S: Sharing = Pairs> {
     partitions: Option<i32>,
-    /// By the worker's number, of those too that are gone.
+    /// The record of every worker so far, indexed by worker number.
     records: Vec<Record<S>>,
     present: BTreeMap<usize, Handle>,
 }
 
-/// What a consumer was told, and when. The consumer keeps it as long as it lives.
+/// The changes that a consumer has received, with their times. The consumer holds a clone for as
+/// long as it lives, which tells `is_gone` when it has ended.
 type Record<S> = Arc<Mutex<Vec<(Instant, Change<S>)>>>;
 
 impl Members {
-    /// A group without workers that shares by pairs.
+    /// Creates an empty group that shares by pairs.
     #[expect(clippy::new_without_default, reason = "a group is made to be joined, not filled in")]
     pub fn new() -> Self {
         Self { partitions: None, records: Vec::new(), present: BTreeMap::new() }
@@ -32,14 +33,14 @@ impl Members {
 }
 
 impl<S: Sharing> Members<S> {
-    /// A group without workers that shares as configured.
+    /// Creates an empty group that shares as `config` says.
     pub fn of(config: &Config<S>) -> Self {
         let partitions = config.group().partitions();
         Self { partitions, records: Vec::new(), present: BTreeMap::new() }
     }
 
-    /// Takes in a worker. Returns its number, and its consumer, which the test spawns. The worker
-    /// vanishes if that is dropped.
+    /// Adds a worker. Returns its number and its consumer, which the test must spawn. Dropping the
+    /// consumer ends the worker without a graceful shutdown.
     pub fn join(
         &mut self,
         mut peers: Peers<S>,
@@ -56,14 +57,16 @@ impl<S: Sharing> Members<S> {
         (worker, consumer)
     }
 
-    /// The worker stops in order. Returns all that its consumer saw, to the end of the stream.
+    /// Stops the worker gracefully. Returns all changes that its consumer saw, up to the end of the
+    /// stream.
     pub fn leave(&mut self, worker: usize) -> Vec<Change<S>> {
         self.lose(worker).stop();
         eventually("the stream ends", || self.is_gone(worker).then_some(()));
         self.seen(worker)
     }
 
-    /// The worker's consumer was dropped by the test, or is about to end.
+    /// Removes the worker from the present ones, and returns its handle. This does not stop the
+    /// worker: the test does that, or drops its consumer.
     pub fn lose(&mut self, worker: usize) -> Handle {
         self.present.remove(&worker).expect("a worker of this group")
     }
@@ -120,12 +123,14 @@ impl<S: Sharing> Members<S> {
             let record = record.lock().unwrap_or_else(PoisonError::into_inner);
             for (place, (from, change)) in record.iter().enumerate() {
                 let next = record.get(place + 1);
-                // A worker that is stopped hands its tasks over as soon as its consumer has drained.
+                // End the span at a stop, and not at the drain deadline. A stopped worker hands its
+                // tasks over as soon as its consumer has drained, and this consumer has no work.
                 let stopped = next.filter(|(_, next)| next.reason() == Some(Reason::Stopped));
                 let Some(lease) = change.lease() else { continue };
                 let deadline = lease.drain_window().deadline();
                 let until = stopped.map_or(deadline, |(at, _)| deadline.min(*at));
-                // A consumer that took it only after its end could not work.
+                // Skip a lease that reached the consumer only after its deadline, because the
+                // consumer could not have worked on it.
                 if *from < until {
                     spans.push(Span {
                         worker,
@@ -140,8 +145,8 @@ impl<S: Sharing> Members<S> {
         spans
     }
 
-    /// Checks every two workers who owned the same task. The later got it with a greater token, and when
-    /// the other could not even finish work on it any more.
+    /// Checks every two workers that have owned the same task. The later one must have a greater
+    /// token, and must have got the task after the earlier one's drain deadline.
     pub fn check(&self) {
         Span::check(&self.spans());
     }
@@ -149,7 +154,7 @@ impl<S: Sharing> Members<S> {
 
 impl<S: Sharing> Drop for Members<S> {
     fn drop(&mut self) {
-        // A second panic would abort the other tests too.
+        // Skip the check during a panic, because a second panic would abort the whole test binary.
         if !std::thread::panicking() {
             self.check();
         }

@@ -1,4 +1,5 @@
-//! Workers on Tokio's paused clock, for `#[tokio::test(start_paused = true)]`. Times are in seconds.
+//! Workers on Tokio's paused clock, for `#[tokio::test(start_paused = true)]`. Times are in
+//! seconds.
 //!
 //! A test without faults needs only [`n_and_i_tokio::TestRegistry`].
 
@@ -50,7 +51,8 @@ impl Server {
 }
 
 impl<K: Ord + Clone + Debug> Ledger<K> {
-    /// Returns how many tasks are served in the next `seconds`, and by whom. Fails on any violation so far.
+    /// Returns how many tasks are served in the next `seconds`, and by whom. Fails on any violation
+    /// so far.
     pub async fn served_within(&self, seconds: f64) -> (usize, Vec<usize>) {
         self.take_served();
         pass(seconds).await;

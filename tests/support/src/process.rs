@@ -1,4 +1,4 @@
-//! Programs that tests run.
+//! A child process of a test, with its output captured.
 
 use std::fs::read_to_string;
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -16,12 +16,12 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts it.
+    /// Starts the command with an empty standard input.
     pub fn start(command: &mut Command) -> Self {
         Self::start_with_input(command, Stdio::null())
     }
 
-    /// Starts it with this standard input.
+    /// Starts the command with this standard input.
     pub fn start_with_input(command: &mut Command, input: impl Into<Stdio>) -> Self {
         let output = NamedTempFile::new().expect("a file for the output");
         let [out, err] = [(); 2].map(|()| output.as_file().try_clone().expect("another handle"));
@@ -29,7 +29,7 @@ impl Process {
         Self { child: child.expect("the program starts"), output }
     }
 
-    /// The lines that it wrote so far, without one that is not complete.
+    /// Returns the complete lines that the process has written so far, to stdout or stderr.
     pub fn lines(&self) -> Vec<String> {
         let text = read_to_string(self.output.path()).expect("the output is text");
         let complete = text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));

@@ -9,7 +9,7 @@ use crate::{Ledger, Process, Tenure};
 /// The processes of a group, with those that have left, whose output still counts.
 #[derive(Default, Debug)]
 pub struct Processes {
-    /// The processes that are to stay, the oldest first.
+    /// The processes that have not been told to end, oldest first.
     pub present: Vec<Process>,
     /// The processes that were told to end, in that order.
     pub gone: Vec<Process>,
@@ -39,7 +39,8 @@ impl Processes {
         self.gone.last_mut().expect("it was just added")
     }
 
-    /// Sends SIGTERM to the `count` oldest processes at once, and asserts that they exit successfully.
+    /// Sends SIGTERM to the `count` oldest processes at once, and asserts that they exit
+    /// successfully.
     pub fn stop(&mut self, count: usize) {
         let first = self.gone.len();
         for _ in 0..count {
@@ -62,10 +63,11 @@ impl Processes {
         self.gone.iter().chain(&self.present)
     }
 
-    /// Returns each job so far with its task, after a [`Ledger`] has checked them. Workers are numbered as in
-    /// [`all`](Self::all).
+    /// Returns each job so far with its task, after a [`Ledger`] has checked them. Workers are
+    /// numbered as in [`all`](Self::all).
     ///
-    /// A process reports a job with the line `worked FROM UNTIL TOKEN TASK...`, in nanoseconds of `boot_time`.
+    /// A process reports a job with the line `worked FROM UNTIL TOKEN TASK...`, in nanoseconds of
+    /// `boot_time`.
     pub fn checked_jobs(&self) -> Vec<(usize, Tenure)> {
         let mut jobs = Vec::new();
         for (worker, process) in self.all().enumerate() {

@@ -1,4 +1,8 @@
 //! The only way in which a test may be retried.
+//!
+//! A test in real time can fail because the machine stalls, but a blind retry would also hide real
+//! bugs. So each attempt runs beside a thread that measures stalls. A failed attempt is retried
+//! only if that thread saw a stall that could explain the failure.
 
 use std::env;
 use std::fs::OpenOptions;
@@ -13,15 +17,16 @@ use crate::stall::StallMeter;
 const SCALES: [u32; 5] = [1, 2, 4, 8, 8];
 /// Intervals stop growing here, so that groups still settle within the timeout of `eventually`.
 const LONGEST_INTERVAL: Duration = Duration::from_secs(16);
-/// A stall is the loss of this fraction of an interval. That is just under half of the default gap, which has to hold
-/// two requests.
+/// A delay counts as a stall if it is at least the interval divided by this. That is just under
+/// half of the default gap, which is the protocol's allowance for two requests.
 const STALL_DIVISOR: u32 = 16;
 
-/// Runs a test on real time, and retries it with a longer interval if it failed during a measured stall of the machine.
+/// Runs a test on real time, and retries it with a longer interval if it failed during a measured
+/// stall of the machine.
 ///
-/// `attempt` receives the interval to use. It returns `Err` only for a failure that a stall can cause, such as an expired
-/// lease. It asserts everything else, above all exclusivity: a panic is never retried. An `Err` without a stall fails
-/// the test too.
+/// `attempt` receives the interval to use. It returns `Err` only for a failure that a stall can
+/// cause, such as an expired lease. It asserts everything else, above all exclusivity: a panic is
+/// never retried. An `Err` without a stall fails the test too.
 ///
 /// Each retry appends a line to the file that `RETRY_LOG` names. `tests/run` prints that file.
 pub async fn retry_after_stall_async<T>(
@@ -71,7 +76,7 @@ async fn retry<T>(
 fn append_to_log(summary: &str) {
     let Some(path) = env::var_os("RETRY_LOG") else { return };
     let file = OpenOptions::new().create(true).append(true).open(path);
-    // One write, because test programs run in parallel.
+    // Write the line in one call, so that the lines of parallel test binaries do not interleave.
     file.and_then(|mut file| file.write_all(format!("{summary}\n").as_bytes()))
         .expect("RETRY_LOG names a writable file");
 }
@@ -82,7 +87,8 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// Fails once for each stall, in milliseconds. Returns the interval that passed, and the number of logged retries.
+    /// Runs a test that fails once for each of `stalls`, which are in milliseconds. Returns the
+    /// interval of the attempt that succeeded, and the number of logged retries.
     fn fail_during(stalls: &[u64]) -> (Duration, usize) {
         let (mut stalls, mut retries) = (stalls.iter(), 0);
         let attempt = async |interval| match stalls.next() {

@@ -1,4 +1,8 @@
 //! Measures how long the machine keeps a runnable thread waiting.
+//!
+//! A thread sleeps in short ticks, and records by how much each wake-up is late. The result is the
+//! greatest sum of those delays within one window. `retry_after_stall` uses it to tell an
+//! overloaded machine from a bug.
 
 use std::collections::VecDeque;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
@@ -10,8 +14,8 @@ const TICK: Duration = Duration::from_millis(5);
 /// How late a timer may fire on an idle machine.
 const TIMER_SLACK: Duration = Duration::from_micros(500);
 
-/// Records how long a thread waits for a CPU. The thread is separate from every runtime, so code that blocks its executor
-/// does not count as a stall.
+/// Records how long a thread waits for a CPU. The thread is separate from every runtime, so code
+/// that blocks its executor does not count as a stall.
 pub(crate) struct StallMeter {
     running: Sender<()>,
     thread: JoinHandle<Duration>,
@@ -26,7 +30,8 @@ impl StallMeter {
             let mut delays = Delays { window, ..Delays::default() };
             loop {
                 let is_running = stopped.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout);
-                // The scheduler favours a thread that has just woken. Queue behind the others, as a busy thread does.
+                // The scheduler favours a thread that has just woken. Queue behind the others, as a
+                // busy thread does.
                 thread::yield_now();
                 let now = Instant::now();
                 delays.record(now, (now - previous).saturating_sub(TICK + TIMER_SLACK));
@@ -86,7 +91,8 @@ mod tests {
     #[test]
     fn a_suspended_process_measures_a_stall() {
         const IS_CHILD: &str = "SUSPEND_SELF";
-        // Job control would notice if the test runner's own child stopped.
+        // Suspend a child process instead of this one. Job control would notice if the test
+        // runner's own child stopped.
         if std::env::var_os(IS_CHILD).is_none() {
             let mut child = Command::new(std::env::current_exe().unwrap());
             let output = child.arg("a_suspended_process").env(IS_CHILD, "1").output().unwrap();

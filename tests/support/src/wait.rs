@@ -5,12 +5,14 @@ use std::time::{Duration, Instant};
 
 const LIMIT: Duration = Duration::from_secs(180);
 
-/// How long to wait until the next look: longer and longer, since looking may take much of a busy machine's time.
+/// Returns how long to sleep before the next check. The pause grows, because frequent checks can
+/// take much of a busy machine's time.
 fn pause(start: Instant) -> Duration {
     (start.elapsed() / 16).clamp(Duration::from_millis(5), Duration::from_millis(50))
 }
 
-/// Returns what `condition` gives as soon as it gives something. Panics with `what` if that takes too long.
+/// Polls `condition` until it returns a value, and returns that value. Panics with `what` after
+/// three minutes.
 pub fn eventually<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {

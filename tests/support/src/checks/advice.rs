@@ -1,9 +1,11 @@
-//! Requests for plans and commands, for comparing a store with the reference.
+//! Random requests for notes, plans and commands, with which tests compare a store to the reference
+//! implementation.
 
 use n_and_i::partitions::{Note, Notes, Proposal, Request, Table, ViewReply, ViewRequest};
 use n_and_i::{ServerTime, WorkerId};
 
-/// Returns a request that `seed` selects, from the sender of `after`. Some are outdated, or name an unknown worker.
+/// Returns a request that `seed` selects, usually in the name of the worker that sent `after`. Some
+/// requests are deliberately outdated, or name an unknown worker.
 pub fn advice_request(
     notes: &mut Notes,
     table: Option<&Table>,

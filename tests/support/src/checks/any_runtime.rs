@@ -1,4 +1,5 @@
-//! What workers do on whichever runtime, to be held against each.
+//! Tests that every runtime adapter must pass. An adapter implements [`AnyRuntime`], and calls
+//! `any_runtime!` to generate them.
 #![allow(missing_docs, reason = "names of tests say what they are")]
 
 use std::convert::Infallible;
@@ -18,16 +19,16 @@ use crate::{Fault, Members, Server, changing_tasks, eventually, unique_name};
 
 const INTERVAL: Duration = Duration::from_millis(150);
 
-/// A runtime, as its adapter has it.
+/// The part of a runtime adapter that the tests need.
 pub trait AnyRuntime {
     /// Joins a group.
     fn discover<R: Registry, S>(registry: R, config: Config<S>) -> Peers<S>;
 
-    /// Runs a task to its end.
+    /// Spawns a task that runs to its end.
     fn spawn(task: impl Future<Output = ()> + Send + 'static);
 }
 
-/// Makes a test of everything that is here.
+/// Generates a `#[test]` for each check of this module, on the given runtime.
 #[macro_export]
 macro_rules! any_runtime {
     ($runtime:ty) => {
@@ -48,12 +49,12 @@ macro_rules! any_runtime {
     };
 }
 
-/// A group of its own.
+/// Returns the configuration of a group that no other test uses.
 fn config() -> Config {
     Config::new(unique_name("any-runtime"), INTERVAL).expect("a good name")
 }
 
-/// The next lease that is handed over.
+/// Blocks until the worker gets a lease, and returns it.
 pub fn lease(peers: &mut Peers) -> Lease {
     eventually("a lease is handed over", || {
         match pin!(peers.next()).poll(&mut Context::from_waker(Waker::noop())) {
@@ -78,7 +79,8 @@ pub fn a_stopped_worker_hands_over_one_last_idle_change_and_its_lease_is_dead<T:
     while let Some(change) = block_on(peers.next()) {
         last = Some(change);
     }
-    // A worker whose lease ran out first, since the machine is busy, is not told that it owns nothing again.
+    // On a busy machine, the lease may expire before the stop. The worker is then idle already, and
+    // gets no second change with `Stopped`.
     let reason = last.expect("there is one").reason();
     assert!(matches!(reason, Some(Reason::Stopped | Reason::Expired)), "{reason:?}");
     assert!(!held.is_live());
@@ -113,7 +115,7 @@ pub fn a_worker_whose_stream_is_dropped_registers_no_more<T: AnyRuntime>() {
     consuming.join().expect("the consumer does not panic");
     assert!(!held.is_some_and(|held| held.is_live()));
     members.lose(lost);
-    // Alone now.
+    // The remaining worker must end up alone in the group.
     assert_eq!(members.settled()[0].n(), 1);
     members.check();
 }
@@ -153,7 +155,8 @@ pub fn a_consumer_that_blocks_a_thread_of_its_own_does_not_matter_to_others<T: A
     let other = join::<T>(&mut members, &registry, &config);
     let mut peers = T::discover(registry, config);
     let blocked = lease(&mut peers);
-    // Nobody looks at this stream from here on, yet its worker goes on sharing with the other.
+    // Nobody polls `peers` from here on. Its driver must keep registering, so the other worker
+    // still counts two workers long after the blocked lease would have expired.
     let late = boot_time().saturating_add(blocked.remaining() + 5 * INTERVAL);
     eventually("the other worker goes on", || {
         members.lease(other).filter(|lease| boot_time() > late && lease.n() == 2)

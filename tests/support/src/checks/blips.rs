@@ -10,7 +10,7 @@ use crate::{FaultProxy, Members, RedisServer, eventually, retry_after_stall};
 
 const WORKERS: usize = 3;
 
-/// Makes this many of a proxy's next registrations fail.
+/// A function that makes a proxy fail this many of the next registrations.
 type Blip = fn(&FaultProxy, u32);
 
 const BLIPS: [(&str, Blip); 3] = [
@@ -47,14 +47,16 @@ fn suffer_blips(
     interval: Duration,
 ) -> Result<(), String> {
     let leases = members.settled();
-    // The first worker in the order loses its place if its retry is later than the second's turn.
+    // Strike the worker with index 0. Workers register in the order of their indices, so it loses
+    // its index if its retry comes after the second worker's turn.
     let first = leases.iter().position(|lease| lease.i() == 0).expect("one has the index 0");
     let proxy = &proxies[first];
     for (name, blip) in BLIPS {
         let (lost, connections) = (proxy.lost(), proxy.connections());
         blip(proxy, 1);
         eventually("a registration fails", || (proxy.lost() > lost).then_some(()));
-        // A second count or a new order would end leases within two intervals.
+        // If the retry was counted twice or has changed the order, leases end within two intervals.
+        // Wait a little longer than that.
         thread::sleep(5 * interval / 2);
         if let Some(ended) = leases.iter().find(|lease| !lease.is_live()) {
             return Err(format!("{name} ended the lease {ended}"));

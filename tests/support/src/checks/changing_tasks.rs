@@ -129,11 +129,13 @@ impl Board {
         may_finish: impl Fn() -> bool + Send + 'static,
     ) {
         let mut state = self.lock();
-        // The thread may have stalled since the run was polled.
+        // The thread may have stalled since the library started this run. Skip a run whose drain
+        // deadline has passed meanwhile, or the ledger would report a false overlap.
         if !may_finish() {
             return;
         }
-        // The previous run counts as running for as long as it may finish.
+        // If the previous run may still finish, keep its job open across `begin`, so that the
+        // ledger reports the overlap.
         let _previous = state.latest.remove(key).filter(|run| (run.may_finish)());
         let job = state.ledger.begin(worker, key.to_owned(), token);
         let run = Run { worker, version, may_finish: Box::new(may_finish), _job: job };

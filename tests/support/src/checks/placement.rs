@@ -9,7 +9,8 @@ use n_and_i::{Config, Handle, Partition, Partitions, Peers, WorkerState};
 
 use crate::{Ledger, eventually, unique_name};
 
-/// Work whose load and failures a test controls, and which checks that the turns of two owners never interleave.
+/// Work whose load and failures a test controls. It reports each step to a ledger, which checks
+/// that no partition has two owners.
 #[derive(Clone, Debug)]
 pub struct Workload {
     pace: Duration,
@@ -45,7 +46,8 @@ impl Workload {
         worker.status().partitions.iter().filter(|number| self.lock().hot.contains(number)).count()
     }
 
-    /// Returns how often a partition has changed its owner since the previous call. Fails after any overlap.
+    /// Returns how often a partition has changed its owner since the previous call. Fails after any
+    /// overlap.
     pub fn take_moves(&self) -> u32 {
         self.ledger.take_moves()
     }
@@ -86,9 +88,11 @@ pub fn partition_counts(workers: &[Handle]) -> Vec<usize> {
     workers.iter().map(|worker| worker.status().partitions.len()).collect()
 }
 
-/// Takes a group through an upgrade to load balancing, a hot spot, a drain across `lose_data`, and a failing worker.
+/// Takes a group through an upgrade to load balancing, a hot spot, a drain across `lose_data`, and
+/// a failing worker.
 ///
-/// `join` also receives the worker's index. Worker 0 does not opt in, so it may run an older version.
+/// `join` also receives the worker's index. Worker 0 does not opt in, so it may run an older
+/// version.
 pub fn check_placement(
     join: impl Fn(usize, Config<Partitions>) -> Peers<Partitions>,
     lose_data: impl FnOnce(),

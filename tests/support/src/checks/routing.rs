@@ -13,9 +13,11 @@ use crate::{eventually, unique_name};
 const PARTITIONS: i32 = 6;
 const ADDRESSES: [Option<&str>; 3] = [None, Some("10.0.0.7:8080"), Some("https://grüße/'; \\ %&")];
 
-/// Checks that three workers and a gateway agree on the owners: at first, after `lose_data`, and after a worker stops.
+/// Checks that three workers and a gateway agree on the owners: at first, after `lose_data`, and
+/// after a worker stops.
 ///
-/// `join` also receives the worker's index. Worker 0 uses no lookup feature, so it may run an older version.
+/// `join` also receives the worker's index. Worker 0 uses no lookup feature, so it may run an older
+/// version.
 pub fn check_routing(
     join: impl Fn(usize, Config<Partitions>) -> Peers<Partitions>,
     gateway: impl Fn(Config<Partitions>) -> Gateway,

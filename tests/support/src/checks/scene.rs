@@ -1,4 +1,4 @@
-//! A group of workers on Tokio that is watched through a fault.
+//! A group of workers on Tokio, with checks for its behaviour during and after a fault.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::wait::{eventually, eventually_async};
 
 const INTERVAL: Duration = Duration::from_millis(300);
 
-/// What all groups of the program log.
+/// The log events of all groups in this test binary.
 static LOG: LazyLock<Log> = LazyLock::new(|| {
     let log = Log::default();
     tracing::subscriber::set_global_default(log.clone()).expect("nobody else logs");
@@ -31,7 +31,8 @@ impl Scene {
     /// How many workers a scene has.
     pub const WORKERS: usize = 3;
 
-    /// Two workers share a registry, the third has one of its own.
+    /// Starts the workers, and waits until the group has settled. Two workers share a registry, and
+    /// the third has its own.
     pub async fn settled<R>(name: &str, mut registry: impl FnMut() -> R) -> Self
     where
         R: Registry + Clone,
@@ -58,14 +59,14 @@ impl Scene {
         &self.config
     }
 
-    /// The failures so far that mention this.
+    /// Returns the errors of the group's failed registrations that contain `text`.
     pub fn errors(&self, text: &str) -> Vec<String> {
         let failed = self.events("registration failed");
         let errors = failed.into_iter().map(|event| event.fields["error"].clone());
         errors.filter(|error| error.contains(text)).collect()
     }
 
-    /// Waits until each worker may have had such a failure.
+    /// Waits until as many registrations have failed with `text` as there are workers.
     pub async fn fails_with(&self, text: &str) {
         eventually_async(&format!("registrations fail with {text:?}"), || {
             (self.errors(text).len() >= Self::WORKERS).then_some(())
@@ -73,7 +74,8 @@ impl Scene {
         .await;
     }
 
-    /// Waits until the group owns everything again, with leases from after the interval `broken`.
+    /// Waits until the group owns everything again, with leases that were granted after the
+    /// interval with the number `broken`.
     pub async fn owns_again(&self, broken: u64) {
         let token = broken * self.config.group().terms().interval_millis();
         let token = i64::try_from(token).expect("it is a time");
@@ -86,7 +88,7 @@ impl Scene {
 
     /// Checks that the servers executed all registrations that were answered, and none twice.
     pub fn each_call_was_executed_once(&self, executed: impl Fn() -> u64) {
-        // Some may be under way at this moment.
+        // Retry the comparison, because a registration may have been executed and not yet logged.
         eventually("as many registrations were executed as were made", || {
             let answered = self.events("registration completed").len();
             let made = answered + self.errors("").len();
@@ -94,7 +96,11 @@ impl Scene {
         });
     }
 
-    /// Checks from this interval on, for a while, that nobody is counted who has given up.
+    /// Checks that the server counts no more workers than there are, as it would if it executed
+    /// requests that their senders have given up on.
+    ///
+    /// Waits until more than three intervals have passed since the interval `from`, and checks the
+    /// two latest closed counters.
     pub async fn no_ghosts(&self, server: &RedisServer, from: u64) {
         let later = || (self.present_interval(server) > from + 3).then_some(());
         eventually_async("some intervals pass", later).await;

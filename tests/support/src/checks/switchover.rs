@@ -9,9 +9,11 @@ use n_and_i::{Config, Gateway, Partitions, Peers};
 use super::routing::hold;
 use crate::{FaultProxy, RedisServer, eventually, unique_name};
 
-/// Checks that a gateway finds the worker on a new server, although its connection to the old one stays open.
+/// Checks that a gateway finds the worker on a new server, although its connection to the old one
+/// stays open.
 ///
-/// `join` starts a worker on the old server (0) or the new one (1). `switch` points the gateway's address at the new one.
+/// `join` starts a worker on the old server (0) or the new one (1). `switch` points the gateway's
+/// address at the new one.
 pub fn check_switchover(
     join: impl Fn(usize, Config<Partitions>) -> Peers<Partitions>,
     gateway: impl FnOnce(Config<Partitions>) -> Gateway,
@@ -26,7 +28,8 @@ pub fn check_switchover(
         eventually(&format!("the gateway names the {address} worker"), || {
             block_on(gateway.owner_of(&0)).ok()?.filter(|peer| peer.address() == Some(address))
         });
-        // The second stop is forced, so the worker stays in the table.
+        // Stop twice, which forces the stop. The worker then does not release its partitions, so
+        // the old server keeps naming it as the owner.
         handle.stop();
         handle.stop();
         let _ = thread.join().unwrap();
@@ -36,7 +39,8 @@ pub fn check_switchover(
     serve(1, "new");
 }
 
-/// Runs [`check_switchover`] for each fate of an old Redis primary. `join` and `gateway` get the port to connect to.
+/// Runs [`check_switchover`] for each fate of an old Redis primary. `join` and `gateway` get the
+/// port to connect to.
 pub fn check_redis_switchovers(
     join: impl Fn(u16, Config<Partitions>) -> Peers<Partitions>,
     gateway: impl Fn(u16, Config<Partitions>) -> Gateway,

@@ -17,12 +17,13 @@ pub struct Span {
     pub token: i64,
     /// When the consumer was handed it.
     pub from: Instant,
-    /// Until when it may finish its work, as far as is known.
+    /// The lease's drain deadline, or the time at which the worker stopped if that is earlier.
     pub until: Instant,
 }
 
 impl Span {
-    /// Checks every two spans that can have a task in common. A worker's next lease may begin while it drains.
+    /// Panics if two spans with a task in common break a rule of the ledger. Spans of one worker
+    /// may overlap, because its next lease may begin while it drains.
     pub(crate) fn check(spans: &[Self]) {
         for (position, a) in spans.iter().enumerate() {
             for b in &spans[position + 1..] {

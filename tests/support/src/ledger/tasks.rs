@@ -1,21 +1,21 @@
-//! Which tasks a lease covers, however its group shares.
+//! The tasks that a lease covers, in one form for pairs and for partitions.
 
 use std::fmt::Debug;
 
 use n_and_i::{Lease, Pairs, Partitions};
 
-/// Some of `of` equal parts of a group's tasks.
+/// The tasks whose id modulo `of` is among `parts`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Tasks {
-    /// An index, or partitions.
+    /// The `i` of a pair, or the numbers of the partitions.
     pub parts: Vec<i64>,
-    /// How many workers or partitions there are.
+    /// The `n` of a pair, or the partition count.
     pub of: i64,
 }
 
 /// A way of sharing: [`Pairs`] or [`Partitions`].
 pub trait Sharing: Clone + Debug + Send + Sync + 'static {
-    /// What a lease covers in a group with so many partitions.
+    /// Returns the tasks of a lease. `partitions` is the group's partition count, if it has one.
     fn tasks(lease: &Lease<Self>, partitions: Option<i32>) -> Tasks;
 }
 
@@ -33,14 +33,15 @@ impl Sharing for Partitions {
 }
 
 impl Tasks {
-    /// Whether a task can be among both.
+    /// Returns whether some task belongs to both. By the Chinese remainder theorem, two parts share
+    /// a task exactly if they are equal modulo the greatest common divisor of the two `of`.
     pub fn overlap(&self, other: &Self) -> bool {
         let common = divisor(self.of, other.of);
         let is_among = |part: &i64| other.parts.iter().any(|other| (part - other) % common == 0);
         self.parts.iter().any(is_among)
     }
 
-    /// Whether these are all tasks, each once.
+    /// Returns whether these sets together cover every task exactly once.
     pub fn are_all(tasks: &[Self]) -> bool {
         let Some(of) = tasks.first().map(|tasks| tasks.of) else { return true };
         let mut parts: Vec<i64> = tasks.iter().flat_map(|tasks| &tasks.parts).copied().collect();
@@ -49,7 +50,7 @@ impl Tasks {
     }
 }
 
-/// The greatest that both can be divided by.
+/// Returns the greatest common divisor.
 fn divisor(a: i64, b: i64) -> i64 {
     if b == 0 { a } else { divisor(b, a % b) }
 }

@@ -27,7 +27,8 @@ pub trait Clock: Send + Sync + 'static {
     }
 }
 
-/// An in-memory registry that can restart without its data, and whose clock can step. Clones are the same server.
+/// An in-memory registry that can restart without its data, and whose clock can step. Clones are
+/// the same server.
 #[derive(Clone)]
 pub struct Server<R = MemoryRegistry> {
     pub(super) clock: Arc<dyn Clock>,
@@ -41,7 +42,8 @@ impl<R: Clone> Server<R> {
         Self { clock: Arc::new(clock), ahead_millis: Arc::default(), data }
     }
 
-    /// Returns the registry itself, which has every capability and no fault. It does not follow a restart.
+    /// Returns the registry behind the links, which has every capability and no faults. After a
+    /// restart, the result still refers to the old data.
     pub fn registry(&self) -> R {
         self.data.lock().unwrap().clone()
     }
@@ -62,7 +64,8 @@ impl Server {
 
     /// Loses all data.
     pub fn restart(&self) {
-        // Without the data, or the registry would keep itself alive.
+        // Give the registry's clock a copy of the server without its data. Otherwise the registry
+        // would hold a reference to itself, and never be freed.
         let clock = Self { data: Arc::default(), ..self.clone() };
         *self.data.lock().unwrap() = MemoryRegistry::with_clock(move || clock.time());
     }

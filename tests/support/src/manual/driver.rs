@@ -12,7 +12,7 @@ use n_and_i::Handle;
 
 use super::Time;
 
-/// The driver of one worker. The consumer's end is apart, so that either may be dropped.
+/// The driver of one worker. It is separate from the worker's `Peers`, so a test can drop either.
 pub struct Driver {
     time: Time,
     polls: usize,
@@ -52,7 +52,8 @@ pub type Outcome = Result<(), &'static str>;
 
 /// A worker whose consumer is a run loop, such as `Peers::run` or `Peers::run_each`.
 pub struct Loop {
-    /// None once it has ended. A test takes it out to starve it.
+    /// The driver, or `None` once it has ended. A test can take it out, so that it is no longer
+    /// polled.
     pub driver: Option<Driver>,
     /// The run loop.
     pub run: Run,
@@ -104,7 +105,7 @@ impl Run {
         *self.0.borrow_mut() = State::Over(None);
     }
 
-    /// Returns none while the loop runs, or if it was cancelled.
+    /// Returns the loop's result, or `None` while it runs or if it was cancelled.
     pub fn outcome(&self) -> Option<Outcome> {
         match &*self.0.borrow() {
             State::Running(_) => None,

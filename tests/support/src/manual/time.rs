@@ -16,13 +16,14 @@ thread_local! {
     static STALL: RefCell<Option<Box<dyn FnOnce()>>> = const { RefCell::new(None) };
 }
 
-/// Sets what happens during a [`Fault::Stall`](crate::Fault::Stall): after the driver has read the clock, and before it
-/// uses the reading.
+/// Sets what happens during a [`Fault::Stall`](crate::Fault::Stall): after the driver has read the
+/// clock, and before it uses the reading.
 pub fn on_stall(stall: impl FnOnce() + 'static) {
     STALL.set(Some(Box::new(stall)));
 }
 
-/// The manual clock. Clones share their time. It reuses its timers, so a test can count a worker's allocations.
+/// The manual clock. Clones share their time. It reuses its timers, so a test can count a worker's
+/// allocations.
 #[derive(Clone, Default, Debug)]
 pub struct Time {
     state: Arc<Mutex<State>>,
@@ -30,11 +31,11 @@ pub struct Time {
 
 #[derive(Default, Debug)]
 struct State {
-    /// What the timers have counted.
+    /// The time that has passed for the timers.
     timers: Duration,
-    /// What the clock has counted besides.
+    /// The time spent in suspend, which the clock counts and the timers do not.
     suspended: Duration,
-    /// When to wake up, as the timers count, and whom; none once the sleep is over.
+    /// The deadline and the waker of each sleep, in the time of `timers`. `None` is a free slot.
     sleeps: Vec<Option<(Duration, Waker)>>,
     /// By how much the next sleep of the driver will be too short.
     early: Duration,
@@ -43,7 +44,7 @@ struct State {
 }
 
 impl Time {
-    /// Returns the time, without a stall.
+    /// Returns the time. Unlike `Runtime::now`, this never triggers a planned stall.
     pub fn reading(&self) -> Instant {
         let state = self.lock();
         Instant::from_elapsed(state.timers + state.suspended)
@@ -70,7 +71,7 @@ impl Time {
         for slot in 0..slots {
             let state = self.lock();
             let due = state.sleeps[slot].clone().filter(|(wake, _)| *wake <= state.timers);
-            // A waker may read the clock.
+            // Unlock before waking, because a waker may read the clock.
             drop(state);
             if let Some((_, waker)) = due {
                 waker.wake();
@@ -79,12 +80,12 @@ impl Time {
         by
     }
 
-    /// The computer sleeps: the clock goes on, the timers do not.
+    /// Simulates a suspend of the computer: the clock advances, but the timers do not.
     pub fn suspend(&self, duration: Duration) {
         self.lock().suspended += duration;
     }
 
-    /// The driver's next sleep will be too short.
+    /// Makes the driver's next sleep end early by this much.
     pub fn wake_early(&self, by: Duration) {
         self.lock().early = by;
     }
@@ -94,7 +95,8 @@ impl Time {
         self.lock().started
     }
 
-    /// Sleeps for somebody else than the driver.
+    /// Returns a sleep for other code than the driver. It does not count in
+    /// [`started`](Self::started), and never ends early.
     pub fn sleep_for(&self, duration: Duration) -> Sleep {
         let mut state = self.lock();
         let wake = state.timers + duration;

@@ -1,4 +1,4 @@
-//! A Redis Cluster of the test's own.
+//! A private Redis Cluster for one test.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -8,8 +8,8 @@ use crate::wait::{eventually, unique_name};
 
 const PRIMARIES: usize = 3;
 const SLOTS: usize = 16_384;
-/// After how many milliseconds of silence a node counts as failed. A stall of the machine
-/// should not.
+/// After how many milliseconds of silence a node counts as failed. It is long enough that a stall
+/// of the machine rarely causes a failover.
 const NODE_TIMEOUT: &str = "2000";
 const MEET_AGAIN: Duration = Duration::from_secs(5);
 
@@ -24,7 +24,7 @@ pub struct RedisCluster {
 struct Node {
     server: RedisServer,
     id: String,
-    /// Neither killed nor suspended.
+    /// Whether the node is neither killed nor suspended.
     live: bool,
 }
 
@@ -42,8 +42,8 @@ impl RedisCluster {
         Self::with_replicas(0)
     }
 
-    /// Starts a cluster of three primaries, the first of which have a replica each: node 3 is that
-    /// of node 0.
+    /// Starts a cluster of three primaries, of which the first `replicas` have one replica each.
+    /// Node 3 is the replica of node 0, and so on.
     pub fn with_replicas(replicas: usize) -> Self {
         assert!(replicas <= PRIMARIES, "one replica for each primary at most");
         let nodes = (0..PRIMARIES + replicas).map(|_| Node::start()).collect();
@@ -57,7 +57,8 @@ impl RedisCluster {
 
     fn join(&self) {
         for (number, node) in self.nodes.iter().enumerate() {
-            // Otherwise they all have the same and need time to sort that out.
+            // Give each node its own epoch. Otherwise all start with the same one, and need time to
+            // resolve the collision.
             let epoch = (number + 1).to_string();
             node.server.command::<String>(&["CLUSTER", "SET-CONFIG-EPOCH", &epoch]);
         }
@@ -72,8 +73,8 @@ impl RedisCluster {
         }
         let mut met = Instant::now();
         eventually("the nodes form a cluster", || {
-            // A handshake that is not over within the node timeout is forgotten, and a busy machine
-            // may take longer. Who knows the other already takes no notice.
+            // Repeat `CLUSTER MEET`. Redis forgets a handshake that takes longer than the node
+            // timeout, which can happen on a busy machine. Nodes that have met ignore the repeat.
             if met.elapsed() > MEET_AGAIN {
                 self.meet();
                 met = Instant::now();
@@ -97,7 +98,8 @@ impl RedisCluster {
         });
     }
 
-    /// A node's server. Kill and suspend it through the cluster.
+    /// Returns a node's server. Kill and suspend it through the cluster's methods, so that the
+    /// cluster knows which nodes are live.
     pub fn node(&self, number: usize) -> &RedisServer {
         &self.nodes[number].server
     }
@@ -144,7 +146,7 @@ impl RedisCluster {
         node.server.kill();
     }
 
-    /// Starts the killed node again. It knows from its directory who it was.
+    /// Restarts a killed node. It reads its identity from its directory.
     pub fn restart(&mut self, number: usize) {
         let node = &mut self.nodes[number];
         node.server.restart();
@@ -163,20 +165,20 @@ impl RedisCluster {
         self.nodes[number].live = true;
     }
 
-    /// Has the replica take over from its live primary, in agreement with it. Returns when all
-    /// know.
+    /// Promotes a replica in a manual failover, while its primary is still live. Returns when all
+    /// nodes know the new primary.
     pub fn promote(&self, replica: usize) {
         self.node(replica).command::<String>(&["CLUSTER", "FAILOVER"]);
         eventually("the replica is promoted", || {
             let role: Vec<redis::Value> = self.node(replica).command(&["ROLE"]);
             let promoted = role[0] == redis::Value::BulkString(b"master".to_vec());
-            // The old primary may go on for a while.
+            // Wait for all nodes to agree, because the old primary may keep its role for a while.
             (promoted && self.agrees()).then_some(())
         });
     }
 
-    /// Waits until the live nodes agree that the slot is served by another node than this, which
-    /// they can do only after the failed one was replaced.
+    /// Waits until the live nodes agree that a replica has replaced the node `from` as the slot's
+    /// primary. Returns the new primary.
     pub fn failed_over(&self, slot: usize, from: usize) -> usize {
         eventually("a replica takes over", || {
             let primary = self.primary(slot)?;
@@ -184,7 +186,7 @@ impl RedisCluster {
         })
     }
 
-    /// Waits until the live nodes agree on who serves what and say that all is well.
+    /// Waits until the live nodes agree on the owner of each slot, and report a healthy cluster.
     pub fn settled(&self) {
         eventually("the cluster is well", || self.agrees().then_some(()));
     }
@@ -195,8 +197,8 @@ impl RedisCluster {
         info.contains("role:slave") && info.contains("master_link_status:up")
     }
 
-    /// Has clients sent to another port of 127.0.0.1 when they look for this node, which is
-    /// restarted for that: Redis 6.2 takes it only then.
+    /// Makes the node announce another port of 127.0.0.1 to clients. This restarts the node,
+    /// because Redis 6.2 accepts the setting only at startup.
     pub fn announce(&mut self, number: usize, port: u16) {
         self.kill(number);
         let options = ["--cluster-announce-port", &port.to_string()];
@@ -219,7 +221,7 @@ impl RedisCluster {
         migration
     }
 
-    /// Whether all live nodes say that all is well and know the same about each other.
+    /// Returns whether all live nodes report a healthy cluster, and have the same view of it.
     fn agrees(&self) -> bool {
         let mut views = self.live().map(|server| {
             let info: String = server.command(&["CLUSTER", "INFO"]);
@@ -243,8 +245,8 @@ impl RedisCluster {
 
 impl Node {
     fn start() -> Self {
-        // The bus has the port that is 10000 higher. A start that fails because there is none or
-        // because it is taken is made again on other ports.
+        // The cluster bus listens on the node's port plus 10000. If that port is taken, the start
+        // fails, and `start_with` retries on another port.
         let options = ["--cluster-enabled", "yes", "--cluster-node-timeout", NODE_TIMEOUT];
         let server = RedisServer::start_with(&options);
         let id = server.command(&["CLUSTER", "MYID"]);
@@ -262,13 +264,13 @@ pub struct SlotMigration<'a> {
 }
 
 impl SlotMigration<'_> {
-    /// The keys of the slot that are still where they were.
+    /// Returns the slot's keys that are still on the source node.
     pub fn keys(&self) -> Vec<String> {
         let slot = self.slot.to_string();
         self.source().command(&["CLUSTER", "GETKEYSINSLOT", &slot, "1000"])
     }
 
-    /// Moves one key. Whether it was there.
+    /// Moves one key. Returns whether it was on the source node.
     pub fn move_key(&self, key: &str) -> bool {
         let port = self.target().port().to_string();
         let words = ["MIGRATE", "127.0.0.1", &port, key, "0", "10000"];
@@ -285,12 +287,12 @@ impl SlotMigration<'_> {
         self.set(self.from, &["NODE", id]);
     }
 
-    /// The node that has the slot until the end.
+    /// Returns the node that owns the slot until the migration finishes.
     pub fn source(&self) -> &RedisServer {
         self.cluster.node(self.from)
     }
 
-    /// The node that gets it.
+    /// Returns the node that receives the slot.
     pub fn target(&self) -> &RedisServer {
         self.cluster.node(self.to)
     }
@@ -302,13 +304,13 @@ impl SlotMigration<'_> {
     }
 }
 
-/// What a node knows about all, by their ids. None while it cannot be asked.
+/// Returns a node's view of all nodes, by id, or `None` if the node does not answer.
 fn known_nodes(server: &RedisServer) -> Option<BTreeMap<String, View>> {
     let text: String = server.try_command(&["CLUSTER", "NODES"]).ok()?;
     let nodes = text.lines().filter_map(|line| {
         let words: Vec<&str> = line.split(' ').collect();
         let [id, _, flags, primary, _, _, _, _, slots @ ..] = words.as_slice() else { return None };
-        // In brackets is what moves.
+        // Skip the entries in brackets, which describe slots that are being migrated.
         let slots = slots.iter().filter(|slots| !slots.starts_with('['));
         let view = View {
             flags: flags.trim_start_matches("myself,").to_owned(),

@@ -15,15 +15,15 @@ pub enum FailsAt {
     Query,
 }
 
-/// Starts a pooler that sends every client this SQLSTATE and message, until the process ends. Returns its port on
-/// 127.0.0.1.
+/// Starts a pooler that sends every client this SQLSTATE and message, until the process ends.
+/// Returns its port on 127.0.0.1.
 pub fn failing_pooler(at: FailsAt, code: &str, message: impl AsRef<[u8]>) -> u16 {
     let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a free port");
     let port = listener.local_addr().expect("it is bound").port();
     let fields = [b"SFATAL\0C", code.as_bytes(), b"\0M", message.as_ref(), b"\0\0"].concat();
     thread::spawn(move || {
         for client in listener.incoming().flatten() {
-            // A client may leave at any time.
+            // Ignore errors, because a client may disconnect at any time.
             let _ = serve(client, at, &fields);
         }
     });
@@ -35,7 +35,8 @@ fn serve(mut client: TcpStream, at: FailsAt, fields: &[u8]) -> io::Result<()> {
         client.write_all(b"N")?;
     }
     if at == FailsAt::Query {
-        // AuthenticationOk and ReadyForQuery.
+        // Accept the login with `AuthenticationOk` and `ReadyForQuery`, and read the first
+        // statement.
         client.write_all(&[message(b'R', &[0; 4]), message(b'Z', b"I")].concat())?;
         client.read_exact(&mut [0])?;
         read_body(&mut client)?;

@@ -1,19 +1,23 @@
 //! Ports for the servers that tests start.
+//!
+//! Tests run in parallel processes, and some restart their server on the same port. Asking the
+//! system for a free TCP port would not reserve it while the server is down. So a test reserves a
+//! number by binding the UDP port, and leaves the TCP port to its server.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::net::{TcpListener, UdpSocket};
 
-/// Below those that systems give to clients, which could otherwise get the port of a server that is
-/// down for a while. Nodes of a cluster also take the port that is 10000 higher.
+/// The first port to use. The range lies below the ephemeral ports, or a client could get the port
+/// of a server that is down for a while. Cluster nodes also use their port plus 10000.
 const FIRST: u16 = 10_000;
 const COUNT: u16 = 10_000;
 
-/// A port of 127.0.0.1 that no other test has, in this process or in another, for as long as this
-/// lives: also while the server that it is for is down.
+/// A port of 127.0.0.1 that no other test in any process can claim while this value lives, even
+/// while the port's server is down.
 #[derive(Debug)]
 pub struct Port {
     number: u16,
-    // Servers of tests do not use UDP, so who has the port there has it among the tests.
+    // The UDP socket with the same number is the lock. No test server uses UDP itself.
     _claim: UdpSocket,
 }
 

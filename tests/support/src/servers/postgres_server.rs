@@ -1,4 +1,4 @@
-//! A PostgreSQL server of the test's own.
+//! A private PostgreSQL server for tests.
 
 use std::env;
 use std::fs::{self, File, Permissions};
@@ -18,8 +18,8 @@ use crate::wait::eventually;
 /// The user `nobody`. PostgreSQL refuses to run as root.
 const NOBODY: u32 = 65_534;
 
-/// A running `postgres` on a free port of the loopback interface with a directory of its own. Both are gone when this is
-/// dropped. The user `postgres` needs no password.
+/// A running `postgres` with its own directory, on a free loopback port. Dropping this kills the
+/// server and deletes the directory. The user `postgres` needs no password.
 #[derive(Debug)]
 pub struct PostgresServer {
     child: Option<Child>,
@@ -29,7 +29,8 @@ pub struct PostgresServer {
 }
 
 impl PostgresServer {
-    /// One for all tests of this process that want one at the same time. Use a database of your own there.
+    /// Returns a server that the concurrent tests of this process share. Each test must use its own
+    /// database there.
     pub fn shared() -> Arc<Self> {
         static PRESENT: Mutex<Weak<PostgresServer>> = Mutex::new(Weak::new());
         let mut present = PRESENT.lock().unwrap_or_else(PoisonError::into_inner);
@@ -50,8 +51,8 @@ impl PostgresServer {
         Self::start_on(options, create_data)
     }
 
-    /// Like [`start_with`](Self::start_with), with these names and contents of files in the data directory, such as
-    /// `pg_hba.conf` or `server.crt`.
+    /// Like [`start_with`](Self::start_with), with these names and contents of files in the data
+    /// directory, such as `pg_hba.conf` or `server.crt`.
     pub fn start_with_files(options: &[&str], files: &[(&str, &str)]) -> Self {
         Self::start_on(options, |data| {
             create_data(data);
@@ -110,15 +111,16 @@ impl PostgresServer {
         format!("postgres://postgres@127.0.0.1:{}/{database}", self.port())
     }
 
-    /// Returns a command for a client program such as `pg_dump`, connected to `database`. Its working directory is
-    /// writable and is deleted with the server.
+    /// Returns a command for a client program such as `pg_dump`, connected to `database`. Its
+    /// working directory is writable and is deleted with the server.
     pub fn client(&self, name: &str, database: &str) -> Command {
         let mut command = program(name);
         command.current_dir(self.directory.path()).args(["--dbname", &self.url(database)]);
         command
     }
 
-    /// The process whose children are the others.
+    /// Returns the process id of the postmaster, which is the parent of the server's other
+    /// processes.
     pub fn pid(&self) -> u32 {
         self.child.as_ref().expect("the server runs").id()
     }
@@ -128,7 +130,7 @@ impl PostgresServer {
         self.end(Signal::QUIT);
     }
 
-    /// Stops the server in order. It closes all connections.
+    /// Shuts the server down cleanly, which closes all connections.
     pub fn stop(&mut self) {
         self.end(Signal::INT);
     }
@@ -157,7 +159,7 @@ impl PostgresServer {
         }
     }
 
-    /// Whether the server came up.
+    /// Starts the server, and returns whether it came up.
     fn launch(&mut self) -> bool {
         let log = File::create(self.log_file()).expect("a log file");
         let mut server = program("postgres");
@@ -208,8 +210,8 @@ impl Drop for PostgresServer {
     }
 }
 
-/// Creates a data directory. `initdb` costs more CPU time than most tests, so the tests of one run share its result at
-/// the path in `POSTGRES_TEMPLATE`.
+/// Creates a data directory. `initdb` costs more CPU time than most tests, so the tests of one run
+/// share its result at the path in `POSTGRES_TEMPLATE`.
 fn create_data(data: &Path) {
     let template = env::var_os("POSTGRES_TEMPLATE").map(PathBuf::from);
     if let Some(template) = template.as_ref().filter(|template| template.exists()) {
@@ -223,7 +225,7 @@ fn create_data(data: &Path) {
         let staging = TempDir::new_in(template.with_file_name("")).expect("a temporary directory");
         let staged = staging.path().join("data");
         copy(data, &staged);
-        // Fails if another test was first.
+        // The rename fails if another test has stored the template first, which is fine.
         let _ = fs::rename(staged, template);
     }
 }
@@ -235,7 +237,8 @@ fn copy(source: &Path, destination: &Path) {
     run(command);
 }
 
-/// One of the server's programs, which does not run as root.
+/// Returns a command for one of PostgreSQL's programs. If the tests run as root, it runs as
+/// `nobody`.
 fn program(name: &str) -> Command {
     let Some(directory) = programs() else {
         panic!(
@@ -250,7 +253,7 @@ fn program(name: &str) -> Command {
     command
 }
 
-/// Where they are. Debian does not have them in the path.
+/// Returns the directory of PostgreSQL's programs. Debian does not put them on the `PATH`.
 fn programs() -> Option<PathBuf> {
     if let Some(directory) = env::var_os("POSTGRES_BIN") {
         return Some(directory.into());

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering};
 use std::thread;
 
-/// Stands between a client and a server on the loopback interface.
+/// A proxy between clients and a server, on the loopback interface.
 ///
-/// Its threads end with the process; its connections with their ends.
+/// Its listener runs until the process exits. Each connection lasts until the client or the server
+/// closes it.
 #[derive(Debug)]
 pub struct FaultProxy {
     port: u16,
@@ -22,7 +23,8 @@ struct State {
     requests_to_lose: AtomicU32,
     requests_to_refuse: AtomicU32,
     lost: AtomicU32,
-    /// Connections of earlier ages are silent.
+    /// How often `silence` was called. A connection that was opened at a lower value drops all
+    /// data.
     age: AtomicU32,
     silences_new: AtomicBool,
     connections: AtomicU32,
@@ -51,26 +53,26 @@ impl FaultProxy {
         self.port
     }
 
-    /// Loses the next answers that contain a registration that was counted: each time the
-    /// request was executed and the client's connection is closed instead of answered.
+    /// Loses the replies to the next `count` successful registrations. The server executes each
+    /// request, and the proxy closes the client's connection instead of forwarding the reply.
     pub fn lose_replies(&self, count: u32) {
         self.state.to_lose.store(count, Ordering::SeqCst);
     }
 
-    /// Loses the next calls of a script: each time the client's connection is closed, and the server
-    /// sees nothing.
+    /// Loses the next calls of a script: each time the client's connection is closed, and the
+    /// server sees nothing.
     pub fn lose_requests(&self, count: u32) {
         self.state.requests_to_lose.store(count, Ordering::SeqCst);
     }
 
-    /// Answers the next calls of a script with `LOADING`. The server runs another script instead, which
-    /// returns that error, so that the replies stay in order.
+    /// Answers the next calls of a script with `LOADING`. The server runs another script instead,
+    /// which returns that error, so that the replies stay in order.
     pub fn answer_loading(&self, count: u32) {
         self.state.requests_to_refuse.store(count, Ordering::SeqCst);
     }
 
-    /// From now on the connections that are open stay so and carry nothing, as if the other end
-    /// had gone without a word. New ones work.
+    /// Makes the open connections drop all data without closing, as if the other end had vanished.
+    /// New connections work.
     pub fn silence(&self) {
         self.state.age.fetch_add(1, Ordering::SeqCst);
     }
@@ -106,7 +108,7 @@ enum Fate {
     Passed,
     Swallowed,
     Replaced(Vec<u8>),
-    /// And both ends are closed.
+    /// The bytes are dropped, and both connections are closed.
     Lost,
 }
 
@@ -164,7 +166,9 @@ fn forward(client: TcpStream, server: TcpStream, state: Arc<State>) {
                 return Fate::Swallowed;
             }
             let says = |word: &[u8]| position_of(word, answer).is_some();
-            // The last two are leases that go on, and that begin.
+            // These words begin the scripts' successful replies: `ok` for a registration or a lease
+            // request, `same` for a renewal without changes, and `era` for a new epoch of the lease
+            // table.
             let counted = says(b"ok ") || says(b"same ") || says(b"era ");
             if counted && state.take_fault(&state.to_lose) { Fate::Lost } else { Fate::Passed }
         });
@@ -182,7 +186,7 @@ fn pump(mut from: TcpStream, mut to: TcpStream, mut fate: impl FnMut(&[u8]) -> F
             Fate::Passed | Fate::Replaced(_) | Fate::Lost => break,
         }
     }
-    // They may be closed already.
+    // Ignore errors, because either connection may be closed already.
     let _ = from.shutdown(Shutdown::Both);
     let _ = to.shutdown(Shutdown::Both);
 }

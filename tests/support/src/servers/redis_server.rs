@@ -1,4 +1,4 @@
-//! A Redis server of the test's own.
+//! A private Redis server for one test.
 
 use std::env;
 use std::ffi::OsString;
@@ -12,8 +12,8 @@ use tempfile::TempDir;
 use super::port::Port;
 use crate::wait::eventually;
 
-/// A running `redis-server` on a free port of the loopback interface with a directory of its
-/// own. Both are gone when this is dropped.
+/// A running `redis-server` with its own directory, on a free loopback port. Dropping this kills
+/// the server and deletes the directory.
 #[derive(Debug)]
 pub struct RedisServer {
     child: Option<Child>,
@@ -33,7 +33,7 @@ impl RedisServer {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let options = options.iter().map(ToString::to_string).collect();
         let mut server = Self { child: None, directory, port: Port::claim(), options };
-        // Somebody who is no test can take the port before the server does.
+        // Retry, because a program other than the tests can take the port before the server does.
         for _ in 0..10 {
             if server.launch() {
                 return server;
@@ -63,12 +63,12 @@ impl RedisServer {
         redis::Client::open(self.url()).expect("a well-formed address")
     }
 
-    /// Runs one command on a connection of its own.
+    /// Runs one command on a new connection, and panics if it fails.
     pub fn command<T: redis::FromRedisValue>(&self, words: &[&str]) -> T {
         self.try_command(words).unwrap_or_else(|error| panic!("{words:?}: {error}"))
     }
 
-    /// Runs one command on a connection of its own.
+    /// Runs one command on a new connection, and returns its result.
     pub fn try_command<T: redis::FromRedisValue>(&self, words: &[&str]) -> redis::RedisResult<T> {
         try_command(&self.url(), words)
     }
@@ -84,7 +84,8 @@ impl RedisServer {
         Duration::from_secs(seconds) + Duration::from_micros(micros)
     }
 
-    /// How often a command ran, scripts' calls included, as the server counts it. `name` in lower case.
+    /// Returns how often the server has run a command, including calls from scripts. `name` must be
+    /// in lower case.
     pub fn calls(&self, name: &str) -> u64 {
         let stats: String = self.command(&["INFO", "commandstats"]);
         let start = format!("cmdstat_{name}:calls=");
@@ -135,12 +136,13 @@ impl RedisServer {
         kill_process(Pid::from_child(child), signal).expect("the server's process takes signals");
     }
 
-    /// Whether the server came up.
+    /// Starts the server, and returns whether it came up.
     fn launch(&mut self) -> bool {
         self.launch_with(&[], true)
     }
 
-    /// Whether the server came up, with more options, and has `loaded` if so.
+    /// Starts the server with extra options, and returns whether it came up. If `loaded` is true,
+    /// also waits until the server has loaded its data.
     fn launch_with(&mut self, options: &[&str], loaded: bool) -> bool {
         let log = std::fs::File::create(self.log_file()).expect("a log file");
         let child = Command::new(program())
@@ -159,7 +161,8 @@ impl RedisServer {
             }
             match self.try_command::<String>(&["PING"]) {
                 Ok(_) => Some(true),
-                // Up, if only to refuse: no password was given, or it is still loading.
+                // An error reply also shows that the server is up: it may want a password.
+                // `LOADING` counts only if the caller does not wait for the data.
                 Err(error) if error.code().is_some_and(|code| !loaded || code != "LOADING") => {
                     Some(true)
                 }

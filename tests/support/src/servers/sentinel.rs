@@ -18,7 +18,7 @@ const NAME: &str = "primary";
 /// They are gone when this is dropped.
 #[derive(Debug)]
 pub struct SentinelSetup {
-    // Dropped first, so that nothing is failed over at the end.
+    // Declared first, so that the sentinels are dropped before the servers and start no failover.
     sentinels: Vec<Sentinel>,
     servers: Vec<RedisServer>,
 }
@@ -37,7 +37,8 @@ impl SentinelSetup {
     pub fn start() -> Self {
         for _ in 0..10 {
             let setup = Self::launch();
-            // A machine that stands still for a second meanwhile may have cost the primary its place.
+            // Start over if the sentinels have already replaced server 0. A stall of the machine
+            // for a second during the launch is enough for that.
             if setup.primary() == Some(0) {
                 return setup;
             }
@@ -46,7 +47,7 @@ impl SentinelSetup {
     }
 
     fn launch() -> Self {
-        // Without a delay replicas follow a new primary at once.
+        // Turn the sync delay off, so that replicas follow a new primary at once.
         let options = ["--min-replicas-to-write", "1", "--repl-diskless-sync-delay", "0"];
         let servers: Vec<_> = (0..3).map(|_| RedisServer::start_with(&options)).collect();
         let port = servers[0].port().to_string();
@@ -101,7 +102,7 @@ impl SentinelSetup {
         })
     }
 
-    /// Has the sentinels replace the primary although it is well.
+    /// Makes the sentinels replace the primary although it is healthy.
     pub fn fail_over(&self) {
         self.sentinels[0].try_command::<String>(&["SENTINEL", "FAILOVER", NAME]).unwrap();
     }
@@ -114,7 +115,7 @@ impl SentinelSetup {
     fn replicas(&self) -> usize {
         let Some(primary) = self.primary() else { return 0 };
         let info = self.servers[primary].try_command::<String>(&["INFO", "replication"]);
-        // Those that count for `min-replicas-to-write`.
+        // Count only the replicas that satisfy `min-replicas-to-write`.
         let count = |info: String| {
             let mut lines = info.lines();
             lines.find_map(|line| line.strip_prefix("min_slaves_good_slaves:")?.parse().ok())
@@ -127,7 +128,7 @@ impl Sentinel {
     /// Starts a sentinel for the primary at this port, with more lines for its configuration file.
     /// Alone it lacks the quorum for a failover.
     pub fn watching(primary: u16, settings: &str) -> Self {
-        // Somebody who is no test can take the port before the sentinel does.
+        // Retry, because a program other than the tests can take the port before the sentinel does.
         for _ in 0..10 {
             if let Some(sentinel) = Self::launch(primary, settings) {
                 return sentinel;
@@ -205,14 +206,15 @@ impl Sentinel {
     }
 
     fn primary(&self) -> Option<u16> {
-        // What redis-rs goes by. GET-MASTER-ADDR-BY-NAME says so sooner, while the other replicas
-        // are still to follow.
+        // Ask with `SENTINEL MASTER`, which is what redis-rs goes by. `GET-MASTER-ADDR-BY-NAME`
+        // names a new primary sooner, before the other replicas follow it.
         let known: HashMap<String, String> =
             self.try_command(&["SENTINEL", "MASTER", NAME]).ok()?;
         known.get("port")?.parse().ok()
     }
 
-    /// Whether it has met the other two and knows both replicas, so that it can fail over.
+    /// Returns whether the sentinel knows the other two sentinels and both replicas, so that it can
+    /// fail over.
     fn knows_all(&self) -> bool {
         let info = self.try_command::<String>(&["INFO", "sentinel"]).unwrap_or_default();
         info.contains("status=ok") && info.contains("slaves=2,sentinels=3")
