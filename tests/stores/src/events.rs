@@ -9,14 +9,17 @@ const STEP: Duration = Duration::from_millis(50);
 
 /// Returns settled groups with 24 partitions, at different phases of their renewals and sweeps.
 fn groups<S: Store>(workers: usize) -> impl Iterator<Item = World<S>> {
-    groups_with(workers, 0)
+    let bare_percent = 0;
+    groups_with(workers, bare_percent)
 }
 
 /// Like `groups`, with this percentage of bare machines.
 fn groups_with<S: Store>(workers: usize, bare_percent: u64) -> impl Iterator<Item = World<S>> {
     (0..S::PHASES).map(move |phase| {
         println!("phase {phase}");
-        let mut world = World::calm(1, 24);
+        let seed = 1;
+        let partitions = 24;
+        let mut world = World::calm(seed, partitions);
         world.bare_percent = bare_percent;
         let mut world = world.settle(workers);
         world.run(INTERVAL * 2 * phase / S::PHASES);
@@ -86,7 +89,9 @@ pub fn a_cold_start_overloads_nobody<S: Store>() {
         world.run(SECOND * 4);
         start_six(&mut world);
     }
-    start_six(&mut World::<S>::calm(1, 24));
+    let seed = 1;
+    let partitions = 24;
+    start_six(&mut World::<S>::calm(seed, partitions));
 }
 
 pub fn a_lone_worker_soon_owns_everything_after_a_cold_start<S: Store>() {
@@ -102,7 +107,8 @@ pub fn a_lone_worker_soon_owns_everything_after_a_cold_start<S: Store>() {
 }
 
 pub fn a_group_follows_a_plan_through_data_loss_and_returns_to_counts<S: Store>() {
-    for mut world in groups_with::<S>(3, 100) {
+    let bare_percent = 100;
+    for mut world in groups_with::<S>(3, bare_percent) {
         for (worker, planned) in [(1, "0-19"), (2, "20-99"), (3, "")] {
             world.plan(worker, Some(planned.parse().unwrap()));
             world.finish(worker);

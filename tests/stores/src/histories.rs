@@ -3,7 +3,7 @@
 use n_and_i_core::partitions::{Answer, Era, PartitionSet, Request, Says, Table};
 use n_and_i_core::{ServerTime, WorkerId};
 
-use crate::world::{Faults, INTERVAL, Store, World, seeds, terms};
+use crate::world::{Faults, INTERVAL, Size, Store, World, seeds, terms};
 
 /// Runs small and large random groups under worker, network and server faults. `is_sure` decides per seed whether the
 /// server detects data loss.
@@ -132,6 +132,8 @@ pub fn lose_scattered<S: Store>() {
 pub fn go_back_to_a_claim<S: Store>() {
     let mut both = S::default();
     let mut at = 1_800_000_000_000_000;
+    let first_server = 1;
+    let second_server = 2;
     let mut ask = |both: &mut S, request: &mut Request, server| {
         at += 10_000;
         request.number += 1;
@@ -147,21 +149,25 @@ pub fn go_back_to_a_claim<S: Store>() {
     };
     let [mut first, mut second] =
         [1, 2].map(|id| Request::new(WorkerId::from_u128(id << 64), Says::Claims));
-    ask(&mut both, &mut first, 1);
+    ask(&mut both, &mut first, first_server);
     second.era = first.era;
     first.had = "0-1".parse().unwrap();
     second.had = "2-3".parse().unwrap();
-    ask(&mut both, &mut first, 1);
-    let Answer::Renewed(claimed) = ask(&mut both, &mut second, 1) else { panic!("it claims") };
+    ask(&mut both, &mut first, first_server);
+    let Answer::Renewed(claimed) = ask(&mut both, &mut second, first_server) else {
+        panic!("it claims")
+    };
     let state = both.state();
 
     first.over = claimed.number;
-    ask(&mut both, &mut first, 1);
+    ask(&mut both, &mut first, first_server);
     second.revision = 0;
-    let Answer::Renewed(back) = ask(&mut both, &mut second, 1) else { panic!("it is back") };
+    let Answer::Renewed(back) = ask(&mut both, &mut second, first_server) else {
+        panic!("it is back")
+    };
     assert!(back.has.unwrap().partitions.is_empty());
     both.go_back(&state);
-    assert!(matches!(ask(&mut both, &mut second, 2), Answer::NewEra { .. }));
+    assert!(matches!(ask(&mut both, &mut second, second_server), Answer::NewEra { .. }));
 }
 
 /// Sets up two members, of which the first owns all twelve partitions. Returns that member's latest request.
@@ -196,7 +202,7 @@ impl Rollout {
 /// A [`Rollout`] and its rollback idle and move exactly as many partitions as two rolling updates within one version.
 pub fn upgrade_and_roll_back<S: Store>() {
     fn cost<S: Store>() -> (std::time::Duration, u32) {
-        let mut world: World<S> = World::settled(3, 12);
+        let mut world: World<S> = World::settled(Size { workers: 3, partitions: 12 });
         for worker in 1..=6 {
             world.start();
             world.run(INTERVAL / 2);
@@ -211,7 +217,7 @@ pub fn upgrade_and_roll_back<S: Store>() {
 
 /// A current worker drains and resumes beside released ones, and is rolled back while it is drained.
 pub fn drain_during_a_rollout<S: Store>() {
-    let mut world: World<S> = World::settled(6, 60);
+    let mut world: World<S> = World::settled(Size { workers: 6, partitions: 60 });
     let mut step = |change: fn(&mut World<S>), owned: &[u32]| {
         change(&mut world);
         world.run(INTERVAL * 5);

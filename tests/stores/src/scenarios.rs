@@ -9,13 +9,17 @@ use crate::world::Store;
 
 const PARTITIONS: u32 = 12;
 
+const fn seconds(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+
 struct Worker {
     terms: Terms,
     request: Request,
 }
 
-fn worker(id: u128, interval_seconds: u64, says: Says) -> Worker {
-    let terms = Terms::new(Duration::from_secs(interval_seconds), PARTITIONS).unwrap();
+fn worker(id: u128, interval: Duration, says: Says) -> Worker {
+    let terms = Terms::new(interval, PARTITIONS).unwrap();
     Worker { terms, request: Request::new(WorkerId::from_u128(id << 64), says) }
 }
 
@@ -27,9 +31,9 @@ struct Scene<S> {
 
 impl<S: Store> Scene<S> {
     /// Returns a store and its only member, which owns every partition.
-    fn with_owner(interval_seconds: u64) -> (Self, Worker) {
+    fn with_owner(interval: Duration) -> (Self, Worker) {
         let mut scene = Self { store: S::default(), millis: 1_800_000_000_000, server: 1 };
-        let mut owner = worker(1, interval_seconds, Says::Stays);
+        let mut owner = worker(1, interval, Says::Stays);
         scene.acquire(&mut owner);
         (scene, owner)
     }
@@ -85,16 +89,16 @@ impl<S: Store> Scene<S> {
 }
 
 pub fn a_shorter_interval_does_not_expire_a_live_table<S: Store>() {
-    let (mut scene, mut owner) = Scene::<S>::with_owner(30);
+    let (mut scene, mut owner) = Scene::<S>::with_owner(seconds(30));
     scene.millis += 6_200;
-    scene.assert_refused(&mut worker(2, 1, Says::Stays), &owner);
+    scene.assert_refused(&mut worker(2, seconds(1), Says::Stays), &owner);
     assert_eq!(scene.renew(&mut owner).has, None);
 }
 
 pub fn a_clock_step_does_not_admit_other_terms<S: Store>() {
-    let (mut scene, owner) = Scene::<S>::with_owner(5);
+    let (mut scene, owner) = Scene::<S>::with_owner(seconds(5));
     scene.millis += 31_000;
-    let mut newcomer = worker(2, 2, Says::Stays);
+    let mut newcomer = worker(2, seconds(2), Says::Stays);
     scene.assert_refused(&mut newcomer, &owner);
     scene.acquire(&mut newcomer);
 }
@@ -102,18 +106,18 @@ pub fn a_clock_step_does_not_admit_other_terms<S: Store>() {
 pub fn a_reported_token_survives_expiry<S: Store>() {
     const TOKEN: i64 = 1_900_000_000_000;
     for is_refused in [false, true] {
-        let (mut scene, owner) = Scene::<S>::with_owner(5);
-        let mut reporter = if is_refused { worker(2, 2, Says::Stays) } else { owner };
+        let (mut scene, owner) = Scene::<S>::with_owner(seconds(5));
+        let mut reporter = if is_refused { worker(2, seconds(2), Says::Stays) } else { owner };
         reporter.request.token = TOKEN;
         scene.ask(&mut reporter);
         scene.millis += 31_000;
-        assert!(scene.acquire(&mut worker(3, 5, Says::Stays)) > TOKEN);
+        assert!(scene.acquire(&mut worker(3, seconds(5), Says::Stays)) > TOKEN);
     }
 }
 
 pub fn a_rollback_does_not_prove_silence<S: Store>() {
-    let (mut scene, mut owner) = Scene::<S>::with_owner(5);
-    let mut newcomer = worker(2, 2, Says::Stays);
+    let (mut scene, mut owner) = Scene::<S>::with_owner(seconds(5));
+    let mut newcomer = worker(2, seconds(2), Says::Stays);
     scene.assert_refused(&mut newcomer, &owner);
     let replica = scene.store.state();
     scene.renew(&mut owner);
@@ -124,21 +128,21 @@ pub fn a_rollback_does_not_prove_silence<S: Store>() {
 }
 
 pub fn a_rollback_does_not_prove_that_all_workers_left<S: Store>() {
-    let (mut scene, mut owner) = Scene::<S>::with_owner(5);
+    let (mut scene, mut owner) = Scene::<S>::with_owner(seconds(5));
     scene.leave(&mut owner);
     let replica = scene.store.state();
-    scene.acquire(&mut worker(2, 5, Says::Stays));
+    scene.acquire(&mut worker(2, seconds(5), Says::Stays));
     scene.store.go_back(&replica);
     scene.server += 1;
     for id in [3, 4] {
-        scene.assert_refused(&mut worker(id, 2, Says::Stays), &owner);
+        scene.assert_refused(&mut worker(id, seconds(2), Says::Stays), &owner);
     }
 }
 
 /// Returns a standby that was unreachable from before the only member left until after the vacancy closed.
 fn skipped_standby<S: Store>() -> (Scene<S>, Worker) {
-    let (mut scene, mut owner) = Scene::<S>::with_owner(5);
-    let mut standby = worker(2, 5, Says::StandsBy);
+    let (mut scene, mut owner) = Scene::<S>::with_owner(seconds(5));
+    let mut standby = worker(2, seconds(5), Says::StandsBy);
     assert!(scene.renew(&mut standby).waits);
     scene.millis += 1_500;
     scene.leave(&mut owner);
@@ -153,27 +157,27 @@ pub fn a_skipped_standby_joins_a_group_without_members<S: Store>() {
 
 pub fn a_skipped_standby_is_queued_again<S: Store>() {
     let (mut scene, mut standby) = skipped_standby::<S>();
-    let mut member = worker(3, 5, Says::Stays);
+    let mut member = worker(3, seconds(5), Says::Stays);
     scene.acquire(&mut member);
     assert!(scene.renew(&mut standby).waits);
     scene.leave(&mut member);
     // A later arrival finds no vacancy, because the standby was promoted.
-    assert!(scene.renew(&mut worker(4, 5, Says::StandsBy)).waits);
+    assert!(scene.renew(&mut worker(4, seconds(5), Says::StandsBy)).waits);
     scene.acquire(&mut standby);
 }
 
 pub fn departed_standbys_do_not_fill_the_queue<S: Store>() {
-    let (mut scene, _) = Scene::<S>::with_owner(5);
+    let (mut scene, _) = Scene::<S>::with_owner(seconds(5));
     for id in 2..5 {
-        let mut standby = worker(id, 5, Says::StandsBy);
+        let mut standby = worker(id, seconds(5), Says::StandsBy);
         assert!(scene.renew(&mut standby).waits);
         scene.leave(&mut standby);
     }
 }
 
 pub fn an_expired_refusal_does_not_return_when_the_clock_steps_back<S: Store>() {
-    let (mut scene, mut owner) = Scene::<S>::with_owner(5);
-    scene.assert_refused(&mut worker(2, 1, Says::Stays), &owner);
+    let (mut scene, mut owner) = Scene::<S>::with_owner(seconds(5));
+    scene.assert_refused(&mut worker(2, seconds(1), Says::Stays), &owner);
     scene.millis += 13_000;
     scene.renew(&mut owner);
     scene.millis -= 10_000;

@@ -2,10 +2,11 @@
 
 use n_and_i_core::partitions::PartitionSet;
 
-use crate::world::{INTERVAL, Store, World};
+use crate::world::{INTERVAL, Size, Store, World};
 
 /// How many consecutive ids a young table has.
 const IDS: u32 = 60;
+const SEED: u64 = 1;
 
 /// Asserts that no 60 consecutive ids give a worker more than `limit` times its share.
 #[track_caller]
@@ -33,7 +34,7 @@ pub fn settle<S: Store>(world: &mut World<S>) -> u32 {
 }
 
 /// Returns a stable group whose workers have started together.
-pub fn together<S: Store>(seed: u64, workers: usize, partitions: u32) -> World<S> {
+pub fn together<S: Store>(seed: u64, Size { workers, partitions }: Size) -> World<S> {
     let mut world = World::calm(seed, partitions);
     (0..workers).for_each(|_| world.start());
     settle(&mut world);
@@ -41,11 +42,12 @@ pub fn together<S: Store>(seed: u64, workers: usize, partitions: u32) -> World<S
 }
 
 pub fn four_workers_that_start_together_share_consecutive_ids<S: Store>() {
-    assert_skew_at_most(&together::<S>(1, 4, 251).leases(), 1.1);
+    let world = together::<S>(SEED, Size { workers: 4, partitions: 251 });
+    assert_skew_at_most(&world.leases(), 1.1);
 }
 
 pub fn so_do_workers_that_start_one_by_one_and_the_survivors_of_a_crash<S: Store>() {
-    let mut world = together::<S>(1, 1, 251);
+    let mut world = together::<S>(SEED, Size { workers: 1, partitions: 251 });
     for _ in 2..=4 {
         world.start();
         settle(&mut world);
@@ -57,9 +59,10 @@ pub fn so_do_workers_that_start_one_by_one_and_the_survivors_of_a_crash<S: Store
 }
 
 pub fn more_than_4096_partitions_stay_in_runs<S: Store>() {
-    assert_skew_at_most(&together::<S>(1, 2, 4_096).leases(), 1.0);
+    let world = together::<S>(SEED, Size { workers: 2, partitions: 4_096 });
+    assert_skew_at_most(&world.leases(), 1.0);
 
-    let mut world = together::<S>(1, 2, 4_098);
+    let mut world = together::<S>(SEED, Size { workers: 2, partitions: 4_098 });
     world.start();
     settle(&mut world);
     let mut leases: Vec<_> = world.leases().iter().map(ToString::to_string).collect();

@@ -116,6 +116,24 @@ pub fn terms(partitions: u32) -> Terms {
     Terms::new(INTERVAL, partitions).unwrap()
 }
 
+/// The command of an operator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Order {
+    /// The worker releases its partitions.
+    Drain,
+    /// The worker takes partitions again.
+    Resume,
+}
+
+/// How many workers and partitions a group has.
+#[derive(Clone, Copy, Debug)]
+pub struct Size {
+    /// The number of workers that start.
+    pub workers: usize,
+    /// The number of partitions that the workers share.
+    pub partitions: u32,
+}
+
 /// A group in virtual time. Workers are numbered from 1, in the order in which they start.
 #[expect(clippy::struct_excessive_bools, reason = "independent switches")]
 pub struct World<S: Store = Option<Table>> {
@@ -232,8 +250,9 @@ impl<S: Store> World<S> {
     }
 
     /// A group in which every partition has an owner.
-    pub fn settled(workers: usize, partitions: u32) -> Self {
-        Self::calm(1, partitions).settle(workers)
+    pub fn settled(Size { workers, partitions }: Size) -> Self {
+        let seed = 1;
+        Self::calm(seed, partitions).settle(workers)
     }
 
     /// Starts workers, and runs until every partition has an owner.
@@ -375,7 +394,8 @@ impl<S: Store> World<S> {
     }
 
     /// Stores a command to drain or to resume, as an operator does. The registry ignores one for an unlisted worker.
-    pub fn command(&mut self, worker: usize, drain: bool) {
+    pub fn command(&mut self, worker: usize, order: Order) {
+        let drain = order == Order::Drain;
         let Some(View { era, command_stamp: expected, .. }) = self.view() else { return };
         let worker = self.processes[&worker].id;
         self.ask_view(&ViewRequest::Command { era, expected, worker, drain });

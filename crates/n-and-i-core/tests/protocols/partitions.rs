@@ -18,7 +18,7 @@ mod worker;
 
 use std::time::Duration;
 
-use n_and_i_store_tests::world::{Faults, INTERVAL, World, seeds};
+use n_and_i_store_tests::world::{Faults, INTERVAL, Size, World, seeds};
 
 type Subject = Option<n_and_i_core::partitions::Table>;
 
@@ -33,7 +33,8 @@ fn survives(is_sure: bool) {
             every: INTERVAL * [1, 4, 16][usize::try_from(seed % 3).unwrap()] / 4,
             is_sure,
         };
-        let mut world: World = World::new(seed, 5, faults);
+        let partitions = 5;
+        let mut world: World = World::new(seed, partitions, faults);
         world.steers = seed % 5 < 2;
         world.bare_percent = [100, 50, 0, 0, 0][usize::try_from(seed % 5).unwrap()];
         (0..2).for_each(|_| world.start());
@@ -48,12 +49,14 @@ fn survives(is_sure: bool) {
 
 #[test]
 fn no_partition_has_two_owners() {
-    survives(true);
+    let detects_data_loss = true;
+    survives(detects_data_loss);
 }
 
 #[test]
 fn nor_if_the_registry_cannot_tell_when_it_has_lost_data() {
-    survives(false);
+    let detects_data_loss = false;
+    survives(detects_data_loss);
 }
 
 #[test]
@@ -65,7 +68,7 @@ fn nor_if_workers_start_on_different_terms() {
 #[test]
 fn a_registry_that_is_gone_for_a_while_costs_nothing() {
     for seconds in [1, 3, 6] {
-        let mut world: World = World::settled(10, 256);
+        let mut world: World = World::settled(Size { workers: 10, partitions: 256 });
         world.go_away(Duration::from_secs(seconds));
         world.run(INTERVAL * 8);
         assert_eq!((world.lost(), world.moved), (Duration::ZERO, 0), "{seconds} s");

@@ -5,7 +5,7 @@ use std::time::Duration;
 use n_and_i_core::partitions::PartitionSet;
 
 use super::program::Program;
-use super::{Event, LENGTH, MICRO, Store, World};
+use super::{Event, LENGTH, MICRO, Order, Store, World};
 
 /// Fault rates.
 /// How often things go wrong.
@@ -88,8 +88,8 @@ impl<S: Store> World<S> {
                 let planned = beyond.iter().filter(|_| self.random.one_in(2)).collect();
                 self.plan(worker, Some(planned));
             }
-            4 if self.random.one_in(2) => self.command(worker, true),
-            5 => self.command(worker, false),
+            4 if self.random.one_in(2) => self.command(worker, Order::Drain),
+            5 => self.command(worker, Order::Resume),
             6 | 7 if !is_bare => {
                 let rarity = self.random.pick(&[1, 2, 8]);
                 let pinned = beyond.iter().filter(|_| self.random.one_in(rarity)).collect();

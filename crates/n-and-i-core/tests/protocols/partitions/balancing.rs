@@ -2,7 +2,7 @@
 
 use n_and_i_core::ServerTime;
 use n_and_i_core::partitions::{Answer, Notes, Request, Table, Terms, ViewReply, ViewRequest};
-use n_and_i_store_tests::world::{Faults, INTERVAL, Store, World, seeds};
+use n_and_i_store_tests::world::{Faults, INTERVAL, Order, Store, World, seeds};
 
 /// The reference table with its notes. They are lost and rolled back together.
 #[derive(Clone, Default)]
@@ -85,7 +85,7 @@ fn survives(runs: u64, weights: &'static [u32]) {
         let drained = world.workers()[0];
         let is_stored = seed % 2 == 0;
         if is_stored {
-            world.command(drained, true);
+            world.command(drained, Order::Drain);
         } else {
             world.drain(drained);
         }
@@ -96,7 +96,7 @@ fn survives(runs: u64, weights: &'static [u32]) {
         assert!(world.is_drained(drained) && world.leases()[0].is_empty());
 
         if is_stored {
-            world.command(drained, false);
+            world.command(drained, Order::Resume);
         } else {
             world.resume(drained);
         }
@@ -107,15 +107,21 @@ fn survives(runs: u64, weights: &'static [u32]) {
 
 #[test]
 fn groups_that_balance_their_load() {
-    survives(40, &[1, 1, 2, 3]);
+    let runs = 40;
+    let weights = &[1, 1, 2, 3];
+    survives(runs, weights);
 }
 
 #[test]
 fn groups_in_which_some_workers_share_by_count() {
-    survives(20, &[0, 1, 1, 2]);
+    let runs = 20;
+    let weights = &[0, 1, 1, 2];
+    survives(runs, weights);
 }
 
 #[test]
 fn groups_that_share_by_count() {
-    survives(12, &[0]);
+    let runs = 12;
+    let weights = &[0];
+    survives(runs, weights);
 }

@@ -3,7 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;
 
-use n_and_i_store_tests::world::{Broken, Faults, INTERVAL, World};
+use n_and_i_store_tests::world::{Broken, Faults, INTERVAL, Size, World};
 
 /// A safety property that [`World`] asserts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,7 +32,8 @@ fn causes(broken: Broken, expected: Violation, is_sure: bool) -> bool {
         let every =
             if is_sure { INTERVAL * if seed % 4 < 2 { 1 } else { 4 } } else { INTERVAL / 4 };
         let faults = Faults { messages, every, is_sure };
-        let mut world: World = World::new(seed, 5, faults);
+        let partitions = 5;
+        let mut world: World = World::new(seed, partitions, faults);
         world.broken = Some(broken);
         (0..2).for_each(|_| world.start());
         first_violation(&mut world, INTERVAL * 400) == Some(expected)
@@ -52,21 +53,23 @@ fn rules_that_keep_others_away() {
         Broken::Unclaimed,
         Broken::Failover,
     ];
+    let detects_data_loss = true;
     for rule in rules {
-        assert!(causes(rule, Violation::TwoOwners, true), "{rule:?}");
+        assert!(causes(rule, Violation::TwoOwners, detects_data_loss), "{rule:?}");
     }
-    assert!(causes(Broken::Token, Violation::TokenDoesNotRise, true));
+    assert!(causes(Broken::Token, Violation::TokenDoesNotRise, detects_data_loss));
 }
 
 #[test]
 fn rules_for_a_registry_that_cannot_tell_when_it_has_lost_data() {
-    assert!(causes(Broken::SecondAnswer, Violation::TwoOwners, false));
+    let detects_data_loss = false;
+    assert!(causes(Broken::SecondAnswer, Violation::TwoOwners, detects_data_loss));
 }
 
 /// Counts the partitions that an event moves in a stable group, with all rules and with one disabled.
 fn moved(broken: Broken, happens: impl Fn(&mut World)) -> [u32; 2] {
     [None, Some(broken)].map(|broken| {
-        let mut world: World = World::settled(10, 256);
+        let mut world: World = World::settled(Size { workers: 10, partitions: 256 });
         world.broken = broken;
         happens(&mut world);
         world.run(INTERVAL * 16);
@@ -111,7 +114,7 @@ fn one_that_stands_by_takes_the_place_of_one_that_leaves() {
 #[test]
 fn a_worker_on_other_terms_is_refused() {
     let meet = |broken| {
-        let mut world: World = World::settled(3, 12);
+        let mut world: World = World::settled(Size { workers: 3, partitions: 12 });
         world.broken = broken;
         world.start_with(7);
         first_violation(&mut world, INTERVAL * 20)

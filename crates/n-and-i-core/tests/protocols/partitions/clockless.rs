@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use n_and_i_core::partitions::{Answer, Request, Table, Terms};
 use n_and_i_core::{ServerTime, WorkerId};
-use n_and_i_store_tests::world::{Faults, INTERVAL, Store, World, seeds};
+use n_and_i_store_tests::world::{Faults, INTERVAL, Size, Store, World, seeds};
 
 /// The clock of every second worker is `SECONDS` ahead, starting with the second worker.
 #[derive(Default)]
@@ -45,14 +45,14 @@ impl<const SECONDS: u64> Store for Clockless<SECONDS> {
 
 #[test]
 fn a_group_starts_although_one_clock_is_ahead() {
-    World::<Clockless<3>>::settled(2, 12);
-    World::<Clockless<3_600>>::settled(2, 12);
+    World::<Clockless<3>>::settled(Size { workers: 2, partitions: 12 });
+    World::<Clockless<3_600>>::settled(Size { workers: 2, partitions: 12 });
 }
 
 #[test]
 fn time_goes_on_without_the_worker_whose_clock_is_ahead() {
     for (end, intervals) in [(World::leave as fn(&mut _, _), 1), (World::crash, 3)] {
-        let mut world = World::<Clockless<3_600>>::settled(3, 12);
+        let mut world = World::<Clockless<3_600>>::settled(Size { workers: 3, partitions: 12 });
         world.drains_at_once = true;
         end(&mut world, 2);
         world.run(INTERVAL * intervals);
@@ -62,7 +62,7 @@ fn time_goes_on_without_the_worker_whose_clock_is_ahead() {
 
 #[test]
 fn an_outage_evicts_nobody_while_all_clocks_are_behind_the_table() {
-    let mut world = World::<Clockless<3_600>>::settled(3, 12);
+    let mut world = World::<Clockless<3_600>>::settled(Size { workers: 3, partitions: 12 });
     world.leave(2);
     world.run(INTERVAL * 4);
     let moved = world.moved;
@@ -75,7 +75,8 @@ fn an_outage_evicts_nobody_while_all_clocks_are_behind_the_table() {
 fn no_partition_has_two_owners() {
     for seed in seeds(40) {
         let faults = Faults { messages: 12, every: INTERVAL, is_sure: true };
-        let mut world: World<Clockless<3>> = World::new(seed, 5, faults);
+        let partitions = 5;
+        let mut world: World<Clockless<3>> = World::new(seed, partitions, faults);
         (0..2).for_each(|_| world.start());
         world.run(INTERVAL * 400);
         world.recover();

@@ -16,7 +16,7 @@ struct Stored {
 
 impl Stored {
     /// Sends a request, and repeats it in the era that the table announces.
-    fn send(&mut self, says: Says, micros: u64) -> Renewed {
+    fn send_at_micros(&mut self, says: Says, micros: u64) -> Renewed {
         let (mut request, at) = (Request::new(WORKER, says), ServerTime::from_micros(micros));
         (request.number, request.revision) = (micros, 1);
         loop {
@@ -30,16 +30,16 @@ impl Stored {
         }
     }
 
-    fn publish(&mut self, text: &str, micros: u64) {
+    fn publish_at_micros(&mut self, text: &str, micros: u64) {
         let request = ViewRequest::Publish { worker: WORKER, note: Note::new(1, text).unwrap() };
         self.notes.answer(self.table.as_ref(), &request, ServerTime::from_micros(micros));
     }
 
     fn with_note(text: &str) -> Self {
         let mut stored = Self::default();
-        stored.send(Says::Stays, 1);
-        stored.publish(text, 2);
-        assert_eq!(stored.send(Says::Stays, 3).note, 1);
+        stored.send_at_micros(Says::Stays, 1);
+        stored.publish_at_micros(text, 2);
+        assert_eq!(stored.send_at_micros(Says::Stays, 3).note, 1);
         stored
     }
 }
@@ -64,18 +64,21 @@ fn notes_survive_as_text() {
 #[test]
 fn a_worker_learns_that_its_note_went_with_its_record_or_its_era() {
     let mut readmitted = Stored::with_note("a");
-    readmitted.send(Says::Leaves, 4);
-    assert_eq!(readmitted.send(Says::Stays, 5).note, 0);
+    readmitted.send_at_micros(Says::Leaves, 4);
+    assert_eq!(readmitted.send_at_micros(Says::Stays, 5).note, 0);
     let mut emptied = Stored { table: None, ..Stored::with_note("a") };
-    assert_eq!(emptied.send(Says::Stays, 5).note, 0);
+    assert_eq!(emptied.send_at_micros(Says::Stays, 5).note, 0);
 }
 
 #[test]
 fn a_note_after_a_rollback_does_not_repeat_the_version() {
     let mut stored = Stored::default();
-    stored.send(Says::Stays, 1);
+    stored.send_at_micros(Says::Stays, 1);
     let mut restored = stored.clone();
-    stored.publish("lost", 2);
-    restored.publish("other", 4);
-    assert_ne!(stored.send(Says::Stays, 3).version, restored.send(Says::Stays, 5).version);
+    stored.publish_at_micros("lost", 2);
+    restored.publish_at_micros("other", 4);
+    assert_ne!(
+        stored.send_at_micros(Says::Stays, 3).version,
+        restored.send_at_micros(Says::Stays, 5).version
+    );
 }

@@ -6,16 +6,26 @@ use n_and_i_store_tests::world::{INTERVAL, World};
 
 const STEP: Duration = Duration::from_millis(10);
 
+/// How the server behaves in an outage.
+#[derive(Clone, Copy)]
+struct Server {
+    detects_data_loss: bool,
+    loses_data: bool,
+}
+
 /// Starts the outage at every phase of the renewals, with requests that are refused and with requests that vanish.
-fn work_continues(outage: Duration, is_sure: bool, loses_data: bool) {
+fn work_continues(outage: Duration, server: Server) {
     for hangs in [false, true] {
         for phase in (0..130).map(|step| STEP * step) {
-            let mut world: World = World::calm(1, 12);
-            (world.is_sure, world.hangs) = (is_sure, hangs);
+            let seed = 1;
+            let partitions = 12;
+            let mut world: World = World::calm(seed, partitions);
+            world.is_sure = server.detects_data_loss;
+            world.hangs = hangs;
             (0..3).for_each(|_| world.start());
             world.run(INTERVAL * 10 + phase);
             world.go_away(outage);
-            if loses_data {
+            if server.loses_data {
                 world.lose_data();
             }
             for _ in 0..1_200 {
@@ -29,16 +39,19 @@ fn work_continues(outage: Duration, is_sure: bool, loses_data: bool) {
 #[test]
 fn work_continues_through_seven_seconds() {
     for millis in [6_000, 6_500, 6_900, 7_000] {
-        work_continues(Duration::from_millis(millis), true, false);
+        let server = Server { detects_data_loss: true, loses_data: false };
+        work_continues(Duration::from_millis(millis), server);
     }
 }
 
 #[test]
 fn even_if_the_server_comes_back_empty() {
-    work_continues(Duration::from_secs(7), true, true);
+    let server = Server { detects_data_loss: true, loses_data: true };
+    work_continues(Duration::from_secs(7), server);
 }
 
 #[test]
 fn a_server_that_hides_data_loss_has_one_renewal_less() {
-    work_continues(Duration::from_millis(5_750), false, false);
+    let server = Server { detects_data_loss: false, loses_data: false };
+    work_continues(Duration::from_millis(5_750), server);
 }

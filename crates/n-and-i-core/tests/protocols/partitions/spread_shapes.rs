@@ -3,10 +3,13 @@
 //! Where several workers take partitions at once, consumers drain at once. Otherwise the order in which drains end decides
 //! who gets what, as the guide says.
 
-use n_and_i_store_tests::world::{INTERVAL, Random, World, seeds};
+use n_and_i_store_tests::world::{INTERVAL, Random, Size, World, seeds};
 use n_and_i_store_tests::{assert_skew_at_most, settle, together};
 
 use super::Subject;
+
+/// The seed of the tests that need only one.
+const SEED: u64 = 1;
 
 const PARTITIONS: [u32; 4] = [64, 251, 256, 1_024];
 
@@ -19,7 +22,8 @@ fn limit(workers: usize) -> f64 {
 fn workers_start_together() {
     for partitions in PARTITIONS {
         for workers in 2..=10 {
-            assert_skew_at_most(&together::<Subject>(1, workers, partitions).leases(), 1.35);
+            let world = together::<Subject>(SEED, Size { workers, partitions });
+            assert_skew_at_most(&world.leases(), 1.35);
         }
     }
 }
@@ -28,7 +32,7 @@ fn workers_start_together() {
 fn workers_start_one_by_one() {
     for seed in seeds(8) {
         for partitions in PARTITIONS {
-            let mut world = together::<Subject>(seed, 1, partitions);
+            let mut world = together::<Subject>(seed, Size { workers: 1, partitions });
             world.drains_at_once = seed % 2 == 0;
             for workers in 2..=10 {
                 world.start();
@@ -44,7 +48,7 @@ fn workers_start_one_by_one() {
 #[test]
 fn workers_start_during_each_others_rebalancing() {
     for seed in seeds(20) {
-        let mut world = together::<Subject>(seed, 1, 251);
+        let mut world = together::<Subject>(seed, Size { workers: 1, partitions: 251 });
         world.drains_at_once = true;
         let mut random = Random(seed);
         for _ in 2..=4 {
@@ -63,7 +67,7 @@ fn workers_come_and_go() {
             let mut random = Random(seed);
             let mut present: Vec<usize> = (1..=2 + random.index(9)).collect();
             let mut started = present.len();
-            let mut world = together::<Subject>(seed, started, partitions);
+            let mut world = together::<Subject>(seed, Size { workers: started, partitions });
             world.drains_at_once = true;
             for _ in 0..30 {
                 if present.len() == 2 || (present.len() < 10 && random.one_in(2)) {
@@ -87,7 +91,7 @@ fn workers_come_and_go() {
 #[test]
 fn a_rolling_update_keeps_the_spread() {
     for workers in 2..=10 {
-        let mut world = together::<Subject>(1, workers, 251);
+        let mut world = together::<Subject>(SEED, Size { workers, partitions: 251 });
         world.drains_at_once = true;
         for old in 1..=workers {
             world.start();

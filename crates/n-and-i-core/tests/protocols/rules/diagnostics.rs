@@ -43,27 +43,48 @@ fn ours() -> Pair {
     pair(1, 3)
 }
 
-fn completed(interval: u64, replicas: impl Into<Option<u32>>, skew: i64) -> Diagnostic {
+/// The `skew` of a diagnostic.
+#[derive(Clone, Copy)]
+struct SkewMicros(i64);
+
+/// The `delay` of a diagnostic, in milliseconds.
+#[derive(Clone, Copy)]
+struct Delay(u64);
+
+/// The `expires` of a diagnostic, in milliseconds.
+#[derive(Clone, Copy)]
+struct Expires(u64);
+
+/// The `after` of a diagnostic, in milliseconds.
+#[derive(Clone, Copy)]
+struct After(u64);
+
+/// The diagnostic of a registration that was counted with index 1.
+fn completed(
+    interval: u64,
+    replicas: impl Into<Option<u32>>,
+    SkewMicros(skew): SkewMicros,
+) -> Diagnostic {
     RegistrationCompleted { interval, index: 1, replicas: replicas.into(), skew: Some(skew) }
 }
 
-fn scheduled(delay: u64, expires: u64) -> Diagnostic {
+fn scheduled(Delay(delay): Delay, Expires(expires): Expires) -> Diagnostic {
     RegistrationScheduled { delay: millis(delay), expires: Some(millis(expires)) }
 }
 
-fn scheduled_with_nothing_held(delay: u64) -> Diagnostic {
+fn scheduled_with_nothing_held(Delay(delay): Delay) -> Diagnostic {
     RegistrationScheduled { delay: millis(delay), expires: None }
 }
 
-fn failed(attempt: u32, delay: u64) -> Diagnostic {
+fn failed(attempt: u32, Delay(delay): Delay) -> Diagnostic {
     RegistrationFailed { attempt, delay: millis(delay) }
 }
 
 fn gave_up(attempt: u32) -> Diagnostic {
-    failed(attempt, 0)
+    failed(attempt, Delay(0))
 }
 
-fn expired(interval: u64, after: u64) -> Diagnostic {
+fn expired(interval: u64, After(after): After) -> Diagnostic {
     LeaseExpired { interval, after: millis(after) }
 }
 
@@ -76,7 +97,7 @@ fn replies() {
         [
             RegistrationCompleted { interval: 100, index: 1, replicas: None, skew: None },
             NoPairImplied { previous: None },
-            scheduled(1_000, 1_150),
+            scheduled(Delay(1_000), Expires(1_150)),
         ],
     );
     check(
@@ -85,31 +106,39 @@ fn replies() {
         |worker| worker.register(counted(1, 3).outward(100).inward(50)),
         [
             // 1,100 ms of the server's clock in 1,150 ms of the worker's.
-            completed(101, 3, -50_000),
+            completed(101, 3, SkewMicros(-50_000)),
             PairDisagreed { pair: ours(), previous: None },
-            scheduled(1_000, 1_050),
+            scheduled(Delay(1_000), Expires(1_050)),
         ],
     );
     check(
         "granted",
         aspirant(),
         |worker| worker.register(counted(1, 3)),
-        [completed(102, 3, 0), PairAgreed(ours()), scheduled(1_000, 1_200)],
+        [
+            completed(102, 3, SkewMicros(0)),
+            PairAgreed(ours()),
+            scheduled(Delay(1_000), Expires(1_200)),
+        ],
     );
     check(
         "renewed",
         Worker::settled(),
         |worker| worker.register(counted(1, 3)),
-        [completed(103, 3, 0), PairAgreed(ours()), scheduled(1_000, 1_200)],
+        [
+            completed(103, 3, SkewMicros(0)),
+            PairAgreed(ours()),
+            scheduled(Delay(1_000), Expires(1_200)),
+        ],
     );
     check(
         "another pair",
         Worker::settled(),
         |worker| worker.register(counted(1, 2)),
         [
-            completed(103, 2, 0),
+            completed(103, 2, SkewMicros(0)),
             PairDisagreed { pair: pair(1, 2), previous: Some(ours()) },
-            scheduled(1_150, 1_350),
+            scheduled(Delay(1_150), Expires(1_350)),
         ],
     );
     check(
@@ -117,9 +146,9 @@ fn replies() {
         Worker::settled(),
         |worker| worker.register(counted(1, None)),
         [
-            completed(103, None, 0),
+            completed(103, None, SkewMicros(0)),
             NoPairImplied { previous: Some(ours()) },
-            scheduled(1_000, 1_200),
+            scheduled(Delay(1_000), Expires(1_200)),
         ],
     );
 }
@@ -132,18 +161,23 @@ fn expiries() {
         |worker| worker.wake(at(400 + 1_200)),
         [gave_up(1)],
     );
-    check("lease", Worker::settled(), |worker| worker.sleep_until(3_700), [expired(102, 1_200)]);
+    check(
+        "lease",
+        Worker::settled(),
+        |worker| worker.sleep_until(3_700),
+        [expired(102, After(1_200))],
+    );
     check(
         "lease, while the process was stopped",
         Worker::settled(),
         |worker| worker.wake(at(5_000)),
-        [expired(102, 2_500)],
+        [expired(102, After(2_500))],
     );
     check(
         "what could have become a lease",
         aspirant(),
         |worker| worker.sleep_until(2_700),
-        [expired(101, 1_300)],
+        [expired(101, After(1_300))],
     );
     check(
         "capped lease before its turn came: others joined, nothing is wrong",
@@ -164,7 +198,7 @@ fn expiries() {
             worker.take();
             worker.sleep_until(3_740);
         },
-        [expired(102, 1_200)],
+        [expired(102, After(1_200))],
     );
     check(
         "counted from the last answer, be it a refusal",
@@ -174,7 +208,7 @@ fn expiries() {
             worker.take();
             worker.sleep_until(3_700);
         },
-        [expired(102, 200)],
+        [expired(102, After(200))],
     );
     check(
         "again, after another registration",
@@ -186,7 +220,7 @@ fn expiries() {
             worker.take();
             worker.sleep_until(6_000);
         },
-        [expired(104, 1_200)],
+        [expired(104, After(1_200))],
     );
 }
 
@@ -196,25 +230,25 @@ fn failures() {
         "not executed",
         Worker::settled(),
         |worker| worker.fail_after(10, Failure::NotExecuted),
-        [failed(1, 0)],
+        [failed(1, Delay(0))],
     );
     check(
         "unknown outcome",
         Worker::settled(),
         |worker| worker.fail_after(10, Failure::Unknown),
-        [failed(1, 990), scheduled(990, 190)],
+        [failed(1, Delay(990)), scheduled(Delay(990), Expires(190))],
     );
     check(
         "refused for its interval",
         Worker::settled(),
         |worker| worker.fail_after(10, Failure::Mismatch { interval: millis(2_000) }),
-        [failed(1, 125), scheduled(125, 190)],
+        [failed(1, Delay(125)), scheduled(Delay(125), Expires(190))],
     );
     check(
         "before the first reply",
         started(),
         |worker| worker.fail_after(10, Failure::NotExecuted),
-        [failed(1, 125), scheduled_with_nothing_held(125)],
+        [failed(1, Delay(125)), scheduled_with_nothing_held(Delay(125))],
     );
     check(
         "the fourth, at the end of the lease",
@@ -226,7 +260,11 @@ fn failures() {
             worker.take();
             worker.fail_after(65, Failure::NotExecuted);
         },
-        [expired(102, 1_200), failed(4, 250), scheduled_with_nothing_held(250)],
+        [
+            expired(102, After(1_200)),
+            failed(4, Delay(250)),
+            scheduled_with_nothing_held(Delay(250)),
+        ],
     );
     check("given up", started(), |worker| worker.sleep_until(1_400), [gave_up(1)]);
     check(
@@ -238,7 +276,7 @@ fn failures() {
             worker.sleep_until(2_400);
             worker.fail_after(10, Failure::NotExecuted);
         },
-        [gave_up(2), failed(3, 500), scheduled_with_nothing_held(500)],
+        [gave_up(2), failed(3, Delay(500)), scheduled_with_nothing_held(Delay(500))],
     );
 }
 
@@ -254,9 +292,9 @@ fn steps_of_the_server_clock() {
         [
             // The round trip hides some of it.
             ClockStepped { by: 4_950_000 },
-            completed(108, 3, 4_950_000),
+            completed(108, 3, SkewMicros(4_950_000)),
             NoPairImplied { previous: None },
-            scheduled(1_000, 1_150),
+            scheduled(Delay(1_000), Expires(1_150)),
         ],
     );
     check(
@@ -268,16 +306,20 @@ fn steps_of_the_server_clock() {
         },
         [
             ClockStepped { by: -3_000_000 },
-            completed(100, 3, -3_000_000),
+            completed(100, 3, SkewMicros(-3_000_000)),
             NoPairImplied { previous: None },
-            scheduled(1_000, 1_200),
+            scheduled(Delay(1_000), Expires(1_200)),
         ],
     );
     check(
         "seen by a refusal",
         Worker::settled(),
         |worker| worker.fail_after(10, Failure::TooLate { at: server(9_000) }),
-        [ClockStepped { by: 5_490_000 }, failed(1, 125), scheduled_with_nothing_held(125)],
+        [
+            ClockStepped { by: 5_490_000 },
+            failed(1, Delay(125)),
+            scheduled_with_nothing_held(Delay(125)),
+        ],
     );
 }
 

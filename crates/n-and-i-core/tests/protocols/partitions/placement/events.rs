@@ -14,16 +14,16 @@ fn skewed(weight: u32, variant: u32) -> Group {
         (0..251).map(|partition| 1.0 / f64::from((partition + 9) * (37 + 20 * variant) % 251 + 5));
     // The planner doubts a load until it has four full samples.
     let seconds = if weight == BY_COUNT { 60.0 } else { 360.0 } + 0.3 * f64::from(variant);
-    let settle = || Group::new(loads.collect()).settle(&[weight; 10], seconds);
+    let settle = || Group::new(loads.collect()).settle_seconds(&[weight; 10], seconds);
     SETTLED[(2 * variant + weight) as usize].get_or_init(settle).clone()
 }
 
 fn roll(group: &mut Group, weight: u32) {
     for _ in 0..group.workers.len() {
         group.start(weight);
-        group.run(2.9);
+        group.run_seconds(2.9);
         group.stop();
-        group.run(1.0);
+        group.run_seconds(1.0);
     }
 }
 
@@ -38,7 +38,7 @@ fn compare(name: &str, event: impl Fn(&mut Group, u32)) -> f64 {
                 group.loads.fill(1.0);
             }
             event(&mut group, weight);
-            group.run(50.0);
+            group.run_seconds(50.0);
             group.assert_all_owned();
             (lost + group.tally.lost / 4.0, moves + f64::from(group.tally.moves) / 4.0)
         })
@@ -69,9 +69,9 @@ fn a_vacancy_keeps_its_share_for_the_successor() {
     let moves = compare("all replaced, old first", |group, weight| {
         for _ in 0..10 {
             group.stop();
-            group.run(1.0);
+            group.run_seconds(1.0);
             group.start(weight);
-            group.run(2.9);
+            group.run_seconds(2.9);
         }
     });
     assert!(moves <= 251.0);
@@ -81,12 +81,14 @@ fn a_vacancy_keeps_its_share_for_the_successor() {
 #[test]
 fn a_successor_that_races_a_planner_does_not_make_the_group_look_mixed() {
     for ticks in 0..100 {
-        let mut group = skewed(1, 0);
+        let weight = 1;
+        let variant = 0;
+        let mut group = skewed(weight, variant);
         let share = group.counts()[0];
         group.stop();
-        group.run(0.02 * f64::from(ticks));
+        group.run_seconds(0.02 * f64::from(ticks));
         group.start(1);
-        group.run(5.0);
+        group.run_seconds(5.0);
         let mixed = Diagnostic::SharesByCount(ByCount::MixedGroup);
         assert!(!group.tally.diagnostics.contains(&mixed), "after {ticks} ticks");
         assert_eq!(group.tally.moves, share, "after {ticks} ticks");
@@ -96,7 +98,10 @@ fn a_successor_that_races_a_planner_does_not_make_the_group_look_mixed() {
 #[test]
 fn a_restart_of_the_store_moves_nothing() {
     for seconds in [3, 20] {
-        assert!(compare("store restarted", |group, _| group.restart_store_empty(seconds)) <= 0.0);
+        assert!(
+            compare("store restarted", |group, _| group.restart_store_empty_after_seconds(seconds))
+                <= 0.0
+        );
     }
 }
 
@@ -104,9 +109,9 @@ fn a_restart_of_the_store_moves_nothing() {
 fn a_restart_of_the_store_just_after_the_reports_moves_nothing() {
     for step in 0..40 {
         let seconds = 56.0 + 0.2 * f64::from(step);
-        let mut group = Group::new(vec![1.0; 24]).settle(&[2, 1], seconds);
-        group.restart_store_empty(1);
-        group.run(20.0);
+        let mut group = Group::new(vec![1.0; 24]).settle_seconds(&[2, 1], seconds);
+        group.restart_store_empty_after_seconds(1);
+        group.run_seconds(20.0);
         assert_eq!(group.tally.moves, 0, "after {seconds} s");
     }
 }
@@ -116,19 +121,21 @@ fn a_rolling_update_turns_placement_on_and_off() {
     compare("to the other kind", |group, weight| {
         roll(group, 1 - weight);
         assert!(group.tally.diagnostics.contains(&Diagnostic::SharesByCount(ByCount::MixedGroup)));
-        group.run(5.0);
+        group.run_seconds(5.0);
         assert_eq!(group.summary().is_planned, weight == BY_COUNT);
     });
 }
 
 #[test]
 fn constant_load_moves_nothing_and_a_group_that_has_not_opted_in_asks_nothing() {
-    let mut by_count = skewed(BY_COUNT, 0);
-    by_count.run(600.0);
+    let variant = 0;
+    let mut by_count = skewed(BY_COUNT, variant);
+    by_count.run_seconds(600.0);
     assert_eq!(by_count.tally.view_requests, 0);
     for variant in 0..4 {
-        let mut planned = skewed(1, variant);
-        planned.run(1_800.0);
+        let weight = 1;
+        let mut planned = skewed(weight, variant);
+        planned.run_seconds(1_800.0);
         assert!(planned.tally.moves == 0 && planned.tally.reads <= 60, "{:?}", planned.tally);
     }
 }
@@ -138,12 +145,12 @@ fn a_hot_spot_is_evened_out_within_five_minutes() {
     for interval in [5, 30] {
         let mut group = Group::new(vec![1.0; 64]);
         group.interval = Duration::from_secs(interval);
-        let mut group = group.settle(&[1; 4], 600.0);
+        let mut group = group.settle_seconds(&[1; 4], 600.0);
         group.workers[0]
             .owned
             .iter()
             .for_each(|partition| group.loads[usize::from(partition)] = 5.0);
-        group.run(300.0);
+        group.run_seconds(300.0);
         assert!(group.busiest() <= 1.25 * 32.0, "{} at {interval} s", group.busiest());
         assert_eq!(group.summary().moves[0].cause, Cause::Load);
     }
@@ -151,9 +158,9 @@ fn a_hot_spot_is_evened_out_within_five_minutes() {
 
 #[test]
 fn a_partition_that_is_too_hot_is_named_once() {
-    let mut group = Group::new(vec![1.0; 12]).settle(&[1; 3], 100.0);
+    let mut group = Group::new(vec![1.0; 12]).settle_seconds(&[1; 3], 100.0);
     group.loads[7] = 100.0;
-    group.run(600.0);
+    group.run_seconds(600.0);
     let hottest = group.summary().hottest;
     assert_eq!(
         (hottest[0].partition, hottest[0].is_too_hot, hottest[1].is_too_hot),
@@ -168,38 +175,38 @@ fn a_partition_that_is_too_hot_is_named_once() {
 
 #[test]
 fn a_drained_worker_gets_its_weighted_share_back_when_it_resumes() {
-    let mut group = Group::new(vec![1.0; 60]).settle(&[2, 2, 1, 1], 100.0);
+    let mut group = Group::new(vec![1.0; 60]).settle_seconds(&[2, 2, 1, 1], 100.0);
     assert_eq!(group.counts(), [20, 20, 10, 10]);
     group.workers[0].machine.handle_drain(group.now);
-    group.run(3.0);
+    group.run_seconds(3.0);
     assert_eq!(group.counts(), [0, 30, 15, 15]);
     group.workers[0].machine.handle_resume(group.now);
-    group.run(15.0);
+    group.run_seconds(15.0);
     assert!(group.counts()[0] >= 18, "{:?}", group.counts());
 }
 
 #[test]
 fn resuming_after_a_long_drain_keeps_the_plan() {
-    let mut group = Group::new(vec![1.0; 60]).settle(&[2, 2, 1, 1], 100.0);
+    let mut group = Group::new(vec![1.0; 60]).settle_seconds(&[2, 2, 1, 1], 100.0);
     for _ in 0..3 {
         group.workers[0].machine.handle_drain(group.now);
-        group.run(130.0);
+        group.run_seconds(130.0);
         group.workers[0].machine.handle_resume(group.now);
-        group.run(15.0);
+        group.run_seconds(15.0);
         assert!(group.summary().is_planned && group.counts()[0] >= 18, "{:?}", group.counts());
     }
 }
 
 #[test]
 fn after_a_cold_start_no_worker_exceeds_twice_its_share() {
-    let mut group = Group::new(vec![1.0; 24]).settle(&[1; 6], 100.0);
+    let mut group = Group::new(vec![1.0; 24]).settle_seconds(&[1; 6], 100.0);
     (0..6).for_each(|_| group.stop());
-    group.run(4.0);
+    group.run_seconds(4.0);
     for step in 0..40 {
         if step < 6 {
             group.start(1);
         }
-        group.run(0.4);
+        group.run_seconds(0.4);
         assert!(group.busiest() <= 8.0, "{:?}", group.counts());
     }
     assert_eq!(group.counts(), [4; 6]);
@@ -208,14 +215,14 @@ fn after_a_cold_start_no_worker_exceeds_twice_its_share() {
 #[test]
 fn a_large_rolling_update_reads_the_view_rarely() {
     let [by_count, planned] = [BY_COUNT, 1].map(|weight| {
-        let mut group = Group::new(vec![1.0; 600]).settle(&[weight; 120], 30.0);
+        let mut group = Group::new(vec![1.0; 600]).settle_seconds(&[weight; 120], 30.0);
         for _ in 0..12 {
             (0..10).for_each(|_| group.start(weight));
-            group.run(2.0);
+            group.run_seconds(2.0);
             (0..10).for_each(|_| group.stop());
-            group.run(1.0);
+            group.run_seconds(1.0);
         }
-        group.run(5.0);
+        group.run_seconds(5.0);
         group.tally
     });
     let Tally { reads, moves, view_requests, lost, .. } = planned;
@@ -231,7 +238,7 @@ fn a_large_rolling_update_reads_the_view_rarely() {
 fn the_largest_group_is_planned_and_a_larger_one_says_why_not() {
     for (extra, reason) in [(0, None), (1, Some(ByCount::TooLarge))] {
         let loads = vec![1.0; MAX_PARTITIONS as usize + extra];
-        let summary = Group::new(loads).settle(&[1; 2], 70.0).summary();
+        let summary = Group::new(loads).settle_seconds(&[1; 2], 70.0).summary();
         assert_eq!((summary.is_planned, summary.by_count), (reason.is_none(), reason));
         assert!(summary.workers.iter().all(|worker| (worker.load - 4096.0).abs() < 2.0));
     }

@@ -7,8 +7,14 @@ use n_and_i_core::placement::Cause;
 
 use super::group::{BY_COUNT, Group};
 
-fn three(partitions: usize, weight: u32) -> Group {
-    Group::new(vec![1.0; partitions]).settle(&[weight; 3], 100.0)
+/// Returns a stable group of three workers that balance their load.
+fn three_sharing(partitions: usize) -> Group {
+    let weight = 1;
+    three_with_weight(partitions, weight)
+}
+
+fn three_with_weight(partitions: usize, weight: u32) -> Group {
+    Group::new(vec![1.0; partitions]).settle_seconds(&[weight; 3], 100.0)
 }
 
 /// Runs until the first worker's number of partitions changes. Returns the seconds that took, and
@@ -16,16 +22,16 @@ fn three(partitions: usize, weight: u32) -> Group {
 fn next_change(group: &mut Group) -> (u32, u32) {
     let before = group.counts()[0];
     let seconds = (1..10_000).find(|_| {
-        group.run(1.0);
+        group.run_seconds(1.0);
         group.counts()[0] != before
     });
-    group.run(1.0);
+    group.run_seconds(1.0);
     (seconds.expect("the number changes") + 1, group.counts()[0])
 }
 
 #[test]
 fn a_broken_worker_loses_its_work_in_growing_batches_within_a_minute() {
-    let mut group = three(219, 1);
+    let mut group = three_sharing(219);
     group.workers[0].broken = PartitionSet::all(219);
     let changes = [(); 3].map(|()| next_change(&mut group));
     assert_eq!(changes.map(|(_, count)| count), [72, 64, 0]);
@@ -35,9 +41,9 @@ fn a_broken_worker_loses_its_work_in_growing_batches_within_a_minute() {
 
 #[test]
 fn a_broken_worker_is_probed_ever_less_often_and_gets_work_in_steps_once_it_recovers() {
-    let mut group = three(24, 1);
+    let mut group = three_sharing(24);
     group.workers[0].broken = PartitionSet::all(24);
-    group.run(40.0);
+    group.run_seconds(40.0);
     assert_eq!(group.counts(), [0, 12, 12]);
     for minutes in [2, 4, 8, 16, 16] {
         let (seconds, count) = next_change(&mut group);
@@ -52,112 +58,112 @@ fn a_broken_worker_is_probed_ever_less_often_and_gets_work_in_steps_once_it_reco
 
 #[test]
 fn a_worker_that_is_left_with_a_bad_partition_gets_its_share_back() {
-    let mut group = three(24, 1);
+    let mut group = three_sharing(24);
     let bad = group.workers[0].owned.highest(1);
     group.workers.iter_mut().for_each(|worker| worker.broken = bad.clone());
     group.workers[0].broken = PartitionSet::all(24);
-    group.run(60.0);
+    group.run_seconds(60.0);
     assert_eq!(group.workers[0].owned, bad);
     group.workers[0].broken = bad;
-    group.run(400.0);
+    group.run_seconds(400.0);
     assert_eq!(group.counts(), [8; 3]);
 }
 
 #[test]
 fn one_partition_that_fails_on_one_worker_does_not_close_that_worker_for_good() {
-    let mut group = three(48, 1);
+    let mut group = three_sharing(48);
     group.workers[0].broken = group.workers[0].owned.lowest(1);
-    group.run(900.0);
+    group.run_seconds(900.0);
     assert_eq!(group.summary().failing, []);
     group.workers.pop();
-    group.run(60.0);
+    group.run_seconds(60.0);
     assert!(group.counts()[0] >= 22, "{:?}", group.counts());
 }
 
 #[test]
 fn a_worker_with_a_long_known_bad_partition_is_evacuated_at_once_when_it_breaks() {
-    let mut group = three(24, 1);
+    let mut group = three_sharing(24);
     let bad = group.workers[0].owned.lowest(1);
     group.workers.iter_mut().for_each(|worker| worker.broken = bad.clone());
-    group.run(1_800.0);
+    group.run_seconds(1_800.0);
     group.workers[0].broken = PartitionSet::all(24);
-    group.run(90.0);
+    group.run_seconds(90.0);
     assert_eq!(group.workers[0].owned, bad);
 }
 
 #[test]
 fn nothing_moves_during_or_after_a_shared_outage() {
-    let mut group = three(12, 1);
+    let mut group = three_sharing(12);
     for (broken, apart) in [(12, 2.0), (0, 40.0)] {
         for index in 0..3 {
             group.workers[index].broken = PartitionSet::all(broken);
-            group.run(apart);
+            group.run_seconds(apart);
         }
-        group.run(900.0);
+        group.run_seconds(900.0);
         assert_eq!((group.tally.moves, group.summary().failing.len()), (0, broken as usize));
     }
 }
 
 #[test]
 fn nothing_moves_in_a_shared_outage_that_spares_idle_partitions() {
-    let mut group = three(12, 1);
+    let mut group = three_sharing(12);
     let busy: PartitionSet =
         group.workers.iter().flat_map(|worker| worker.owned.iter().take(2)).collect();
     group.workers.iter_mut().for_each(|worker| worker.broken = busy.clone());
-    group.run(900.0);
+    group.run_seconds(900.0);
     assert_eq!((group.tally.moves, group.summary().failing.len()), (0, 6));
 }
 
 #[test]
 fn a_broken_worker_loses_its_work_although_something_fails_on_every_worker() {
-    let mut group = three(24, 1);
+    let mut group = three_sharing(24);
     group.workers.iter_mut().for_each(|worker| worker.broken = worker.owned.lowest(1));
     group.workers[0].broken = PartitionSet::all(24);
-    group.run(60.0);
+    group.run_seconds(60.0);
     assert_eq!(group.counts(), [0, 12, 12]);
 }
 
 #[test]
 fn a_partition_that_fails_everywhere_tries_each_worker_ever_less_often_and_always_returns() {
     for partitions in [1, 12] {
-        let mut group = three(partitions, 1);
+        let mut group = three_sharing(partitions);
         let owned =
             |group: &Group| group.workers.iter().map(|worker| worker.owned.clone()).collect();
         let before: Vec<_> = owned(&group);
         group.workers.iter_mut().for_each(|worker| worker.broken = PartitionSet::all(1));
-        group.run(90.0);
+        group.run_seconds(90.0);
         let moves = group.summary().moves;
         let tried =
             moves.iter().filter(|change| change.cause == Cause::Failure).map(|change| change.to);
         assert_eq!(tried.collect::<BTreeSet<_>>().len(), 3);
-        group.run(3_510.0);
+        group.run_seconds(3_510.0);
         assert_eq!((group.tally.moves, owned(&group)), (10, before.clone()));
-        group.run(3_600.0);
+        group.run_seconds(3_600.0);
         assert_eq!((group.tally.moves, owned(&group)), (12, before));
     }
 }
 
 #[test]
 fn a_singleton_needs_no_plan_until_it_fails_and_then_moves_for_good() {
-    let mut group = three(1, 1);
-    group.run(200.0);
+    let mut group = three_sharing(1);
+    group.run_seconds(200.0);
     assert_eq!(group.tally.view_requests, 0);
     group.workers.iter_mut().for_each(|worker| worker.broken = worker.owned.clone());
     for seconds in [25.0, 1_000.0] {
-        group.run(seconds);
+        group.run_seconds(seconds);
         assert_eq!((group.tally.moves, group.summary().failing), (1, vec![]));
     }
     // A worker on probation is better than none.
     group.workers.retain(|worker| !worker.broken.is_empty());
-    group.run(15.0);
+    group.run_seconds(15.0);
     group.assert_all_owned();
 }
 
 #[test]
 fn a_group_that_shares_by_count_only_reports_failures() {
-    let mut group = three(12, BY_COUNT);
+    let mut group = three_with_weight(12, BY_COUNT);
     group.workers[0].broken = PartitionSet::all(12);
-    group.run(100.0);
+    group.run_seconds(100.0);
     let failing = group.summary().failing;
     assert_eq!((group.tally.moves, failing.len()), (0, 4));
     assert_eq!(
@@ -165,19 +171,19 @@ fn a_group_that_shares_by_count_only_reports_failures() {
         (group.workers[0].id, "disk: 100%; full & hot")
     );
     group.workers[0].broken = PartitionSet::new();
-    group.run(6.0);
+    group.run_seconds(6.0);
     assert_eq!(group.summary().failing, []);
 }
 
 #[test]
 fn a_second_broken_worker_does_not_end_the_probation_of_the_first() {
-    let mut group = three(1_024, 1);
+    let mut group = three_sharing(1_024);
     for broken in 0..2 {
         group.workers[broken].broken = PartitionSet::all(1_024);
-        group.run(200.0);
+        group.run_seconds(200.0);
     }
     for _ in 0..120 {
-        group.run(5.0);
+        group.run_seconds(5.0);
         // The healthy worker is filled to twice its fair count, less a probe for each of the
         // others.
         let counts = group.counts();
@@ -187,37 +193,37 @@ fn a_second_broken_worker_does_not_end_the_probation_of_the_first() {
 
 #[test]
 fn a_replaced_standby_is_tried_at_once() {
-    let mut group = Group::new(vec![1.0]).settle(&[1; 2], 50.0);
+    let mut group = Group::new(vec![1.0]).settle_seconds(&[1; 2], 50.0);
     group.workers.iter_mut().for_each(|worker| worker.broken = PartitionSet::all(1));
-    group.run(1_500.0);
+    group.run_seconds(1_500.0);
     group.workers.retain(|worker| !worker.owned.is_empty());
     group.start(1);
-    group.run(60.0);
+    group.run_seconds(60.0);
     assert_eq!(group.counts(), [0, 1]);
 }
 
 #[test]
 fn a_shared_outage_moves_nothing_if_more_partitions_fail_than_a_note_lists() {
-    let mut group = Group::new(vec![1.0; 2_048]).settle(&[1, 1, 4], 300.0);
+    let mut group = Group::new(vec![1.0; 2_048]).settle_seconds(&[1, 1, 4], 300.0);
     for worker in &mut group.workers {
         worker.broken = PartitionSet::all(2_048);
         worker.speed = 0.0;
     }
-    group.run(900.0);
+    group.run_seconds(900.0);
     assert_eq!(group.tally.moves, 0);
 }
 
 #[test]
 fn work_does_not_return_to_a_broken_worker_that_is_too_big_to_be_probed() {
-    let mut group = Group::new(vec![1.0; 24]).settle(&[3, 1], 100.0);
+    let mut group = Group::new(vec![1.0; 24]).settle_seconds(&[3, 1], 100.0);
     group.workers[0].broken = PartitionSet::all(24);
-    group.run(60.0);
+    group.run_seconds(60.0);
     // The small worker is at its bound. A probe would leave it with less than the broken worker.
     for second in 0..1_200 {
-        group.run(1.0);
+        group.run_seconds(1.0);
         assert_eq!(group.counts(), [12, 12], "after {second} s");
     }
     group.workers[0].broken = PartitionSet::new();
-    group.run(300.0);
+    group.run_seconds(300.0);
     assert!(group.counts()[0] >= 17, "{:?}", group.counts());
 }

@@ -7,7 +7,7 @@ use n_and_i_store_tests::world::{Random, seeds};
 use super::group::Group;
 
 fn four() -> Group {
-    Group::new(vec![1.0; 24]).settle(&[1; 4], 100.0)
+    Group::new(vec![1.0; 24]).settle_seconds(&[1; 4], 100.0)
 }
 
 #[test]
@@ -23,9 +23,9 @@ fn a_wrong_plan_is_replaced_within_two_intervals() {
                 let header = header.map_or(plan.text, String::from);
                 let proposal = Proposal::new(plan.stamp, header, body.map(String::from), parts);
                 group.ask(&ViewRequest::Propose(proposal.unwrap()));
-                group.run(10.0);
+                group.run_seconds(10.0);
                 group.assert_all_owned();
-                group.run(40.0);
+                group.run_seconds(40.0);
                 assert!(
                     group
                         .workers
@@ -45,7 +45,7 @@ fn a_damaged_note_is_replaced_without_a_move() {
     let mut group = four();
     let note = Note::new(1_000, "weight=0&loads=70000:x;;&failing=%").unwrap();
     group.ask(&ViewRequest::Publish { worker: group.workers[0].id, note });
-    group.run(5.0);
+    group.run_seconds(5.0);
     assert_eq!(group.summary().workers[0].weight, Some(1));
     assert_eq!((group.tally.moves, group.tally.diagnostics), (0, vec![]));
 }
@@ -55,13 +55,13 @@ fn another_worker_takes_the_turn_of_a_planner_that_dies() {
     let mut group = four();
     group.workers[0].machine.handle_drain(group.now);
     let planner = (0..100).find_map(|_| {
-        group.run(0.02);
+        group.run_seconds(0.02);
         group.workers.iter().position(|worker| worker.view_request == Some(ViewRequest::Read))
     });
     group.workers.remove(planner.unwrap());
-    group.run(6.5);
+    group.run_seconds(6.5);
     assert!(group.tally.moves >= 4, "{:?}", group.tally);
-    group.run(10.0);
+    group.run_seconds(10.0);
     assert_eq!(group.counts(), [0, 12, 12]);
 }
 
@@ -71,11 +71,11 @@ fn workers_share_by_count_while_view_requests_fail_for_some_or_all() {
         let mut group = four();
         group.workers[1..=blind].iter_mut().for_each(|worker| worker.is_blind = true);
         group.stop();
-        group.run(30.0);
+        group.run_seconds(30.0);
         assert_eq!(group.counts(), [8; 3]);
         assert!(group.tally.diagnostics.contains(&Diagnostic::SharesByCount(ByCount::NoPlan)));
         group.workers.iter_mut().for_each(|worker| worker.is_blind = false);
-        group.run(700.0);
+        group.run_seconds(700.0);
         assert!(group.workers.iter().all(|worker| worker.placer.planned() == Some(&worker.owned)));
     }
 }
@@ -98,7 +98,7 @@ fn disturb(group: &mut Group, random: &mut Random) {
         2 if has_spare => group.workers[index].machine.handle_drain(group.now),
         3 => group.workers[index].machine.handle_resume(group.now),
         4 => group.workers[index].broken = PartitionSet::all(random.pick(&[0, 0, 1, 24])),
-        5 if random.one_in(3) => group.restart_store_empty(random.pick(&[1, 12])),
+        5 if random.one_in(3) => group.restart_store_empty_after_seconds(random.pick(&[1, 12])),
         _ if group.workers.len() < 7 => group.start(random.pick(&[1, 2])),
         _ => {}
     }
@@ -108,16 +108,17 @@ fn disturb(group: &mut Group, random: &mut Random) {
 fn random_events_neither_end_the_plan_nor_leave_a_partition_unowned() {
     for seed in seeds(25) {
         let random = &mut Random(seed);
-        let mut group = Group::new(vec![1.0; random.pick(&[1, 3, 24])]).settle(&[1; 4], 20.0);
+        let mut group =
+            Group::new(vec![1.0; random.pick(&[1, 3, 24])]).settle_seconds(&[1; 4], 20.0);
         for _ in 0..8 {
             for _ in 0..3 {
                 disturb(&mut group, random);
-                group.run(random.pick(&[0.02, 0.06, 0.3, 3.0]));
+                group.run_seconds(random.pick(&[0.02, 0.06, 0.3, 3.0]));
             }
-            group.run(35.0);
+            group.run_seconds(35.0);
             // A failing partition may be moving just now.
             let is_owned = (0..10).any(|_| {
-                group.run(0.5);
+                group.run_seconds(0.5);
                 group.counts().iter().sum::<u32>() as usize == group.loads.len()
             });
             assert!(is_owned, "{:?}", group.counts());

@@ -71,12 +71,12 @@ impl Group {
     }
 
     /// Starts workers, runs for `seconds`, and resets the tally.
-    pub(super) fn settle(mut self, weights: &[u32], seconds: f64) -> Self {
+    pub(super) fn settle_seconds(mut self, weights: &[u32], seconds: f64) -> Self {
         for &weight in weights {
             self.start(weight);
-            self.run(0.06);
+            self.run_seconds(0.06);
         }
-        self.run(seconds);
+        self.run_seconds(seconds);
         self.assert_all_owned();
         Self { tally: Tally::default(), ..self }
     }
@@ -119,7 +119,7 @@ impl Group {
         worker.machine.handle_leave(self.now);
     }
 
-    pub(super) fn restart_store_empty(&mut self, seconds: u64) {
+    pub(super) fn restart_store_empty_after_seconds(&mut self, seconds: u64) {
         self.table = None;
         self.notes = Notes::default();
         self.server += 1;
@@ -159,7 +159,7 @@ impl Group {
         );
     }
 
-    pub(super) fn run(&mut self, seconds: f64) {
+    pub(super) fn run_seconds(&mut self, seconds: f64) {
         let end = self.now.saturating_add(Duration::from_secs_f64(seconds));
         // The test may have changed any worker.
         let mut is_first = true;

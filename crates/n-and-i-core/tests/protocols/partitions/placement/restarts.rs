@@ -39,7 +39,7 @@ impl Work {
                 self.0.insert(key, run);
             }
         }
-        group.run(1.0);
+        group.run_seconds(1.0);
     }
 }
 
@@ -63,7 +63,7 @@ impl Run {
 #[test]
 fn a_singleton_returns_within_five_minutes_from_a_standby_that_fails_by_timeout() {
     for (timeout, outage) in [(5, 600), (10, 600), (10, 1_800), (30, 6_000)] {
-        let mut group = Group::new(vec![1.0]).settle(&[1; 2], 50.0);
+        let mut group = Group::new(vec![1.0]).settle_seconds(&[1; 2], 50.0);
         let mut work = Work::default();
         let home = group.workers.iter().position(|worker| !worker.owned.is_empty()).unwrap();
         for _ in 0..outage {
@@ -83,7 +83,7 @@ fn a_partition_that_fails_slowly_does_not_delay_the_evacuation_of_its_worker() {
     // The worker breaks between two trials of that partition, or during one.
     for delay in [1_500, 3_700] {
         let (mut group, mut work) =
-            (Group::new(vec![1.0; 120]).settle(&[1; 3], 100.0), Work::default());
+            (Group::new(vec![1.0; 120]).settle_seconds(&[1; 3], 100.0), Work::default());
         let bad = group.workers[0].owned.last().unwrap();
         let fails_slowly = |partition| (partition == bad).then_some(300);
         for _ in 0..delay {

@@ -5,7 +5,7 @@ use n_and_i_core::placement::{Diagnostic, Unit};
 use super::group::Group;
 
 fn four() -> Group {
-    Group::new(vec![1.0; 48]).settle(&[1; 4], 600.0)
+    Group::new(vec![1.0; 48]).settle_seconds(&[1; 4], 600.0)
 }
 
 fn slow(group: &mut Group) -> Vec<bool> {
@@ -19,11 +19,11 @@ fn slow(group: &mut Group) -> Vec<bool> {
 fn a_slow_worker_is_reported_until_it_recovers_and_nothing_moves() {
     let mut group = four();
     group.workers[0].speed = 0.1;
-    group.run(360.0);
+    group.run_seconds(360.0);
     assert_eq!(slow(&mut group), [true, false, false, false]);
-    group.run(3_600.0);
+    group.run_seconds(3_600.0);
     group.workers[0].speed = 1.0;
-    group.run(600.0);
+    group.run_seconds(600.0);
     assert_eq!(slow(&mut group), [false; 4]);
     assert_eq!(group.tally.diagnostics, [Diagnostic::SlowedDown, Diagnostic::NoLongerSlow]);
     assert_eq!(group.tally.moves, 0);
@@ -33,7 +33,7 @@ fn a_slow_worker_is_reported_until_it_recovers_and_nothing_moves() {
 fn a_slow_majority_gets_no_work_of_the_healthy_worker() {
     let mut group = four();
     group.workers[1..].iter_mut().for_each(|worker| worker.speed = 0.0);
-    group.run(900.0);
+    group.run_seconds(900.0);
     assert_eq!(group.tally.moves, 0);
 }
 
@@ -42,7 +42,7 @@ fn a_change_of_all_demand_is_no_slowdown() {
     let mut group = four();
     for load in [0.1, 5.0, 0.0, 1.0] {
         group.loads.fill(load);
-        group.run(1_800.0);
+        group.run_seconds(1_800.0);
         assert!(!group.tally.diagnostics.contains(&Diagnostic::SlowedDown), "{load}");
     }
 }
@@ -53,24 +53,24 @@ fn a_worker_whose_demand_has_ended_is_used_again_once_the_busy_workers_need_help
     for partition in group.workers[0].owned.iter() {
         group.loads[usize::from(partition)] = 0.0;
     }
-    group.run(600.0);
+    group.run_seconds(600.0);
     // Nothing tells this from a hang, until the worker runs other partitions.
     assert!(slow(&mut group)[0]);
     group.workers.pop();
-    group.run(1_200.0);
+    group.run_seconds(1_200.0);
     assert_eq!(slow(&mut group), [false; 3]);
     assert!(group.busiest() <= 13.0, "{}", group.busiest());
 }
 
 #[test]
 fn a_worker_that_has_never_recorded_a_load_is_idle_and_takes_a_hot_partition() {
-    let mut group = Group::new(vec![0.0; 48]).settle(&[1; 2], 100.0);
+    let mut group = Group::new(vec![0.0; 48]).settle_seconds(&[1; 2], 100.0);
     group.workers[1].unit = Unit::Tasks;
     for partition in group.workers[0].owned.lowest(2).iter() {
         group.loads[usize::from(partition)] = 1.0;
     }
     for _ in 0..600 {
-        group.run(1.0);
+        group.run_seconds(1.0);
         let worker = &mut group.workers[1];
         if worker.owned.iter().any(|partition| group.loads[usize::from(partition)] > 0.0) {
             worker.unit = Unit::Recorded;
@@ -86,14 +86,14 @@ fn a_worker_that_hangs_from_its_start_soon_has_no_more_than_by_count() {
     {
         let mut group = Group::new(vec![1.0; partitions]);
         (1..workers).for_each(|_| group.start(1));
-        group.run(joins_after);
+        group.run_seconds(joins_after);
         group.start(1);
         let hung = group.workers.last_mut().unwrap();
         hung.speed = 0.0;
         hung.unit = Unit::Tasks;
         let by_count = u32::try_from(partitions / workers).unwrap();
         let minutes_above = (0..120).filter(|_| {
-            group.run(60.0);
+            group.run_seconds(60.0);
             group.counts()[workers - 1] > by_count
         });
         let minutes_above: Vec<_> = minutes_above.collect();
@@ -106,13 +106,13 @@ fn a_worker_that_hangs_from_its_start_soon_has_no_more_than_by_count() {
         let repaired = group.workers.last_mut().unwrap();
         repaired.speed = 1.0;
         repaired.unit = Unit::Recorded;
-        group.run(600.0);
+        group.run_seconds(600.0);
         group.workers[0]
             .owned
             .lowest(1)
             .iter()
             .for_each(|hot| group.loads[usize::from(hot)] = 100.0);
-        group.run(900.0);
+        group.run_seconds(900.0);
         assert!(group.counts()[workers - 1] > by_count, "{case}: {:?}", group.counts());
     }
 }
@@ -120,12 +120,12 @@ fn a_worker_that_hangs_from_its_start_soon_has_no_more_than_by_count() {
 #[test]
 fn periodic_jobs_are_no_slowdown() {
     for (period, lag) in [(300, 60), (900, 30), (3_600, 900)] {
-        let mut group = Group::new(vec![1.0; 64]).settle(&[1; 4], 20.0);
+        let mut group = Group::new(vec![1.0; 64]).settle_seconds(&[1; 4], 20.0);
         for second in (0..7_200).step_by(10) {
             for (worker, index) in group.workers.iter_mut().zip(0..) {
                 worker.speed = f64::from((second + period - index * lag) % period == 0);
             }
-            group.run(10.0);
+            group.run_seconds(10.0);
         }
         assert!(!group.tally.diagnostics.contains(&Diagnostic::SlowedDown), "{period}");
     }
@@ -138,7 +138,7 @@ fn demand_that_falls_on_all_workers_but_one_is_no_slowdown() {
         group.workers[1..]
             .iter_mut()
             .for_each(|worker| worker.speed = 1.0 - f64::from(minute) / 80.0);
-        group.run(60.0);
+        group.run_seconds(60.0);
     }
     assert!(!group.tally.diagnostics.contains(&Diagnostic::SlowedDown));
 }
@@ -149,7 +149,7 @@ fn less_time_spent_shows_a_faster_worker_unless_it_ends_altogether() {
         let mut group = four();
         group.workers.iter_mut().for_each(|worker| worker.placer.set_records_time(true));
         group.workers[0].speed = factor;
-        group.run(1_800.0);
+        group.run_seconds(1_800.0);
         assert_eq!(group.tally.diagnostics.contains(&Diagnostic::SlowedDown), is_slow);
         assert_eq!(group.counts()[0] > 15, !is_slow, "{:?}", group.counts());
     }
@@ -157,21 +157,21 @@ fn less_time_spent_shows_a_faster_worker_unless_it_ends_altogether() {
 
 #[test]
 fn a_load_that_ended_long_ago_does_not_make_an_idle_successor_look_hung() {
-    let mut group = Group::new(vec![0.0; 48]).settle(&[1; 2], 100.0);
+    let mut group = Group::new(vec![0.0; 48]).settle_seconds(&[1; 2], 100.0);
     let once_busy = usize::from(group.workers[1].owned.last().unwrap());
     group.loads[once_busy] = 1.0;
-    group.run(600.0);
+    group.run_seconds(600.0);
     group.loads[once_busy] = 0.0;
-    group.run(1_800.0);
+    group.run_seconds(1_800.0);
     group.workers.pop();
     group.start(1);
     group.workers[1].unit = Unit::Tasks;
-    group.run(300.0);
+    group.run_seconds(300.0);
     for partition in group.workers[0].owned.lowest(2).iter() {
         group.loads[usize::from(partition)] = 1.0;
     }
     for _ in 0..600 {
-        group.run(1.0);
+        group.run_seconds(1.0);
         let successor = &mut group.workers[1];
         if successor.owned.iter().any(|partition| group.loads[usize::from(partition)] > 0.0) {
             successor.unit = Unit::Recorded;

@@ -14,7 +14,7 @@ fn assert_group_spread(group: &Group) {
 #[test]
 fn workers_start_together() {
     for workers in 2..=10 {
-        assert_group_spread(&Group::new(vec![0.0; 251]).settle(&vec![1; workers], 30.0));
+        assert_group_spread(&Group::new(vec![0.0; 251]).settle_seconds(&vec![1; workers], 30.0));
     }
 }
 
@@ -23,15 +23,15 @@ fn workers_start_one_by_one_and_then_stop() {
     // Loads are unknown, zero or equal.
     for (load, seconds) in [(0.0, 15.0), (0.0, 360.0), (1.0, 15.0), (1.0, 360.0)] {
         println!("load {load} for {seconds} s");
-        let mut group = Group::new(vec![load; 251]).settle(&[1], seconds);
+        let mut group = Group::new(vec![load; 251]).settle_seconds(&[1], seconds);
         for _ in 2..=5 {
             group.start(1);
-            group.run(15.0);
+            group.run_seconds(15.0);
             assert_group_spread(&group);
         }
         for _ in 0..3 {
             group.stop();
-            group.run(15.0);
+            group.run_seconds(15.0);
             assert_group_spread(&group);
         }
     }

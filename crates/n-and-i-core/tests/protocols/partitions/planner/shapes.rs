@@ -103,7 +103,9 @@ fn changing_load_is_more_even_than_by_count_with_few_moves() {
     for seed in seeds(3) {
         for (name, shape) in shapes {
             let random = &mut Random(seed);
-            let keys: Vec<_> = zipf(random, 251, 0.7)
+            let count = 251;
+            let exponent = 0.7;
+            let keys: Vec<_> = zipf(random, count, exponent)
                 .into_iter()
                 .map(|rate| (rate, 24.0 * uniform(random)))
                 .collect();

@@ -46,7 +46,9 @@ fn weights_divide_skewed_load() {
 fn weights_divide_load_that_is_measured_after_the_workers_have_joined() {
     for seed in seeds(10) {
         let random = &mut Random(seed);
-        let rates = zipf(random, 64, 1.0);
+        let count = 64;
+        let exponent = 1.0;
+        let rates = zipf(random, count, exponent);
         for mut group in in_each_order(&Group::new(0, 64)) {
             for _ in 0..5 {
                 group.minute(

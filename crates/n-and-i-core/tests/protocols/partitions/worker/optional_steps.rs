@@ -150,8 +150,10 @@ fn an_embedder_can_declare_that_its_loads_are_time() {
         scene.run(INTERVAL * 40);
         format!("{:?}", scene.view().workers[0].note.as_ref().unwrap().text())
     };
-    assert!(note(true).contains("time"), "{}", note(true));
-    assert!(!note(false).contains("time"), "{}", note(false));
+    let as_time = true;
+    let as_amount = false;
+    assert!(note(as_time).contains("time"), "{}", note(as_time));
+    assert!(!note(as_amount).contains("time"), "{}", note(as_amount));
 }
 
 #[test]
