@@ -1,4 +1,6 @@
 //! The reference store of groups that share by pairs: what is lost, what expires, and what is carried on.
+//!
+//! Times (`at`) are seconds on the clock of the server.
 
 use std::time::Duration;
 
@@ -44,7 +46,16 @@ fn increment(store: &mut Store, at: u64, expire: bool) {
     counters(store).increment(seconds(at), terms(), expire);
 }
 
-fn value(store: &mut Store, interval: u64, at: u64) -> Option<u32> {
+fn increment_without_expire(store: &mut Store, at: u64) {
+    let expire = false;
+    increment(store, at, expire);
+}
+
+/// The number of the interval that a counter belongs to.
+#[derive(Clone, Copy)]
+struct Interval(u64);
+
+fn value(store: &mut Store, Interval(interval): Interval, at: u64) -> Option<u32> {
     counters(store).value(interval, seconds(at))
 }
 
@@ -66,13 +77,13 @@ fn neither_an_older_stamp_nor_that_of_a_count_that_shrank_is_carried_on() {
     let mut store = empty();
     register(&mut store, 1000);
     // In the interval between, all registered by the counters alone.
-    increment(&mut store, 1010, false);
+    increment_without_expire(&mut store, 1010);
     let after = register(&mut store, 1020);
     assert_eq!((after.replicas, after.previous_stamp), (Some(1), None));
 
     register(&mut store, 1021);
     store.lose_counter(102);
-    increment(&mut store, 1022, false);
+    increment_without_expire(&mut store, 1022);
     let next = register(&mut store, 1030);
     assert_eq!((next.replicas, next.previous_stamp), (Some(1), None));
 }
@@ -83,7 +94,10 @@ fn a_counter_that_was_lost_restarts_and_takes_no_other_with_it() {
     register(&mut store, 1000);
     register(&mut store, 1010);
     store.lose_counter(101);
-    assert_eq!((value(&mut store, 100, 1011), value(&mut store, 101, 1011)), (Some(1), None));
+    assert_eq!(
+        (value(&mut store, Interval(100), 1011), value(&mut store, Interval(101), 1011)),
+        (Some(1), None)
+    );
     let recreated = register(&mut store, 1012);
     assert_eq!((recreated.index, recreated.stamp), (0, stamp(1012)));
     assert_eq!(recreated.previous_stamp, Some(stamp(1000)));
@@ -113,13 +127,13 @@ fn nothing_outlives_a_clear() {
 #[test]
 fn a_registration_keeps_a_counter_that_others_made_and_no_other() {
     let mut store = empty();
-    increment(&mut store, 999, false);
-    increment(&mut store, 1000, false);
+    increment_without_expire(&mut store, 999);
+    increment_without_expire(&mut store, 1000);
     assert_eq!(register(&mut store, 1005).index, 1);
-    assert_eq!(value(&mut store, 100, 1035), Some(2));
-    assert_eq!(value(&mut store, 100, 1036), None);
-    assert_eq!(value(&mut store, 99, 1029), Some(1));
-    assert_eq!(value(&mut store, 99, 1030), None);
+    assert_eq!(value(&mut store, Interval(100), 1035), Some(2));
+    assert_eq!(value(&mut store, Interval(100), 1036), None);
+    assert_eq!(value(&mut store, Interval(99), 1029), Some(1));
+    assert_eq!(value(&mut store, Interval(99), 1030), None);
 }
 
 #[test]
@@ -127,20 +141,20 @@ fn who_counts_alone_may_keep_the_counter_longer() {
     let mut store = empty();
     for (at, expire, kept_until) in [(1000, false, 1030), (1004, false, 1030), (1008, true, 1038)] {
         increment(&mut store, at, expire);
-        assert!(value(&mut store, 100, kept_until).is_some(), "counted at {at}");
-        assert_eq!(value(&mut store, 100, kept_until + 1), None, "counted at {at}");
+        assert!(value(&mut store, Interval(100), kept_until).is_some(), "counted at {at}");
+        assert_eq!(value(&mut store, Interval(100), kept_until + 1), None, "counted at {at}");
     }
 }
 
 #[test]
 fn counting_removes_only_what_has_expired() {
     let mut store = empty();
-    increment(&mut store, 1000, false);
-    increment(&mut store, 1030, false);
-    assert_eq!(value(&mut store, 100, 1030), Some(1));
-    increment(&mut store, 1031, false);
+    increment_without_expire(&mut store, 1000);
+    increment_without_expire(&mut store, 1030);
+    assert_eq!(value(&mut store, Interval(100), 1030), Some(1));
+    increment_without_expire(&mut store, 1031);
     // Not even a clock that is set back finds it again.
-    assert_eq!(value(&mut store, 100, 1030), None);
+    assert_eq!(value(&mut store, Interval(100), 1030), None);
 }
 
 #[test]
@@ -162,7 +176,8 @@ fn a_group_is_expired_once_its_last_key_is() {
     }
 
     // A counter that was kept longer than the guard.
-    increment(&mut both, 1005, true);
+    let expire = true;
+    increment(&mut both, 1005, expire);
     assert!(!both.is_expired(seconds(1035)));
     assert!(both.is_expired(just_after(1035)));
     // Whoever registers later in the interval keeps neither longer.
@@ -173,8 +188,17 @@ fn a_group_is_expired_once_its_last_key_is() {
     assert!(store.is_expired(just_after(1030)));
 }
 
+/// Identifies the server that answers.
+#[derive(Clone, Copy)]
+struct ServerId(u128);
+
 /// Sends the request of a worker that shares by partitions at a shorter interval. Returns whether it was refused.
-fn is_refused(store: &mut Store, at: u64, server: u128, request: &mut Request) -> bool {
+fn is_refused(
+    store: &mut Store,
+    at: u64,
+    ServerId(server): ServerId,
+    request: &mut Request,
+) -> bool {
     let terms = Terms::new(Duration::from_secs(1), Some(4));
     let answer = store.lease(seconds(at), Some(server), terms, request);
     let Answer::Occupied { seen, .. } = answer else { return false };
@@ -186,15 +210,15 @@ fn is_refused(store: &mut Store, at: u64, server: u128, request: &mut Request) -
 fn neither_a_clock_step_nor_a_failover_shortens_a_takeover_by_partitions() {
     let (mut store, mut request) = (empty(), Request::new(WorkerId::from_u128(2), Says::Stays));
     register(&mut store, 1000);
-    assert!(is_refused(&mut store, 2000, 1, &mut request));
-    assert!(is_refused(&mut store, 2021, 2, &mut request));
-    assert!(!is_refused(&mut store, 2042, 2, &mut request));
+    assert!(is_refused(&mut store, 2000, ServerId(1), &mut request));
+    assert!(is_refused(&mut store, 2021, ServerId(2), &mut request));
+    assert!(!is_refused(&mut store, 2042, ServerId(2), &mut request));
 }
 
 #[test]
 fn an_expired_lease_table_is_kept_for_a_day_or_until_pairs_take_over() {
     let (mut store, mut request) = (empty(), Request::new(WorkerId::from_u128(2), Says::Stays));
-    assert!(!is_refused(&mut store, 1000, 1, &mut request));
+    assert!(!is_refused(&mut store, 1000, ServerId(1), &mut request));
     assert!(!store.is_expired(seconds(87_000)) && store.is_expired(seconds(88_000)));
     register(&mut store, 2000);
     assert_eq!(store.table, None);

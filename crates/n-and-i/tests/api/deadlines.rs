@@ -6,7 +6,7 @@ use n_and_i::{Instant, ServerTime};
 use n_and_i_test_support::Fault;
 use n_and_i_test_support::manual::{INTERVAL, start};
 
-fn at(seconds: f64) -> Instant {
+fn at_second(seconds: f64) -> Instant {
     Instant::from_elapsed(Duration::from_secs_f64(seconds))
 }
 
@@ -35,7 +35,7 @@ fn a_timer_that_ends_at_the_deadline_is_kept() {
     driver.run(INTERVAL / 2);
     assert_eq!((registry.calls().len(), time.started()), (1, 1));
     driver.run(INTERVAL / 2);
-    assert_eq!(registry.times(), [at(0.0), at(10.0)]);
+    assert_eq!(registry.times(), [at_second(0.0), at_second(10.0)]);
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn after_a_suspend_no_deadline_waits_for_the_timer_that_slept_too() {
     time.suspend(3 * INTERVAL);
     driver.run(INTERVAL / 2);
     // Answered too late; then refused, and tried again after the back-off.
-    assert_eq!(registry.times(), [at(0.0), at(31.0), at(33.5)]);
+    assert_eq!(registry.times(), [at_second(0.0), at_second(31.0), at_second(33.5)]);
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn a_refusal_brings_the_deadline_forward() {
     let (_time, registry, mut driver, _peers) = start();
     registry.plan([Fault::RefuseLate(INTERVAL / 10)]);
     driver.run(INTERVAL / 2);
-    assert_eq!(registry.times(), [at(0.0), at(2.25)]);
+    assert_eq!(registry.times(), [at_second(0.0), at_second(2.25)]);
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn a_timer_that_wakes_early_is_restarted() {
     let (time, registry, mut driver, _peers) = start();
     time.wake_early(INTERVAL / 5);
     driver.run(INTERVAL);
-    assert_eq!(registry.times(), [at(0.0), at(10.0)]);
+    assert_eq!(registry.times(), [at_second(0.0), at_second(10.0)]);
     assert_eq!(time.started(), 3);
 }
 
@@ -75,8 +75,8 @@ fn every_request_has_a_stamp_of_its_own_and_the_time_when_it_is_given_up() {
     let calls = registry.calls();
     // The server's time is not known before it first answered.
     let limits: Vec<_> = calls.iter().map(|call| call.not_after).collect();
-    let limit = |seconds: u64| Some(ServerTime::from_micros(start + seconds * 1_000_000));
-    assert_eq!(limits, [None, limit(20), limit(35)]);
+    let after_seconds = |seconds: u64| Some(ServerTime::from_micros(start + seconds * 1_000_000));
+    assert_eq!(limits, [None, after_seconds(20), after_seconds(35)]);
     assert!(calls[0].stamp != calls[1].stamp && calls[1].stamp != calls[2].stamp, "{calls:?}");
     assert_ne!(calls[0].stamp, calls[2].stamp);
 }

@@ -60,7 +60,7 @@ fn each_task_has_one_owner_in_both_ways_to_share() {
 }
 
 /// Lets so many intervals pass. Returns what each worker was told meanwhile: its partitions, or why it has none.
-fn told(group: &mut Workers<Partitions>, intervals: u32) -> Vec<Vec<String>> {
+fn told_in_intervals(group: &mut Workers<Partitions>, intervals: u32) -> Vec<Vec<String>> {
     let mut told = vec![Vec::new(); group.peers.len()];
     for _ in 0..20 * intervals {
         group.pass(INTERVAL / 20);
@@ -86,7 +86,7 @@ fn settled(n: u32) -> Workers<Partitions> {
     let mut group = Workers::legacy(config().with_partitions(256).unwrap());
     (0..n).for_each(|_| group.join());
     let expected: Vec<_> = (0..n).map(|i| ["idle (starting)".to_owned(), part(i, n)]).collect();
-    assert_eq!(told(&mut group, 4), expected);
+    assert_eq!(told_in_intervals(&mut group, 4), expected);
     group
 }
 
@@ -111,7 +111,7 @@ fn only_the_last_worker_moves_when_one_goes() {
         let stays =
             partitions_of(Share::new(Pair::new(2, 5).unwrap(), Pair::new(5, 6).unwrap()), 256);
         expected.push(vec![format!("{stays:?}"), part(2, 5)]);
-        assert_eq!(told(&mut group, 6), expected, "{in_order}");
+        assert_eq!(told_in_intervals(&mut group, 6), expected, "{in_order}");
     }
 }
 
@@ -121,11 +121,12 @@ fn a_newcomer_takes_over_from_who_leaves_and_nobody_else_notices() {
     for tenth in 0..10 {
         let mut group = settled(5);
         group.pass(tenth * INTERVAL / 10);
-        lose_third(&mut group, true);
+        let in_order = true;
+        lose_third(&mut group, in_order);
         group.join();
         let mut expected = vec![vec![]; 4];
         expected.push(vec!["idle (starting)".to_owned(), part(2, 5)]);
-        assert_eq!(told(&mut group, 4), expected, "{tenth}");
+        assert_eq!(told_in_intervals(&mut group, 4), expected, "{tenth}");
     }
 }
 
@@ -138,7 +139,7 @@ fn twenty_that_join_at_once_settle_within_four_intervals() {
         newcomer.insert(0, "idle (starting)".to_owned());
     }
     // Whoever was there keeps its index. Five of the others stood by first, since so many could leave.
-    let mut told = told(&mut group, 4);
+    let mut told = told_in_intervals(&mut group, 4);
     told[5..].sort();
     expected[5..].sort();
     assert_eq!(told, expected);
@@ -150,10 +151,10 @@ fn who_finds_no_partition_is_told_so_once() {
     (0..3).for_each(|_| group.join());
     let starting = "idle (starting)";
     let expected = [[starting, "[0]"], [starting, "[1]"], [starting, "idle (no-partition)"]];
-    assert_eq!(told(&mut group, 10), expected);
+    assert_eq!(told_in_intervals(&mut group, 10), expected);
     // The group changes, but not for the third.
     group.join();
-    assert_eq!(told(&mut group, 10)[2], [""; 0]);
+    assert_eq!(told_in_intervals(&mut group, 10)[2], [""; 0]);
 }
 
 #[test]

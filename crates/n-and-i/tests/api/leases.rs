@@ -14,8 +14,15 @@ fn partitioned(count: i32) -> Config<Partitions> {
     config().with_partitions(count).unwrap().with_time_to_finish(2 * INTERVAL)
 }
 
+/// How many workers and partitions a group has.
+#[derive(Clone, Copy)]
+struct Size {
+    workers: u32,
+    partitions: i32,
+}
+
 /// Returns a stable group, and each worker's lease.
-fn settled(workers: u32, partitions: i32) -> (Workers<Partitions>, Vec<Lease<Partitions>>) {
+fn settled(Size { workers, partitions }: Size) -> (Workers<Partitions>, Vec<Lease<Partitions>>) {
     let mut group = Workers::new(partitioned(partitions));
     (0..workers).for_each(|_| group.join());
     group.pass(4 * INTERVAL);
@@ -47,7 +54,7 @@ fn changes(
 #[test]
 fn a_registry_that_is_away_or_empty_interrupts_nobody() {
     for (away, loses_data) in [(13, false), (7, true), (0, true)] {
-        let (mut group, leases) = settled(3, 12);
+        let (mut group, leases) = settled(Size { workers: 3, partitions: 12 });
         group.registry.cut();
         group.pass(away * INTERVAL / 10);
         if loses_data {
@@ -62,7 +69,7 @@ fn a_registry_that_is_away_or_empty_interrupts_nobody() {
 
 #[test]
 fn a_registry_that_is_away_for_longer_ends_the_leases_and_gives_them_back() {
-    let (mut group, leases) = settled(3, 12);
+    let (mut group, leases) = settled(Size { workers: 3, partitions: 12 });
     group.registry.cut();
     group.pass(3 * INTERVAL);
     assert!(!leases.iter().any(Lease::is_live));
@@ -81,7 +88,7 @@ fn a_registry_that_is_away_for_longer_ends_the_leases_and_gives_them_back() {
 
 #[test]
 fn only_partitions_that_move_are_interrupted_and_others_wait_for_the_work_on_them() {
-    let (mut group, leases) = settled(2, 12);
+    let (mut group, leases) = settled(Size { workers: 2, partitions: 12 });
     let config = partitioned(12).with_standby(Duration::ZERO);
     let (third, driver) = n_and_i::discover(group.registry.clone(), group.time.clone(), config);
     group.drivers.push(Driver::of(&group.time, driver));
@@ -174,7 +181,7 @@ fn work_may_take_as_long_as_is_configured() {
 
 #[test]
 fn a_newcomer_takes_over_from_who_leaves_and_nobody_else_notices() {
-    let (mut group, leases) = settled(3, 12);
+    let (mut group, leases) = settled(Size { workers: 3, partitions: 12 });
     group.join();
     group.pass(INTERVAL / 2);
     assert_eq!(change(&mut group.peers[3]).reason(), Some(Reason::Starting));
@@ -211,7 +218,7 @@ fn who_finds_no_partition_is_told_so_and_steps_in_when_another_leaves() {
 #[test]
 fn no_partition_has_two_owners_if_data_are_lost_while_versions_change() {
     for late in 0..8 {
-        let (mut group, leases) = settled(2, 4);
+        let (mut group, leases) = settled(Size { workers: 2, partitions: 4 });
         group.pass(late * INTERVAL / 32);
         group.registry.server().restart();
         let (registry, time) = (group.registry.clone().legacy(), group.time.clone());

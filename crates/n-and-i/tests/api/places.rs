@@ -8,7 +8,7 @@ use n_and_i::{Reply, ServerTime, Stamp, Terms, WorkerId};
 
 const T: u64 = 10_000_000;
 
-fn terms(seconds: u64) -> Terms {
+fn terms_of_seconds(seconds: u64) -> Terms {
     Terms::new(Duration::from_secs(seconds), Some(12))
 }
 
@@ -22,14 +22,14 @@ struct Group {
 
 impl Group {
     fn new() -> Self {
-        Self { store: Store::new(terms(10)), at: 100 * T, server: 1, stamps: 0 }
+        Self { store: Store::new(terms_of_seconds(10)), at: 100 * T, server: 1, stamps: 0 }
     }
 
     fn register(&mut self, name: u128) -> Reply {
         self.at += 1_000;
         self.stamps += 1;
         let (at, stamp) = (ServerTime::from_micros(self.at), Stamp::from_u128(self.stamps));
-        let (worker, terms) = (WorkerId::from_u128(name), terms(10));
+        let (worker, terms) = (WorkerId::from_u128(name), terms_of_seconds(10));
         self.store.register(at, self.server, terms, worker, stamp, None).expect("counted")
     }
 
@@ -134,11 +134,11 @@ fn requests_are_refused_as_by_the_script() {
     let (at, id, stamp) =
         (ServerTime::from_micros(group.at + 1), WorkerId::from_u128(9), Stamp::from_u128(9));
     let late = ServerTime::from_micros(group.at);
-    let refused = group.store.register(at, 1, terms(10), id, stamp, Some(late));
+    let refused = group.store.register(at, 1, terms_of_seconds(10), id, stamp, Some(late));
     assert_eq!(refused, Err(Refusal::TooLate));
-    let other = terms(5);
+    let other = terms_of_seconds(5);
     let refused = group.store.register(at, 1, other, id, stamp, None);
-    assert_eq!(refused, Err(Refusal::Mismatch(terms(10))));
+    assert_eq!(refused, Err(Refusal::Mismatch(terms_of_seconds(10))));
     assert_eq!(group.size(), (1, 1));
     let later = ServerTime::from_micros(group.at + 3 * T + 1);
     assert!(group.store.register(later, 1, other, id, stamp, None).is_ok(), "it has expired");

@@ -8,6 +8,13 @@ use std::time::Duration;
 use n_and_i::{Partition, Partitions};
 use n_and_i_test_support::manual::{INTERVAL, Outcome, Time, Workers, config};
 
+/// How many workers and partitions a group has.
+#[derive(Clone, Copy)]
+struct Size {
+    workers: usize,
+    partitions: i32,
+}
+
 /// Workers that use `run_each`, and the log of their partition tasks.
 struct Group {
     workers: Workers<Partitions>,
@@ -68,8 +75,7 @@ impl Group {
 
     /// Returns a stable group of this size.
     fn settled<F>(
-        workers: usize,
-        partitions: i32,
+        Size { workers, partitions }: Size,
         then: impl FnOnce(Time, Partition) -> F + Clone + 'static,
     ) -> Self
     where
@@ -77,14 +83,14 @@ impl Group {
     {
         let mut group = Self::new(partitions);
         (0..workers).for_each(|_| group.join(then.clone()));
-        group.pass(4.0);
+        group.pass_intervals(4.0);
         let begun: Vec<_> = group.log.take();
         let each: BTreeSet<_> = begun.iter().map(|&(_, partition, _)| partition).collect();
         assert_eq!((begun.len(), each), (each_once(partitions), (0..partitions).collect()));
         group
     }
 
-    fn pass(&mut self, intervals: f64) {
+    fn pass_intervals(&mut self, intervals: f64) {
         self.workers.pass(INTERVAL.mul_f64(intervals));
     }
 }
@@ -103,18 +109,21 @@ async fn stay(_: Time, partition: Partition) -> Outcome {
 
 #[test]
 fn who_joins_gets_partitions_one_by_one_and_only_their_work_ends() {
-    let mut group = Group::settled(2, 12, async |time: Time, partition: Partition| {
-        partition.ended().await;
-        assert!(!partition.is_live() && partition.may_finish());
-        // Each task drains for a different time.
-        time.sleep_for(INTERVAL * partition.number().unsigned_abs() / 20).await;
-        assert!(partition.may_finish());
-        Ok(())
-    });
+    let mut group = Group::settled(
+        Size { workers: 2, partitions: 12 },
+        async |time: Time, partition: Partition| {
+            partition.ended().await;
+            assert!(!partition.is_live() && partition.may_finish());
+            // Each task drains for a different time.
+            time.sleep_for(INTERVAL * partition.number().unsigned_abs() / 20).await;
+            assert!(partition.may_finish());
+            Ok(())
+        },
+    );
     group.join(stay);
     let (mut ended, mut moved) = (Vec::new(), Vec::new());
     for _ in 0..300 {
-        group.pass(0.01);
+        group.pass_intervals(0.01);
         for (worker, partition, what) in group.log.take() {
             match (worker, what) {
                 (0 | 1, "end") => ended.push(partition),
@@ -132,47 +141,48 @@ fn who_joins_gets_partitions_one_by_one_and_only_their_work_ends() {
 #[test]
 fn a_registry_that_is_away_or_empty_ends_no_work() {
     for (away, loses_data) in [(1.3, false), (0.7, true)] {
-        let mut group = Group::settled(3, 12, stay);
+        let mut group = Group::settled(Size { workers: 3, partitions: 12 }, stay);
         group.workers.registry.cut();
-        group.pass(away);
+        group.pass_intervals(away);
         if loses_data {
             group.workers.registry.server().restart();
         }
         group.workers.registry.restore();
-        group.pass(5.0);
+        group.pass_intervals(5.0);
         assert_eq!(group.log.take(), []);
     }
 }
 
 #[test]
 fn work_ends_with_the_lease_and_starts_again_unless_it_waits() {
-    let mut group = Group::settled(1, 2, async |_, partition: Partition| {
-        let token = partition.token();
-        if partition.number() == 0 {
-            stay(Time::default(), partition).await?;
-        } else {
-            while partition.live().await {
-                partition.pause(INTERVAL / 10).await;
+    let mut group =
+        Group::settled(Size { workers: 1, partitions: 2 }, async |_, partition: Partition| {
+            let token = partition.token();
+            if partition.number() == 0 {
+                stay(Time::default(), partition).await?;
+            } else {
+                while partition.live().await {
+                    partition.pause(INTERVAL / 10).await;
+                }
+                assert!(!partition.is_live() && !partition.may_finish());
+                return Err("lost");
             }
-            assert!(!partition.is_live() && !partition.may_finish());
-            return Err("lost");
-        }
-        assert!(token > 0);
-        Ok(())
-    });
+            assert!(token > 0);
+            Ok(())
+        });
     group.workers.registry.cut();
-    group.pass(3.0);
+    group.pass_intervals(3.0);
     assert_eq!(group.log.take(), [(0, 0, "end")]);
     group.workers.registry.restore();
-    group.pass(1.0);
+    group.pass_intervals(1.0);
     assert_eq!(group.log.take(), [(0, 0, "start")]);
     // Another worker has all of it in the end.
     group.workers.registry.cut();
-    group.pass(3.0);
+    group.pass_intervals(3.0);
     group.workers.registry.restore();
     assert_eq!(group.log.take(), [(0, 0, "end")]);
     group.workers.loops[0].handle.stop();
-    group.pass(1.0);
+    group.pass_intervals(1.0);
     assert_eq!(group.log.take(), [(0, 1, "end")]);
     assert_eq!(group.workers.loops[0].run.outcome(), Some(Err("lost")));
 }
@@ -180,24 +190,27 @@ fn work_ends_with_the_lease_and_starts_again_unless_it_waits() {
 /// Only one worker is cut off from the registry.
 #[test]
 fn work_that_waits_ends_when_others_have_its_partition() {
-    let mut group = Group::settled(1, 1, async |time: Time, partition: Partition| {
-        let before = partition.token();
-        while partition.live().await {
-            assert_eq!(partition.token(), before);
-            partition.pause(INTERVAL / 10).await;
-        }
-        // Simulate cleanup.
-        time.sleep_for(INTERVAL / 10).await;
-        Ok(())
-    });
+    let mut group = Group::settled(
+        Size { workers: 1, partitions: 1 },
+        async |time: Time, partition: Partition| {
+            let before = partition.token();
+            while partition.live().await {
+                assert_eq!(partition.token(), before);
+                partition.pause(INTERVAL / 10).await;
+            }
+            // Simulate cleanup.
+            time.sleep_for(INTERVAL / 10).await;
+            Ok(())
+        },
+    );
     group.join(stay);
-    group.pass(2.0);
+    group.pass_intervals(2.0);
     // The first worker is frozen past its lease, and the second takes over.
     let first = group.workers.loops[0].driver.take();
-    group.pass(4.0);
+    group.pass_intervals(4.0);
     assert_eq!(group.log.take(), [(1, 0, "start")]);
     group.workers.loops[0].driver = first;
-    group.pass(1.0);
+    group.pass_intervals(1.0);
     assert_eq!(group.log.take(), [(0, 0, "end")]);
 }
 
@@ -209,12 +222,12 @@ fn work_that_does_not_return_in_time_is_dropped_and_the_rest_goes_on() {
         partition.ended().await;
         std::future::pending().await
     });
-    group.pass(4.0);
+    group.pass_intervals(4.0);
     group.log.take();
     group.join(stay);
-    group.pass(1.4);
+    group.pass_intervals(1.4);
     assert_eq!(group.log.take(), []);
-    group.pass(1.0);
+    group.pass_intervals(1.0);
     let lines = group.log.take();
     assert_eq!(lines.iter().filter(|line| (line.0, line.2) == (0, "dropped")).count(), 2);
     assert_eq!(lines.iter().filter(|line| (line.0, line.2) == (1, "start")).count(), 2);
@@ -245,26 +258,29 @@ fn work_that_fails_is_started_again_after_longer_and_longer_pauses() {
         assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 60]);
         // It does not keep the worker from stopping.
         group.workers.loops[0].handle.stop();
-        group.pass(0.2);
+        group.pass_intervals(0.2);
         assert_eq!(group.workers.loops[0].run.outcome(), Some(Ok(())));
     }
 }
 
 #[test]
 fn a_worker_that_is_stopped_hands_over_each_partition_when_its_work_is_finished() {
-    let mut group = Group::settled(1, 3, async |time: Time, partition: Partition| {
-        partition.ended().await;
-        time.sleep_for(INTERVAL * partition.number().unsigned_abs() / 2).await;
-        if partition.number() == 1 { Err("too late") } else { Ok(()) }
-    });
+    let mut group = Group::settled(
+        Size { workers: 1, partitions: 3 },
+        async |time: Time, partition: Partition| {
+            partition.ended().await;
+            time.sleep_for(INTERVAL * partition.number().unsigned_abs() / 2).await;
+            if partition.number() == 1 { Err("too late") } else { Ok(()) }
+        },
+    );
     group.join(stay);
-    group.pass(0.1);
+    group.pass_intervals(0.1);
     group.workers.loops[0].handle.stop();
     for partition in 0..3 {
-        group.pass(0.2);
+        group.pass_intervals(0.2);
         assert_eq!(group.log.take(), [(0, partition, "end"), (1, partition, "start")]);
         assert!(group.workers.loops[0].run.outcome().is_none() || partition == 2);
-        group.pass(0.3);
+        group.pass_intervals(0.3);
     }
     assert_eq!(group.workers.loops[0].run.outcome(), Some(Err("too late")));
     assert!(group.workers.loops[0].driver.is_none());
@@ -272,13 +288,13 @@ fn a_worker_that_is_stopped_hands_over_each_partition_when_its_work_is_finished(
 
 #[test]
 fn who_drops_the_loop_ends_all_work() {
-    let mut group = Group::settled(1, 2, stay);
+    let mut group = Group::settled(Size { workers: 1, partitions: 2 }, stay);
     group.workers.loops[0].run.cancel();
     assert_eq!(
         BTreeSet::from_iter(group.log.take()),
         [(0, 0, "dropped"), (0, 1, "dropped")].into()
     );
-    group.pass(0.0);
+    group.pass_intervals(0.0);
     assert!(group.workers.loops[0].driver.is_none());
 }
 
@@ -289,10 +305,10 @@ fn it_works_with_registries_that_only_keep_places() {
     let mut group = Group::of(Workers::legacy(config));
     group.join(stay);
     group.join(stay);
-    group.pass(6.0);
+    group.pass_intervals(6.0);
     assert_eq!(group.log.take().len(), 6);
     group.join(stay);
-    group.pass(8.0);
+    group.pass_intervals(8.0);
     let lines = group.log.take();
     let moved = |worker: &dyn Fn(usize) -> bool, what| {
         let chosen = lines.iter().filter(|line| worker(line.0) && line.2 == what);
@@ -301,42 +317,47 @@ fn it_works_with_registries_that_only_keep_places() {
     assert_eq!(lines.len(), 4, "{lines:?}");
     assert_eq!(moved(&|worker| worker < 2, "end"), moved(&|worker| worker == 2, "start"));
     group.workers.loops[0].handle.stop();
-    group.pass(2.0);
+    group.pass_intervals(2.0);
     assert_eq!(group.workers.loops[0].run.outcome(), Some(Ok(())));
 }
 
 #[test]
 fn a_partition_task_knows_how_long_it_has() {
-    let mut group = Group::settled(1, 2, async |time: Time, partition: Partition| {
-        while partition.is_live() {
-            let (left, to_finish) = (partition.remaining(), partition.drain_window().remaining());
-            assert!(!left.is_zero() && left < to_finish, "{left:?}, {to_finish:?}");
-            time.sleep_for(left.min(INTERVAL / 10)).await;
-        }
-        assert!(partition.remaining().is_zero() && partition.may_finish());
-        Ok(())
-    });
+    let mut group = Group::settled(
+        Size { workers: 1, partitions: 2 },
+        async |time: Time, partition: Partition| {
+            while partition.is_live() {
+                let (left, to_finish) =
+                    (partition.remaining(), partition.drain_window().remaining());
+                assert!(!left.is_zero() && left < to_finish, "{left:?}, {to_finish:?}");
+                time.sleep_for(left.min(INTERVAL / 10)).await;
+            }
+            assert!(partition.remaining().is_zero() && partition.may_finish());
+            Ok(())
+        },
+    );
     // It goes on until it runs out.
     group.workers.registry.cut();
-    group.pass(3.0);
+    group.pass_intervals(3.0);
     assert_eq!(group.log.take().len(), 2);
 }
 
 #[test]
 fn a_partition_task_knows_its_tasks() {
-    let group = Group::settled(1, 7, async |_, partition: Partition| {
-        let number = partition.number();
-        assert!(
-            partition.owns(number) && partition.owns(number + 7) && !partition.owns(number + 1)
-        );
-        assert!(!partition.owns(-7 + number) || number == 0);
-        let of = config().with_partitions(7).unwrap();
-        for key in ["dev-00017", "dev-00018", "a"] {
-            assert_eq!(partition.owns_key(key), of.partition_of(key) == number);
-        }
-        assert_eq!(partition.to_string(), format!("{number} of 7"));
-        partition.ended().await;
-        Ok(())
-    });
+    let group =
+        Group::settled(Size { workers: 1, partitions: 7 }, async |_, partition: Partition| {
+            let number = partition.number();
+            assert!(
+                partition.owns(number) && partition.owns(number + 7) && !partition.owns(number + 1)
+            );
+            assert!(!partition.owns(-7 + number) || number == 0);
+            let of = config().with_partitions(7).unwrap();
+            for key in ["dev-00017", "dev-00018", "a"] {
+                assert_eq!(partition.owns_key(key), of.partition_of(key) == number);
+            }
+            assert_eq!(partition.to_string(), format!("{number} of 7"));
+            partition.ended().await;
+            Ok(())
+        });
     drop(group);
 }

@@ -8,24 +8,24 @@ use n_and_i::{Lease, Partitions};
 use n_and_i_test_support::Fault;
 use n_and_i_test_support::manual::{INTERVAL, Time, config, partitioned};
 
-use self::worker::{Work, Worker, until_told};
+use self::worker::{Work, Worker, drain_for_intervals};
 
 #[test]
 fn work_goes_on_while_there_is_a_lease_and_is_drained_after_it() {
-    let mut worker = Worker::start(until_told(0.2));
-    worker.pass(4.75);
+    let mut worker = Worker::start(drain_for_intervals(0.2));
+    worker.pass_intervals(4.75);
     assert_eq!(worker.lines(), ["2.50 start 0 of 1"]);
     // The request that is sent at 5.5 hangs.
     worker.registry.plan([Fault::Hang]);
-    worker.pass(5.0);
+    worker.pass_intervals(5.0);
     assert_eq!(worker.lines(), ["5.85 end 0 of 1", "8.50 start 0 of 1"]);
     assert_eq!(worker.task.run.outcome(), None);
 }
 
 #[test]
 fn work_that_does_not_return_in_time_is_dropped_at_the_deadline() {
-    let mut worker = Worker::start(until_told(100.0));
-    worker.pass(2.75);
+    let mut worker = Worker::start(drain_for_intervals(100.0));
+    worker.pass_intervals(2.75);
     worker.join([1; 3]);
     // Told at 3.5; stage 2 was the last.
     assert_eq!(worker.lines(), ["2.50 start 0 of 1", "3.94 dropped 0 of 1", "4.33 start 0 of 2"]);
@@ -35,8 +35,8 @@ fn work_that_does_not_return_in_time_is_dropped_at_the_deadline() {
 #[test]
 fn work_on_what_is_lost_in_part_is_drained_before_that_on_the_rest_begins() {
     for (drain, end) in [(0.25, "3.75 end"), (100.0, "3.94 dropped")] {
-        let mut worker = Worker::start_with(partitioned(), 0, until_told(drain));
-        worker.pass(2.75);
+        let mut worker = Worker::start_with(partitioned(), drain_for_intervals(drain));
+        worker.pass_intervals(2.75);
         worker.join([1; 3]);
         let end = format!("{end} partitions 0-3");
         let next = format!("{} start partitions 0-1", &end[..4]);
@@ -45,8 +45,10 @@ fn work_on_what_is_lost_in_part_is_drained_before_that_on_the_rest_begins() {
 }
 
 /// Drains for so long if it had but one partition, as the first of three workers has.
-fn drain_the_one(drain: f64) -> impl Fn(Time, Lease<Partitions>) -> Work {
-    move |time, lease| until_told(if lease.partitions() == [0] { drain } else { 0.0 })(time, lease)
+fn drain_the_one_for_intervals(drain: f64) -> impl Fn(Time, Lease<Partitions>) -> Work {
+    move |time, lease| {
+        drain_for_intervals(if lease.partitions() == [0] { drain } else { 0.0 })(time, lease)
+    }
 }
 
 /// Who comes to own more need not wait for what is in flight, but it must not keep the rest from
@@ -54,8 +56,8 @@ fn drain_the_one(drain: f64) -> impl Fn(Time, Lease<Partitions>) -> Work {
 #[test]
 fn work_that_is_followed_by_more_has_the_time_that_the_new_lease_gave() {
     for (drain, end) in [(1.25, "6.58 end"), (100.0, "6.77 dropped")] {
-        let mut worker = Worker::start_with(partitioned(), 0, drain_the_one(drain));
-        worker.pass(2.75);
+        let mut worker = Worker::start_with(partitioned(), drain_the_one_for_intervals(drain));
+        worker.pass_intervals(2.75);
         // Told at 5.33 that one of two has left.
         worker.join([2, 1, 1, 1, 1]);
         let next = format!("{} start partitions 0-1", &end[..4]);
@@ -65,8 +67,8 @@ fn work_that_is_followed_by_more_has_the_time_that_the_new_lease_gave() {
 
 #[test]
 fn only_the_newest_lease_is_worked_on_after_a_long_drain() {
-    let mut worker = Worker::start_with(partitioned(), 0, drain_the_one(1.2));
-    worker.pass(2.75);
+    let mut worker = Worker::start_with(partitioned(), drain_the_one_for_intervals(1.2));
+    worker.pass_intervals(2.75);
     // What it comes to own at 5.33, and did not begin, it loses at 6.33.
     worker.join([2, 1, 1, 2, 2]);
     assert_eq!(worker.lines()[3..], ["6.53 end partitions 0", "6.53 start partitions 0"]);
@@ -84,7 +86,7 @@ fn an_error_ends_the_membership_and_comes_back() {
     };
     for (then, error, ended) in [(at_once, "at once", 2.5), (in_a_drain, "in a drain", 3.5)] {
         let mut worker = Worker::start(then);
-        worker.pass(2.75);
+        worker.pass_intervals(2.75);
         worker.join([1]);
         assert_eq!(worker.task.run.outcome(), Some(Err(error)));
         assert!(worker.has_ended(), "the driver has ended");
@@ -99,7 +101,8 @@ fn a_panic_ends_the_membership_and_goes_on_to_the_caller() {
         time.sleep_for(INTERVAL / 10).await;
         panic!("a bug in somebody's work, as this test wants it")
     });
-    let panic = catch_unwind(AssertUnwindSafe(|| worker.pass(2.75))).expect_err("goes on");
+    let panic =
+        catch_unwind(AssertUnwindSafe(|| worker.pass_intervals(2.75))).expect_err("goes on");
     let message = panic.downcast_ref::<&str>().expect("the work's own message");
     assert!(message.starts_with("a bug in somebody's work"));
     assert_eq!(worker.lines(), ["2.50 start 0 of 1", "2.60 dropped 0 of 1"]);
@@ -115,7 +118,7 @@ fn work_that_has_nothing_left_to_do_ends_the_membership() {
         time.sleep_for(INTERVAL / 10).await;
         Ok(())
     });
-    worker.pass(2.75);
+    worker.pass_intervals(2.75);
     assert_eq!(worker.lines(), ["2.50 start 0 of 1", "2.60 end 0 of 1"]);
     assert_eq!((worker.task.run.outcome(), worker.has_ended()), (Some(Ok(())), true));
 }
@@ -123,20 +126,20 @@ fn work_that_has_nothing_left_to_do_ends_the_membership() {
 #[test]
 fn a_worker_that_is_stopped_drains_and_returns() {
     for (drain, end) in [(0.5, "3.25 end 0 of 1"), (100.0, "3.94 dropped 0 of 1")] {
-        let mut worker = Worker::start(until_told(drain));
-        worker.pass(2.75);
+        let mut worker = Worker::start(drain_for_intervals(drain));
+        worker.pass_intervals(2.75);
         worker.task.handle.stop();
-        worker.pass(0.25);
+        worker.pass_intervals(0.25);
         assert!(
             worker.has_ended() && worker.task.run.outcome().is_none(),
             "stopped, but not drained"
         );
-        worker.pass(1.5);
+        worker.pass_intervals(1.5);
         assert_eq!(worker.lines(), ["2.50 start 0 of 1", end]);
         assert_eq!(worker.task.run.outcome(), Some(Ok(())));
     }
-    let mut idle = Worker::start(until_told(0.0));
-    idle.pass(1.0);
+    let mut idle = Worker::start(drain_for_intervals(0.0));
+    idle.pass_intervals(1.0);
     idle.task.handle.stop();
     idle.poll();
     assert_eq!((idle.task.run.outcome(), idle.lines().len()), (Some(Ok(())), 0));
@@ -154,19 +157,19 @@ fn after_a_suspend_work_is_dropped_without_being_polled() {
         })
         .await
     });
-    worker.pass(2.75);
+    worker.pass_intervals(2.75);
     worker.time.suspend(5 * INTERVAL);
     // Before the driver notices anything.
     worker.task.run.poll();
     assert_eq!(worker.lines(), ["2.50 start 0 of 1", "7.75 dropped 0 of 1"]);
-    worker.pass(4.0);
+    worker.pass_intervals(4.0);
     assert_eq!(worker.lines(), ["10.50 start 0 of 1"]);
 }
 
 #[test]
 fn whoever_drops_the_loop_ends_work_and_membership() {
-    let mut worker = Worker::start(until_told(0.0));
-    worker.pass(2.75);
+    let mut worker = Worker::start(drain_for_intervals(0.0));
+    worker.pass_intervals(2.75);
     worker.task.run.cancel();
     assert_eq!(worker.lines(), ["2.50 start 0 of 1", "2.75 dropped 0 of 1"]);
     worker.poll();
@@ -196,10 +199,10 @@ fn work_that_saw_its_lease_end_is_started_again_if_the_lease_is_renewed_after_al
         ("dropped", 0, 5.2, ["5.20 dropped 0 of 1", "5.20 start 0 of 1"]),
     ] {
         let mut worker = Worker::start(drained(drain));
-        worker.pass(4.3);
+        worker.pass_intervals(4.3);
         assert_eq!(worker.lines(), ["2.50 start 0 of 1"], "{name}");
         worker.stall_until(until);
-        worker.pass(5.0);
+        worker.pass_intervals(5.0);
         assert_eq!(worker.lines(), lines, "{name}");
         assert_eq!(worker.task.run.outcome(), None, "{name}");
     }
@@ -207,19 +210,20 @@ fn work_that_saw_its_lease_end_is_started_again_if_the_lease_is_renewed_after_al
 
 #[test]
 fn a_lease_that_was_read_before_is_worked_on_too() {
-    let mut worker = Worker::start_with(config(), 2, until_told(0.0));
-    worker.pass(1.0);
+    let changes_read = 2;
+    let mut worker = Worker::start_late(config(), changes_read, drain_for_intervals(0.0));
+    worker.pass_intervals(1.0);
     assert_eq!(worker.lines(), ["2.50 start 0 of 1"]);
 }
 
 #[test]
 fn a_driver_that_panicked_is_not_taken_for_one_that_was_stopped() {
-    let mut worker = Worker::start(until_told(0.2));
-    worker.pass(3.0);
+    let mut worker = Worker::start(drain_for_intervals(0.2));
+    worker.pass_intervals(3.0);
     worker.registry.plan([Fault::Panic]);
-    catch_unwind(AssertUnwindSafe(|| worker.pass(1.0))).expect_err("the driver panics");
-    worker.pass_without_driver(0.1);
-    let panic = catch_unwind(AssertUnwindSafe(|| worker.pass_without_driver(0.5)));
+    catch_unwind(AssertUnwindSafe(|| worker.pass_intervals(1.0))).expect_err("the driver panics");
+    worker.pass_intervals_without_driver(0.1);
+    let panic = catch_unwind(AssertUnwindSafe(|| worker.pass_intervals_without_driver(0.5)));
     let panic = panic.expect_err("so does the loop, once it has drained");
     assert_eq!(panic.downcast_ref(), Some(&"the driver of this worker panicked"));
     assert_eq!(worker.lines(), ["2.50 start 0 of 1", "3.80 end 0 of 1"]);
@@ -228,9 +232,9 @@ fn a_driver_that_panicked_is_not_taken_for_one_that_was_stopped() {
 /// The driver's task is stuck, say in a registry that blocks its thread.
 #[test]
 fn work_is_dropped_at_the_deadline_without_the_driver() {
-    let mut worker = Worker::start(until_told(100.0));
-    worker.pass(3.0);
-    worker.pass_without_driver(2.0);
+    let mut worker = Worker::start(drain_for_intervals(100.0));
+    worker.pass_intervals(3.0);
+    worker.pass_intervals_without_driver(2.0);
     assert_eq!(worker.lines(), ["2.50 start 0 of 1", "3.94 dropped 0 of 1"]);
 }
 
@@ -253,9 +257,9 @@ fn no_task_is_begun_by_who_asks_for_the_end_first() {
             assert!(lease.is_live(), "a task is begun at {:?}", time.reading());
         }
     });
-    worker.pass(3.3);
+    worker.pass_intervals(3.3);
     // The lease ends meanwhile, and the driver is late.
     worker.time.suspend(INTERVAL.mul_f64(0.4));
-    worker.pass_without_driver(0.2);
+    worker.pass_intervals_without_driver(0.2);
     assert_eq!(worker.lines(), ["2.50 start 0 of 1", "3.72 end 0 of 1"]);
 }

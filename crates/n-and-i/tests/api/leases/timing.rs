@@ -6,10 +6,14 @@ use std::task::Poll;
 use n_and_i::{Config, Reason};
 use n_and_i_test_support::manual::{INTERVAL, Workers, change, config, poll_change};
 
-use super::{partitioned, settled};
+use super::{Size, partitioned, settled};
 
 /// Asserts that both workers own tasks again within `intervals` after a long outage, at whichever phase it ends.
-fn recovers_within<S: Clone + Debug>(config: &Config<S>, loses_data: bool, intervals: u32) {
+fn recovers_within_intervals<S: Clone + Debug>(
+    intervals: u32,
+    config: &Config<S>,
+    loses_data: bool,
+) {
     for phase in 0..20 {
         let mut group = Workers::new(config.clone());
         (0..2).for_each(|_| group.join());
@@ -32,14 +36,14 @@ fn recovers_within<S: Clone + Debug>(config: &Config<S>, loses_data: bool, inter
 #[test]
 fn a_group_recovers_from_an_outage_as_fast_as_the_conformance_tables_say() {
     for loses_data in [false, true] {
-        recovers_within(&config(), loses_data, 5);
-        recovers_within(&partitioned(12), loses_data, 4);
+        recovers_within_intervals(5, &config(), loses_data);
+        recovers_within_intervals(4, &partitioned(12), loses_data);
     }
 }
 
 #[test]
 fn a_crowd_that_starts_gets_its_share_and_no_lease_expires() {
-    let (mut group, _) = settled(4, 256);
+    let (mut group, _) = settled(Size { workers: 4, partitions: 256 });
     (0..60).for_each(|_| group.join());
     let mut owned = [0; 64];
     for _ in 0..4 * 50 {

@@ -58,11 +58,21 @@ impl Worker {
         W: Fn(Time, Lease) -> F + 'static,
         F: Future<Output = Outcome> + 'static,
     {
-        Self::start_with(config(), 0, then)
+        Self::start_with(config(), then)
     }
 
-    /// The same in another group, with a loop that begins after so many changes were read.
-    pub(crate) fn start_with<S: 'static, W, F>(config: Config<S>, read: usize, then: W) -> Self
+    /// Like `start`, in a group with this configuration.
+    pub(crate) fn start_with<S: 'static, W, F>(config: Config<S>, then: W) -> Self
+    where
+        W: Fn(Time, Lease<S>) -> F + 'static,
+        F: Future<Output = Outcome> + 'static,
+    {
+        let changes_read = 0;
+        Self::start_late(config, changes_read, then)
+    }
+
+    /// Like `start_with`, with a loop that begins after `read` changes were read.
+    pub(crate) fn start_late<S: 'static, W, F>(config: Config<S>, read: usize, then: W) -> Self
     where
         W: Fn(Time, Lease<S>) -> F + 'static,
         F: Future<Output = Outcome> + 'static,
@@ -90,12 +100,12 @@ impl Worker {
     }
 
     /// Lets this much time pass, and everybody run whenever a timer is due on the way.
-    pub(crate) fn pass(&mut self, intervals: f64) {
+    pub(crate) fn pass_intervals(&mut self, intervals: f64) {
         self.time.clone().pass(INTERVAL.mul_f64(intervals), || self.poll());
     }
 
     /// The same, but the driver does not run.
-    pub(crate) fn pass_without_driver(&self, intervals: f64) {
+    pub(crate) fn pass_intervals_without_driver(&self, intervals: f64) {
         // Unlike `Time::pass`, this does not poll before the first timer.
         let mut left = INTERVAL.mul_f64(intervals);
         while !left.is_zero() {
@@ -118,7 +128,7 @@ impl Worker {
     pub(crate) fn join(&mut self, others: impl IntoIterator<Item = u128>) {
         for others in others {
             self.registry.register_others(others);
-            self.pass(1.0);
+            self.pass_intervals(1.0);
         }
     }
 
@@ -146,7 +156,7 @@ fn wait_for_change<S>(driver: &mut Driver, peers: &mut Peers<S>) {
 }
 
 /// Goes on until it is told to end, and then for that many intervals.
-pub(crate) fn until_told<S: 'static>(drain: f64) -> impl Fn(Time, Lease<S>) -> Work {
+pub(crate) fn drain_for_intervals<S: 'static>(drain: f64) -> impl Fn(Time, Lease<S>) -> Work {
     move |time, lease| {
         Box::pin(async move {
             lease.ended().await;
