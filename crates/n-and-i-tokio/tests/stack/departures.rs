@@ -149,7 +149,8 @@ async fn an_unannounced_stop_keeps_the_partitions_for_a_late_successor() {
     println!("stopped, not announced: {longest:.2?}");
     assert!(longest > Duration::from_millis(2_500));
 
-    let mut group = Group::settled(config, 3).await;
+    let phase = 3;
+    let mut group = Group::settled(config, phase).await;
     let owned = group.workers[0].status().partitions;
     group.workers[0].stop();
     pass(2.0).await;
@@ -160,7 +161,8 @@ async fn an_unannounced_stop_keeps_the_partitions_for_a_late_successor() {
 
 #[tokio::test(start_paused = true)]
 async fn a_worker_stops_sooner_with_a_standby_and_at_once_without_peers() {
-    let mut group = Group::settled(by_count(), 3).await;
+    let phase = 3;
+    let mut group = Group::settled(by_count(), phase).await;
     replace(&mut group).await;
     pass(0.6).await;
     assert!(!group.workers[0].status().partitions.is_empty());
@@ -176,7 +178,8 @@ async fn a_worker_stops_sooner_with_a_standby_and_at_once_without_peers() {
 
 #[tokio::test(start_paused = true)]
 async fn a_resume_during_the_notice_period_interrupts_nothing() {
-    let group = Group::settled(by_count(), 3).await;
+    let phase = 3;
+    let group = Group::settled(by_count(), phase).await;
     let owned = group.workers[0].status().partitions;
     group.workers[0].drain().unwrap();
     pass(0.01).await;

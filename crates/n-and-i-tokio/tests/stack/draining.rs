@@ -15,12 +15,12 @@ async fn a_drain_moves_only_that_workers_partitions_until_it_resumes() {
         let worker = &fleet.workers[0];
         worker.drain().unwrap();
         assert_eq!(worker.status().state, WorkerState::Draining);
-        assert_eq!(fleet.counts_after(3.0).await, [0, 6, 6]);
-        assert_eq!(fleet.counts_after(200.0).await, [0, 6, 6]);
+        assert_eq!(fleet.counts_after_seconds(3.0).await, [0, 6, 6]);
+        assert_eq!(fleet.counts_after_seconds(200.0).await, [0, 6, 6]);
         assert_eq!((worker.status().state, fleet.workload.take_moves()), (WorkerState::Drained, 4));
         assert!(worker.status().is_healthy());
         worker.resume();
-        assert_eq!(fleet.counts_after(10.0).await, [4, 4, 4]);
+        assert_eq!(fleet.counts_after_seconds(10.0).await, [4, 4, 4]);
         assert_eq!((worker.status().state, fleet.warnings()), (WorkerState::Active, vec![]));
     }
 }
@@ -29,14 +29,14 @@ async fn a_drain_moves_only_that_workers_partitions_until_it_resumes() {
 async fn the_last_worker_drains_only_by_force() {
     let fleet = Fleet::of_three(Server::new().link(), partitions(12)).await;
     fleet.workers[..2].iter().for_each(|worker| worker.drain().unwrap());
-    assert_eq!(fleet.counts_after(5.0).await, [0, 0, 12]);
+    assert_eq!(fleet.counts_after_seconds(5.0).await, [0, 0, 12]);
     assert_eq!(fleet.workers[0].drain(), Ok(()));
     assert_eq!(fleet.workers[2].drain(), Err(DrainError::LastWorker));
     fleet.workers[2].force_drain().unwrap();
-    assert_eq!(fleet.counts_after(100.0).await, [0, 0, 0]);
+    assert_eq!(fleet.counts_after_seconds(100.0).await, [0, 0, 0]);
     fleet.workers[0].resume();
     fleet.workers[1].stop();
-    assert_eq!(fleet.counts_after(15.0).await, [12, 0, 0]);
+    assert_eq!(fleet.counts_after_seconds(15.0).await, [12, 0, 0]);
     assert_eq!(fleet.workers[1].status().state, WorkerState::Stopped);
     assert_eq!(fleet.workers[1].drain(), Err(DrainError::Stopped));
 }
@@ -45,7 +45,7 @@ async fn the_last_worker_drains_only_by_force() {
 async fn if_all_drain_at_once_the_last_one_resumes() {
     let fleet = Fleet::of_three(Server::new().link(), partitions(12)).await;
     fleet.workers.iter().for_each(|worker| worker.drain().unwrap());
-    assert!(fleet.counts_after(5.0).await.contains(&12));
+    assert!(fleet.counts_after_seconds(5.0).await.contains(&12));
     assert_eq!(fleet.warnings(), ["drain of the last worker cancelled"]);
 }
 
@@ -56,7 +56,7 @@ async fn data_loss_neither_cancels_a_drain_nor_lets_all_drain() {
         let fleet = Fleet::of_three(server.link(), partitions(12)).await;
         server.restart();
         fleet.workers[..draining].iter().for_each(|worker| worker.drain().unwrap());
-        let mut counts = fleet.counts_after(30.0).await;
+        let mut counts = fleet.counts_after_seconds(30.0).await;
         counts.sort_unstable();
         assert_eq!(counts, expected);
     }
@@ -67,9 +67,9 @@ async fn the_last_worker_resumes_if_the_others_have_just_stopped() {
     let fleet = Fleet::of_three(Server::new().link(), partitions(12)).await;
     fleet.workers[0].stop();
     fleet.workers[1].stop();
-    fleet.counts_after(0.5).await;
+    fleet.counts_after_seconds(0.5).await;
     fleet.workers[2].drain().unwrap();
-    assert_eq!(fleet.counts_after(15.0).await, [0, 0, 12]);
+    assert_eq!(fleet.counts_after_seconds(15.0).await, [0, 0, 12]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -78,7 +78,15 @@ async fn pairs_cannot_drain() {
     assert_eq!(peers.handle().force_drain(), Err(DrainError::Unsupported));
 }
 
-async fn command(registry: &Link, worker: WorkerId, drain: bool) {
+/// The command of an operator.
+#[derive(Clone, Copy, PartialEq)]
+enum Order {
+    Drain,
+    Resume,
+}
+
+async fn command(registry: &Link, worker: WorkerId, order: Order) {
+    let drain = order == Order::Drain;
     let view = read_view(registry).await;
     let command =
         ViewRequest::Command { era: view.era, expected: view.command_stamp, worker, drain };
@@ -94,17 +102,17 @@ async fn a_command_from_outside_is_obeyed_once_and_survives_data_loss() {
     let registry = server.link().with_views();
     let configs =
         vec![partitions(12).with_address("first").unwrap(), partitions(12), partitions(12)];
-    let fleet = Fleet::start(registry.clone(), configs, 1.0).await;
+    let fleet = Fleet::start(registry.clone(), configs).await;
     let view = read_view(&registry).await;
     let worker = view.workers.iter().find(|worker| worker.note.is_some()).unwrap().id;
-    command(&registry, worker, true).await;
-    assert_eq!(fleet.counts_after(5.0).await, [0, 6, 6]);
+    command(&registry, worker, Order::Drain).await;
+    assert_eq!(fleet.counts_after_seconds(5.0).await, [0, 6, 6]);
     fleet.workers[0].resume();
-    assert_eq!(fleet.counts_after(30.0).await, [4, 4, 4]);
-    command(&registry, worker, true).await;
-    assert_eq!(fleet.counts_after(5.0).await, [0, 6, 6]);
+    assert_eq!(fleet.counts_after_seconds(30.0).await, [4, 4, 4]);
+    command(&registry, worker, Order::Drain).await;
+    assert_eq!(fleet.counts_after_seconds(5.0).await, [0, 6, 6]);
     server.restart();
-    assert_eq!(fleet.counts_after(60.0).await, [0, 6, 6]);
+    assert_eq!(fleet.counts_after_seconds(60.0).await, [0, 6, 6]);
     let view = read_view(&registry).await;
     let note = view
         .workers
@@ -112,8 +120,8 @@ async fn a_command_from_outside_is_obeyed_once_and_survives_data_loss() {
         .find(|listed| listed.id == worker)
         .and_then(|listed| listed.note.as_ref());
     assert!(note.is_some_and(|note| note.text().contains("first")), "`resume` needs the address");
-    command(&registry, worker, false).await;
-    assert_eq!(fleet.counts_after(10.0).await, [4, 4, 4]);
+    command(&registry, worker, Order::Resume).await;
+    assert_eq!(fleet.counts_after_seconds(10.0).await, [4, 4, 4]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -123,11 +131,11 @@ async fn a_balanced_group_keeps_a_drain_while_it_moves_to_another_registry() {
     let moved = std::sync::Arc::new(new.moved_from(old.link()));
     let fleet = Fleet::of_three(moved, partitions(12).with_load_balancing()).await;
     fleet.workers[0].drain().unwrap();
-    assert_eq!(fleet.counts_after(60.0).await, [0, 0, 0]);
+    assert_eq!(fleet.counts_after_seconds(60.0).await, [0, 0, 0]);
     before.workers.iter().for_each(n_and_i::Handle::stop);
-    assert_eq!(fleet.counts_after(5.0).await, [0, 6, 6]);
+    assert_eq!(fleet.counts_after_seconds(5.0).await, [0, 6, 6]);
     fleet.workers[0].resume();
-    assert_eq!(fleet.counts_after(10.0).await, [4, 4, 4]);
+    assert_eq!(fleet.counts_after_seconds(10.0).await, [4, 4, 4]);
     // The old workers log that they refuse the new ones.
     assert!(fleet.warnings().iter().all(|message| message == "workers refused"));
 }
@@ -142,7 +150,7 @@ async fn a_worker_is_not_taken_for_the_last_while_the_others_reclaim_their_parti
         pass(0.001).await;
     }
     fleet.workers.iter().find(is_back_alone).unwrap().drain().unwrap();
-    let mut counts = fleet.counts_after(30.0).await;
+    let mut counts = fleet.counts_after_seconds(30.0).await;
     counts.sort_unstable();
     assert_eq!(counts, [0, 6, 6]);
 }

@@ -21,10 +21,17 @@ impl Fleet {
         registry: impl Registry + Clone,
         config: Config<Partitions>,
     ) -> Self {
-        Self::start(registry, vec![config; 3], 1.0).await
+        Self::start(registry, vec![config; 3]).await
     }
 
     pub(crate) async fn start(
+        registry: impl Registry + Clone,
+        configs: Vec<Config<Partitions>>,
+    ) -> Self {
+        Self::start_with_load_unit(registry, configs, 1.0).await
+    }
+
+    pub(crate) async fn start_with_load_unit(
         registry: impl Registry + Clone,
         configs: Vec<Config<Partitions>>,
         unit: f64,
@@ -43,7 +50,7 @@ impl Fleet {
         Self { workload, workers, log, _logging: logging }
     }
 
-    pub(crate) async fn counts_after(&self, seconds: f64) -> Vec<usize> {
+    pub(crate) async fn counts_after_seconds(&self, seconds: f64) -> Vec<usize> {
         pass(seconds).await;
         partition_counts(&self.workers)
     }

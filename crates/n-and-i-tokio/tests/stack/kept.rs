@@ -10,13 +10,13 @@ use n_and_i_tokio::{Config, Handle, Partitions, Peers};
 
 use crate::moved::work;
 
-fn at_interval(seconds: u64) -> Config<Partitions> {
+fn at_interval_seconds(seconds: u64) -> Config<Partitions> {
     Config::new("feeds", Duration::from_secs(seconds)).unwrap().with_partitions(12).unwrap()
 }
 
 /// Replaces the last working member of a group with two drained workers. Its successor must take over within `seconds`.
 /// Returns the drained workers and the successor.
-async fn replace<S: Send + 'static>(
+async fn replace_within_seconds<S: Send + 'static>(
     seconds: f64,
     ledger: &Ledger,
     old: impl Fn() -> Peers<Partitions>,
@@ -41,30 +41,32 @@ async fn replace<S: Send + 'static>(
 
 #[tokio::test(start_paused = true)]
 async fn does_not_block_a_change_of_parameters() {
-    for (config, seconds) in [(partitions(7), 18.0), (at_interval(1), 14.0), (at_interval(8), 27.0)]
+    for (config, seconds) in
+        [(partitions(7), 18.0), (at_interval_seconds(1), 14.0), (at_interval_seconds(8), 27.0)]
     {
         let (server, ledger) = (Server::new(), Ledger::default());
         let new = || join(server.link(), config.clone());
-        replace(seconds, &ledger, || join(server.link(), partitions(12)), new).await;
+        replace_within_seconds(seconds, &ledger, || join(server.link(), partitions(12)), new).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn does_not_block_a_move() {
-    async fn moves<S: Send + 'static>(seconds: f64, config: Config<S>) {
+    async fn moves_within_seconds<S: Send + 'static>(seconds: f64, config: Config<S>) {
         let (old, new, ledger) = (Server::new(), Server::new(), Ledger::default());
         let moved = || join(new.link().moved_from(old.link()), config.clone());
-        replace(seconds, &ledger, || join(old.link(), partitions(12)), moved).await;
+        replace_within_seconds(seconds, &ledger, || join(old.link(), partitions(12)), moved).await;
     }
-    moves(14.0, partitions(12)).await;
-    moves(40.0, pairs("feeds")).await;
+    moves_within_seconds(14.0, partitions(12)).await;
+    moves_within_seconds(40.0, pairs("feeds")).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn does_not_block_the_rollback_of_a_move() {
     let (old, new, ledger) = (Server::new(), Server::new(), Ledger::default());
     let moved = || join(new.link().moved_from(old.link()), partitions(12));
-    let (kept, _) = replace(18.0, &ledger, moved, || join(old.link(), partitions(12))).await;
+    let (kept, _) =
+        replace_within_seconds(18.0, &ledger, moved, || join(old.link(), partitions(12))).await;
     kept[0].resume();
     assert_eq!(ledger.served_within(60.0).await, (12, vec![4]));
 }
@@ -74,7 +76,8 @@ async fn takes_the_name_back_only_when_it_is_resumed() {
     let (server, ledger) = (Server::new(), Ledger::default());
     let link = server.link();
     let new = || join(link.clone(), partitions(7));
-    let (kept, _) = replace(18.0, &ledger, || join(server.link(), partitions(12)), new).await;
+    let (kept, _) =
+        replace_within_seconds(18.0, &ledger, || join(server.link(), partitions(12)), new).await;
     link.cut_for(20.0).await;
     pass(2.0).await;
     assert_eq!(ledger.served_within(1.0).await, (12, vec![4]));

@@ -11,15 +11,22 @@ use n_and_i_tokio::{Config, Handle, Partitions};
 
 use crate::fleet::{Fleet, read_view};
 
+fn limited_by_count(max: u32) -> Config<Partitions> {
+    partitions(12).with_max_partitions(max).unwrap()
+}
+
+fn limited_by_load(max: u32) -> Config<Partitions> {
+    limited_by_count(max).with_load_balancing()
+}
+
 fn limited(max: u32, by_load: bool) -> Config<Partitions> {
-    let config = partitions(12).with_max_partitions(max).unwrap();
-    if by_load { config.with_load_balancing() } else { config }
+    if by_load { limited_by_load(max) } else { limited_by_count(max) }
 }
 
 /// Returns the counts after `seconds`. Fails if a worker exceeds its limit meanwhile.
-async fn watch(fleet: &Fleet, limits: &[usize], seconds: u32) -> Vec<usize> {
+async fn watch_for_seconds(seconds: u32, fleet: &Fleet, limits: &[usize]) -> Vec<usize> {
     for _ in 0..10 * seconds {
-        let counts = fleet.counts_after(0.1).await;
+        let counts = fleet.counts_after_seconds(0.1).await;
         assert!(counts.iter().zip(limits).all(|(count, limit)| count <= limit), "{counts:?}");
     }
     partition_counts(&fleet.workers)
@@ -30,11 +37,11 @@ async fn what_nobody_has_room_for_stays_unowned_without_churn_until_workers_retu
     for by_load in [false, true] {
         let server = Server::new();
         let registry = server.link().with_views();
-        let fleet = Fleet::start(registry.clone(), vec![limited(5, by_load); 4], 1.0).await;
-        assert_eq!((fleet.counts_after(0.0).await, fleet.warnings()), (vec![3; 4], vec![]));
+        let fleet = Fleet::start(registry.clone(), vec![limited(5, by_load); 4]).await;
+        assert_eq!((fleet.counts_after_seconds(0.0).await, fleet.warnings()), (vec![3; 4], vec![]));
 
         fleet.workers[2..].iter().for_each(|worker| worker.drain().unwrap());
-        assert_eq!(watch(&fleet, &[5; 4], 10).await, [5, 5, 0, 0], "{by_load}");
+        assert_eq!(watch_for_seconds(10, &fleet, &[5; 4]).await, [5, 5, 0, 0], "{by_load}");
         assert_eq!(fleet.log.find("no room for partitions").unwrap().fields["partitions"], "2");
         let (before, warnings) = (read_view(&registry).await, fleet.warnings());
         assert_eq!(Summary::of(&before).without_room, 2);
@@ -48,11 +55,11 @@ async fn what_nobody_has_room_for_stays_unowned_without_churn_until_workers_retu
         assert_eq!(fleet.warnings(), warnings);
 
         server.restart();
-        assert_eq!(watch(&fleet, &[5; 4], 60).await, [5, 5, 0, 0], "{by_load}");
+        assert_eq!(watch_for_seconds(60, &fleet, &[5; 4]).await, [5, 5, 0, 0], "{by_load}");
         assert_eq!(fleet.workload.take_moves(), 0, "{by_load}");
 
         fleet.workers[2].resume();
-        assert_eq!(watch(&fleet, &[5; 4], 3).await, [4, 4, 4, 0], "{by_load}");
+        assert_eq!(watch_for_seconds(3, &fleet, &[5; 4]).await, [4, 4, 4, 0], "{by_load}");
         assert!(fleet.log.find("no longer short of room").is_some());
         assert_eq!(Summary::of(&read_view(&registry).await).without_room, 0);
     }
@@ -62,7 +69,7 @@ async fn what_nobody_has_room_for_stays_unowned_without_churn_until_workers_retu
 async fn a_new_worker_stands_by_only_while_the_others_have_room_for_everything() {
     for (by_load, max, expected) in [(false, 5, 4), (true, 5, 4), (false, 6, 0), (true, 6, 0)] {
         let registry = Server::new().link().with_views();
-        let _fleet = Fleet::start(registry.clone(), vec![limited(max, by_load); 2], 1.0).await;
+        let _fleet = Fleet::start(registry.clone(), vec![limited(max, by_load); 2]).await;
         let newcomer = join(registry, limited(max, by_load));
         pass(3.0).await;
         assert_eq!(newcomer.handle().status().partitions.len(), expected, "{by_load} {max}");
@@ -71,37 +78,38 @@ async fn a_new_worker_stands_by_only_while_the_others_have_room_for_everything()
 
 #[tokio::test(start_paused = true)]
 async fn by_load_the_others_take_what_a_small_worker_has_no_room_for() {
-    let configs = vec![limited(2, true), limited(6, true), partitions(12).with_load_balancing()];
-    let fleet = Fleet::start(Server::new().link().with_views(), configs, 1.0).await;
-    assert_eq!(watch(&fleet, &[2, 6, 12], 600).await, [2, 5, 5]);
+    let configs =
+        vec![limited_by_load(2), limited_by_load(6), partitions(12).with_load_balancing()];
+    let fleet = Fleet::start(Server::new().link().with_views(), configs).await;
+    assert_eq!(watch_for_seconds(600, &fleet, &[2, 6, 12]).await, [2, 5, 5]);
     assert_eq!((fleet.workload.take_moves(), fleet.warnings()), (0, vec![]));
     fleet.workers[2].stop();
-    assert_eq!(watch(&fleet, &[2, 6, 12], 10).await, [2, 6, 0]);
+    assert_eq!(watch_for_seconds(10, &fleet, &[2, 6, 12]).await, [2, 6, 0]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn full_workers_even_out_a_hot_spot_by_exchanging_partitions() {
-    let fleet = Fleet::of_three(Server::new().link().with_views(), limited(4, true)).await;
+    let fleet = Fleet::of_three(Server::new().link().with_views(), limited_by_load(4)).await;
     fleet.workload.heat(&fleet.workers[0].status().partitions[..3]);
-    assert_eq!(watch(&fleet, &[4; 3], 400).await, [4; 3]);
+    assert_eq!(watch_for_seconds(400, &fleet, &[4; 3]).await, [4; 3]);
     assert!(fleet.workers.iter().all(|worker| fleet.workload.hot_count(worker) == 1));
     assert_eq!(fleet.workload.take_moves(), 4);
 }
 
 #[tokio::test(start_paused = true)]
 async fn failing_work_moves_only_as_far_as_the_others_have_room() {
-    let fleet = Fleet::of_three(Server::new().link().with_views(), limited(5, true)).await;
+    let fleet = Fleet::of_three(Server::new().link().with_views(), limited_by_load(5)).await;
     fleet.workload.fail_on(&[0]);
-    assert_eq!(watch(&fleet, &[5; 3], 100).await, [2, 5, 5]);
+    assert_eq!(watch_for_seconds(100, &fleet, &[5; 3]).await, [2, 5, 5]);
     fleet.workload.fail_on(&[]);
-    assert_eq!(watch(&fleet, &[5; 3], 900).await, [4; 3]);
+    assert_eq!(watch_for_seconds(900, &fleet, &[5; 3]).await, [4; 3]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_broken_worker_gets_no_hot_partition_in_exchange_while_the_others_are_full() {
     // With room to spare at first, the broken worker is on probation by the time that it is full.
     for (max, leavers) in [(4, 0), (6, 1)] {
-        let fleet = Fleet::of_three(Server::new().link().with_views(), limited(max, true)).await;
+        let fleet = Fleet::of_three(Server::new().link().with_views(), limited_by_load(max)).await;
         fleet.workload.fail_on(&[0]);
         pass(450.0).await;
         fleet.workers[3 - leavers..].iter().for_each(Handle::shutdown);
@@ -124,7 +132,7 @@ async fn tasks_that_clean_up_after_an_outage_count_too() {
     let server = Server::new();
     let (own, other) = (server.link().with_views(), server.link().with_views());
     let start = |registry: &Link| {
-        let (peers, state) = (join(registry.clone(), limited(6, false)), Arc::new(()));
+        let (peers, state) = (join(registry.clone(), limited_by_count(6)), Arc::new(()));
         let (handle, weak) = (peers.handle(), Arc::downgrade(&state));
         tokio::spawn(async move {
             let work = peers.run_each(async |partition| {
@@ -157,7 +165,7 @@ async fn tasks_that_clean_up_after_an_outage_count_too() {
 
 #[tokio::test(start_paused = true)]
 async fn hot_partitions_leave_a_broken_worker_by_exchange_while_the_others_are_full() {
-    let fleet = Fleet::of_three(Server::new().link().with_views(), limited(4, true)).await;
+    let fleet = Fleet::of_three(Server::new().link().with_views(), limited_by_load(4)).await;
     fleet.workload.heat(&fleet.workers[0].status().partitions[..3]);
     pass(100.0).await;
     fleet.workload.fail_on(&[0]);
@@ -169,7 +177,7 @@ async fn hot_partitions_leave_a_broken_worker_by_exchange_while_the_others_are_f
 /// the seconds of the group's work that are lost.
 async fn work_lost_by_a_change_of_parameters(by_load: bool, at_once: usize) -> f64 {
     let registry = Server::new().link().with_views();
-    let mut fleet = Fleet::start(registry.clone(), vec![limited(4, by_load); 4], 1.0).await;
+    let mut fleet = Fleet::start(registry.clone(), vec![limited(4, by_load); 4]).await;
     let changed = Config::new("feeds", Duration::from_secs(4)).unwrap();
     let changed = changed.with_partitions(12).unwrap().with_max_partitions(4).unwrap();
     let changed = if by_load { changed.with_load_balancing() } else { changed };
@@ -185,11 +193,11 @@ async fn work_lost_by_a_change_of_parameters(by_load: bool, at_once: usize) -> f
         assert!(fleet.workers[new].iter().all(|worker| worker.status().is_ready));
         fleet.workers[old].iter().for_each(Handle::shutdown);
         for _ in 0..270 {
-            let owned: usize = fleet.counts_after(0.1).await.iter().sum();
+            let owned: usize = fleet.counts_after_seconds(0.1).await.iter().sum();
             lost += 0.1 * f64::from(u8::try_from(12 - owned).unwrap()) / 12.0;
         }
     }
-    assert_eq!(fleet.counts_after(30.0).await, [0, 0, 0, 0, 3, 3, 3, 3]);
+    assert_eq!(fleet.counts_after_seconds(30.0).await, [0, 0, 0, 0, 3, 3, 3, 3]);
     lost
 }
 

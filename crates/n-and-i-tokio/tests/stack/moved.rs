@@ -27,7 +27,7 @@ pub(crate) fn work<S: Send + 'static>(peers: Peers<S>, worker: usize, ledger: &L
 }
 
 /// Moves a group of two workers, and rolls the move back. The new workers must take over within `seconds`.
-async fn moves<O: Send + 'static, N: Send + 'static>(
+async fn moves_within_seconds<O: Send + 'static, N: Send + 'static>(
     seconds: f64,
     old: impl Fn() -> Peers<O>,
     new: impl Fn() -> Peers<N>,
@@ -52,38 +52,58 @@ async fn moves<O: Send + 'static, N: Send + 'static>(
 async fn to_another_registry() {
     let (old, new) = (Server::new(), Server::new());
     let moved = || join(new.link().moved_from(old.link()), partitions(12));
-    moves(2.0, || join(old.link(), partitions(12)), moved).await;
+    moves_within_seconds(2.0, || join(old.link(), partitions(12)), moved).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn through_one_shared_wrapper_that_does_not_forward_may_own() {
     let (old, new) = (Server::new(), Server::new());
     let wrapper = Link::to(Arc::new(new.link().moved_from(old.link())), Tokio::with_tokio_clock());
-    moves(2.0, || join(old.link(), partitions(12)), || join(wrapper.clone(), partitions(12))).await;
+    moves_within_seconds(
+        2.0,
+        || join(old.link(), partitions(12)),
+        || join(wrapper.clone(), partitions(12)),
+    )
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn from_two_places_at_once() {
     let [old, between, new] = [(); 3].map(|()| Server::new());
     let chained = || new.link().moved_from(old.link()).moved_from(between.link());
-    moves(2.0, || join(old.link(), partitions(12)), || join(chained(), partitions(12))).await;
+    moves_within_seconds(
+        2.0,
+        || join(old.link(), partitions(12)),
+        || join(chained(), partitions(12)),
+    )
+    .await;
     let [old, between, new] = [(); 3].map(|()| Server::new());
     let nested = || new.link().moved_from(between.link().moved_from(old.link()));
-    moves(2.0, || join(old.link(), partitions(12)), || join(nested(), partitions(12))).await;
+    moves_within_seconds(
+        2.0,
+        || join(old.link(), partitions(12)),
+        || join(nested(), partitions(12)),
+    )
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn to_another_name_in_the_same_registry_and_to_partitions() {
     let server = Server::new();
     let renamed = || server.link().moved_from(server.link()).with_old_name("old").unwrap();
-    moves(15.0, || join(server.link(), pairs("old")), || join(renamed(), partitions(12))).await;
+    moves_within_seconds(
+        15.0,
+        || join(server.link(), pairs("old")),
+        || join(renamed(), partitions(12)),
+    )
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_group_that_shares_by_pairs() {
     let (old, new) = (Server::new(), Server::new());
     let moved = || join(new.link().moved_from(old.link()), pairs("feeds"));
-    moves(40.0, || join(old.link(), pairs("feeds")), moved).await;
+    moves_within_seconds(40.0, || join(old.link(), pairs("feeds")), moved).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -162,13 +182,13 @@ async fn a_waiting_group_settles_and_still_takes_over_at_once() {
         pass(60.0).await;
         let version = read_view(&new).await.version;
         new.take_views();
-        assert_eq!(fleet.counts_after(60.0).await, [0; 3]);
+        assert_eq!(fleet.counts_after_seconds(60.0).await, [0; 3]);
         let plans =
             new.take_views().iter().filter(|request| **request == ViewRequest::Read).count();
         assert!(plans <= 2, "{plans} plans in a minute");
         assert_eq!(read_view(&new).await.version, version);
         before.stop();
-        assert_eq!(fleet.counts_after(2.0).await, [4; 3]);
+        assert_eq!(fleet.counts_after_seconds(2.0).await, [4; 3]);
     }
 }
 

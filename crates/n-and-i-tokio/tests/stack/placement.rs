@@ -25,7 +25,7 @@ fn registry() -> Link {
 #[tokio::test(start_paused = true)]
 async fn a_hot_spot_is_evened_out_within_five_minutes_in_any_unit() {
     for unit in [1e-12, 1.0, 1e18] {
-        let fleet = Fleet::start(registry(), vec![balanced(); 3], unit).await;
+        let fleet = Fleet::start_with_load_unit(registry(), vec![balanced(); 3], unit).await;
         fleet.workload.heat(&fleet.workers[0].status().partitions[..3]);
         pass(300.0).await;
         assert!(fleet.workers.iter().all(|worker| fleet.workload.hot_count(worker) == 1), "{unit}");
@@ -38,10 +38,10 @@ async fn a_hot_spot_is_evened_out_within_five_minutes_in_any_unit() {
 async fn weights_hold_and_nothing_moves_under_constant_load_or_after_data_loss() {
     let server = Server::new();
     let configs = [2, 1, 1].map(|weight| partitions(12).with_weight(weight).unwrap());
-    let fleet = Fleet::start(server.link().with_views(), configs.into(), 1.0).await;
-    assert_eq!(fleet.counts_after(600.0).await, [6, 3, 3]);
+    let fleet = Fleet::start(server.link().with_views(), configs.into()).await;
+    assert_eq!(fleet.counts_after_seconds(600.0).await, [6, 3, 3]);
     server.restart();
-    assert_eq!(fleet.counts_after(300.0).await, [6, 3, 3]);
+    assert_eq!(fleet.counts_after_seconds(300.0).await, [6, 3, 3]);
     assert_eq!((fleet.workload.take_moves(), fleet.warnings()), (0, vec![]));
 }
 
@@ -70,10 +70,10 @@ async fn bad_loads_are_ignored_with_one_warning() {
 async fn work_leaves_a_failing_worker_and_returns_after_its_repair() {
     let fleet = Fleet::of_three(registry(), balanced()).await;
     fleet.workload.fail_on(&[0]);
-    assert_eq!(fleet.counts_after(60.0).await, [0, 6, 6]);
+    assert_eq!(fleet.counts_after_seconds(60.0).await, [0, 6, 6]);
     assert!(fleet.has_logged("partitions move here", "failure"));
     fleet.workload.fail_on(&[]);
-    assert_eq!(fleet.counts_after(900.0).await, [4, 4, 4]);
+    assert_eq!(fleet.counts_after_seconds(900.0).await, [4, 4, 4]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -106,7 +106,7 @@ async fn a_group_that_shares_by_count_publishes_nothing_but_failures() {
     let report = worker.record_failure(worker.status().partitions[0], "refused");
     (0..2).for_each(|_| report.failed_again("refused"));
     fleet.workload.fail_on(&[1]);
-    assert_eq!(fleet.counts_after(30.0).await, [4, 4, 4]);
+    assert_eq!(fleet.counts_after_seconds(30.0).await, [4, 4, 4]);
     assert_eq!(Summary::of(&read_view(&registry).await).failing.len(), 5);
     drop(report);
     fleet.workload.fail_on(&[]);
@@ -135,7 +135,7 @@ async fn without_a_view_a_singleton_runs_quietly() {
 async fn hanging_view_requests_delay_no_renewal() {
     let registry = registry().with_view_latency(1_000.0);
     let fleet = Fleet::of_three(registry, balanced()).await;
-    assert_eq!(fleet.counts_after(120.0).await, [4, 4, 4]);
+    assert_eq!(fleet.counts_after_seconds(120.0).await, [4, 4, 4]);
     assert_eq!((fleet.log.count("lease expired"), fleet.workload.take_moves()), (0, 0));
 }
 

@@ -59,7 +59,7 @@ async fn workers_do_not_fight_a_schema_that_ignores_their_plan() {
     let fleet = Fleet::of_three(Arc::clone(&store), partitions(12).with_load_balancing()).await;
     store.is_outdated.store(true, Relaxed);
     fleet.workers[0].stop();
-    let (counts, requests) = (fleet.counts_after(8.0).await, store.requests.load(Relaxed));
+    let (counts, requests) = (fleet.counts_after_seconds(8.0).await, store.requests.load(Relaxed));
     assert!(counts == [0, 6, 6] && requests < 50, "{counts:?} after {requests} requests");
 }
 
@@ -70,7 +70,7 @@ async fn full_workers_do_not_fight_a_schema_that_keeps_granting() {
     let config = partitions(12).with_max_partitions(3).unwrap();
     let fleet = Fleet::of_three(Arc::clone(&store), config).await;
     store.requests.store(0, Relaxed);
-    let (counts, requests) = (fleet.counts_after(50.0).await, store.requests.load(Relaxed));
+    let (counts, requests) = (fleet.counts_after_seconds(50.0).await, store.requests.load(Relaxed));
     assert!(counts == [3, 3, 3] && requests < 140, "{counts:?} after {requests} requests");
     assert_eq!(fleet.workload.take_moves(), 0);
 }

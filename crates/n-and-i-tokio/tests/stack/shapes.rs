@@ -21,7 +21,7 @@ async fn idle(partition: &Partition) {
     }
 }
 
-async fn jobs(partition: &Partition, ledger: &Ledger, worker: usize, seconds: f64) {
+async fn jobs_of_seconds(seconds: f64, partition: &Partition, ledger: &Ledger, worker: usize) {
     while partition.live().await {
         let _job = ledger.begin(worker, 0, partition.token());
         pass(seconds).await;
@@ -31,14 +31,21 @@ async fn jobs(partition: &Partition, ledger: &Ledger, worker: usize, seconds: f6
 fn plain(peers: Peers<Partitions>, worker: usize, ledger: &Ledger) {
     let ledger = ledger.clone();
     tokio::spawn(peers.run_each(async move |partition| {
-        jobs(&partition, &ledger, worker, 0.5).await;
+        jobs_of_seconds(0.5, &partition, &ledger, worker).await;
         io::Result::Ok(())
     }));
 }
 
+/// Whether a second worker waits for the partition of the worker that is cut off.
+#[derive(Clone, Copy, PartialEq)]
+enum Rival {
+    StandsBy,
+    Absent,
+}
+
 /// The work starts at 10.2 s, and is cut off at 22 s. Returns how often it started, and who serves in the end.
 async fn cut_off<F: Future<Output = ()> + Send + 'static>(
-    has_rival: bool,
+    rival: Rival,
     work: fn(Partition, Ledger) -> F,
 ) -> (usize, Vec<usize>) {
     let (server, ledger, starts) =
@@ -50,7 +57,7 @@ async fn cut_off<F: Future<Output = ()> + Send + 'static>(
         io::Result::Ok(())
     }));
     pass(15.0).await;
-    if has_rival {
+    if rival == Rival::StandsBy {
         plain(
             join(server.link(), partitions(1).with_standby(Duration::from_secs(100))),
             2,
@@ -66,17 +73,19 @@ async fn cut_off<F: Future<Output = ()> + Send + 'static>(
 
 #[tokio::test(start_paused = true)]
 async fn join_in_the_work() {
-    cut_off(true, |p, ledger| async move {
-        tokio::join!(idle(&p), jobs(&p, &ledger, 1, 19.0));
+    cut_off(Rival::StandsBy, |p, ledger| async move {
+        tokio::join!(idle(&p), jobs_of_seconds(19.0, &p, &ledger, 1));
     })
     .await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn join_in_a_task_with_its_own_clone() {
-    cut_off(true, |p, ledger| async move {
+    cut_off(Rival::StandsBy, |p, ledger| async move {
         let (mut tasks, own) = (JoinSet::new(), p.clone());
-        tasks.spawn(async move { tokio::join!(idle(&own), jobs(&own, &ledger, 1, 19.0)) });
+        tasks.spawn(
+            async move { tokio::join!(idle(&own), jobs_of_seconds(19.0, &own, &ledger, 1)) },
+        );
         tasks.join_all().await;
     })
     .await;
@@ -84,10 +93,10 @@ async fn join_in_a_task_with_its_own_clone() {
 
 #[tokio::test(start_paused = true)]
 async fn a_shared_handle_whose_second_task_first_asks_during_the_lapse() {
-    cut_off(true, |p, ledger| async move {
+    cut_off(Rival::StandsBy, |p, ledger| async move {
         let (mut tasks, p) = (JoinSet::new(), Arc::new(p));
         let other = Arc::clone(&p);
-        tasks.spawn(async move { jobs(&other, &ledger, 1, 19.0).await });
+        tasks.spawn(async move { jobs_of_seconds(19.0, &other, &ledger, 1).await });
         p.pause(Duration::from_secs(60)).await;
         idle(&p).await;
     })
@@ -96,20 +105,20 @@ async fn a_shared_handle_whose_second_task_first_asks_during_the_lapse() {
 
 async fn parent(p: Partition, ledger: Ledger) {
     let (mut tasks, own) = (JoinSet::new(), p.clone());
-    tasks.spawn(async move { jobs(&own, &ledger, 1, 0.3).await });
+    tasks.spawn(async move { jobs_of_seconds(0.3, &own, &ledger, 1).await });
     tasks.join_all().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_parent_that_only_awaits_its_task_survives() {
-    assert_eq!(cut_off(false, parent).await.0, 1);
+    assert_eq!(cut_off(Rival::Absent, parent).await.0, 1);
 }
 
 /// A read on a socket of async-io wakes the waker that it replaces.
 #[tokio::test(start_paused = true)]
 async fn a_pending_read_does_not_spin_during_a_lapse() {
     static POLLS: AtomicUsize = AtomicUsize::new(0);
-    cut_off(false, |_, _| {
+    cut_off(Rival::Absent, |_, _| {
         let mut kept: Option<Waker> = None;
         poll_fn(move |cx| {
             let old = kept.replace(cx.waker().clone()).filter(|old| !old.will_wake(cx.waker()));
@@ -129,7 +138,7 @@ async fn an_observer_does_not_stall_the_tasks_after_a_short_lapse() {
     let (own, (send, clones)) = (ledger.clone(), std::sync::mpsc::channel());
     tokio::spawn(join(link.clone(), partitions(1)).run_each(async move |p| {
         send.send(p.clone()).ok();
-        jobs(&p, &own, 1, 0.3).await;
+        jobs_of_seconds(0.3, &p, &own, 1).await;
         io::Result::Ok(())
     }));
     pass(22.0).await;
@@ -162,16 +171,16 @@ async fn two_intervals_wait_for_one_move() {
     let (old, new, ledger) = (Server::new(), Server::new(), Ledger::default());
     let mut stuck = vec![];
     for tenths in 0..10 {
-        let config = |seconds| {
+        let at_interval_seconds = |seconds| {
             let config = Config::new(format!("g{tenths}"), Duration::from_secs(seconds));
             config.unwrap().with_partitions(1).unwrap()
         };
-        let first = join(old.link(), config(5));
+        let first = join(old.link(), at_interval_seconds(5));
         let mut handles = vec![first.handle()];
         plain(first, 1, &ledger);
         for (worker, seconds) in [(2, 5), (3, 2)] {
             pass(20.0).await;
-            let peers = join(new.link().moved_from(old.link()), config(seconds));
+            let peers = join(new.link().moved_from(old.link()), at_interval_seconds(seconds));
             handles.push(peers.handle());
             plain(peers, worker, &ledger);
         }
@@ -257,7 +266,7 @@ async fn a_clock_step_and_a_newcomer_with_partitions() {
 /// The allocator gives the `live()` futures of both tasks the same address. The padding keeps other allocations out.
 #[tokio::test(start_paused = true)]
 async fn two_tasks_share_a_handle_and_box_each_call() {
-    async fn go(p: Arc<Partition>, ledger: Option<Ledger>, s: f64) {
+    async fn boxed_jobs_of_seconds(seconds: f64, p: Arc<Partition>, ledger: Option<Ledger>) {
         while Box::pin(async {
             let pad = [0_u8; 700];
             let live = p.live().await;
@@ -267,13 +276,13 @@ async fn two_tasks_share_a_handle_and_box_each_call() {
         .await
         {
             let _job = ledger.as_ref().map(|l| l.begin(1, 0, p.token()));
-            pass(s).await;
+            pass(seconds).await;
         }
     }
-    cut_off(true, |p, ledger| async move {
+    cut_off(Rival::StandsBy, |p, ledger| async move {
         let (mut tasks, own) = (JoinSet::new(), Arc::new(p.clone()));
-        tasks.spawn(go(own.clone(), None, 0.3));
-        tasks.spawn(go(own, Some(ledger), 19.0));
+        tasks.spawn(boxed_jobs_of_seconds(0.3, own.clone(), None));
+        tasks.spawn(boxed_jobs_of_seconds(19.0, own, Some(ledger)));
         tasks.join_all().await;
     })
     .await;

@@ -79,7 +79,7 @@ impl Storage {
         self.set(|stored| stored.rows.values().map(|(_, count)| count).sum())
     }
 
-    async fn go_away_for(&self, seconds: f64) {
+    async fn go_away_for_seconds(&self, seconds: f64) {
         self.set(|stored| stored.is_away = true);
         pass(seconds).await;
         self.set(|stored| stored.is_away = false);
@@ -175,7 +175,7 @@ async fn a_rolling_update_loses_no_write_although_the_storage_is_away() {
         reachable.lock().unwrap().push(replicas[old + 3].shards.clone());
         pass(2.0).await;
         replicas[old].handle.stop();
-        storage.go_away_for(2.0).await;
+        storage.go_away_for_seconds(2.0).await;
         pass(2.0).await;
     }
     reachable.lock().unwrap().clear();
@@ -277,7 +277,7 @@ async fn periodic_saves_never_overlap_and_a_hung_one_is_cancelled() {
     let replica = Replica::start_with(&registry, &storage, 1, configure);
     pass(15.0).await;
     increment(&replica.shard().await).unwrap();
-    storage.go_away_for(5.0).await;
+    storage.go_away_for_seconds(5.0).await;
     assert_eq!(replica.handle.status().failing[0].error(), "the storage is away");
     pass(1.1).await;
     assert_eq!((storage.total(), replica.handle.status().failing), (1, vec![]));

@@ -80,7 +80,9 @@ async fn a_worker_stops() {
 async fn a_member_that_renews_while_another_one_plans_is_in_time() {
     for phase in 0..6 {
         let store = Store::with_slow_proposals(Duration::from_millis(120));
-        let service = Service::settled(store, by_count().with_load_balancing(), 5, phase).await;
+        let workers = 5;
+        let service =
+            Service::settled(store, by_count().with_load_balancing(), workers, phase).await;
         service.worker(0).drain().unwrap();
         pass(5.0).await;
         let longest = service.finish();
@@ -91,7 +93,9 @@ async fn a_member_that_renews_while_another_one_plans_is_in_time() {
 #[tokio::test(start_paused = true)]
 async fn a_standby_polls_slowly_for_a_minute_and_still_takes_over_at_once() {
     let config = by_count().with_standby(Duration::from_secs(100));
-    let service = Service::settled(Store::new(), config, 2, 0).await;
+    let workers = 2;
+    let phase = 0;
+    let service = Service::settled(Store::new(), config, workers, phase).await;
     // The second worker has stood by too.
     pass(100.0).await;
     service.forget_requests();
@@ -112,7 +116,9 @@ async fn a_standby_polls_slowly_for_a_minute_and_still_takes_over_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn polls_back_off_in_a_long_drain() {
-    let service = Service::settled(Store::new(), by_count(), 5, 1).await;
+    let workers = 5;
+    let phase = 1;
+    let service = Service::settled(Store::new(), by_count(), workers, phase).await;
     let time_to_finish = Duration::from_secs(18);
     service.set_time_to_finish(time_to_finish);
     service.worker(0).drain().unwrap();
@@ -128,7 +134,7 @@ async fn polls_back_off_in_a_long_drain() {
 }
 
 /// Returns the requests that the store gets while a request for an unreachable key retries.
-async fn retry_for(seconds: u64, gateway: &Gateway, store: &Store) -> Traffic {
+async fn retry_for_seconds(seconds: u64, gateway: &Gateway, store: &Store) -> Traffic {
     store.take_traffic();
     let retry = async {
         loop {
@@ -170,7 +176,7 @@ async fn a_crash_is_no_reason_to_poll_eagerly() {
     // The second call forces the stop, and the store never learns of it.
     workers[0].stop();
     workers[0].stop();
-    let traffic = retry_for(8, &gateway(&store), &store).await;
+    let traffic = retry_for_seconds(8, &gateway(&store), &store).await;
     assert!(traffic.leases.len() <= 4 * 8, "{}", traffic.leases.len());
     assert!(traffic.views <= 55, "{}", traffic.views);
 }
@@ -184,8 +190,8 @@ async fn polls_back_off_for_partitions_without_room() {
         let gateway = gateway(&store);
         gateway.refresh_owners().await.unwrap();
         workers[0].stop();
-        retry_for(10, &gateway, &store).await;
-        let traffic = retry_for(60, &gateway, &store).await;
+        retry_for_seconds(10, &gateway, &store).await;
+        let traffic = retry_for_seconds(60, &gateway, &store).await;
         assert!(traffic.leases.len() <= 4 * 55, "{}", traffic.leases.len());
         // 384 refreshes, of which some read the view, and the workers' load reports.
         assert!(traffic.views <= 420, "{}", traffic.views);
@@ -201,7 +207,7 @@ async fn a_group_without_addresses_never_polls_eagerly() {
     let gateway = gateway(&store);
     gateway.refresh_owners().await.unwrap();
     old.drain().unwrap();
-    let traffic = retry_for(3, &gateway, &store).await;
+    let traffic = retry_for_seconds(3, &gateway, &store).await;
     assert!(old.status().partitions.is_empty());
     assert!(traffic.leases.len() <= 12, "{}", traffic.leases.len());
     assert!(traffic.views <= 23, "{}", traffic.views);
@@ -264,7 +270,10 @@ async fn a_group_polls_at_most_a_thousand_times_a_second() {
 #[tokio::test(start_paused = true)]
 async fn slow_answers_slow_the_polls() {
     let service_time = Duration::from_millis(5);
-    let service = Service::settled(Store::serializing(service_time), partitions(512), 20, 1).await;
+    let workers = 20;
+    let phase = 1;
+    let service =
+        Service::settled(Store::serializing(service_time), partitions(512), workers, phase).await;
     service.set_time_to_finish(Duration::from_secs(1));
     service.worker(0).stop();
     pass(1.5).await;

@@ -76,7 +76,7 @@ async fn start(registry: &TestRegistry, counters: &Counters) -> (KeyedState<Coun
     (state, address)
 }
 
-async fn until_it_serves(state: &KeyedState<Counters>, partitions: usize) {
+async fn until_it_serves_partitions(state: &KeyedState<Counters>, partitions: usize) {
     let serves = || (state.keys_in_memory() == 2 * partitions).then_some(());
     eventually_async("it has loaded the keys of its partitions", serves).await;
 }
@@ -102,15 +102,15 @@ async fn planned_changes_under_load_fail_no_request() {
         }));
     }
 
-    until_it_serves(&first, 4).await;
+    until_it_serves_partitions(&first, 4).await;
     let (second, _) = start(&registry, &counters).await;
-    until_it_serves(&second, 2).await;
+    until_it_serves_partitions(&second, 2).await;
     first.handle().drain().unwrap();
-    until_it_serves(&second, 4).await;
+    until_it_serves_partitions(&second, 4).await;
     first.handle().resume();
-    until_it_serves(&first, 2).await;
+    until_it_serves_partitions(&first, 2).await;
     second.handle().shutdown();
-    until_it_serves(&first, 4).await;
+    until_it_serves_partitions(&first, 4).await;
 
     is_over.store(true, Ordering::Relaxed);
     let mut acknowledged = 0;

@@ -49,7 +49,15 @@ async fn intercepted(
     Ok(client().request(request).await?.map(Body::new))
 }
 
-fn through(sidecar: String, layer: ForwardLayer, maps_failures: bool) -> ForwardLayer {
+/// Whether the client turns the "connect failed" response of the sidecar into a connection error.
+#[derive(Clone, Copy, PartialEq)]
+enum Failures {
+    Mapped,
+    PassedOn,
+}
+
+fn through(sidecar: String, layer: ForwardLayer, failures: Failures) -> ForwardLayer {
+    let maps_failures = failures == Failures::Mapped;
     layer.with_client(service_fn(move |request| {
         let sidecar = sidecar.clone();
         async move {
@@ -74,14 +82,17 @@ async fn requests_survive_a_crash_if_they_bypass_the_proxy_or_its_failures_are_m
     let owner = group.owner(&format!("127.0.0.1:{}", closed_port.number())).await;
     let forward = layer(&group.bystander());
     let sidecar = start_sidecar(DESTINATION).await;
-    assert_eq!(get(through(sidecar.clone(), forward.clone(), false), "shop").await.0, 503);
+    assert_eq!(
+        get(through(sidecar.clone(), forward.clone(), Failures::PassedOn), "shop").await.0,
+        503
+    );
 
     crash(&owner);
     let (listener, address) = listen().await;
     let successor =
         Router::new().fallback(async || "successor").layer(layer(&group.join(&address)));
     tokio::spawn(axum::serve(listener, successor).into_future());
-    let mapped = through(sidecar, forward.clone(), true);
+    let mapped = through(sidecar, forward.clone(), Failures::Mapped);
     let (mapped, bypassing) = tokio::join!(get(mapped, "shop"), get(forward, "shop"));
     assert_eq!([mapped.1, bypassing.1], ["successor", "successor"]);
 }
@@ -100,7 +111,8 @@ async fn a_proxy_that_routes_by_host_must_be_bypassed() {
     let forward = layer(&group.bystander());
     assert_eq!(get(forward.clone(), &service).await.1, "owner");
     let impatient = forward.with_timeout(std::time::Duration::from_secs(1));
-    let (status, text) = get(through(start_sidecar("host").await, impatient, true), &service).await;
+    let (status, text) =
+        get(through(start_sidecar("host").await, impatient, Failures::Mapped), &service).await;
     // 504 if the deadline falls into an attempt.
     assert!(status == 504 || text.contains("another worker answers"), "{status} {text}");
 }

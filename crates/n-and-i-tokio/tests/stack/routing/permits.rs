@@ -19,7 +19,8 @@ fn run(peers: Peers<Partitions>) -> Handle {
     handle
 }
 
-/// Holds permits on all partitions of a worker, while a second one joins and `event` happens.
+/// Holds permits on all four partitions of a worker, while a second worker joins and `event`
+/// happens. Asserts that the second worker ends up with `moved` partitions.
 async fn hold_through(consume: Consumer, event: fn(&Handle, &Server), moved: usize) {
     for config in [partitions(4), partitions(4).with_load_balancing()] {
         let server = Server::new();
@@ -49,12 +50,14 @@ async fn a_partition_moves_only_after_its_permit_has_expired() {
         a.force_drain().unwrap();
         server.restart();
     };
+    let half_move = 2;
+    let all_move = 4;
     for consume in [run, run_each, read_changes] {
-        hold_through(consume, |_, _| (), 2).await;
-        hold_through(consume, |a, _| a.force_drain().unwrap(), 4).await;
-        hold_through(consume, drain_and_lose_data, 4).await;
-        hold_through(consume, |a, _| a.stop(), 4).await;
-        hold_through(consume, |a, _| (0..2).for_each(|_| a.stop()), 4).await;
+        hold_through(consume, |_, _| (), half_move).await;
+        hold_through(consume, |a, _| a.force_drain().unwrap(), all_move).await;
+        hold_through(consume, drain_and_lose_data, all_move).await;
+        hold_through(consume, |a, _| a.stop(), all_move).await;
+        hold_through(consume, |a, _| (0..2).for_each(|_| a.stop()), all_move).await;
     }
 }
 

@@ -21,7 +21,7 @@ async fn owner_of_first(handle: &Handle) -> Peer {
 }
 
 /// Records ten failed attempts per second.
-async fn fail_for(seconds: u32, record_unreachable: impl Fn()) {
+async fn fail_for_seconds(seconds: u32, record_unreachable: impl Fn()) {
     for _ in 0..10 * seconds {
         record_unreachable();
         pass(0.1).await;
@@ -63,13 +63,13 @@ async fn a_peer_that_renews_is_logged_and_published_until_it_answers() {
     let registry = Server::new().link().with_views();
     let (a, _b) = registry.two_workers().await;
     let peer = owner_of_first(&a).await;
-    fail_for(19, || a.record_unreachable(&peer)).await;
+    fail_for_seconds(19, || a.record_unreachable(&peer)).await;
     assert_eq!(log.count(WARNING), 0);
-    fail_for(10, || a.record_unreachable(&peer)).await;
+    fail_for_seconds(10, || a.record_unreachable(&peer)).await;
     assert_eq!(log.find(WARNING).unwrap().fields["address"], "b");
     assert_eq!(published(&registry), [[peer.id()]]);
 
-    fail_for(300, || a.record_unreachable(&peer)).await;
+    fail_for_seconds(300, || a.record_unreachable(&peer)).await;
     assert_eq!(registry.take_views(), [], "a known fault costs no request");
     a.record_reachable(&peer);
     pass(0.001).await;
@@ -86,7 +86,7 @@ async fn a_gateway_warns_too_and_forgets_a_peer_that_it_no_longer_tries() {
     let _workers = registry.two_workers().await;
     let gateway = registry.gateway(4);
     let peer = gateway.owner_of(&0).await.unwrap().unwrap();
-    fail_for(25, || gateway.record_unreachable(&peer)).await;
+    fail_for_seconds(25, || gateway.record_unreachable(&peer)).await;
     pass(59.0).await;
     assert_eq!((log.count(WARNING), log.count(ALL_CLEAR)), (1, 0));
     pass(2.0).await;
@@ -101,13 +101,13 @@ async fn a_peer_that_crashes_leaves_or_answers_at_times_is_not_logged() {
     let (a, b) = registry.two_workers().await;
     let peer = owner_of_first(&a).await;
     for _ in 0..5 {
-        fail_for(15, || a.record_unreachable(&peer)).await;
+        fail_for_seconds(15, || a.record_unreachable(&peer)).await;
         a.record_reachable(&peer);
     }
     // A permit keeps the leaving worker renewing until its drain deadline.
     let _permit = super::permit(&b, 0).await;
     b.shutdown();
-    fail_for(60, || a.record_unreachable(&peer)).await;
+    fail_for_seconds(60, || a.record_unreachable(&peer)).await;
 
     let c = run_each(registry.join("c"));
     pass(15.0).await;
@@ -115,7 +115,7 @@ async fn a_peer_that_crashes_leaves_or_answers_at_times_is_not_logged() {
     // A forced stop tells the registry nothing, like a crash.
     c.stop();
     c.stop();
-    fail_for(60, || a.record_unreachable(&peer)).await;
+    fail_for_seconds(60, || a.record_unreachable(&peer)).await;
     assert_eq!(log.count(WARNING), 0);
     assert!(published(&registry).is_empty());
 }

@@ -22,7 +22,7 @@ async fn owner(gateway: &Gateway) -> String {
     peer.as_ref().map_or("-", |peer| peer.address().unwrap()).to_owned()
 }
 
-async fn keep_busy(gateway: &Gateway, seconds: u32) {
+async fn keep_busy_seconds(gateway: &Gateway, seconds: u32) {
     for _ in 0..10 * seconds {
         let _ = tokio::join!(gateway.owner_of(&0), pass(0.1));
     }
@@ -65,10 +65,10 @@ async fn owners_are_forgotten_if_nobody_is_left_to_evict_them() {
     // A forced stop tells the registry nothing, like a crash.
     a.stop();
     a.stop();
-    keep_busy(&gateway, 65).await;
+    keep_busy_seconds(&gateway, 65).await;
     assert_eq!(owner(&gateway).await, "-");
     run_each(registry.join("b"));
-    keep_busy(&gateway, 15).await;
+    keep_busy_seconds(&gateway, 15).await;
     assert_eq!(owner(&gateway).await, "b");
 }
 
@@ -78,7 +78,7 @@ async fn an_expired_group_is_not_read_over_and_over() {
     a.stop();
     pass(60.0).await;
     registry.take_views();
-    keep_busy(&gateway, 20).await;
+    keep_busy_seconds(&gateway, 20).await;
     let sent = registry.take_views();
     assert_eq!(sent.iter().filter(|request| **request == ViewRequest::Read).count(), 1);
     assert!((64..=130).contains(&sent.len()), "{} requests in four intervals", sent.len());
@@ -88,7 +88,7 @@ async fn an_expired_group_is_not_read_over_and_over() {
 async fn a_slow_view_loads_in_the_end() {
     let (_, registry, _) = start(&Server::new()).await;
     let gateway = registry.with_view_latency(6.0).gateway(4);
-    keep_busy(&gateway, 20).await;
+    keep_busy_seconds(&gateway, 20).await;
     assert_eq!(owner(&gateway).await, "a");
 }
 

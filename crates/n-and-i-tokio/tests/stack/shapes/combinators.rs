@@ -7,7 +7,7 @@ use n_and_i_test_support::paused::{join, partitions, pass};
 use n_and_i_test_support::{Ledger, Server};
 use n_and_i_tokio::Partition;
 
-use super::{cut_off, idle, jobs};
+use super::{Rival, cut_off, idle, jobs_of_seconds};
 
 /// Above 30 futures, `join_all` gives each its own waker.
 const LOOPS: usize = 31;
@@ -38,7 +38,7 @@ fn beside<'a>(
 
 #[tokio::test(start_paused = true)]
 async fn join_all_of_loops_that_borrow_the_partition() {
-    cut_off(true, |p, ledger| async move {
+    cut_off(Rival::StandsBy, |p, ledger| async move {
         join_all(beside(&p, LOOPS, jobs_while_live(&p, &ledger))).await;
     })
     .await;
@@ -46,7 +46,7 @@ async fn join_all_of_loops_that_borrow_the_partition() {
 
 #[tokio::test(start_paused = true)]
 async fn a_silent_job_beside_a_loop_that_borrows_the_partition() {
-    cut_off(true, |p, ledger| async move {
+    cut_off(Rival::StandsBy, |p, ledger| async move {
         FuturesUnordered::from_iter(beside(&p, 1, silent_job(&ledger))).count().await;
     })
     .await;
@@ -54,7 +54,7 @@ async fn a_silent_job_beside_a_loop_that_borrows_the_partition() {
 
 #[tokio::test(start_paused = true)]
 async fn a_buffered_stream_whose_loops_share_a_clone() {
-    cut_off(true, |p, ledger| async move {
+    cut_off(Rival::StandsBy, |p, ledger| async move {
         let clone = p.clone();
         let loops = beside(&clone, 1, jobs_while_live(&clone, &ledger));
         stream::iter(loops).buffer_unordered(2).count().await;
@@ -64,7 +64,7 @@ async fn a_buffered_stream_whose_loops_share_a_clone() {
 
 #[tokio::test(start_paused = true)]
 async fn a_silent_job_beside_loops_that_share_a_clone() {
-    cut_off(true, |p, ledger| async move {
+    cut_off(Rival::StandsBy, |p, ledger| async move {
         let clone = p.clone();
         join_all(beside(&clone, LOOPS, silent_job(&ledger))).await;
     })
@@ -95,7 +95,7 @@ async fn a_loop_that_quits_in_a_short_lapse_restarts_although_another_waits() {
 /// The inner `run_each` is a combinator too, and its probe knows only the inner partition.
 #[tokio::test(start_paused = true)]
 async fn loops_inside_the_work_of_another_group() {
-    cut_off(true, |p, ledger| async move {
+    cut_off(Rival::StandsBy, |p, ledger| async move {
         let (p, ledger) = (&p, &ledger);
         let inner = join(Server::new().link(), partitions(1)).run_each(move |_| async move {
             tokio::join!(idle(p), silent_job(ledger));
@@ -108,19 +108,19 @@ async fn loops_inside_the_work_of_another_group() {
 
 #[tokio::test(start_paused = true)]
 async fn loops_with_their_own_clones_survive() {
-    let outcome = cut_off(false, |p, ledger| async move {
+    let outcome = cut_off(Rival::Absent, |p, ledger| async move {
         let waiters =
             (0..LOOPS).map(|_| p.clone()).map(|own| async move { idle(&own).await }.boxed());
         let own = p.clone();
-        join_all(waiters.chain([jobs(&own, &ledger, 1, 0.3).boxed()])).await;
+        join_all(waiters.chain([jobs_of_seconds(0.3, &own, &ledger, 1).boxed()])).await;
     });
     assert_eq!(outcome.await, (1, vec![1]));
 }
 
 #[tokio::test(start_paused = true)]
 async fn loops_that_borrow_the_partition_restart() {
-    let outcome = cut_off(false, |p, ledger| async move {
-        join_all(beside(&p, LOOPS, jobs(&p, &ledger, 1, 0.3))).await;
+    let outcome = cut_off(Rival::Absent, |p, ledger| async move {
+        join_all(beside(&p, LOOPS, jobs_of_seconds(0.3, &p, &ledger, 1))).await;
     });
     assert_eq!(outcome.await, (2, vec![1]));
 }

@@ -110,7 +110,7 @@ async fn a_whole_group_saves_late_however_long_the_outage_was() {
                 increment(&replica.shards.local(&partition).await.unwrap()).unwrap();
             }
         }
-        tokio::join!(link.cut_for(seconds), storage.go_away_for(10.5));
+        tokio::join!(link.cut_for(seconds), storage.go_away_for_seconds(10.5));
         assert_eq!(storage.total(), 0);
         pass(10.0).await;
         assert_eq!(storage.total(), 31, "after {seconds} s");
@@ -138,7 +138,7 @@ impl Lapsed {
         let logging = tracing::subscriber::set_default(log.clone());
         increment(&replica.shard().await).unwrap();
         link.cut();
-        storage.go_away_for(10.5).await;
+        storage.go_away_for_seconds(10.5).await;
         storage.set(|stored| stored.saves.clear());
         assert_eq!(log.count("state not saved"), 0);
         Self { replica, storage, log, _logging: logging }
@@ -180,7 +180,7 @@ async fn newcomer_after_outage() -> (Replica, Storage) {
     }
     link.cut();
     let second = Replica::start(&link, &storage, 4);
-    storage.go_away_for(15.0).await;
+    storage.go_away_for_seconds(15.0).await;
     assert_eq!(storage.total(), 0);
     link.restore();
     (second, storage)
@@ -283,7 +283,7 @@ async fn a_registry_without_a_lease_table_proves_nothing() {
     let replica = Replica::start(&link, &storage, 1);
     pass(30.0).await;
     increment(&replica.shard().await).unwrap();
-    tokio::join!(link.cut_for(20.0), storage.go_away_for(20.0));
+    tokio::join!(link.cut_for(20.0), storage.go_away_for_seconds(20.0));
     pass(30.0).await;
     assert_eq!((increment(&replica.shard().await), log.count("state not saved")), (Ok(1), 1));
 }
