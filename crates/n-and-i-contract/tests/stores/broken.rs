@@ -21,7 +21,7 @@ async fn breaches(fault: Fault) -> Breaches {
     check_with_interval_ms(400, &Broken::new(fault)).await.expect_err("it is broken")
 }
 
-fn contract(millis: u64) -> Contract {
+fn contract_with_interval_ms(millis: u64) -> Contract {
     Contract::new().with_interval(Duration::from_millis(millis)).unwrap()
 }
 
@@ -35,7 +35,19 @@ async fn check_on(runtime: impl Runtime, millis: u64, first: &Broken) -> Result<
         handle += 1;
         first.handle(handle)
     };
-    contract(millis).check(runtime, another).await
+    contract_with_interval_ms(millis).check(runtime, another).await
+}
+
+/// Returns the checks that have failed in the group that shares by pairs.
+fn found_by_pairs(breaches: &Breaches) -> BTreeSet<Check> {
+    let is_partitioned = false;
+    found(breaches, is_partitioned)
+}
+
+/// Returns the checks that have failed in the group that shares by partitions.
+fn found_by_partitions(breaches: &Breaches) -> BTreeSet<Check> {
+    let is_partitioned = true;
+    found(breaches, is_partitioned)
 }
 
 fn found(breaches: &Breaches, is_partitioned: bool) -> BTreeSet<Check> {
@@ -73,9 +85,9 @@ async fn each_fault_is_found_by_its_check() {
     for (fault, by) in CASES {
         let by: BTreeSet<Check> = by.iter().copied().collect();
         let breaches = breaches(fault).await;
-        assert_eq!(found(&breaches, false), by, "{fault:?}: {breaches}");
+        assert_eq!(found_by_pairs(&breaches), by, "{fault:?}: {breaches}");
         // The fault may also break the additional rules of partitioned groups.
-        assert!(found(&breaches, true).is_superset(&by), "{fault:?}: {breaches}");
+        assert!(found_by_partitions(&breaches).is_superset(&by), "{fault:?}: {breaches}");
     }
 }
 
@@ -87,8 +99,8 @@ const WITH_PARTITIONS: [(Fault, Check); 2] =
 async fn each_fault_in_partitioned_groups_is_found_by_its_check() {
     for (fault, by) in WITH_PARTITIONS {
         let breaches = breaches(fault).await;
-        assert!(found(&breaches, true).contains(&by), "{fault:?}: {breaches}");
-        assert_eq!(found(&breaches, false), [].into(), "{fault:?}: {breaches}");
+        assert!(found_by_partitions(&breaches).contains(&by), "{fault:?}: {breaches}");
+        assert_eq!(found_by_pairs(&breaches), [].into(), "{fault:?}: {breaches}");
     }
 }
 
@@ -122,21 +134,21 @@ async fn each_fault_in_leases_is_found_by_its_check() {
         let breaches =
             check_with_interval_ms(400, &Broken::leasing(fault)).await.expect_err("it is broken");
         let by: BTreeSet<Check> = by.iter().copied().collect();
-        assert_eq!(found(&breaches, true), by, "{fault:?}: {breaches}");
+        assert_eq!(found_by_partitions(&breaches), by, "{fault:?}: {breaches}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_false_claim_to_recognize_repeats_is_found() {
     let breaches = breaches(Fault::DropsKey).await;
-    assert_eq!(found(&breaches, false), [Check::AskedAgain].into(), "{breaches}");
+    assert_eq!(found_by_pairs(&breaches), [Check::AskedAgain].into(), "{breaches}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn only_partitioned_groups_keep_indices() {
     let breaches = breaches(Fault::KeepsIndices).await;
-    assert_eq!(found(&breaches, false), [Check::Stamps, Check::Skipped].into(), "{breaches}");
-    assert_eq!(found(&breaches, true), [].into(), "{breaches}");
+    assert_eq!(found_by_pairs(&breaches), [Check::Stamps, Check::Skipped].into(), "{breaches}");
+    assert_eq!(found_by_partitions(&breaches), [].into(), "{breaches}");
 }
 
 /// Faults that fail most checks.
@@ -146,7 +158,7 @@ const MUCH: [Fault; 3] = [Fault::RepeatsIndex, Fault::Caches, Fault::DoesNotShar
 async fn an_index_that_is_given_twice_is_found_one_by_one_and_at_once() {
     for fault in MUCH {
         let breaches = breaches(fault).await;
-        let found = found(&breaches, false);
+        let found = found_by_pairs(&breaches);
         assert!(found.contains(&Check::Indices), "{fault:?}: {breaches}");
         assert!(found.contains(&Check::Concurrent), "{fault:?}: {breaches}");
     }
@@ -206,10 +218,9 @@ impl Runtime for Sluggish {
 
 #[tokio::test(start_paused = true)]
 async fn a_machine_that_is_too_busy_for_workers_is_not_taken_for_a_breach() {
-    let report =
-        check_on(Sluggish(Tokio::with_tokio_clock()), 400, &Broken::new(Fault::RefusesWorkers))
-            .await
-            .unwrap();
+    let interval_ms = 400;
+    let runtime = Sluggish(Tokio::with_tokio_clock());
+    let report = check_on(runtime, interval_ms, &Broken::new(Fault::RefusesWorkers)).await.unwrap();
     assert_eq!(report.passed.len(), 26, "{report}");
 }
 
@@ -232,10 +243,10 @@ async fn a_check_is_restarted_if_a_request_is_given_up() {
 
 #[tokio::test(start_paused = true)]
 async fn a_short_outage_is_waited_out_and_a_long_outage_is_reported() {
-    let outage = |seconds| {
+    let outage_of_seconds = |seconds| {
         Broken::new(Fault::Reconnects(tokio::time::Instant::now() + Duration::from_secs(seconds)))
     };
-    check_with_interval_ms(400, &outage(1)).await.unwrap();
-    let breaches = check_with_interval_ms(400, &outage(60)).await.unwrap_err();
+    check_with_interval_ms(400, &outage_of_seconds(1)).await.unwrap();
+    let breaches = check_with_interval_ms(400, &outage_of_seconds(60)).await.unwrap_err();
     assert!(breaches.breaches[0].answered.ends_with("disconnected"), "{breaches}");
 }

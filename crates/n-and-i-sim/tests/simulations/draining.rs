@@ -62,7 +62,15 @@ async fn work<S>(
     }
 }
 
-fn rehearse(faults: &Faults, partitions: Option<i32>, seed: u64, careful: bool) -> Log {
+/// Whether a consumer checks its lease before it finishes a task.
+#[derive(Clone, Copy, PartialEq)]
+enum Consumer {
+    Careful,
+    Careless,
+}
+
+fn rehearse(faults: &Faults, partitions: Option<i32>, seed: u64, consumer: Consumer) -> Log {
+    let careful = consumer == Consumer::Careful;
     let log = Rc::new(RefCell::new(Log::default()));
     let log_of = || Rc::clone(&log);
     let scenario = Scenario::new(4, faults.clone()).with_intervals(200);
@@ -88,7 +96,7 @@ fn who_finishes_within_the_drain_window_is_alone_with_the_task() {
     for faults in [Faults::all(), mixed] {
         for partitions in WAYS {
             for seed in seeds(30) {
-                let log = rehearse(&faults, partitions, seed, true);
+                let log = rehearse(&faults, partitions, seed, Consumer::Careful);
                 assert!(log.finished > 2_000, "SEED={seed}: {} finished", log.finished);
                 assert!(log.drained > 20, "SEED={seed}: {} after a lease", log.drained);
                 assert_eq!(log.disturbed, 0, "{partitions:?}, SEED={seed}");
@@ -101,7 +109,8 @@ fn who_finishes_within_the_drain_window_is_alone_with_the_task() {
 fn who_finishes_at_any_time_is_found_out() {
     let faults = Faults::only(Fault::LongStall).with(Fault::Crash, 0.1);
     for partitions in WAYS {
-        let disturbed = seeds(20).map(|seed| rehearse(&faults, partitions, seed, false).disturbed);
+        let disturbed =
+            seeds(20).map(|seed| rehearse(&faults, partitions, seed, Consumer::Careless).disturbed);
         assert!(disturbed.sum::<u64>() > 0, "{partitions:?}");
     }
 }
@@ -110,7 +119,9 @@ fn who_finishes_at_any_time_is_found_out() {
 fn partitions_that_stay_are_worked_on_all_the_time() {
     let finished = |partitions| {
         let faults = Faults::only(Fault::Join).with(Fault::Join, 0.1);
-        seeds(5).map(|seed| rehearse(&faults, partitions, seed, true).finished).sum::<u64>()
+        seeds(5)
+            .map(|seed| rehearse(&faults, partitions, seed, Consumer::Careful).finished)
+            .sum::<u64>()
     };
     let [pairs, partitions] = WAYS.map(finished);
     assert!(pairs + pairs / 50 < partitions, "{pairs}, {partitions}");

@@ -15,8 +15,10 @@ const ENDLESS: [Plan; 2] = [Plan::RollingRestart, Plan::JoinAndLeave];
 #[test]
 fn the_plan_is_kept_to() {
     let faults = Faults::none();
+    let intervals_apart = 2.5;
     // The group settles for 14 intervals first.
-    let restarts = planned(3, &faults, Plan::RollingRestart, 2.5).with_intervals(14 + 1000).run(1);
+    let restarts =
+        planned(3, &faults, Plan::RollingRestart, intervals_apart).with_intervals(14 + 1000).run(1);
     assert_eq!((&restarts.violation, restarts.changes), (&None, 400));
     // Those that leave go on for some time.
     assert!((3042..3102).contains(&restarts.worker_intervals), "{restarts:?}");
@@ -24,8 +26,10 @@ fn the_plan_is_kept_to() {
     assert!(restarts.lost_per_restart.is_some());
     assert_eq!((restarts.lost_per_join, restarts.lost_per_leave), (None, None));
 
+    let intervals_apart = 4.0;
     // One more half of the time.
-    let comings = planned(3, &faults, Plan::JoinAndLeave, 4.0).with_intervals(14 + 1000).run(1);
+    let comings =
+        planned(3, &faults, Plan::JoinAndLeave, intervals_apart).with_intervals(14 + 1000).run(1);
     assert_eq!((&comings.violation, comings.changes), (&None, 250));
     assert!((3542..3582).contains(&comings.worker_intervals), "{comings:?}");
     assert!(comings.lost_per_join.is_some() && comings.lost_per_leave.is_some());
@@ -37,7 +41,9 @@ fn the_plan_is_kept_to() {
 
 #[test]
 fn each_is_restarted_in_turn() {
-    let scenario = planned(3, &Faults::none(), Plan::RollingRestart, 3.0).with_intervals(50);
+    let intervals_apart = 3.0;
+    let scenario =
+        planned(3, &Faults::none(), Plan::RollingRestart, intervals_apart).with_intervals(50);
     let outcome = scenario.trace(1);
     let gone = outcome.trace.lines().filter(|line| line.ends_with(" is gone"));
     let places: Vec<_> = gone.map(|line| line.split_whitespace().nth(2).unwrap()).collect();
@@ -72,7 +78,8 @@ fn the_promise_holds_while_membership_changes() {
 fn faults_happen_all_the_time_and_the_group_keeps_its_size() {
     let faults = Faults::only(Fault::Crash).with(Fault::Leave, 0.05);
     for plan in ENDLESS {
-        let outcome = planned(5, &faults, plan, 2.0).with_intervals(5_000).run(1);
+        let intervals_apart = 2.0;
+        let outcome = planned(5, &faults, plan, intervals_apart).with_intervals(5_000).run(1);
         assert_eq!((outcome.violation, outcome.peaces), (None, 1));
         assert!(outcome.faults.iter().all(|(_, count)| *count > 100), "{:?}", outcome.faults);
         // A few are missing now and then: who crashed or left comes back an interval and a half

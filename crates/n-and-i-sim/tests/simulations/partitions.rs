@@ -31,7 +31,8 @@ fn planned(workers: usize, plan: Plan, every: f64) -> Scenario {
 #[test]
 fn without_hand_offs_a_rolling_restart_is_served_through() {
     for (workers, mean, least) in [(10, 0.85, 0.7), (30, 0.95, 0.85)] {
-        let scenario = planned(workers, Plan::RollingRestart, 4.0).with_standby(0.0);
+        let intervals_apart = 4.0;
+        let scenario = planned(workers, Plan::RollingRestart, intervals_apart).with_standby(0.0);
         let [pairs, partitions] = both(&scenario, |outcome| Some(outcome.served_mean));
         assert!((0.45..0.75).contains(&pairs) && partitions >= mean, "{pairs}, {partitions}");
         let [pairs, partitions] = both(&scenario, |outcome| Some(outcome.served_min));
@@ -42,7 +43,8 @@ fn without_hand_offs_a_rolling_restart_is_served_through() {
 #[test]
 fn a_join_and_a_leave_move_only_what_they_must() {
     for (workers, join, leave) in [(10, 0.13, 0.45), (30, 0.06, 0.2)] {
-        let scenario = planned(workers, Plan::JoinAndLeave, 10.0);
+        let intervals_apart = 10.0;
+        let scenario = planned(workers, Plan::JoinAndLeave, intervals_apart);
         let [pairs, partitions] = both(&scenario, |outcome| outcome.lost_per_join);
         assert!((0.85..1.1).contains(&pairs) && partitions <= join, "{pairs}, {partitions}");
         let [pairs, partitions] = both(&scenario, |outcome| outcome.lost_per_leave);
@@ -78,7 +80,8 @@ fn a_worker_is_told_nothing_unless_its_partitions_change() {
     for plan in [Plan::RollingRestart, Plan::JoinAndLeave] {
         for workers in [5, 11, 15] {
             let (told, started) = (Rc::new(Cell::new(0)), Cell::new(0));
-            let scenario = planned(workers, plan, 6.0).with_intervals(600);
+            let intervals_apart = 6.0;
+            let scenario = planned(workers, plan, intervals_apart).with_intervals(600);
             let rehearsal = scenario.rehearse(&config, 1, |mut member| {
                 started.set(started.get() + 1);
                 let told = Rc::clone(&told);

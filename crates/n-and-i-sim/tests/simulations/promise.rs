@@ -10,14 +10,18 @@ use crate::support;
 /// By pairs; with more partitions than workers, and with fewer.
 const WAYS: [Option<i32>; 3] = [None, Some(256), Some(4)];
 
+/// How many seeds a scenario runs with.
+#[derive(Clone, Copy)]
+struct Seeds(u64);
+
 /// Runs some seeds in each way, or the seed in the environment. Returns the worker-intervals simulated. Workers that lease
 /// partitions make four requests per interval, and get fewer seeds.
-fn holds(scenario: &Scenario, seeds: u64, what: &str) -> u64 {
+fn holds(scenario: &Scenario, Seeds(seeds): Seeds, what: &str) -> u64 {
     let seeds_of = |way: Option<i32>| if way.is_some() { seeds.div_ceil(4) } else { seeds };
-    WAYS.map(|way| holds_in(way, scenario, seeds_of(way), what)).into_iter().sum()
+    WAYS.map(|way| holds_in(way, scenario, Seeds(seeds_of(way)), what)).into_iter().sum()
 }
 
-fn holds_in(partitions: Option<i32>, scenario: &Scenario, seeds: u64, what: &str) -> u64 {
+fn holds_in(partitions: Option<i32>, scenario: &Scenario, Seeds(seeds): Seeds, what: &str) -> u64 {
     let scenario = scenario.clone().with_partitions(partitions);
     let run = |seed| {
         let outcome = scenario.run(seed);
@@ -86,7 +90,7 @@ fn each_fault_alone() {
             let peace = if slow { 20 } else { 9 };
             let scenario =
                 Scenario::new(workers, faults).with_intervals(600).with_weather(24, peace);
-            holds(&scenario, 4, fault.as_str());
+            holds(&scenario, Seeds(4), fault.as_str());
             let happened = scenario.run(1).faults;
             assert!(happened.iter().any(|&(kind, count)| kind == fault && count > 3), "{fault}");
         }
@@ -98,9 +102,9 @@ fn everything_together() {
     let mut total = 0;
     for workers in [2, 3, 5, 10] {
         let scenario = Scenario::new(workers, Faults::all()).with_intervals(1000);
-        total += holds(&scenario, 24, "everything");
+        total += holds(&scenario, Seeds(24), "everything");
         // The legacy protocol.
-        total += holds_in(Some(256), &scenario.without_leases(), 24, "everything, counted");
+        total += holds_in(Some(256), &scenario.without_leases(), Seeds(24), "everything, counted");
     }
     if support::seeds(24).count() >= 24 {
         assert!(total > 1_150_000, "{total}");
@@ -119,7 +123,7 @@ fn partitions_are_served_more_whatever_happens() {
 fn lost_data_in_every_interval() {
     for fault in [Fault::LoseOpen, Fault::LoseClosed, Fault::LoseGuard, Fault::Flush] {
         let faults = Faults::none().with(fault, 1.5).with(Fault::Crash, 0.1);
-        holds(&Scenario::new(4, faults).with_intervals(1000), 20, fault.as_str());
+        holds(&Scenario::new(4, faults).with_intervals(1000), Seeds(20), fault.as_str());
     }
 }
 
@@ -138,7 +142,7 @@ fn clocks_that_step_while_gaps_differ_and_messages_are_slow() {
         (faults.mixed_gaps, faults.clock_rate) = (mixed_gaps, clock_rate);
         // After a clock that went back, indices start high for as many intervals.
         let scenario = Scenario::new(3, faults).with_intervals(1000).with_weather(24, 40);
-        holds(&scenario, 120, "clock steps");
+        holds(&scenario, Seeds(120), "clock steps");
     }
 }
 
@@ -146,7 +150,7 @@ fn clocks_that_step_while_gaps_differ_and_messages_are_slow() {
 fn workers_that_know_only_the_counters() {
     let mut faults = Faults::none().with(Fault::Crash, 0.05).with(Fault::LostReply, 0.02);
     faults.foreign = 2;
-    holds_in(None, &Scenario::new(4, faults).with_intervals(1000), 60, "foreign workers");
+    holds_in(None, &Scenario::new(4, faults).with_intervals(1000), Seeds(60), "foreign workers");
 }
 
 #[test]
@@ -158,10 +162,10 @@ fn another_interval_while_nothing_is_lost() {
     // A clock that jumps ahead makes the guard expire, which loses it too.
     faults = faults.with(Fault::ClockStep, 0.0);
     let scenario = |faults| Scenario::new(4, faults).with_intervals(1000);
-    holds_in(None, &scenario(faults.clone()), 60, "another interval");
+    holds_in(None, &scenario(faults.clone()), Seeds(60), "another interval");
     // The data of a partitioned group can be lost only as a whole.
     faults = faults.with(Fault::LoseOpen, 0.0).with(Fault::LoseClosed, 0.0);
-    holds_in(Some(256), &scenario(faults), 60, "another interval");
+    holds_in(Some(256), &scenario(faults), Seeds(60), "another interval");
 }
 
 #[test]
@@ -171,7 +175,7 @@ fn a_clock_that_leaps_just_after_a_registration_while_somebody_joins() {
         faults.mixed_gaps = mixed_gaps;
         for workers in [1, 2, 4] {
             let scenario = Scenario::new(workers, faults.clone()).with_intervals(1000);
-            holds(&scenario.with_weather(24, 20), 40, "leaps");
+            holds(&scenario.with_weather(24, 20), Seeds(40), "leaps");
         }
     }
 }
@@ -181,7 +185,7 @@ fn everything_lost_just_after_another_interval_was_refused() {
     for workers in [1, 2, 4] {
         let faults = Faults::none().with(Fault::LostAfterRefusal, 0.3);
         let scenario = Scenario::new(workers, faults).with_intervals(1000).with_weather(24, 20);
-        holds(&scenario, 40, "losses after refusals");
+        holds(&scenario, Seeds(40), "losses after refusals");
     }
 }
 
@@ -197,7 +201,7 @@ fn a_round_trip_longer_than_the_gap() {
             .with_delay(Duration::from_micros(micros))
             .with_intervals(1000)
             .allow_unsettled();
-        holds(&scenario, 20, "slow messages");
+        holds(&scenario, Seeds(20), "slow messages");
         served.push(scenario.run(1).served_mean);
     }
     assert!(served[0] > 0.4 && served[5] < 0.01, "{served:?}");

@@ -67,8 +67,21 @@ async fn work<S>(
     }
 }
 
+/// Whether a consumer checks its lease before it writes.
+#[derive(Clone, Copy, PartialEq)]
+enum Consumer {
+    Careful,
+    Careless,
+}
+
 /// By pairs, or with a partition for each task.
-fn rehearse(faults: &Faults, partitioned: bool, seed: u64, careful: bool) -> (Writers, String) {
+fn rehearse(
+    faults: &Faults,
+    partitioned: bool,
+    seed: u64,
+    consumer: Consumer,
+) -> (Writers, String) {
+    let careful = consumer == Consumer::Careful;
     let writers = Rc::new(RefCell::new(Writers::default()));
     let writers_of = || Rc::clone(&writers);
     let scenario = Scenario::new(4, faults.clone()).with_intervals(300);
@@ -98,7 +111,7 @@ fn who_asks_the_lease_never_writes_late_whatever_happens() {
     for faults in all_weathers() {
         for partitioned in [false, true] {
             for seed in seeds(15) {
-                let (writers, trace) = rehearse(&faults, partitioned, seed, true);
+                let (writers, trace) = rehearse(&faults, partitioned, seed, Consumer::Careful);
                 assert!(writers.writes > 2_000, "SEED={seed}: {} writes", writers.writes);
                 assert_eq!(writers.late, 0, "{partitioned}, SEED={seed}\n{trace}");
             }
@@ -110,7 +123,8 @@ fn who_asks_the_lease_never_writes_late_whatever_happens() {
 fn who_does_not_ask_is_found_out() {
     let faults = Faults::none().with(Fault::LongStall, 0.2).with(Fault::ShortStall, 0.2);
     for partitioned in [false, true] {
-        let late = seeds(20).map(|seed| rehearse(&faults, partitioned, seed, false).0.late);
+        let late =
+            seeds(20).map(|seed| rehearse(&faults, partitioned, seed, Consumer::Careless).0.late);
         assert!(late.sum::<u64>() > 0, "{partitioned}");
     }
 }
@@ -161,7 +175,8 @@ fn work_on_partitions_never_writes_late_whatever_happens() {
 
 #[test]
 fn one_seed_is_one_run() {
-    let rehearse = |seed| rehearse(&Faults::all(), true, seed, true);
+    let partitioned = true;
+    let rehearse = |seed| rehearse(&Faults::all(), partitioned, seed, Consumer::Careful);
     let (first, again) = (rehearse(3), rehearse(3));
     assert!(first.1.len() > 50_000 && first.1.contains("waits: true"));
     assert!(first.1 == again.1);
@@ -172,7 +187,8 @@ fn one_seed_is_one_run() {
 #[test]
 fn a_calm_group_works_all_the_time() {
     for partitioned in [false, true] {
-        let (writers, _) = rehearse(&Faults::none(), partitioned, 1, true);
+        let seed = 1;
+        let (writers, _) = rehearse(&Faults::none(), partitioned, seed, Consumer::Careful);
         // Four workers, twenty tasks each per interval; nothing in the first few.
         let count = writers.writes;
         assert!((290 * 80..=300 * 80).contains(&count), "{partitioned}: {count}");

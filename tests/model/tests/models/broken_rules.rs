@@ -17,7 +17,7 @@ fn missed(setup: Setup, rule: BrokenRule, property: &'static str) {
 }
 
 /// No newcomers, so that faults alone are what is counted.
-fn setup(budget: u8, faults: &[Fault]) -> Setup {
+fn with_fault_budget(budget: u8, faults: &[Fault]) -> Setup {
     let setup = Setup::new("broken rule", budget, faults);
     Setup { starts: 0, intervals: 2, aftermath: 1, ..setup }
 }
@@ -28,12 +28,12 @@ fn partitioned(setup: Setup) -> Setup {
 
 /// Somebody crashes, and the others are watched until all is owned again.
 fn one_crash() -> Setup {
-    Setup { aftermath: 2, ..setup(1, &[Fault::Crash]) }
+    Setup { aftermath: 2, ..with_fault_budget(1, &[Fault::Crash]) }
 }
 
 /// A third worker comes.
 fn one_more() -> Setup {
-    Setup { running: 2, starts: 1, aftermath: 2, ..setup(0, &[]) }
+    Setup { running: 2, starts: 1, aftermath: 2, ..with_fault_budget(0, &[]) }
 }
 
 #[test]
@@ -58,24 +58,32 @@ fn a_token_is_that_of_the_grant() {
 
 #[test]
 fn rule_3_a_lease_has_a_cap() {
-    missed(setup(2, &[Fault::Stall]), BrokenRule::StretchedLease, LeaseModel::EXCLUSIVE);
+    missed(
+        with_fault_budget(2, &[Fault::Stall]),
+        BrokenRule::StretchedLease,
+        LeaseModel::EXCLUSIVE,
+    );
 }
 
 #[test]
 fn rule_3_a_lease_is_counted_from_the_request() {
-    let mut setup = setup(3, &[Fault::LateRequest, Fault::LateReply, Fault::Stall]);
+    let mut setup = with_fault_budget(3, &[Fault::LateRequest, Fault::LateReply, Fault::Stall]);
     (setup.gaps, setup.delays) = (vec![0.45, 0.02, 0.2], vec![120, 290, 410]);
     missed(setup, BrokenRule::ReplyAnchor, LeaseModel::EXCLUSIVE);
 }
 
 #[test]
 fn rule_5_expiry_is_a_matter_of_the_clock() {
-    missed(setup(2, &[Fault::Stall]), BrokenRule::IgnoreLeaseEnd, LeaseModel::EXCLUSIVE);
+    missed(
+        with_fault_budget(2, &[Fault::Stall]),
+        BrokenRule::IgnoreLeaseEnd,
+        LeaseModel::EXCLUSIVE,
+    );
 }
 
 #[test]
 fn rule_7_a_repeat_is_not_counted_again() {
-    let setup = Setup { delays: vec![50], ..setup(1, &[Fault::Reset]) };
+    let setup = Setup { delays: vec![50], ..with_fault_budget(1, &[Fault::Reset]) };
     missed(setup, BrokenRule::BlindRepeat, LeaseModel::UNINTERRUPTED);
 }
 
@@ -87,17 +95,21 @@ fn rule_7_a_repeat_under_another_stamp_is_counted_again() {
 
 #[test]
 fn rule_8_a_recreated_counter_has_another_stamp() {
-    missed(setup(2, &[Fault::LoseOpen]), BrokenRule::ConstantStamp, LeaseModel::EXCLUSIVE);
+    missed(
+        with_fault_budget(2, &[Fault::LoseOpen]),
+        BrokenRule::ConstantStamp,
+        LeaseModel::EXCLUSIVE,
+    );
 }
 
 #[test]
 fn rule_8_a_server_that_takes_over_has_another_name() {
-    missed(setup(2, &[Fault::RollBack]), BrokenRule::SameServer, LeaseModel::EXCLUSIVE);
+    missed(with_fault_budget(2, &[Fault::RollBack]), BrokenRule::SameServer, LeaseModel::EXCLUSIVE);
 }
 
 #[test]
 fn a_drain_deadline_is_no_later_than_it_must_be() {
-    let mut setup = setup(1, &[Fault::Stall, Fault::Leave]);
+    let mut setup = with_fault_budget(1, &[Fault::Stall, Fault::Leave]);
     // The first turn is little more than the gap from the start of the interval.
     (setup.gaps, setup.delays) = (vec![0.3; 3], vec![100, 200]);
     let longer = Setup { aftermath: 2, ..setup.clone() };
@@ -113,13 +125,17 @@ fn a_drain_deadline_is_that_of_the_lease_before() {
 
 #[test]
 fn a_deadline_that_was_handled_is_over() {
-    missed(setup(0, &[]), BrokenRule::StaleReading, LeaseModel::AWAKE);
+    missed(with_fault_budget(0, &[]), BrokenRule::StaleReading, LeaseModel::AWAKE);
 }
 
 /// A worker leaves, and another one stands by to take its place.
 fn one_hand_off() -> Setup {
-    let setup =
-        Setup { running: 2, standby: 1_000, starts_every: 250, ..setup(1, &[Fault::HandOver]) };
+    let setup = Setup {
+        running: 2,
+        standby: 1_000,
+        starts_every: 250,
+        ..with_fault_budget(1, &[Fault::HandOver])
+    };
     Setup { starts: 1, aftermath: 2, ..setup }
 }
 

@@ -8,9 +8,16 @@ fn is_large() -> bool {
     std::env::var("MODEL").is_ok_and(|size| size == "large")
 }
 
+/// The least number of states that a search must visit, for each way of sharing.
+#[derive(Clone, Copy)]
+struct MinStates {
+    pairs: usize,
+    partitions: usize,
+}
+
 /// At least this many states for each way of sharing: fewer would mean that something is not tried any
 /// more.
-fn check_at_least([pairs, partitions]: [usize; 2], setup: &Setup) {
+fn check_at_least(MinStates { pairs, partitions }: MinStates, setup: &Setup) {
     assert!(check(setup.clone()) >= pairs);
     assert!(check(Setup { partitions: Some(PARTITIONS), ..setup.clone() }) >= partitions);
 }
@@ -18,7 +25,7 @@ fn check_at_least([pairs, partitions]: [usize; 2], setup: &Setup) {
 /// Checks workers that send no idempotency key, and then pairs that do. Those have fewer states,
 /// because a repeat makes up for a lost message.
 fn check_min_states_without_and_with_keys(
-    without_keys: [usize; 2],
+    without_keys: MinStates,
     with_keys: usize,
     setup: &Setup,
 ) {
@@ -30,12 +37,16 @@ fn check_min_states_without_and_with_keys(
 fn a_settled_group_under_any_two_faults() {
     let mut setup = Setup::new("settled, any two faults", 2, &Fault::ALL);
     if is_large() {
-        return check_min_states_without_and_with_keys([5_800_000, 4_000_000], 640_000, &setup);
+        let without_keys = MinStates { pairs: 5_800_000, partitions: 4_000_000 };
+        let with_keys = 640_000;
+        return check_min_states_without_and_with_keys(without_keys, with_keys, &setup);
     }
     (setup.starts_every, setup.delays) = (200, vec![200, 450, 1_250]);
     setup.steps = vec![-1_000, -50, 50, 300];
     (setup.intervals, setup.aftermath) = (2, 3);
-    check_min_states_without_and_with_keys([695_000, 465_000], 640_000, &setup);
+    let without_keys = MinStates { pairs: 695_000, partitions: 465_000 };
+    let with_keys = 640_000;
+    check_min_states_without_and_with_keys(without_keys, with_keys, &setup);
 }
 
 #[test]
@@ -48,7 +59,9 @@ fn a_newcomer_under_any_fault() {
         (setup.delays, setup.steps) = (vec![300, 1_000, 1_250], vec![-300, 50, 300]);
         (setup.intervals, setup.aftermath) = (2, 3);
     }
-    check_min_states_without_and_with_keys([195_000, 148_000], 175_000, &setup);
+    let without_keys = MinStates { pairs: 195_000, partitions: 148_000 };
+    let with_keys = 175_000;
+    check_min_states_without_and_with_keys(without_keys, with_keys, &setup);
 }
 
 #[test]
@@ -62,7 +75,7 @@ fn faults_while_a_newcomer_changes_all_shares() {
         setup.delays = vec![300, 450, 1_000, 1_250];
         setup.faults.extend([Fault::LostReply, Fault::LoseOpen, Fault::Leave]);
     }
-    check_at_least([590_000, 525_000], &setup);
+    check_at_least(MinStates { pairs: 590_000, partitions: 525_000 }, &setup);
 }
 
 #[test]
@@ -75,7 +88,7 @@ fn a_group_that_starts_from_nothing() {
         (setup.faults, setup.starts_every) = (Fault::ALL.to_vec(), 250);
         setup.delays = vec![300, 1_000, 1_250];
     }
-    check_at_least([280_000, 250_000], &setup);
+    check_at_least(MinStates { pairs: 280_000, partitions: 250_000 }, &setup);
 }
 
 #[test]
@@ -85,7 +98,7 @@ fn whoever_comes_or_goes_all_is_owned_again() {
     if is_large() {
         (setup.starts, setup.starts_every) = (2, 100);
     }
-    check_at_least([26_000, 26_000], &setup);
+    check_at_least(MinStates { pairs: 26_000, partitions: 26_000 }, &setup);
 }
 
 #[test]
@@ -99,7 +112,7 @@ fn workers_with_different_gaps_and_slow_messages() {
     } else {
         setup.intervals = 2;
     }
-    check_at_least([270_000, 240_000], &setup);
+    check_at_least(MinStates { pairs: 270_000, partitions: 240_000 }, &setup);
 }
 
 #[test]
@@ -112,7 +125,7 @@ fn a_server_that_loses_data_three_times() {
     } else {
         setup.intervals = 2;
     }
-    check_at_least([120_000, 21_000], &setup);
+    check_at_least(MinStates { pairs: 120_000, partitions: 21_000 }, &setup);
 }
 
 #[test]
@@ -126,7 +139,7 @@ fn a_server_whose_clock_steps_twice() {
         (setup.steps, setup.delays) = (vec![-300, -50, 50, 300], vec![450, 1_250]);
         (setup.intervals, setup.aftermath) = (2, 3);
     }
-    check_at_least([140_000, 130_000], &setup);
+    check_at_least(MinStates { pairs: 140_000, partitions: 130_000 }, &setup);
 }
 
 #[test]
@@ -138,7 +151,9 @@ fn two_workers_under_any_three_faults() {
     if !is_large() {
         (setup.name, setup.budget) = ("two workers, any two faults", 2);
     }
-    check_min_states_without_and_with_keys([430_000, 300_000], 370_000, &setup);
+    let without_keys = MinStates { pairs: 430_000, partitions: 300_000 };
+    let with_keys = 370_000;
+    check_min_states_without_and_with_keys(without_keys, with_keys, &setup);
 }
 
 /// One of two workers is to leave, and a third stands by to take its place.
@@ -153,7 +168,7 @@ fn a_hand_off_under_any_other_fault() {
         (setup.delays, setup.steps) = (vec![300, 1_250], vec![-300, 50, 300]);
         setup.intervals = 2;
     }
-    check_at_least([750_000, 600_000], &setup);
+    check_at_least(MinStates { pairs: 750_000, partitions: 600_000 }, &setup);
 }
 
 /// The delays let a first copy arrive after its repeat, before or after the next worker's turn.

@@ -65,7 +65,9 @@ fn of_a_registration() {
 fn of_a_worker_that_leaves() {
     for count in [4, 8] {
         for partitions in (12..=64).map(Some).chain([None]) {
-            let setup = group(vec![0.15; count + 1], count, partitions, [240, 275]);
+            let delay = 240;
+            let step = 275;
+            let setup = group(vec![0.15; count + 1], count, partitions, [delay, step]);
             let setup = Setup { starts: 1, starts_every: 10, standby: 1_500, ..setup };
             let plan = [
                 (0, Action::Crash(count / 2)),

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::fault::Fault;
 use super::registry::Broken;
-use super::{Sluggish, contract};
+use super::{Sluggish, contract_with_interval_ms};
 
 /// Faulty in one group, and sound in all others. The first lease request of that group is slow, and the first attempt of
 /// an unrelated check meets a transient error.
@@ -64,7 +64,8 @@ async fn only_breach(fault: Fault, check: Check, sharing: &str) -> Breach {
         was_slow: AtomicBool::new(false),
     });
     let runtime = Sluggish(Tokio::with_tokio_clock());
-    let result = contract(400).check(runtime, async || Arc::clone(&registry)).await;
+    let result =
+        contract_with_interval_ms(400).check(runtime, async || Arc::clone(&registry)).await;
     let Err(found) = result else { panic!("{check} forgives {fault:?}") };
     let [breach] = &found.breaches[..] else { panic!("{found}") };
     assert_eq!(breach.check, check, "{found}");

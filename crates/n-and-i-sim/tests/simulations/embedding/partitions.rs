@@ -200,20 +200,20 @@ fn a_correct_loop_passes() {
 
 #[test]
 fn a_correct_loop_passes_with_other_settings() {
-    let with_interval = |millis, partitions| {
+    let with_interval_ms = |millis, partitions| {
         let config = Config::new("jobs", Duration::from_millis(millis)).unwrap();
         config.with_partitions(partitions).unwrap()
     };
     for config in [
-        with_interval(5_000, 6),
+        with_interval_ms(5_000, 6),
         // The longest jobs almost reach the drain timeout.
-        with_interval(5_000, 6).with_time_to_finish(Duration::from_secs(17)),
-        with_interval(5_000, 1).with_load_balancing(),
-        with_interval(1_000, 3).with_load_balancing().with_address("127.0.0.1:8001").unwrap(),
-        with_interval(1_000, 3).without_load_balancing().with_address("127.0.0.1:8001").unwrap(),
-        with_interval(200, 8).with_time_to_finish(Duration::from_secs(1)),
-        with_interval(5_000, 6).with_max_partitions(3).unwrap().with_standby(Duration::ZERO),
-        with_interval(30_000, 7)
+        with_interval_ms(5_000, 6).with_time_to_finish(Duration::from_secs(17)),
+        with_interval_ms(5_000, 1).with_load_balancing(),
+        with_interval_ms(1_000, 3).with_load_balancing().with_address("127.0.0.1:8001").unwrap(),
+        with_interval_ms(1_000, 3).without_load_balancing().with_address("127.0.0.1:8001").unwrap(),
+        with_interval_ms(200, 8).with_time_to_finish(Duration::from_secs(1)),
+        with_interval_ms(5_000, 6).with_max_partitions(3).unwrap().with_standby(Duration::ZERO),
+        with_interval_ms(30_000, 7)
             .with_load_balancing()
             .with_time_to_finish(Duration::from_secs(120)),
     ] {
@@ -365,8 +365,10 @@ fn proptest_shrinks_the_faults() {
         });
         result.err()
     };
-    assert_eq!(search(Mistake::None, 32), None);
-    let result = search(Mistake::NeverAsks, 256);
+    let cases = 32;
+    assert_eq!(search(Mistake::None, cases), None);
+    let cases = 256;
+    let result = search(Mistake::NeverAsks, cases);
     let Some(TestError::Fail(_, (faults, _))) = result else { panic!("{result:?}") };
     assert!(faults.kinds().count() <= 3, "{faults:?}");
 }
