@@ -26,6 +26,13 @@ const ADDRESS: &str = "127.0.0.1:8007";
 /// A partition, and the microseconds at which a job on it began and ended.
 type Job = [u64; 3];
 
+/// The command of an operator.
+#[derive(Clone, Copy, PartialEq)]
+enum Order {
+    Drain,
+    Resume,
+}
+
 fn command(redis: &str, job_millis: u32) -> Command {
     let mut command = Command::new(example("blocking-thread"));
     command.env("REDIS_URL", redis).env("ADDRESS", ADDRESS);
@@ -73,8 +80,9 @@ fn assert_exclusive(jobs: Vec<Job>) {
 fn no_partition_is_worked_on_twice_at_once() {
     let mut server = RedisServer::start();
     let url = server.url();
+    let job_millis = 200;
     // `share` expects equal counts, which load balancing does not promise.
-    let start = || Process::start(command(&url, 200).env("BY_COUNT", "1"));
+    let start = || Process::start(command(&url, job_millis).env("BY_COUNT", "1"));
     let (mut killed, suspended, other) = (start(), start(), start());
     share(&[&killed, &suspended, &other]);
     killed.signal(Signal::KILL);
@@ -106,7 +114,8 @@ fn jobs_of_three_intervals_complete_while_workers_join_and_leave() {
         let server = RedisServer::start();
         let mut workers = Vec::new();
         for _ in 0..3 {
-            workers.push(start(&server.url(), 3_000));
+            let job_millis = 3_000;
+            workers.push(start(&server.url(), job_millis));
             let newcomer = &workers[workers.len() - 1].0;
             eventually("the newcomer has run a job", || jobs(newcomer).pop());
         }
@@ -135,7 +144,8 @@ fn jobs_of_three_intervals_complete_while_workers_join_and_leave() {
 #[test]
 fn long_jobs_are_abandoned_in_an_outage() {
     let mut server = RedisServer::start();
-    let (process, _) = start(&server.url(), 600_000);
+    let job_millis = 600_000;
+    let (process, _) = start(&server.url(), job_millis);
     share(&[&process]);
     // Only a running job records load.
     let group = MixedGroup::new(&server);
@@ -153,7 +163,8 @@ fn it_balances_routes_and_drains_beside_tokio_workers() {
         let server = RedisServer::start();
         let group = MixedGroup::new(&server);
         let handles = [group.join(), group.join()];
-        let mut blocking = start(&server.url(), 3_000);
+        let job_millis = 3_000;
+        let mut blocking = start(&server.url(), job_millis);
         let result = balance_route_and_drain(&group, &handles[0], &blocking.0);
         leave(&mut blocking);
         assert_exclusive([jobs(&blocking.0), group.jobs.lock().unwrap().clone()].concat());
@@ -197,13 +208,13 @@ fn balance_route_and_drain(
         matches!(owner, Ok(Owner::Remote(peer)) if peer.address() == Some(ADDRESS)).then_some(())
     });
 
-    group.command(id, true);
+    group.command(id, Order::Drain);
     eventually("the Tokio workers own everything", || {
         let others = group.view()?.workers.into_iter().filter(|worker| worker.id != id);
         let owned: u32 = others.map(|worker| worker.partitions.len()).sum();
         (owned == 251 && blocking.says("drain: Completed")).then_some(())
     });
-    group.command(id, false);
+    group.command(id, Order::Resume);
     eventually("it has resumed", || {
         let worker = group.view()?.workers.into_iter().find(|worker| worker.id == id)?;
         (worker.phase == Phase::Member && !worker.partitions.is_empty()).then_some(())
@@ -250,7 +261,8 @@ impl MixedGroup {
     }
 
     /// Stores the command of `n-and-i drain`, or of `n-and-i resume`.
-    fn command(&self, worker: WorkerId, drain: bool) {
+    fn command(&self, worker: WorkerId, order: Order) {
+        let drain = order == Order::Drain;
         eventually("the command is stored", || {
             let View { era, command_stamp: expected, .. } = self.view()?;
             let reply = self.send(ViewRequest::Command { era, expected, worker, drain })?;

@@ -50,6 +50,13 @@ fn commands(heading: &str) -> Vec<&'static str> {
     section.split("```sh\n").skip(1).filter_map(|block| block.split("```").next()).collect()
 }
 
+/// The workers that started first, or those that replace them.
+#[derive(Clone, Copy, PartialEq)]
+enum Workers {
+    Old,
+    New,
+}
+
 #[test]
 fn five_workers_are_replaced_one_by_one() {
     let (server, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());
@@ -57,14 +64,15 @@ fn five_workers_are_replaced_one_by_one() {
     fs::create_dir_all(directory.join("target/release")).unwrap();
     symlink(example("feed-reader"), directory.join("target/release/feed-reader")).unwrap();
     // The logs of five workers with such names.
-    let logs = |are_new: bool| {
+    let logs = |workers: Workers| {
+        let are_new = workers == Workers::New;
         let files = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
         let logs = files.filter(|path| path.extension().is_some_and(|suffix| suffix == "log"));
         let logs = logs.filter(move |path| path.to_string_lossy().contains("/new-") == are_new);
         logs.map(|path| fs::read_to_string(path).unwrap())
     };
-    let all_own = |are_new| {
-        let outputs: Vec<_> = logs(are_new).collect();
+    let all_own = |workers| {
+        let outputs: Vec<_> = logs(workers).collect();
         (outputs.len() == 5 && is_shared_evenly(&outputs)).then_some(())
     };
 
@@ -74,7 +82,7 @@ fn five_workers_are_replaced_one_by_one() {
     assert_eq!(build, "cargo build --release");
     let started = Instant::now();
     shell.type_in(start);
-    eventually("five workers share the feeds", || all_own(false));
+    eventually("five workers share the feeds", || all_own(Workers::Old));
     shell.type_in(&format!("({twice}) > twice; touch checked\n"));
     eventually("feeds were counted", || directory.join("checked").exists().then_some(()));
     // After a minute, they are due again.
@@ -84,7 +92,7 @@ fn five_workers_are_replaced_one_by_one() {
 
     let [replace] = commands("\n## 3. ")[..] else { panic!("one block of commands") };
     shell.type_in(replace);
-    eventually("five others own them", || all_own(true));
-    let read = || logs(true).map(|log| log.matches("reads ").count()).sum::<usize>();
+    eventually("five others own them", || all_own(Workers::New));
+    let read = || logs(Workers::New).map(|log| log.matches("reads ").count()).sum::<usize>();
     eventually("they go on", || (read() > 50).then_some(()));
 }

@@ -84,7 +84,8 @@ fn exec(server: &RedisServer, directory: &TempDir, each: bool, script: &str) -> 
 fn there_is_a_program_for_each_partition() {
     let (server, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());
     let script = "#!/bin/sh\necho \"has $N_AND_I_PARTITION.\"\nexec sleep 600";
-    let mut worker = exec(&server, &directory, true, script);
+    let with_each = true;
+    let mut worker = exec(&server, &directory, with_each, script);
     for partition in 0..16 {
         worker.wait_for(&format!("has {partition}."));
     }
@@ -97,7 +98,8 @@ fn a_shell_script_is_a_worker() {
     let (server, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());
     let blocks = blocks();
     let script = blocks.iter().find(|block| block.starts_with("#!")).expect("a script");
-    let mut worker = exec(&server, &directory, false, script);
+    let with_each = false;
+    let mut worker = exec(&server, &directory, with_each, script);
     worker.wait_for("polls device 0");
     worker.wait_for("polls device 99");
     worker.signal(Signal::TERM);

@@ -18,6 +18,13 @@ const INTERVAL: Duration = Duration::from_secs(30);
 
 type Labels = BTreeSet<String>;
 
+/// Whether a selector yields an instant vector or a range vector.
+#[derive(Clone, Copy, PartialEq)]
+enum Selection {
+    AtAMoment,
+    OverTime,
+}
+
 /// Checks queries against what is recorded.
 struct Checker(BTreeMap<String, Metric>);
 
@@ -33,10 +40,10 @@ impl Checker {
         match expression {
             Expr::NumberLiteral(_) | Expr::StringLiteral(_) => None,
             Expr::Paren(inner) => self.labels(&inner.expr),
-            Expr::VectorSelector(selector) => Some(self.selected(selector, true)),
+            Expr::VectorSelector(selector) => Some(self.selected(selector, Selection::AtAMoment)),
             Expr::MatrixSelector(selector) => {
                 assert!(selector.range >= 5 * INTERVAL, "{selector:?}");
-                Some(self.selected(&selector.vs, false))
+                Some(self.selected(&selector.vs, Selection::OverTime))
             }
             Expr::Call(call) => {
                 let mut labels =
@@ -81,7 +88,8 @@ impl Checker {
     }
 
     /// The labels of what is selected, at a moment or over time.
-    fn selected(&self, selector: &VectorSelector, at_a_moment: bool) -> Labels {
+    fn selected(&self, selector: &VectorSelector, selection: Selection) -> Labels {
+        let at_a_moment = selection == Selection::AtAMoment;
         let name = selector.name.as_deref().expect("a name");
         let histogram = histogram_of(name, &self.0);
         let metric = self.0.get(histogram.unwrap_or(name));

@@ -38,7 +38,8 @@ fn a_counter_is_a_finding_at_any_interval() {
     for interval_seconds in [HOUR, 60] {
         beside_a_group(|server| {
             assert_problems(&server.url(), &[]);
-            count(server, interval_seconds, 0);
+            let intervals_ago = 0;
+            count(server, interval_seconds, intervals_ago);
             assert_problems(&server.url(), &["both own every task"]);
         });
     }
@@ -48,7 +49,8 @@ fn a_counter_is_a_finding_at_any_interval() {
 fn a_counter_at_the_interval_of_the_group_is_found_without_a_scan() {
     beside_a_group(|server| {
         server.command::<()>(&["ACL", "SETUSER", "default", "-scan"]);
-        count(server, HOUR, 0);
+        let intervals_ago = 0;
+        count(server, HOUR, intervals_ago);
         assert_problems(&server.url(), &["both own every task"]);
     });
 }
@@ -57,7 +59,8 @@ fn a_counter_at_the_interval_of_the_group_is_found_without_a_scan() {
 fn the_counters_of_a_former_group_are_no_finding() {
     for interval_seconds in [HOUR, 60] {
         beside_a_group(|server| {
-            count(server, interval_seconds, 2);
+            let intervals_ago = 2;
+            count(server, interval_seconds, intervals_ago);
             assert_problems(&server.url(), &[]);
         });
     }

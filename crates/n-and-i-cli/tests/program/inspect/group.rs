@@ -105,6 +105,8 @@ fn with_pairs_the_owner_of_a_task_is_known_by_its_index() {
 fn a_question_for_an_owner_that_has_no_answer_says_why() {
     let mut server = RedisServer::start();
     let url = server.url();
+    let error_status = 1;
+    let no_group_status = 3;
     let refuses = |more: &[&str], expected: i32, message: &str| {
         for json in [&[][..], &["--json"]] {
             let start = ["inspect", "--name", "x", "--redis", &url, "--owner-of", "dev-00017"];
@@ -121,12 +123,12 @@ fn a_question_for_an_owner_that_has_no_answer_says_why() {
             );
         }
     };
-    refuses(&[], 3, "there is no group \"x\"");
-    refuses(&["--prefix", "prod:"], 3, "there is no group \"prod:x\"");
+    refuses(&[], no_group_status, "there is no group \"x\"");
+    refuses(&["--prefix", "prod:"], no_group_status, "there is no group \"prod:x\"");
     write_group(&server, None, ["2", "2"]);
-    refuses(&[], 1, "owner-of is \"dev-00017\", must be a whole number");
+    refuses(&[], error_status, "owner-of is \"dev-00017\", must be a whole number");
     server.kill();
-    refuses(&[], 1, "it is not known which worker has the task: Redis at 127.0.0.1:");
+    refuses(&[], error_status, "it is not known which worker has the task: Redis at 127.0.0.1:");
 }
 
 #[test]

@@ -57,25 +57,25 @@ fn first_line_after_a_crash(plans: &[&str], crashed: usize) -> String {
         worker.request.planned = Some(plan.parse().unwrap());
         workers.push(worker);
     }
-    let renew = |workers: &mut [Worker], rounds| {
+    let renew_for_rounds = |workers: &mut [Worker], rounds| {
         for _ in 0..rounds {
             for worker in &mut *workers {
                 worker.ask(Says::Stays, "");
             }
         }
     };
-    renew(&mut workers, 3);
+    renew_for_rounds(&mut workers, 3);
     let (_, text) = look(&store.url(), &[]);
     assert!(text.starts_with("WORKING: 6 of 6 "), "{text}");
 
     // These are the requests of one and a half intervals.
     let survivors = &mut workers[crashed..];
-    renew(survivors, 6);
+    renew_for_rounds(survivors, 6);
     let mut last_renewal = Instant::now();
     let renew_when_due = || {
         if last_renewal.elapsed() >= interval / 4 {
             last_renewal = Instant::now();
-            renew(survivors, 1);
+            renew_for_rounds(survivors, 1);
         }
     };
     let (_, text) = renewing(renew_when_due, || look(&store.url(), &[]));
@@ -84,13 +84,15 @@ fn first_line_after_a_crash(plans: &[&str], crashed: usize) -> String {
 
 #[test]
 fn on_redis_a_crash_shows_although_shares_are_uneven() {
-    let line = first_line_after_a_crash(&["0-1", "2", "3-5"], 1);
+    let crashed = 1;
+    let line = first_line_after_a_crash(&["0-1", "2", "3-5"], crashed);
     assert_eq!(line, "PARTLY WORKING: 4 of 6 partitions served; 1 finding");
 }
 
 #[test]
 fn on_redis_a_crash_of_most_workers_shows() {
-    let line = first_line_after_a_crash(&["0-1", "2-3", "4-5"], 2);
+    let crashed = 2;
+    let line = first_line_after_a_crash(&["0-1", "2-3", "4-5"], crashed);
     assert_eq!(line, "PARTLY WORKING: 2 of 6 partitions served; 1 finding");
 }
 
