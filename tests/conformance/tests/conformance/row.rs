@@ -151,7 +151,7 @@ impl<S> Row<S> {
     }
 
     /// With a fault that lasts for more intervals.
-    pub(crate) fn lasts(self, lasts: u32) -> Self {
+    pub(crate) fn lasts_intervals(self, lasts: u32) -> Self {
         Self { lasts, ..self }
     }
 

@@ -23,7 +23,7 @@ pub(crate) fn url(proxy: &FaultProxy, database: &str) -> String {
 }
 
 /// Returns a new database, a proxy in front of it, and a pool that uses the proxy.
-pub(crate) async fn proxied(connections: u32) -> (Database, FaultProxy, PgPool) {
+pub(crate) async fn proxied_pool_of(connections: u32) -> (Database, FaultProxy, PgPool) {
     let database = Database::new().await;
     let proxy = FaultProxy::start(database.server.port());
     let pool = pool(&url(&proxy, &database.name), connections);
@@ -68,7 +68,7 @@ impl Client {
 
 #[tokio::test]
 async fn a_renewal_is_one_round_trip_outside_the_pool() {
-    let (_database, proxy, pool) = proxied(10).await;
+    let (_database, proxy, pool) = proxied_pool_of(10).await;
     let mut client = Client::connect(&pool).await;
     let before = proxy.requests();
     for _ in 0..50 {
@@ -81,7 +81,7 @@ async fn a_renewal_is_one_round_trip_outside_the_pool() {
 
 #[tokio::test]
 async fn one_unanswered_request_replaces_all_silent_connections() {
-    let (_database, proxy, pool) = proxied(100).await;
+    let (_database, proxy, pool) = proxied_pool_of(100).await;
     let mut client = Client::connect(&pool).await;
     let renew = |mut client: Client| async move { client.renew().await.unwrap() };
     (0..100).map(|_| renew(client.clone())).collect::<JoinSet<_>>().join_all().await;
@@ -94,7 +94,7 @@ async fn one_unanswered_request_replaces_all_silent_connections() {
 
 #[tokio::test]
 async fn a_lost_reply_is_reported_as_possibly_executed() {
-    let (_database, proxy, pool) = proxied(1).await;
+    let (_database, proxy, pool) = proxied_pool_of(1).await;
     let mut client = Client::connect(&pool).await;
     proxy.lose_replies(1);
     assert!(matches!(client.renew().await, Err(RegistrationError::Unknown(_))));
@@ -123,7 +123,7 @@ async fn a_reconnect_uses_rotated_credentials_and_after_connect() {
 
 #[tokio::test]
 async fn the_max_lifetime_of_the_pool_applies() {
-    let (database, proxy, _) = proxied(1).await;
+    let (database, proxy, _) = proxied_pool_of(1).await;
     let lifetime = Duration::from_millis(50);
     let pool =
         PgPoolOptions::new().max_lifetime(lifetime).connect_lazy(&url(&proxy, &database.name));
@@ -136,7 +136,7 @@ async fn the_max_lifetime_of_the_pool_applies() {
 
 #[tokio::test]
 async fn restored_functions_of_a_release_are_upgraded_again() {
-    let (_database, _proxy, pool) = proxied(1).await;
+    let (_database, _proxy, pool) = proxied_pool_of(1).await;
     let mut client = Client::connect(&pool).await;
     let source = "SELECT md5(prosrc) FROM pg_proc WHERE proname = 'lease_1'";
     let current = ask(&pool, source).await;
@@ -147,7 +147,7 @@ async fn restored_functions_of_a_release_are_upgraded_again() {
 
 #[tokio::test]
 async fn a_startup_message_in_latin_1_is_retried() {
-    let (database, proxy, pool) = proxied(1).await;
+    let (database, proxy, pool) = proxied_pool_of(1).await;
     proxy.redirect(failing_pooler(FailsAt::Login, "57P03", b"le syst\xe8me se lance"));
     connects_after_a_warning(&database, &proxy, &pool).await;
 }
@@ -164,7 +164,7 @@ async fn connects_after_a_warning(database: &Database, proxy: &FaultProxy, pool:
 
 #[tokio::test]
 async fn an_outage_of_a_hosted_proxy_is_transient_and_its_refusal_is_not() {
-    let (database, proxy, pool) = proxied(1).await;
+    let (database, proxy, pool) = proxied_pool_of(1).await;
     for refusal in [
         "Tenant or user not found",
         "(ENOTFOUND) tenant/user postgres.abc not found",

@@ -9,6 +9,8 @@ use n_and_i_postgres::PostgresRegistry;
 
 use super::{Database, ask, execute, pool};
 
+const MINUTE_MS: u64 = 60_000;
+
 fn group(prefix: &str, name: &str, millis: u64) -> Group {
     let config = Config::new(name, Duration::from_millis(millis)).unwrap();
     config.with_prefix(prefix).unwrap().with_partitions(4).unwrap().group().clone()
@@ -40,8 +42,8 @@ async fn groups_at_the_limits_and_longer_names_that_compress_work() {
     let pool = database.pool(1);
     let registry = PostgresRegistry::connect(&pool).await.unwrap();
     let groups = [
-        group("", &incompressible(2600), 60_000),
-        group("", &"a".repeat(4000), 60_000),
+        group("", &incompressible(2600), MINUTE_MS),
+        group("", &"a".repeat(4000), MINUTE_MS),
         group("é", "x", 2_147_483_647),
     ];
     for group in &groups {
@@ -61,11 +63,11 @@ async fn errors_name_the_field_the_value_and_the_limit() {
     execute(&database.pool(1), &create).await;
     let registry = PostgresRegistry::connect(&pool(&database.server.url(&name), 1)).await.unwrap();
     for (group, expected) in [
-        (group("", &incompressible(4000), 60_000), "4000 bytes, must be at most 2600"),
-        (group(&incompressible(20_000), "x", 60_000), "20001 bytes, must be at most 2600"),
+        (group("", &incompressible(4000), MINUTE_MS), "4000 bytes, must be at most 2600"),
+        (group(&incompressible(20_000), "x", MINUTE_MS), "20001 bytes, must be at most 2600"),
         (group("", "x", 1 << 31), "interval is 2147483648 ms, must be at most 2147483647"),
-        (group("a\0", "x", 60_000), r#"prefix is "a\0", must not contain"#),
-        (group("", "名", 60_000), "must all fit the database's encoding"),
+        (group("a\0", "x", MINUTE_MS), r#"prefix is "a\0", must not contain"#),
+        (group("", "名", MINUTE_MS), "must all fit the database's encoding"),
     ] {
         for result in [registry.check_group(&group).await, join(&registry, &group).await] {
             let Err(RegistrationError::Configuration(reason)) = result else {

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::instrument::WithSubscriber;
 
-use super::connections::{proxied, url};
+use super::connections::{proxied_pool_of, url};
 use super::upgrade::RELEASED_SCHEMA;
 use super::{Database, ask, execute, pool};
 
@@ -52,7 +52,7 @@ async fn is_refused(group: &Group<Partitions>, cause: &str) {
 
 #[tokio::test]
 async fn nobody_works_on_a_fenced_server() {
-    let (old, proxy, workers) = proxied(1).await;
+    let (old, proxy, workers) = proxied_pool_of(1).await;
     let new = PostgresServer::start();
     execute(&pool(&new.url("postgres"), 1), &format!("CREATE DATABASE {}", old.name)).await;
     let running = work(&[PostgresRegistry::connect(&workers).await.unwrap()], INTERVAL).await;
@@ -102,7 +102,7 @@ async fn workers_leave_a_replica_when_the_name_moves() {
 #[tokio::test]
 async fn a_saturated_pool_delays_neither_renewals_nor_reconnects() {
     retry_after_stall_async("a busy pool costs no lease", INTERVAL, async |interval| {
-        let (_database, proxy, pool) = proxied(1).await;
+        let (_database, proxy, pool) = proxied_pool_of(1).await;
         let query = |pool| async move { execute(&pool, "SELECT pg_sleep(0.15)").await };
         let _queue: JoinSet<_> = (0..251).map(|_| query(pool.clone())).collect();
         let group = work(&[PostgresRegistry::connect(&pool).await.unwrap()], interval).await;
@@ -115,7 +115,7 @@ async fn a_saturated_pool_delays_neither_renewals_nor_reconnects() {
 #[tokio::test]
 async fn workers_that_share_silent_connections_keep_their_leases() {
     retry_after_stall_async("silence costs no lease", 2 * INTERVAL, async |interval| {
-        let (_database, proxy, pool) = proxied(10).await;
+        let (_database, proxy, pool) = proxied_pool_of(10).await;
         let registry = PostgresRegistry::connect(&pool).await.unwrap();
         let group = work(&vec![registry; 20], interval).await;
         proxy.silence();
@@ -150,7 +150,7 @@ async fn an_absent_synchronous_standby_blocks_nothing_even_on_the_released_schem
 #[tokio::test]
 async fn connect_warns_about_a_silent_address_and_recovers() {
     retry_after_stall_async("work starts after silence", 2 * INTERVAL, async |interval| {
-        let ((_database, proxy, pool), log) = (proxied(1).await, Log::default());
+        let ((_database, proxy, pool), log) = (proxied_pool_of(1).await, Log::default());
         proxy.silence_new(true);
         let connecting = PostgresRegistry::connect(&pool).with_subscriber(log.clone());
         let (registry, reachable) = tokio::join!(connecting, async {

@@ -11,7 +11,7 @@ use n_and_i_postgres::PostgresRegistry;
 use sqlx::PgPool;
 use tokio::task::JoinSet;
 
-use super::connections::proxied;
+use super::connections::proxied_pool_of;
 use super::upgrade::{RELEASED_SCHEMA, database_with};
 use super::{Database, ask, execute};
 
@@ -188,7 +188,7 @@ async fn an_upgrade_during_a_dump_is_completed_afterwards() {
 
 #[tokio::test]
 async fn stuck_reads_cost_a_renewal_neither_a_connection_nor_a_lock() {
-    let (database, proxy, pool) = proxied(1).await;
+    let (database, proxy, pool) = proxied_pool_of(1).await;
     let mut owner = Owner::start(&pool).await;
     owner.assert_publishes(1, &"é".repeat(Note::MAX_LEN / 2)).await;
     // Reads call this function, and plain renewals do not.

@@ -92,12 +92,14 @@ fn a_worker_of_a_group_with_pairs_costs_six_commands() {
     // It writes the whole guard instead of a new count, and a whole receipt without reading it.
     *expected.get_mut("get").unwrap() -= 1;
     *expected.get_mut("setrange").unwrap() -= 2;
-    assert_eq!(measured(None), expected);
+    let partitions = None;
+    assert_eq!(measured(partitions), expected);
 }
 
 #[test]
 fn a_worker_of_a_partitioned_group_costs_three_commands() {
     let first = [&["pexpire"], SERVER].concat();
     let expected = expected(&["eval", "time", "hmget", "hset"], &first);
-    assert_eq!(measured(Some(256)), expected);
+    let partitions = Some(256);
+    assert_eq!(measured(partitions), expected);
 }

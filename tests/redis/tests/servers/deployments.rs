@@ -104,7 +104,8 @@ fn a_rolling_update_hands_places_over() {
     let ready = env::var("READY").map_or(1.0, |ready| ready.parse().expect("READY is a number"));
     for partitions in ["0", "256"] {
         retry_after_stall("a rolling update hands places over", INTERVAL, |interval| {
-            let mut group = Group::start(10, partitions, interval);
+            let workers = 10;
+            let mut group = Group::start(workers, partitions, interval);
             let start = boot_time().as_nanos();
             for _ in 0..10 {
                 group.join();
@@ -169,12 +170,13 @@ const EVENTS: [Event; 14] = [
 
 impl Group {
     fn suffer(&mut self, event: Event, random: &mut Xoshiro256PlusPlus) {
-        let mut pause = |most: f64| thread::sleep(INTERVAL.mul_f64(random.random_range(0.0..most)));
+        let mut pause_up_to_intervals =
+            |most: f64| thread::sleep(INTERVAL.mul_f64(random.random_range(0.0..most)));
         let count = self.workers.present.len();
         match event {
             Event::NewFirst => {
                 self.join();
-                pause(1.0);
+                pause_up_to_intervals(1.0);
                 self.workers.retire();
             }
             Event::OldFirst => {
@@ -184,23 +186,23 @@ impl Group {
             }
             Event::TwoAtOnce => {
                 (0..2).for_each(|_| self.join());
-                pause(0.5);
+                pause_up_to_intervals(0.5);
                 self.retire_some(2);
             }
             Event::AllAtOnce => {
                 (0..count).for_each(|_| self.join());
-                pause(0.5);
+                pause_up_to_intervals(0.5);
                 self.retire_some(count);
             }
             Event::ComeAndGo => {
                 self.join();
-                pause(0.5);
+                pause_up_to_intervals(0.5);
                 self.workers.end_newest(Signal::TERM);
                 self.workers.await_end();
             }
             Event::SuccessorDies => {
                 self.join();
-                pause(0.5);
+                pause_up_to_intervals(0.5);
                 self.workers.retire();
                 self.workers.end_newest(Signal::KILL);
                 self.join();
@@ -208,32 +210,32 @@ impl Group {
             Event::LeaverDies => {
                 self.join();
                 let leaver = self.workers.retire();
-                pause(0.2);
+                pause_up_to_intervals(0.2);
                 leaver.signal(Signal::KILL);
             }
             Event::LeaverPauses => {
                 self.join();
-                pause(0.5);
+                pause_up_to_intervals(0.5);
                 let leaver = self.workers.retire();
-                pause(0.1);
+                pause_up_to_intervals(0.1);
                 leaver.signal(Signal::STOP);
-                pause(3.0);
+                pause_up_to_intervals(3.0);
                 leaver.signal(Signal::CONT);
             }
             Event::SuccessorPauses => {
                 self.join();
-                pause(0.5);
+                pause_up_to_intervals(0.5);
                 self.workers.retire();
-                pause(0.1);
+                pause_up_to_intervals(0.1);
                 self.workers.present.last().unwrap().signal(Signal::STOP);
-                pause(3.0);
+                pause_up_to_intervals(3.0);
                 self.workers.present.last().unwrap().signal(Signal::CONT);
             }
             Event::Flush | Event::Restart | Event::Promotion => {
                 self.join();
-                pause(0.5);
+                pause_up_to_intervals(0.5);
                 self.workers.retire();
-                pause(0.1);
+                pause_up_to_intervals(0.1);
                 match event {
                     Event::Flush => self.server.command::<()>(&["FLUSHALL"]),
                     Event::Restart => self.server.restart(),
@@ -248,7 +250,7 @@ impl Group {
             Event::Shrink => self.retire_some(count / 2),
             Event::Grow => (0..count.max(2) / 2).for_each(|_| self.join()),
         }
-        pause(2.0);
+        pause_up_to_intervals(2.0);
     }
 }
 
@@ -259,7 +261,8 @@ fn no_task_has_two_workers_whatever_happens_to_a_deployment() {
     println!("SEED={seed}");
     let random = &mut Xoshiro256PlusPlus::seed_from_u64(seed);
     for partitions in ["0", "256"] {
-        let mut group = Group::start(4, partitions, INTERVAL);
+        let workers = 4;
+        let mut group = Group::start(workers, partitions, INTERVAL);
         let mut events = EVENTS;
         events.shuffle(random);
         for event in events {

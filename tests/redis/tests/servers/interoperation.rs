@@ -103,12 +103,14 @@ async fn counts_a_foreign_worker(every_time: bool) {
 
 #[tokio::test]
 async fn a_foreign_worker_that_sets_the_expiry_once_is_counted() {
-    counts_a_foreign_worker(false).await;
+    let every_time = false;
+    counts_a_foreign_worker(every_time).await;
 }
 
 #[tokio::test]
 async fn a_foreign_worker_that_sets_the_expiry_every_time_is_counted() {
-    counts_a_foreign_worker(true).await;
+    let every_time = true;
+    counts_a_foreign_worker(every_time).await;
 }
 
 #[tokio::test]

@@ -61,7 +61,8 @@ impl<const MIXED: bool> Both<MIXED> {
     ) -> Answer {
         let call = Call::lease(&group(terms), request);
         let is_released = MIXED && self.rollout.is_released(request.worker);
-        let said = Staged { connection: &mut self.connection, at, server }.eval(&call, is_released);
+        let said = Staged { connection: &mut self.connection, at, server }
+            .eval_version(&call, is_released);
         scripts::parse_lease(&said).unwrap()
     }
 }
@@ -218,10 +219,10 @@ fn free_partitions_keep_a_member_with_a_plan_on_the_fast_path() {
     let mut redis = Staged { connection: &mut both.connection, at, server: Some(1) };
     owner.planned = Some(PartitionSet::new());
     (owner.number, owner.returns) = (owner.number + 1, PartitionSet::all(1));
-    let released = redis.eval(&Call::lease(&group(terms), &owner), false);
+    let released = redis.eval(&Call::lease(&group(terms), &owner));
     (owner.number, owner.returns) = (owner.number + 1, PartitionSet::new());
     owner.revision += 1;
-    let renewed = redis.eval(&Call::lease(&group(terms), &owner), false);
+    let renewed = redis.eval(&Call::lease(&group(terms), &owner));
     assert!(renewed.starts_with("same "), "{renewed}");
     assert_eq!(renewed.split(" v ").last(), released.split(" v ").last(), "the view's version");
 }
@@ -234,7 +235,7 @@ fn a_member_above_its_target_takes_the_fast_path_only_with_a_plan() {
     for (planned, start) in [(Some(PartitionSet::new()), "same "), (None, "ok ")] {
         (owner.number, owner.planned) = (owner.number + 1, planned);
         let mut redis = Staged { connection: &mut both.connection, at, server: Some(1) };
-        let reply = redis.eval(&Call::lease(&group(terms), &owner), false);
+        let reply = redis.eval(&Call::lease(&group(terms), &owner));
         assert!(reply.starts_with(start), "{reply}");
     }
 }
@@ -254,7 +255,7 @@ fn a_member_with_a_plan_ends_a_vacancy_at_its_deadline_or_after_a_clock_step() {
             (owner.number, owner.planned) = (owner.number + 1, Some(PartitionSet::new()));
             let at = ServerTime::from_micros(at);
             let mut redis = Staged { connection: &mut both.connection, at, server: Some(1) };
-            let reply = redis.eval(&Call::lease(&group(world::terms(12)), &owner), false);
+            let reply = redis.eval(&Call::lease(&group(world::terms(12)), &owner));
             let words: Vec<_> = reply.split(' ').collect();
             assert_eq!((words[0], words[3]), expected, "the path and the member count");
         }

@@ -131,7 +131,8 @@ impl Hand {
 #[tokio::test]
 async fn a_counter_that_another_made_gets_an_end() {
     let server = RedisServer::start();
-    let mut hand = Hand::new(&server, &group("hand", Timing::MAX_INTERVAL, None), 0);
+    let stamps_from = 0;
+    let mut hand = Hand::new(&server, &group("hand", Timing::MAX_INTERVAL, None), stamps_from);
     let interval = hand.register().await.interval;
     server.command::<u64>(&["DEL", "{hand}:guard"]);
     let key = format!("{{hand}}:{interval}");
@@ -170,7 +171,8 @@ async fn an_interval_that_a_failover_rolled_back_is_not_paired() {
         primary.command::<String>(&["SET", "earlier", "1"]);
         eventually("writes are replicated", || replica.command::<Option<u32>>(&["GET", "earlier"]));
 
-        let mut before = Hand::new(&primary, group, 0);
+        let stamps_from = 0;
+        let mut before = Hand::new(&primary, group, stamps_from);
         let kept = before.in_a_new_interval().await?;
         // A later write has arrived only if the registration has.
         primary.command::<String>(&["SET", "later", "1"]);
@@ -179,7 +181,8 @@ async fn an_interval_that_a_failover_rolled_back_is_not_paired() {
         replica.command::<String>(&["REPLICAOF", "NO", "ONE"]);
         let lost = before.register().await;
 
-        let mut after = Hand::new(&replica, group, 1000);
+        let stamps_from = 1000;
+        let mut after = Hand::new(&replica, group, stamps_from);
         let again = after.register().await;
         (again.interval == kept.interval).then_some(())?;
         // The danger: two workers hold this index under this stamp.
@@ -199,12 +202,14 @@ async fn an_interval_that_a_failover_rolled_back_is_not_paired() {
 async fn an_interval_that_a_restart_rolled_back_is_not_paired() {
     try_both(async |group| {
         let mut server = RedisServer::start();
-        let mut hand = Hand::new(&server, group, 0);
+        let stamps_from = 0;
+        let mut hand = Hand::new(&server, group, stamps_from);
         let kept = hand.in_a_new_interval().await?;
         server.command::<String>(&["SAVE"]);
         let lost = hand.register().await;
         server.restart();
-        let mut hand = Hand::new(&server, group, 1000);
+        let stamps_from = 1000;
+        let mut hand = Hand::new(&server, group, stamps_from);
         let again = hand.register().await;
         (again.interval == kept.interval).then_some(())?;
         assert_eq!((again.index, again.stamp), (lost.index, lost.stamp));

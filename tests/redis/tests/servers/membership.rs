@@ -7,20 +7,20 @@ use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{Group, RedisServer, Sharing, eventually_async};
 
 /// With a gap that leaves a busy machine time.
-fn config(milliseconds: u64) -> Config {
+fn config_with_interval_ms(milliseconds: u64) -> Config {
     let config = Config::new("membership", Duration::from_millis(milliseconds)).unwrap();
     config.with_gap(0.4).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_with_pairs_settles_and_follows_every_change() {
-    follows_every_change(config(250)).await;
+    follows_every_change(config_with_interval_ms(250)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_partitioned_group_settles_and_follows_every_change() {
     // Each change of the group changes the part of every worker.
-    follows_every_change(config(250).with_partitions(60).unwrap()).await;
+    follows_every_change(config_with_interval_ms(250).with_partitions(60).unwrap()).await;
 }
 
 async fn follows_every_change<S: Sharing>(config: Config<S>) {

@@ -87,7 +87,8 @@ fn is(found: f64, expected: f64) -> bool {
 #[tokio::test]
 async fn what_is_scraped_follows_the_server() {
     let mut server = RedisServer::start();
-    let recorder = exporter(false).build_recorder();
+    let recommended_naming = false;
+    let recorder = exporter(recommended_naming).build_recorder();
     let handle = recorder.handle();
     let registry = RedisRegistry::from_client(server.client());
     let config = Config::new("metrics", INTERVAL).unwrap();

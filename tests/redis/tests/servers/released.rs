@@ -81,17 +81,24 @@ fn config(interval: Duration) -> Config<Partitions> {
     config.with_gap(0.4).unwrap().with_partitions(12).unwrap()
 }
 
+/// Whether the server loses its data while the workers are replaced.
+#[derive(Clone, Copy, PartialEq)]
+enum Data {
+    Kept,
+    Lost,
+}
+
 /// Three workers of one version are replaced by three of the other, one after the other. Returns how many intervals
 /// it took from when the last one had left.
 async fn replace(
     server: &RedisServer,
     before: impl Registry + Clone,
     after: impl Registry + Clone,
-    loses_data: bool,
+    data: Data,
 ) -> f64 {
     let attempt = async |interval| {
         server.command::<String>(&["FLUSHALL"]);
-        let took = replace_in(server, &config(interval), &before, &after, loses_data).await;
+        let took = replace_in(server, &config(interval), &before, &after, data).await;
         took.ok_or_else(|| "an old worker had no lease".to_owned())
     };
     retry_after_stall_async("refused workers interrupt nobody", Duration::from_millis(500), attempt)
@@ -104,7 +111,7 @@ async fn replace_in(
     config: &Config<Partitions>,
     before: &(impl Registry + Clone),
     after: &(impl Registry + Clone),
-    loses_data: bool,
+    data: Data,
 ) -> Option<f64> {
     let mut group = Group::of(config);
     for _ in 0..3 {
@@ -113,7 +120,7 @@ async fn replace_in(
     group.settled().await;
     for old in 0..3 {
         let new = group.join(after.clone(), config);
-        if loses_data {
+        if data == Data::Lost {
             // Either may be the first now.
             server.command::<String>(&["FLUSHALL"]);
             tokio::time::sleep(config.group().interval()).await;
@@ -138,9 +145,9 @@ async fn workers_of_this_version_take_over_from_released_ones() {
     let server = RedisServer::start();
     let (old, new) =
         (Released::connect(&server).await, RedisRegistry::from_client(server.client()));
-    let took = replace(&server, old.clone(), new.clone(), false).await;
+    let took = replace(&server, old.clone(), new.clone(), Data::Kept).await;
     println!("{took:.1} intervals");
-    replace(&server, old, new, true).await;
+    replace(&server, old, new, Data::Lost).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -148,8 +155,8 @@ async fn released_workers_take_over_from_those_of_this_version() {
     let server = RedisServer::start();
     let (old, new) =
         (Released::connect(&server).await, RedisRegistry::from_client(server.client()));
-    replace(&server, new.clone(), old.clone(), false).await;
-    replace(&server, new, old, true).await;
+    replace(&server, new.clone(), old.clone(), Data::Kept).await;
+    replace(&server, new, old, Data::Lost).await;
 }
 
 /// By pairs they work together.

@@ -105,7 +105,8 @@ fn registrations_and_hand_offs_come_to_the_same() {
         for partitions in [Some(12), None] {
             println!("SEED={seed}, partitions {partitions:?}");
             server.command::<String>(&["FLUSHALL"]);
-            same_answers(&server, seed, partitions, 60);
+            let intervals = 60;
+            same_answers(&server, seed, partitions, intervals);
         }
     }
 }

@@ -40,7 +40,7 @@ pub(super) fn rows() -> Vec<Row<OneServer>> {
             |site| grant(site, &["resetpass", ">secret"]),
             MISCONFIGURED,
         )
-        .lasts(40)
+        .lasts_intervals(40)
         .but(FRED, FRED_MISCONFIGURED, FRED_WAITS),
         locks_out(Row::new(
             "NOAUTH",

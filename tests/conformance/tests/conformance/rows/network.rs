@@ -35,7 +35,7 @@ fn without_server() -> Vec<Row<OneServer>> {
                 restart,
                 REFUSED,
             )
-            .lasts(16),
+            .lasts_intervals(16),
         ),
         Row::new(
             "not there yet",

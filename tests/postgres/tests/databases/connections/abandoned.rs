@@ -10,7 +10,7 @@ use sqlx::postgres::PgPoolOptions;
 use tokio::runtime::Runtime;
 use tokio::time::{sleep, timeout};
 
-use super::{Client, Database, ask, execute, proxied, sessions, sessions_fall_to, url};
+use super::{Client, Database, ask, execute, proxied_pool_of, sessions, sessions_fall_to, url};
 
 /// Blocks every request until [`RESUME`].
 const STALL: &str = "CREATE TABLE overload AS SELECT 1;
@@ -22,7 +22,7 @@ const ATTEMPT: Duration = Duration::from_millis(100);
 /// Ends before the abandoned requests time out.
 const BEFORE_EXPIRY: Duration = Duration::from_secs(8);
 
-async fn abandon(client: &mut Client, requests: u32) {
+async fn abandon_requests(client: &mut Client, requests: u32) {
     for _ in 0..requests {
         assert!(!matches!(timeout(ATTEMPT, client.renew()).await, Ok(Ok(()))));
     }
@@ -35,7 +35,7 @@ async fn a_slow_server_causes_no_reconnect_storm() {
     let admin = database.pool(1);
     let mut client = Client::with_interval(&admin, ATTEMPT).await;
     execute(&admin, STALL).await;
-    abandon(&mut client, 20).await;
+    abandon_requests(&mut client, 20).await;
     let busy = "SELECT count(*)::text FROM pg_stat_activity WHERE datname = current_database()
         AND backend_type = 'client backend' AND state = 'active' AND pid <> pg_backend_pid()";
     let busy: u32 = ask(&admin, busy).await.parse().unwrap();
@@ -45,10 +45,10 @@ async fn a_slow_server_causes_no_reconnect_storm() {
 /// The abandoned request may hold the server's last slot.
 #[tokio::test]
 async fn a_late_reply_ends_the_wait_for_a_new_connection() {
-    let (database, proxy, pool) = proxied(2).await;
+    let (database, proxy, pool) = proxied_pool_of(2).await;
     let (admin, mut client) = (database.pool(1), Client::connect(&pool).await);
     execute(&admin, STALL).await;
-    abandon(&mut client, 1).await;
+    abandon_requests(&mut client, 1).await;
     proxy.silence_new(true);
     tokio::join!(client.renew(), execute(&admin, RESUME)).0.unwrap();
 }
@@ -67,7 +67,7 @@ async fn a_handshake_that_a_late_reply_made_needless_is_closed() {
     has_connected.store(true, SeqCst);
     execute(&admin, STALL).await;
     while sessions(&admin).await < 2 {
-        abandon(&mut client, 2).await;
+        abandon_requests(&mut client, 2).await;
     }
     execute(&admin, RESUME).await;
     let renewals = async {
@@ -81,18 +81,18 @@ async fn a_handshake_that_a_late_reply_made_needless_is_closed() {
 
 #[tokio::test]
 async fn repeated_silence_never_delays_a_reconnect() {
-    let (_database, proxy, pool) = proxied(2).await;
+    let (_database, proxy, pool) = proxied_pool_of(2).await;
     let mut client = Client::connect(&pool).await;
     for _ in 0..8 {
         proxy.silence();
-        abandon(&mut client, 1).await;
+        abandon_requests(&mut client, 1).await;
         timeout(BEFORE_EXPIRY, client.renew()).await.unwrap().unwrap();
     }
 }
 
 /// Imitates a pooler that has lost its server: handshakes succeed, but `requests` requests get no reply.
 async fn client_after_outage(requests: u32) -> (Database, PgPool, Client) {
-    let (database, proxy, _) = proxied(2).await;
+    let (database, proxy, _) = proxied_pool_of(2).await;
     let (proxy, remaining) = (Arc::new(proxy), Arc::new(AtomicU32::new(0)));
     let (pooler, to_silence) = (proxy.clone(), remaining.clone());
     let options = PgPoolOptions::new().max_connections(2).after_connect(move |_, _| {
@@ -106,7 +106,7 @@ async fn client_after_outage(requests: u32) -> (Database, PgPool, Client) {
     remaining.store(requests - 1, SeqCst);
     proxy.silence();
     while remaining.load(SeqCst) > 0 {
-        abandon(&mut client, 1).await;
+        abandon_requests(&mut client, 1).await;
     }
     (database, pool, client)
 }
@@ -114,13 +114,15 @@ async fn client_after_outage(requests: u32) -> (Database, PgPool, Client) {
 #[tokio::test]
 async fn silent_replacements_delay_no_request_that_can_save_a_lease() {
     // Two workers make three attempts each in one and a half intervals.
-    let (_database, _pool, mut client) = client_after_outage(6).await;
+    let unanswered_requests = 6;
+    let (_database, _pool, mut client) = client_after_outage(unanswered_requests).await;
     timeout(BEFORE_EXPIRY, client.renew()).await.unwrap().unwrap();
 }
 
 #[tokio::test]
 async fn closing_the_pool_ends_the_wait_for_a_late_reply() {
-    let (_database, pool, mut client) = client_after_outage(7).await;
+    let unanswered_requests = 7;
+    let (_database, pool, mut client) = client_after_outage(unanswered_requests).await;
     let (reply, ()) = tokio::join!(client.renew(), async { pool.close().await });
     assert!(matches!(reply, Err(RegistrationError::Configuration(_))), "{reply:?}");
 }
@@ -128,10 +130,10 @@ async fn closing_the_pool_ends_the_wait_for_a_late_reply() {
 #[test]
 fn a_request_abandoned_on_a_stopped_runtime_does_not_affect_another_runtime() {
     let (_database, mut client) = Runtime::new().unwrap().block_on(async {
-        let (database, proxy, pool) = proxied(2).await;
+        let (database, proxy, pool) = proxied_pool_of(2).await;
         let mut client = Client::connect(&pool).await;
         proxy.silence();
-        abandon(&mut client, 1).await;
+        abandon_requests(&mut client, 1).await;
         (database, client)
     });
     smol::block_on(client.renew()).unwrap();

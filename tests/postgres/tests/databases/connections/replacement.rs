@@ -11,7 +11,7 @@ use sqlx::postgres::PgPoolOptions;
 use tokio::time::sleep;
 use tracing::instrument::WithSubscriber;
 
-use super::{Client, proxied, url};
+use super::{Client, proxied_pool_of, url};
 use crate::{ask, execute, pool};
 
 const LIFETIME: Duration = Duration::from_millis(50);
@@ -66,7 +66,7 @@ async fn a_connection_serves_until_a_fresh_password_replaces_it() {
 
 #[tokio::test]
 async fn a_read_only_connection_replaces_nothing() {
-    let (database, proxy, admin) = proxied(1).await;
+    let (database, proxy, admin) = proxied_pool_of(1).await;
     let mut client = Client::connect(&short_lived(&url(&proxy, &database.name))).await;
     let fence = format!("ALTER DATABASE {} SET default_transaction_read_only = on", database.name);
     execute(&admin, &fence).await;
@@ -77,7 +77,7 @@ async fn a_read_only_connection_replaces_nothing() {
 
 #[tokio::test]
 async fn a_slow_handshake_continues_over_several_renewals() {
-    let (database, proxy, admin) = proxied(1).await;
+    let (database, proxy, admin) = proxied_pool_of(1).await;
     let options = PgPoolOptions::new().max_lifetime(LIFETIME).after_connect(|connection, _| {
         Box::pin(async { sqlx::query("SELECT pg_sleep(0.3)").execute(connection).await.map(drop) })
     });

@@ -33,8 +33,14 @@ impl Staged<'_> {
         redis::cmd("SCRIPT").arg("LOAD").arg(text).query(connection).unwrap()
     }
 
+    /// Runs the call's script.
+    pub(super) fn eval(&mut self, call: &Call) -> String {
+        let is_released = false;
+        self.eval_version(call, is_released)
+    }
+
     /// Runs the call's script, or else the lease script of release 601fc46.
-    pub(super) fn eval(&mut self, call: &Call, is_released: bool) -> String {
+    pub(super) fn eval_version(&mut self, call: &Call, is_released: bool) -> String {
         let hash = LOADED.with_borrow_mut(|loaded| {
             let load = || {
                 let text = if is_released { RELEASED } else { &enforce(call.script.text) };
@@ -76,6 +82,6 @@ impl Client for Staged<'_> {
         _: &'static str,
         call: &Call,
     ) -> Result<Answer, RegistrationError> {
-        Ok(Answer::Text(self.eval(call, false)))
+        Ok(Answer::Text(self.eval(call)))
     }
 }
