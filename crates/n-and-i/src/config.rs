@@ -107,7 +107,7 @@ impl Config {
             worker: default_worker_name().into(),
             clock: WorkerClock::default(),
             migration: Migration::default(),
-            purpose: group::Purpose::default(),
+            purpose: group::GroupPurpose::default(),
         };
         Ok(Self { group, profile: Profile::default(), sharing: PhantomData })
     }

@@ -16,7 +16,7 @@ pub(crate) use continuity::Continuity;
 pub use drain::DrainWindow;
 pub(crate) use kept::Claim;
 pub use lease::Lease;
-pub(crate) use lease::{Ended, Granted, UntypedLease};
+pub(crate) use lease::{Ended, LeaseGrant, UntypedLease};
 pub use partition::{Partition, Supervisor};
 pub(crate) use partition::{Running, SharedLife};
 pub use reason::Reason;

@@ -12,7 +12,7 @@ mod unsaved;
 
 pub use failure_report::FailureReport;
 pub use failures::Failure;
-pub(crate) use failures::{Failures, Streak};
+pub(crate) use failures::{FailureStreak, Failures};
 pub use load::Load;
 pub(crate) use load::Loads;
 pub(crate) use unsaved::Unsaved;

@@ -36,7 +36,7 @@ pub struct Group {
     /// another registry, where other workers may have owned its partitions.
     pub(crate) migration: super::Migration,
     /// Whether the request that carries this group is an owner lookup.
-    pub(crate) purpose: Purpose,
+    pub(crate) purpose: GroupPurpose,
 }
 
 /// Marks a call of `Registry::view` as an owner lookup. While a group migrates, its owners may
@@ -46,19 +46,19 @@ pub struct Group {
 /// It is a field of the group, so that every wrapper around the registry passes it on without
 /// knowing of it. All values are equal, so that it does not affect comparisons of groups.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Purpose {
+pub(crate) struct GroupPurpose {
     pub(crate) is_lookup: bool,
 }
 
-impl PartialEq for Purpose {
+impl PartialEq for GroupPurpose {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for Purpose {}
+impl Eq for GroupPurpose {}
 
-impl Hash for Purpose {
+impl Hash for GroupPurpose {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 

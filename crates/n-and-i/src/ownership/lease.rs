@@ -42,7 +42,7 @@ pub struct Lease<S = Pairs> {
 pub(crate) type UntypedLease = Lease<()>;
 
 /// A grant from either protocol's state machine.
-pub(crate) struct Granted {
+pub(crate) struct LeaseGrant {
     pub(crate) tasks: Tasks,
     pub(crate) token: i64,
     /// Until when jobs may start.
@@ -51,7 +51,7 @@ pub(crate) struct Granted {
     pub(crate) drain_until: Instant,
 }
 
-impl Granted {
+impl LeaseGrant {
     /// Converts a lease of the pairs state machine, and computes its fencing token. `terms` has the
     /// group's interval.
     pub(crate) fn from_pairs(lease: &n_and_i_core::Lease, tasks: Tasks, terms: Terms) -> Self {
@@ -86,7 +86,7 @@ impl Lease<()> {
     /// If the new lease covers all tasks of the old one, jobs that began under the old one may go
     /// on while the new one is renewed. Without a lease table, the two leases share one drain
     /// deadline for that. With a lease table, the driver moves each deadline separately.
-    pub(crate) fn new(granted: Granted, ended: Option<&Ended>, time: Time) -> Self {
+    pub(crate) fn new(granted: LeaseGrant, ended: Option<&Ended>, time: Time) -> Self {
         let finish_by = match ended {
             Some(Ended::Extended(before)) if !granted.tasks.from_lease_table => {
                 Arc::clone(&before.state.finish_by)

@@ -5,7 +5,7 @@
 
 use std::fmt::{self, Display};
 
-use super::failures::Streak;
+use super::failures::FailureStreak;
 use crate::runtime::Time;
 
 /// The consecutive failures of a partition's work, from
@@ -13,12 +13,12 @@ use crate::runtime::Time;
 /// partition is lost.
 #[must_use = "dropping the report means that the work has recovered"]
 pub struct FailureReport {
-    streak: Streak,
+    streak: FailureStreak,
     time: Time,
 }
 
 impl FailureReport {
-    pub(crate) fn new(streak: Streak, time: Time) -> Self {
+    pub(crate) fn new(streak: FailureStreak, time: Time) -> Self {
         Self { streak, time }
     }
 

@@ -1,6 +1,6 @@
 //! The record of a worker's failing work.
 //!
-//! Whoever retries some work keeps a [`Streak`], which owns one record here and removes it when
+//! Whoever retries some work keeps a [`FailureStreak`], which owns one record here and removes it when
 //! dropped. So a failure cannot outlive its task. The worker's status lists the records, and load
 //! balancing uses them to decide whether a partition should move.
 
@@ -61,7 +61,7 @@ impl fmt::Display for Failure {
 #[derive(Clone, Default)]
 pub(crate) struct Failures(Arc<Mutex<Slab<FailureRecord>>>);
 
-/// The failures that one [`Streak`] has counted.
+/// The failures that one [`FailureStreak`] has counted.
 struct FailureRecord {
     partition: i32,
     task: Option<String>,
@@ -115,7 +115,7 @@ impl Failures {
 
     /// Starts to record the failures of a partition, or of one of its tasks. By default, failures
     /// are a reason to move the partition to another worker.
-    pub(crate) fn streak(&self, partition: i32, task: Option<String>) -> Streak {
+    pub(crate) fn streak(&self, partition: i32, task: Option<String>) -> FailureStreak {
         let index = self.lock().insert(FailureRecord {
             partition,
             task,
@@ -123,7 +123,7 @@ impl Failures {
             error: String::new(),
             impact: Impact::Stopped,
         });
-        Streak { failures: self.clone(), index }
+        FailureStreak { failures: self.clone(), index }
     }
 
     fn lock(&self) -> MutexGuard<'_, Slab<FailureRecord>> {
@@ -132,13 +132,13 @@ impl Failures {
 }
 
 /// The consecutive failures of one partition or task. Dropping it clears the record.
-pub(crate) struct Streak {
+pub(crate) struct FailureStreak {
     failures: Failures,
     /// The position of this streak's record in `failures`.
     index: usize,
 }
 
-impl Streak {
+impl FailureStreak {
     /// Marks the failures as no reason to move the partition, because any other worker would get
     /// the same input.
     pub(crate) fn for_bad_input(self) -> Self {
@@ -169,7 +169,7 @@ impl Streak {
     }
 }
 
-impl Drop for Streak {
+impl Drop for FailureStreak {
     fn drop(&mut self) {
         self.failures.lock().remove(self.index);
     }

@@ -29,7 +29,7 @@ use super::outcome::{WorkOutcome, cancel};
 use crate::config::Partitions;
 use crate::log_target::TARGET;
 use crate::ownership::{Partition, SharedLife};
-use crate::reports::Streak;
+use crate::reports::FailureStreak;
 use crate::telemetry::metrics;
 use crate::telemetry::plain::{PlainDuration, optional_duration};
 use crate::worker::Hub;
@@ -182,7 +182,7 @@ where
     let mut backoff = Backoff::default();
     // The consecutive failures on this partition. The worker's status and load balancing see them
     // until this is dropped.
-    let mut streak: Option<Streak> = None;
+    let mut streak: Option<FailureStreak> = None;
     while let Some(task) = PartitionTask::working(hub, number) {
         let began = hub.time.now();
         let partition = Partition::new(&task.life);

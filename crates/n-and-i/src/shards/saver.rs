@@ -26,7 +26,7 @@ use super::guard::{Role, Shard};
 use super::nesting::lock;
 use super::tenure::Tenure;
 use crate::log_target::TARGET;
-use crate::reports::Streak;
+use crate::reports::FailureStreak;
 use crate::runtime::first_of;
 use crate::worker::Hub;
 
@@ -92,7 +92,7 @@ impl<'a, S> Saver<'a, S> {
         let partition = &self.tenure.partition;
         let interval = self.hub.group.interval();
         let mut failures = 0_u32;
-        let mut streak = None::<Streak>;
+        let mut streak = None::<FailureStreak>;
         // The record that *pins* the partition while a save fails or hangs, so that no rebalance
         // moves it. It is kept through all retries.
         let mut pending = None;

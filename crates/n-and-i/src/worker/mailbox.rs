@@ -33,7 +33,7 @@ struct MailboxState {
     /// Why the worker stops.
     end: Option<StopReason>,
     /// The most urgent command so far. It stays here after the driver has read it.
-    command: Option<Command>,
+    command: Option<DriverCommand>,
     /// Counts calls of `request_stop`, of which the second forces the stop. `request_shutdown` is
     /// safe to repeat, so it does not count.
     stop_requests: u8,
@@ -48,7 +48,7 @@ struct MailboxState {
 
 /// A command to the driver, in ascending order of priority.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Command {
+pub(crate) enum DriverCommand {
     /// Start a graceful shutdown.
     Leave,
     /// The consumer has drained its revoked tasks. This completes a graceful shutdown.
@@ -110,17 +110,19 @@ impl Mailbox {
         &self,
         cx: &Context<'_>,
         signals: &mut Vec<Signal>,
-        last_command: Option<Command>,
+        last_command: Option<DriverCommand>,
         owns_nothing: bool,
-    ) -> Poll<Command> {
+    ) -> Poll<DriverCommand> {
         let mut state = self.lock();
         signals.append(&mut state.signals);
         let has_drained = owns_nothing && state.has_drained();
         // Nobody sends `Drained`. It follows from `Leave`, once the driver has ended the lease and
         // the consumer has acknowledged that.
         let command = match state.command {
-            Some(Command::Leave) if has_drained && last_command == Some(Command::Leave) => {
-                Some(Command::Drained)
+            Some(DriverCommand::Leave)
+                if has_drained && last_command == Some(DriverCommand::Leave) =>
+            {
+                Some(DriverCommand::Drained)
             }
             command => command,
         };
@@ -194,7 +196,7 @@ impl Mailbox {
         let mut state = self.lock();
         state.stop_requests = state.stop_requests.saturating_add(1);
         let is_first = state.stop_requests == 1 && end == StopReason::Stopped;
-        state.command = Some(if is_first { Command::Leave } else { Command::Stop });
+        state.command = Some(if is_first { DriverCommand::Leave } else { DriverCommand::Stop });
         state.end.get_or_insert(end);
         wake(state.driver.take(), state);
     }
@@ -202,7 +204,7 @@ impl Mailbox {
     /// Requests a graceful shutdown, unless the worker is already stopping.
     pub(crate) fn request_shutdown(&self) {
         let mut state = self.lock();
-        state.command.get_or_insert(Command::Leave);
+        state.command.get_or_insert(DriverCommand::Leave);
         state.end.get_or_insert(StopReason::Stopped);
         wake(state.driver.take(), state);
     }

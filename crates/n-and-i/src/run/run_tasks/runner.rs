@@ -27,7 +27,7 @@ use super::run::run;
 use super::subscriptions::{Delivery, Receipt, Subscription};
 use crate::log_target::TARGET;
 use crate::ownership::{Partition, Task, TaskLease};
-use crate::reports::Streak;
+use crate::reports::FailureStreak;
 use crate::run::budget::Budget;
 use crate::run::outcome::WorkOutcome;
 use crate::telemetry::metrics;
@@ -95,13 +95,13 @@ pub(super) struct Runner<'a, K, V, E> {
     leases: BTreeMap<K, Arc<TaskLease>>,
     /// The consecutive failures of each task. The worker reports such a *streak* until it is
     /// dropped.
-    failing_tasks: BTreeMap<K, Streak>,
+    failing_tasks: BTreeMap<K, FailureStreak>,
     /// Whether a list has arrived since the worker gained the partition.
     has_loaded: bool,
     /// The streak that reports failed loads, while the partition's loads fail.
-    failing_load: Option<Streak>,
+    failing_load: Option<FailureStreak>,
     /// The streak that reports a duplicate key, while the latest list has one.
-    duplicate_key: Option<Streak>,
+    duplicate_key: Option<FailureStreak>,
 }
 
 impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
@@ -335,7 +335,12 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
 
     /// Adds a failure to `streak`, or to a new streak. `key` is `None` if the failure concerns the
     /// whole partition.
-    fn record_failure(&self, streak: Option<Streak>, key: Option<&K>, error: String) -> Streak {
+    fn record_failure(
+        &self,
+        streak: Option<FailureStreak>,
+        key: Option<&K>,
+        error: String,
+    ) -> FailureStreak {
         let streak = streak.unwrap_or_else(|| {
             let task = key.map(|key| format!("{key:?}"));
             self.shared.hub.failures.streak(self.partition.number(), task)

@@ -27,11 +27,11 @@ use n_and_i_core::{
 
 use super::Parts;
 use super::publisher::{Publisher, WaitNotice};
-use crate::ownership::{Granted, Lease, Reason, Tasks};
+use crate::ownership::{Lease, LeaseGrant, Reason, Tasks};
 use crate::registry::{IdempotencyKey, Registered, RegistrationError, Registry, Warning, random};
 use crate::runtime::{Runtime, first_of};
 use crate::telemetry::events::HandOffRole;
-use crate::worker::mailbox::Command;
+use crate::worker::mailbox::DriverCommand;
 
 use exchange::{PairsReply, PendingRequest, Sender, send};
 
@@ -128,12 +128,12 @@ pub(super) fn drive<R: Registry, T: Runtime>(
                             machine.handle_timeout(now);
                         }
                     }
-                    PairsEvent::Command(Command::Leave) => machine.handle_leave(now),
-                    PairsEvent::Command(Command::Drained) => {
+                    PairsEvent::Command(DriverCommand::Leave) => machine.handle_leave(now),
+                    PairsEvent::Command(DriverCommand::Drained) => {
                         state.end_drain(now);
                         machine.handle_drained(now);
                     }
-                    PairsEvent::Command(Command::Stop) => machine.handle_stop(now),
+                    PairsEvent::Command(DriverCommand::Stop) => machine.handle_stop(now),
                 }
             }
             left = machine.left();
@@ -155,7 +155,7 @@ pub(super) fn drive<R: Registry, T: Runtime>(
 enum PairsEvent {
     Answer(Result<PairsReply, RegistrationError>),
     Timeout,
-    Command(Command),
+    Command(DriverCommand),
 }
 
 /// Polls the request in flight, and then the timer.
@@ -388,7 +388,7 @@ impl DriverState {
     fn own(publisher: &mut Publisher, lease: &n_and_i_core::Lease) {
         let group = &publisher.hub.group;
         match Tasks::from_share(lease.share, group.partitions()) {
-            Ok(tasks) => drop(publisher.own(Granted::from_pairs(lease, tasks, group.terms()))),
+            Ok(tasks) => drop(publisher.own(LeaseGrant::from_pairs(lease, tasks, group.terms()))),
             Err(reason) => drop(publisher.own_nothing(reason)),
         }
     }

@@ -26,7 +26,7 @@ use super::{ForPartitions, OpenLookups, Parts};
 use crate::registry::{RegistrationError, Registry};
 use crate::runtime::Runtime;
 use crate::worker::hub::Hub;
-use crate::worker::mailbox::Command;
+use crate::worker::mailbox::DriverCommand;
 use crate::worker::random_worker_id;
 use io::{DriverEvent, Io};
 use leases::Leases;
@@ -132,10 +132,12 @@ impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
     fn handle(&mut self, now: Instant, event: DriverEvent) {
         match event {
             DriverEvent::Answer(number, answer) => self.handle_answer(now, number, answer),
-            DriverEvent::Command(Command::Leave) => {
+            DriverEvent::Command(DriverCommand::Leave) => {
                 self.step(now, |worker| worker.handle_leave(now));
             }
-            DriverEvent::Command(Command::Stop) => self.step(now, |worker| worker.handle_stop(now)),
+            DriverEvent::Command(DriverCommand::Stop) => {
+                self.step(now, |worker| worker.handle_stop(now))
+            }
             other => self.step(now, |worker| other.apply(now, worker)),
         }
         // The event may have decided whether in-memory state that was unsaved when its lease

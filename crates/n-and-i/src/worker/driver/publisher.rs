@@ -15,12 +15,12 @@ use n_and_i_core::Instant;
 
 use crate::config::Refused;
 use crate::ownership::StopReason;
-use crate::ownership::{Change, Ended, Granted, Lease, Reason};
+use crate::ownership::{Change, Ended, Lease, LeaseGrant, Reason};
 use crate::registry::RegistrationError;
 use crate::telemetry::events::{HandOffRole, Reporter};
 use crate::telemetry::metrics::Meter;
 use crate::worker::hub::Hub;
-use crate::worker::mailbox::{Command, Signal};
+use crate::worker::mailbox::{DriverCommand, Signal};
 
 /// A worker's current lease and telemetry. Dropping it ends the consumer's stream, even if the
 /// driver was cancelled or never polled.
@@ -31,7 +31,7 @@ pub(super) struct Publisher {
     /// The latest report of workers that the registry refuses, to suppress duplicates.
     refused: Option<Refused>,
     /// The latest command that the driver has handled.
-    last_command: Option<Command>,
+    last_command: Option<DriverCommand>,
     /// The lease that was published last, or `None` while the worker is idle.
     lease: Option<Lease<()>>,
     /// The idle reason that was published last.
@@ -125,7 +125,7 @@ impl Publisher {
     }
 
     /// Polls for a command from the consumer or a shutdown signal. A second signal forces the stop.
-    pub(super) fn poll_command(&mut self, cx: &mut Context<'_>) -> Poll<Command> {
+    pub(super) fn poll_command(&mut self, cx: &mut Context<'_>) -> Poll<DriverCommand> {
         loop {
             let command = self.hub.mailbox.poll_command(
                 cx,
@@ -146,10 +146,10 @@ impl Publisher {
         }
     }
 
-    /// Polls for [`Command::Stop`], and discards other commands. It is for a worker that is already
+    /// Polls for [`DriverCommand::Stop`], and discards other commands. It is for a worker that is already
     /// at the end of its graceful shutdown.
     pub(super) fn poll_forced_stop(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        while ready!(self.poll_command(cx)) != Command::Stop {}
+        while ready!(self.poll_command(cx)) != DriverCommand::Stop {}
         Poll::Ready(())
     }
 
@@ -187,7 +187,7 @@ impl Publisher {
     }
 
     /// Publishes a grant. Returns the previous lease if the grant supersedes it.
-    pub(super) fn own(&mut self, granted: Granted) -> Option<Ended> {
+    pub(super) fn own(&mut self, granted: LeaseGrant) -> Option<Ended> {
         let tasks = &granted.tasks;
         let before = self.lease.take_if(|lease| !lease.tasks().is_same(tasks) || !lease.is_live());
         if self.lease.is_some() {

@@ -24,14 +24,14 @@ use crate::runtime::Runtime;
 use crate::telemetry::events::Reporter;
 use crate::telemetry::metrics::UnreachablePeers;
 use crate::worker::hub::Hub;
-use crate::worker::mailbox::Command;
+use crate::worker::mailbox::DriverCommand;
 
 /// A request's number, and its reply.
 type NumberedRequest<'a, T> = (u64, BoxFuture<'a, Result<T, RegistrationError>>);
 
 /// What has woken the driver. Each number is that of the request that has ended.
 pub(super) enum DriverEvent {
-    Command(Command),
+    Command(DriverCommand),
     Answer(u64, Result<Answer, RegistrationError>),
     /// The reply to a view request, or `None` if the request has failed.
     View(u64, Option<ViewReply>),

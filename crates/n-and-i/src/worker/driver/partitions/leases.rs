@@ -21,7 +21,7 @@ use n_and_i_core::partitions::{self, Answer, Diagnostic};
 
 use super::io::CoreSnapshot;
 use crate::config::{Group, Refused, Terms};
-use crate::ownership::{Ended, Granted, Lease, Reason, Tasks};
+use crate::ownership::{Ended, Lease, LeaseGrant, Reason, Tasks};
 use crate::registry::RegistrationError;
 use crate::telemetry::events::HandOffRole;
 use crate::worker::driver::publisher::{Publisher, WaitNotice};
@@ -110,7 +110,7 @@ impl Leases {
     pub(super) fn own(&mut self, publisher: &mut Publisher, assignment: &Assignment) {
         let group = &publisher.hub.group;
         let lease = assignment.lease();
-        let granted = Granted {
+        let granted = LeaseGrant {
             tasks: Tasks::partitions(&lease.partitions, group.partitions().unwrap_or_default()),
             token: lease.token,
             ends: lease.ends,
