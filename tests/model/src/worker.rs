@@ -164,6 +164,11 @@ impl Worker {
         self.acted = true;
         let mut outcome = Outcome::default();
         while let Some(output) = self.machine.poll_output() {
+            // The driver closes an earlier drain when it begins to leave, so that the drain prevents
+            // no hand-off. Closing it at once has the same effect, and makes fewer states.
+            if matches!(output, Output::Expire(_)) && !self.leaves {
+                self.machine.handle_drained(local(self.place, now));
+            }
             match output {
                 Output::Register { attempt, not_after } => {
                     self.outgoing = Some((attempt, Request::Register(not_after, self.key)));

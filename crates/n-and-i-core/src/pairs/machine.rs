@@ -136,6 +136,9 @@ pub struct Machine {
     /// Whether `Diagnostic::LeaseExpired` was queued since the last reply. The lease and the
     /// registration can expire at different times, but get one report.
     expiry_reported: bool,
+    /// Whether jobs that an [`Output::Expire`] revoked before the shutdown may still run. A call of
+    /// `handle_drained` may then be about those jobs only.
+    is_earlier_drain_open: bool,
     /// How many attempts to register have failed in a row.
     failures: u32,
     /// How many of those failures were retried without the usual backoff (rule 7).
@@ -201,6 +204,7 @@ impl Machine {
             supports_hand_off: false,
             stopped: false,
             expiry_reported: false,
+            is_earlier_drain_open: false,
             failures: 0,
             quick_retries: 0,
             refused_by_millis: 0,

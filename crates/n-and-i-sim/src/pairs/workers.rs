@@ -96,6 +96,8 @@ impl Process for Peer {
 
     fn stop(&mut self, now: Instant) {
         self.now = now;
+        // Like the driver, close the drain of an earlier rebalance, which would prevent a hand-off.
+        self.machine.handle_drained(now);
         self.machine.handle_leave(now);
     }
 

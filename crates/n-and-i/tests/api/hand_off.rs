@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use futures_lite::future::block_on;
 use n_and_i::{Config, Peers, Reason, Registry, Request, Stamp, WorkerId};
-use n_and_i_test_support::Fault;
 use n_and_i_test_support::manual::{
     Driver, INTERVAL, Workers, change, config, partitioned, poll_change, start_with,
     stop_with_hand_off,
 };
+use n_and_i_test_support::{Fault, Log};
 
 /// A settled group of three, with one that stands by. The second was told to stop.
 struct Update<S> {
@@ -276,4 +276,34 @@ fn a_worker_that_is_stopped_twice_does_not_wait_for_the_registry() {
     assert!(!driver.poll(), "its last message hangs");
     peers.stop();
     assert!(driver.poll());
+}
+
+#[test]
+fn a_worker_that_leaves_during_a_rebalance_hands_over_once_its_last_lease_has_drained() {
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
+    let mut group = Workers::legacy(partitioned().with_standby(Duration::ZERO));
+    group.join();
+    group.pass(6 * INTERVAL);
+    change(&mut group.peers[0]);
+    group.join();
+    let rebalance = loop {
+        group.pass(INTERVAL / 100);
+        if let Poll::Ready(change) = poll_change(&mut group.peers[0]) {
+            break change.unwrap();
+        }
+    };
+    assert!(rebalance.lease().is_some() && rebalance.drain_window().is_some());
+
+    let (mut leaver, mut driver) = (group.peers.remove(0), group.drivers.remove(0));
+    leaver.stop();
+    assert!(!driver.poll());
+    // This acknowledges the rebalance, the only change that the consumer has read.
+    leaver.finished();
+    assert!(!driver.poll(), "the jobs of the last lease may still run");
+    assert_eq!(change(&mut leaver).reason(), Some(Reason::Stopped));
+    assert!(!driver.poll());
+    leaver.finished();
+    assert!(driver.poll());
+    assert_eq!(log.find("hand-off").unwrap().fields["part"], "handed-over");
 }

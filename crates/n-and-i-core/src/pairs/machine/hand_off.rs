@@ -191,15 +191,26 @@ impl Machine {
         }
     }
 
-    /// Records that a [leaving](Machine::handle_leave) worker has finished its running tasks. Once
-    /// the machine [has stopped](Machine::is_stopped), [`left`](Machine::left) returns the place.
-    /// If the shutdown has not revoked the tasks yet, the worker stops without a hand-off instead.
+    /// Records that the work on all revoked tasks has ended. A [leaving](Machine::handle_leave)
+    /// worker then stops, and any other keeps running. Once the machine [has
+    /// stopped](Machine::is_stopped), [`left`](Machine::left) returns the place, whose tasks a
+    /// successor may start at once.
     ///
-    /// A worker that is not leaving keeps running, so you may call this after the work of any
-    /// [`Output::Expire`](crate::Output::Expire) has ended.
+    /// A leaving worker stops without a hand-off if the call may be about an earlier
+    /// [`Output::Expire`](crate::Output::Expire) than that of the shutdown:
+    ///
+    /// - The shutdown has not revoked the tasks yet.
+    /// - An earlier `Expire` had no call, and the worker has not registered since that lease's
+    ///   drain deadline. So until the shutdown begins, call this whenever the work of an `Expire`
+    ///   has ended.
     pub fn handle_drained(&mut self, now: Instant) {
         self.expire_due(now.as_nanos());
+        let may_be_for_earlier_drain = core::mem::take(&mut self.is_earlier_drain_open);
         match self.phase {
+            // The caller may mean only the jobs that a rebalance revoked just before the shutdown,
+            // while those of the last lease still run. A successor would then start the same tasks.
+            // Without a hand-off, nobody gets them before their drain deadline.
+            HandOffPhase::Draining { .. } if may_be_for_earlier_drain => self.handle_stop(now),
             // The registration in flight may change the place. Leave once its reply is known.
             HandOffPhase::Draining { ref mut is_drained, .. }
                 if self.in_flight && self.owned.is_some() =>

@@ -85,7 +85,7 @@ impl Machine {
             if before == Yielded::Nothing {
                 return None;
             }
-            return Some(Output::Expire(self.outbox.reason));
+            return Some(self.expire_output(self.outbox.reason));
         };
         self.outbox.yielded = match (lease.share.pair(), before) {
             (Some(_), _) => Yielded::Pair,
@@ -94,10 +94,19 @@ impl Machine {
             // the new share at the next poll.
             (None, Yielded::Pair) => {
                 self.outbox.push(OutputKind::Yield);
-                return Some(Output::Expire(Reason::Rebalancing));
+                return Some(self.expire_output(Reason::Rebalancing));
             }
             (None, _) => Yielded::Intersection,
         };
         Some(Output::Yield(lease))
+    }
+
+    /// Returns an `Expire`, and records that the caller now drains its tasks, unless this is the
+    /// last `Expire` of a graceful shutdown.
+    fn expire_output(&mut self, reason: Reason) -> Output {
+        if !self.is_revoked() {
+            self.is_earlier_drain_open = true;
+        }
+        Output::Expire(reason)
     }
 }

@@ -184,6 +184,11 @@ impl Machine {
     /// `until_stage_ends` is the time from the server's reply to the start of interval `N + 2`,
     /// where `N` counted the worker last. From then on another worker may own the tasks.
     pub(super) fn own(&mut self, share: Share, until_stage_ends: u64) {
+        // The registration before this one granted or renewed the current lease. An earlier lease
+        // was renewed at least one interval before that, so its drain deadline has now passed.
+        if self.owned.is_some() {
+            self.is_earlier_drain_open = false;
+        }
         if !self.owned.is_some_and(|owned| owned.is_same(share)) {
             self.owned = Some(share);
             self.stage = self.interval;

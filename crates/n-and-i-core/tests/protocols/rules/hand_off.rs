@@ -255,3 +255,56 @@ fn a_draining_worker_that_is_refused_still_stops() {
     assert_eq!(worker.drained_at(60_000), None);
     assert!(worker.machine.is_stopped());
 }
+
+/// Returns a worker whose pair a rebalance has revoked at 3,500. The jobs of that pair may run until
+/// 4,000. The worker goes on with the tasks that belong to its next pair too.
+fn rebalancing() -> Worker {
+    let mut worker = Worker::settled();
+    worker.register(counted(1, 4));
+    assert_eq!(worker.take_changes_in_words()[0], "Rebalancing");
+    assert!(worker.machine.lease().is_some());
+    worker
+}
+
+/// Starts a shutdown that a standby awaits, so that the tasks are revoked at once.
+fn revoke_at(worker: &mut Worker, now: u64) {
+    worker.input_at(now, Machine::handle_leave);
+    let attempt = question(worker).expect("it announces that");
+    worker.answer_at(now, attempt, News::Announced { is_awaited: AWAITED });
+    assert_eq!(worker.take_changes_in_words(), ["Stopped"]);
+}
+
+#[test]
+fn the_drain_of_an_earlier_rebalance_gives_no_running_task_to_a_successor() {
+    let mut leaver = rebalancing();
+    let running = leaver.machine.lease().unwrap();
+    revoke_at(&mut leaver, 3_600);
+    let (mut successor, attempt) = standby_from(3_600);
+    let (_, attempt) = ask_in_vain(&mut successor, attempt, 3_610);
+
+    // The jobs of the old pair end. Those under `running` go on.
+    let news = match leaver.drained_at(3_670) {
+        Some(left) => News::Place { worker: WorkerId::from_u128(7), place: left.place },
+        None => News::NoPlace { counts: None, is_for_others: false },
+    };
+    assert!(leaver.machine.is_stopped());
+    successor.answer_at(3_680, attempt, news);
+    while successor.machine.lease().is_none() {
+        successor.register(counted(1, 4));
+    }
+    assert!(successor.now >= running.drain_until, "{:?} is within {running:?}", successor.now);
+}
+
+#[test]
+fn a_worker_leaves_its_place_once_an_earlier_rebalance_has_drained() {
+    let mut reported = rebalancing();
+    reported.input_at(3_550, Machine::handle_drained);
+    revoke_at(&mut reported, 3_600);
+    assert!(reported.drained_at(3_700).is_some());
+
+    // The next registration comes after the deadline of the old pair's jobs.
+    let mut overdue = rebalancing();
+    revoke_at(&mut overdue, 3_600);
+    overdue.register(counted(1, 4));
+    assert!(overdue.drained_at(4_600).is_some());
+}

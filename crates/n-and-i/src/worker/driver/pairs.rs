@@ -128,7 +128,13 @@ pub(super) fn drive<R: Registry, T: Runtime>(
                             machine.handle_timeout(now);
                         }
                     }
-                    PairsEvent::Command(DriverCommand::Leave) => machine.handle_leave(now),
+                    PairsEvent::Command(DriverCommand::Leave) => {
+                        // `Drained` will cover the jobs of all leases. So close the drain of an
+                        // earlier rebalance now, or the machine would take `Drained` for the end of
+                        // that drain, and skip the hand-off.
+                        machine.handle_drained(now);
+                        machine.handle_leave(now);
+                    }
                     PairsEvent::Command(DriverCommand::Drained) => {
                         state.end_drain(now);
                         machine.handle_drained(now);
