@@ -8,7 +8,7 @@
 use std::fmt;
 use std::future::poll_fn;
 use std::hash::{Hash, Hasher};
-use std::panic::AssertUnwindSafe;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
@@ -117,8 +117,21 @@ impl Time {
         Self(Arc::<T>::clone(runtime))
     }
 
+    /// Reads the clock. If [`try_now`](Self::try_now) gets no reading, returns the end of time, at
+    /// which every lease has expired.
     pub(crate) fn now(&self) -> Instant {
-        self.0.now()
+        self.try_now().unwrap_or(Instant::from_nanos(u64::MAX))
+    }
+
+    /// Reads the clock. Returns `None` if the clock panics while the thread is already unwinding.
+    ///
+    /// Many destructors read the clock, and the first panic may have come from that clock. A second
+    /// one that left such a destructor would abort the process.
+    pub(crate) fn try_now(&self) -> Option<Instant> {
+        if std::thread::panicking() {
+            return catch_unwind(AssertUnwindSafe(|| self.0.now())).ok();
+        }
+        Some(self.0.now())
     }
 
     /// Returns whether both clocks belong to one worker, so that a caller can reject a partition of

@@ -11,6 +11,7 @@ mod groups;
 mod hand_off;
 mod leases;
 mod memory_registry;
+mod panics;
 mod partitions;
 mod places;
 mod run_each;

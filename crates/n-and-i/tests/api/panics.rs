@@ -1,0 +1,63 @@
+//! What is left of a worker after its registry or its clock has panicked.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use n_and_i::{Instant, Runtime, discover};
+use n_and_i_test_support::manual::{Driver, INTERVAL, Loop, Time, partitioned};
+use n_and_i_test_support::Server;
+
+/// The manual clock, which panics at every reading while it is broken.
+#[derive(Default)]
+struct Breakable {
+    time: Time,
+    is_broken: AtomicBool,
+}
+
+impl Runtime for Breakable {
+    fn now(&self) -> Instant {
+        assert!(!self.is_broken.load(Ordering::SeqCst), "a bug in a clock, as this test wants it");
+        self.time.now()
+    }
+
+    async fn sleep(&self, duration: Duration) {
+        self.time.sleep(duration).await;
+    }
+}
+
+/// Returns a worker with running partition tasks, whose clock has just broken.
+fn worker_with_broken_clock() -> (Arc<Breakable>, Loop) {
+    let clock = Arc::new(Breakable::default());
+    let registry = Server::on(clock.time.clone()).link();
+    let (peers, driver) = discover(registry, Arc::clone(&clock), partitioned());
+    let handle = peers.handle();
+    let run = peers.run_each(async |partition| {
+        partition.ended().await;
+        Ok(())
+    });
+    let mut worker = Loop::new(Driver::of(&clock.time, driver), handle, run);
+    clock.time.pass(4 * INTERVAL, || worker.poll());
+    assert_eq!(worker.handle.status().partitions.len(), 4);
+    clock.is_broken.store(true, Ordering::SeqCst);
+    (clock, worker)
+}
+
+/// Destructors read the clock too, and a panic that leaves one of them during unwinding would abort
+/// this process.
+#[test]
+fn a_clock_that_keeps_panicking_does_not_abort_the_process() {
+    let (clock, mut worker) = worker_with_broken_clock();
+    let mut driver = worker.driver.take().unwrap();
+    catch_unwind(AssertUnwindSafe(|| driver.run(INTERVAL))).expect_err("the driver panics");
+    clock.is_broken.store(false, Ordering::SeqCst);
+    let panic = catch_unwind(AssertUnwindSafe(|| worker.run.poll())).expect_err("so does the loop");
+    assert_eq!(panic.downcast_ref(), Some(&"the driver of this worker panicked"));
+
+    // The loop may also be the first to read the clock. It then drops its tasks while it unwinds.
+    let (clock, worker) = worker_with_broken_clock();
+    let run = AssertUnwindSafe(|| clock.time.pass(2 * INTERVAL, || worker.run.poll()));
+    catch_unwind(run).expect_err("the loop panics");
+    clock.is_broken.store(false, Ordering::SeqCst);
+}
