@@ -1,13 +1,15 @@
 //! What is left of a worker after its registry or its clock has panicked.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use n_and_i::{Instant, Runtime, discover};
-use n_and_i_test_support::manual::{Driver, INTERVAL, Loop, Time, partitioned};
-use n_and_i_test_support::Server;
+use n_and_i_test_support::manual::{Driver, INTERVAL, Loop, Time, partitioned, start};
+use n_and_i_test_support::{Fault, Server};
 
 /// The manual clock, which panics at every reading while it is broken.
 #[derive(Default)]
@@ -60,4 +62,19 @@ fn a_clock_that_keeps_panicking_does_not_abort_the_process() {
     let run = AssertUnwindSafe(|| clock.time.pass(2 * INTERVAL, || worker.run.poll()));
     catch_unwind(run).expect_err("the loop panics");
     clock.is_broken.store(false, Ordering::SeqCst);
+}
+
+#[test]
+fn the_delay_after_a_stop_counts_from_a_panic_too() {
+    let (time, registry, mut driver, peers) = start();
+    time.advance(10 * INTERVAL);
+    registry.plan([Fault::Panic]);
+    catch_unwind(AssertUnwindSafe(|| driver.poll())).expect_err("the driver panics");
+
+    let mut after_stop = pin!(peers.handle().after_stop(Duration::from_secs(5)));
+    let cx = &mut Context::from_waker(Waker::noop());
+    time.advance(Duration::from_secs(4));
+    assert!(after_stop.as_mut().poll(cx).is_pending());
+    time.advance(Duration::from_secs(1));
+    assert!(after_stop.as_mut().poll(cx).is_ready());
 }

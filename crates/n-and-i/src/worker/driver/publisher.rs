@@ -269,9 +269,9 @@ impl Drop for Publisher {
         let panicked = self.is_polled && std::thread::panicking();
         let end = self.hub.mailbox.close(panicked);
         self.hub.apply_ownership(Err(Reason::Stopped));
-        // The panic may have come from the runtime's clock. Reading it again would then panic
-        // during unwinding, which aborts the process.
-        let now = if std::thread::panicking() { Instant::ORIGIN } else { self.hub.time.now() };
+        // If the clock is what panics, date the stop in the past, so that `Handle::after_stop`
+        // skips its delay instead of waiting for ever.
+        let now = self.hub.time.try_now().unwrap_or(Instant::ORIGIN);
         self.hub.set_stopped(now);
         if panicked || self.started {
             self.meter.stopped(end);
