@@ -309,8 +309,10 @@ impl<R: Registry + Clone> Registry for Link<R> {
             return;
         }
         let fault = self.state().plan.pop_front();
-        if matches!(fault, Some(Fault::Hang)) {
-            pending::<()>().await;
+        match fault {
+            Some(Fault::Hang) => pending().await,
+            Some(Fault::Panic) => panic!("a bug in a registry, as this test wants it"),
+            _ => {}
         }
         if let Ok(registry) = self.target() {
             registry.release(group, worker, left).await;
