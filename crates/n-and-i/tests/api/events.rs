@@ -275,6 +275,28 @@ fn the_first_reason_to_stop_is_logged() {
 }
 
 #[test]
+fn a_hand_off_that_is_cancelled_is_not_logged() {
+    for (last_request, hand_offs) in [("is answered", 1), ("times out", 0), ("is cancelled", 0)] {
+        let (log, _logging) = logging();
+        let (time, registry, mut driver, mut peers) = start();
+        driver.run(LEASED);
+        change(&mut peers);
+        stop_with_hand_off(&registry, &mut driver, &mut peers);
+        if last_request != "is answered" {
+            registry.plan([Fault::Hang]);
+            assert!(!driver.poll());
+        }
+        if last_request == "times out" {
+            time.advance(INTERVAL);
+        } else if last_request == "is cancelled" {
+            peers.stop();
+        }
+        assert!(driver.poll());
+        assert_eq!(log.count("hand-off"), hand_offs, "the last request {last_request}");
+    }
+}
+
+#[test]
 fn a_registry_that_panics_is_an_error_and_ends_the_stream() {
     let (log, _logging) = logging();
     let (_time, registry, mut driver, mut peers) = start();
@@ -283,6 +305,19 @@ fn a_registry_that_panics_is_an_error_and_ends_the_stream() {
     assert_eq!(log.take_lines()[1..], ["ERROR discover stopped group=virtual reason=panicked"]);
     change(&mut peers);
     assert!(matches!(poll_change(&mut peers), Poll::Ready(None)));
+}
+
+#[test]
+fn so_is_a_registry_that_panics_at_the_end_of_a_hand_off() {
+    let (log, _logging) = logging();
+    let (_time, registry, mut driver, mut peers) = start();
+    driver.run(LEASED);
+    change(&mut peers);
+    stop_with_hand_off(&registry, &mut driver, &mut peers);
+    registry.plan([Fault::Panic]);
+    catch_unwind(AssertUnwindSafe(|| driver.poll())).unwrap_err();
+    let last = log.take_lines().pop().unwrap();
+    assert_eq!(last, "ERROR discover stopped group=virtual reason=panicked");
 }
 
 #[test]

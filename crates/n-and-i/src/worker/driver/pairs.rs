@@ -29,7 +29,7 @@ use super::Parts;
 use super::publisher::{Publisher, WaitNotice};
 use crate::ownership::{Lease, LeaseGrant, Reason, Tasks};
 use crate::registry::{IdempotencyKey, Registered, RegistrationError, Registry, Warning, random};
-use crate::runtime::{Runtime, first_of};
+use crate::runtime::Runtime;
 use crate::telemetry::events::HandOffRole;
 use crate::worker::mailbox::DriverCommand;
 
@@ -145,14 +145,25 @@ pub(super) fn drive<R: Registry, T: Runtime>(
             left = machine.left();
         }
         if let Some((id, left)) = state.id().zip(left) {
-            parts.publisher.set_polled(false);
             // Leave the place in the registry for a successor. This is best effort, so a short
             // timeout or a forced stop cancels it.
-            let release = pin!(parts.registry.release(&hub.group, id, left));
-            let limit = pin!(parts.runtime.sleep(hub.group.timing().gap_length()));
-            let forced_stop = pin!(poll_fn(|cx| parts.publisher.poll_forced_stop(cx)));
-            first_of(release, pin!(first_of(limit, forced_stop))).await;
-            parts.publisher.hand_off(HandOffRole::HandedOver);
+            let mut release = pin!(parts.registry.release(&hub.group, id, left));
+            let mut limit = pin!(parts.runtime.sleep(hub.group.timing().gap_length()));
+            poll_fn(|cx| {
+                parts.publisher.set_polled(true);
+                if release.as_mut().poll(cx).is_ready() {
+                    parts.publisher.hand_off(HandOffRole::HandedOver);
+                    return Poll::Ready(());
+                }
+                if limit.as_mut().poll(cx).is_ready()
+                    || parts.publisher.poll_forced_stop(cx).is_ready()
+                {
+                    return Poll::Ready(());
+                }
+                parts.publisher.set_polled(false);
+                Poll::Pending
+            })
+            .await;
         }
     }
 }
