@@ -12,6 +12,7 @@ mod leases;
 mod reports;
 
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -47,7 +48,9 @@ pub(super) async fn drive<R: Registry, T: Runtime>(
     let hub: &Hub = &lookups.0;
     let start = hub.time.now();
     let has_address = profile.address.is_some();
-    let id = new_id(&*parts.runtime, &mut parts.publisher).await;
+    let Some(id) = new_id(&*parts.runtime, &mut parts.publisher, random_worker_id).await else {
+        return;
+    };
     let mut driver = Driver {
         io: Io::new(hub, &parts.registry, &*parts.runtime),
         publisher: &mut parts.publisher,
@@ -84,21 +87,39 @@ pub(crate) async fn serve_gateway(
     Io::new(&lookups.0, &registry, runtime).serve_lookups(None).await;
 }
 
-/// Returns the worker's id. Retries once per interval while the system has no random numbers.
-async fn new_id(runtime: &impl Runtime, publisher: &mut Publisher) -> WorkerId {
+/// Returns the worker's id from `draw`, which fails while the system has no random numbers. Retries
+/// once per interval. Returns `None` if the worker is told to stop meanwhile.
+async fn new_id(
+    runtime: &impl Runtime,
+    publisher: &mut Publisher,
+    draw: fn() -> std::io::Result<WorkerId>,
+) -> Option<WorkerId> {
     if let Some(id) = runtime.simulated_id() {
-        return id;
+        return Some(id);
     }
     let interval = publisher.hub.group.interval();
     loop {
-        match random_worker_id() {
-            Ok(id) => return id,
+        match draw() {
+            Ok(id) => return Some(id),
             Err(error) => {
                 let error = RegistrationError::NotExecuted(error.into());
                 publisher.fail(Arc::new(error), 1, interval);
             }
         }
-        runtime.sleep(interval).await;
+        let mut retry = pin!(runtime.sleep(interval));
+        let is_stopping = poll_fn(|cx| {
+            publisher.set_polled(true);
+            // The worker has not joined the group, so even a graceful shutdown has nothing to do.
+            if publisher.poll_command(cx).is_ready() {
+                return Poll::Ready(true);
+            }
+            let retry = retry.as_mut().poll(cx);
+            publisher.set_polled(retry.is_ready());
+            retry.map(|()| false)
+        });
+        if is_stopping.await {
+            return None;
+        }
     }
 }
 
@@ -238,6 +259,41 @@ impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
             }
             Output::Report(diagnostic) => self.reports.log(&diagnostic, &mut self.io.view_error),
             _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Waker;
+
+    use super::*;
+    use crate::config::Config;
+    use crate::ownership::StopReason;
+    use crate::reports::Loads;
+    use crate::runtime::Time;
+
+    struct NeverWakes;
+
+    impl Runtime for NeverWakes {
+        fn sleep(&self, _: Duration) -> impl Future<Output = ()> + Send {
+            std::future::pending()
+        }
+    }
+
+    #[test]
+    fn a_worker_without_random_numbers_can_be_stopped() {
+        for reason in [StopReason::Stopped, StopReason::Dropped] {
+            let runtime = Arc::new(NeverWakes);
+            let config = Config::new("group", Duration::from_secs(10)).unwrap();
+            let hub = Hub::new(config.group, Time::of(&runtime), Loads::default(), None);
+            let mut publisher = Publisher::new(Arc::clone(&hub));
+            let no_numbers = || Err(std::io::Error::other("no random numbers"));
+            let mut id = pin!(new_id(&runtime, &mut publisher, no_numbers));
+            let cx = &mut Context::from_waker(Waker::noop());
+            assert_eq!(id.as_mut().poll(cx), Poll::Pending);
+            hub.mailbox.request_stop(reason);
+            assert_eq!(id.as_mut().poll(cx), Poll::Ready(None));
         }
     }
 }
