@@ -27,7 +27,6 @@ use super::nesting::lock;
 use super::tenure::Tenure;
 use crate::log_target::TARGET;
 use crate::reports::FailureStreak;
-use crate::runtime::first_of;
 use crate::worker::Hub;
 
 const NEVER: Instant = Instant::from_nanos(u64::MAX);
@@ -253,18 +252,21 @@ pub(super) async fn seal_after<S>(
         tenure.unguarded().await;
     });
     let revoked = pin!(tenure.partition.ended());
-    let is_idle = matches!(select(revoked, idle.as_mut()).await, Either::Right(_));
+    let mut is_idle = matches!(select(revoked, idle.as_mut()).await, Either::Right(_));
     let deadlines = Deadlines {
         revoked_at: hub.time.now(),
         interval: hub.group.interval(),
         drain_timeout: hub.time_to_finish(),
     };
     if !is_idle {
-        first_of(idle, pin!(tenure.window.reached(|end| deadlines.seal_at(end)))).await;
+        let late = pin!(tenure.window.reached(|end| deadlines.seal_at(end)));
+        is_idle = matches!(select(idle, late).await, Either::Left(_));
     }
     let group = hub.group.name();
     let partition = tenure.partition();
     let guards = tenure.seal();
+    // Once the tenure was idle, a guard can only be that of a request which is being refused:
+    // `Tenure::enter` counts it before it checks the lease.
     if guards > 0 && !is_idle {
         tracing::warn!(target: TARGET, group, partition, guards, "guards expired");
     }

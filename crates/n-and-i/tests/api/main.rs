@@ -16,3 +16,4 @@ mod partitions;
 mod places;
 mod run_each;
 mod run_loop;
+mod shards;
