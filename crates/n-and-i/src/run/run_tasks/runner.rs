@@ -360,7 +360,8 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
         } else if self.leases.is_empty() {
             // No task runs at present, usually because the last list was empty. Mark the failure as
             // no reason to move: if all such partitions counted as failing, the whole worker would
-            // look broken.
+            // look broken. Under this mark or the next, the partition may still move if most of its
+            // tasks fail too.
             streak.for_bad_input()
         } else {
             // The tasks from the last list keep running here. The next owner would need a
