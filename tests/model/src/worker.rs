@@ -164,8 +164,8 @@ impl Worker {
         self.acted = true;
         let mut outcome = Outcome::default();
         while let Some(output) = self.machine.poll_output() {
-            // The driver closes an earlier drain when it begins to leave, so that the drain prevents
-            // no hand-off. Closing it at once has the same effect, and makes fewer states.
+            // The driver closes an earlier drain when it begins to leave, to keep its hand-off.
+            // Closing that drain at once has the same effect, and makes fewer states.
             if matches!(output, Output::Expire(_)) && !self.leaves {
                 self.machine.handle_drained(local(self.place, now));
             }

@@ -67,8 +67,8 @@ fn a_request_that_is_being_refused_is_no_expired_guard() {
     block_on(guard.revoked());
     drop(guard);
 
-    // The task finds no guard left, and drops its timer. Before it seals the state, another thread's
-    // request gets as far as checking the lease.
+    // The task finds no guard left, and drops its timer. Before it seals the state, another
+    // thread's request gets as far as checking the lease.
     let (request_sender, request) = channel();
     ON_DROP.set(Some(Box::new(move || {
         let (started, has_started) = channel();

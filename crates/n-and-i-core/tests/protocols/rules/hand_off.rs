@@ -256,8 +256,8 @@ fn a_draining_worker_that_is_refused_still_stops() {
     assert!(worker.machine.is_stopped());
 }
 
-/// Returns a worker whose pair a rebalance has revoked at 3,500. The jobs of that pair may run until
-/// 4,000. The worker goes on with the tasks that belong to its next pair too.
+/// Returns a worker whose pair a rebalance has revoked at 3,500. The jobs of that pair may run
+/// until 4,000. The worker goes on with the tasks that belong to its next pair too.
 fn rebalancing() -> Worker {
     let mut worker = Worker::settled();
     worker.register(counted(1, 4));

@@ -149,23 +149,30 @@ pub(super) fn drive<R: Registry, T: Runtime>(
             // timeout or a forced stop cancels it.
             let mut release = pin!(parts.registry.release(&hub.group, id, left));
             let mut limit = pin!(parts.runtime.sleep(hub.group.timing().gap_length()));
-            poll_fn(|cx| {
-                parts.publisher.set_polled(true);
-                if release.as_mut().poll(cx).is_ready() {
-                    parts.publisher.hand_off(HandOffRole::HandedOver);
-                    return Poll::Ready(());
-                }
-                if limit.as_mut().poll(cx).is_ready()
-                    || parts.publisher.poll_forced_stop(cx).is_ready()
-                {
-                    return Poll::Ready(());
-                }
-                parts.publisher.set_polled(false);
-                Poll::Pending
-            })
-            .await;
+            poll_fn(|cx| poll_release(cx, &mut parts.publisher, release.as_mut(), limit.as_mut()))
+                .await;
         }
     }
+}
+
+/// Polls the request that stores the worker's place, until it ends, `limit` passes or the stop is
+/// forced. Reports the hand-off only in the first case.
+fn poll_release(
+    cx: &mut Context<'_>,
+    publisher: &mut Publisher,
+    release: Pin<&mut impl Future<Output = ()>>,
+    limit: Pin<&mut impl Future<Output = ()>>,
+) -> Poll<()> {
+    publisher.set_polled(true);
+    if release.poll(cx).is_ready() {
+        publisher.hand_off(HandOffRole::HandedOver);
+        return Poll::Ready(());
+    }
+    if limit.poll(cx).is_ready() || publisher.poll_forced_stop(cx).is_ready() {
+        return Poll::Ready(());
+    }
+    publisher.set_polled(false);
+    Poll::Pending
 }
 
 /// What has woken the driver.

@@ -157,7 +157,7 @@ impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
                 self.step(now, |worker| worker.handle_leave(now));
             }
             DriverEvent::Command(DriverCommand::Stop) => {
-                self.step(now, |worker| worker.handle_stop(now))
+                self.step(now, |worker| worker.handle_stop(now));
             }
             other => self.step(now, |worker| other.apply(now, worker)),
         }
