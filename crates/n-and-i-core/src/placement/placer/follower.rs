@@ -15,7 +15,7 @@ use alloc::collections::VecDeque;
 use alloc::string::ToString;
 use core::time::Duration;
 
-use crate::partitions::{PartitionSet, Proposal, Renewed, Terms};
+use crate::partitions::{PartitionSet, Phase, Proposal, Renewed, Terms};
 use crate::placement::diagnostic::{ByCount, Cause, Diagnostic};
 use crate::placement::header::{Header, Mode};
 use crate::placement::part::Part;
@@ -46,10 +46,13 @@ pub(super) struct Follower {
     renewed_at: Instant,
     /// For how long renewals have shown that the worker needs a plan, without one arriving.
     waited: Duration,
-    /// Whether the worker was a member at the latest renewal, and not a standby or leaving.
-    was_member: bool,
+    /// The worker's role at the latest renewal. It counts as a standby before the first.
+    phase: Phase,
     /// Whether the latest renewal made the worker a member.
     has_joined: bool,
+    /// Whether the stored part may be left over from before the worker was taken out of service. A
+    /// plan that drops a worker does not delete its part, so only the next plan tells.
+    may_have_leftover: bool,
     /// The stamp of the part that was last read.
     read_part: u64,
     /// The stamp of the part in the registry.
@@ -82,8 +85,9 @@ impl Follower {
             seen_at: Instant::ORIGIN,
             renewed_at: Instant::ORIGIN,
             waited: Duration::ZERO,
-            was_member: false,
+            phase: Phase::Standby,
             has_joined: false,
+            may_have_leftover: false,
             read_part: 0,
             stored_part: 0,
             part: None,
@@ -129,9 +133,16 @@ impl Follower {
         let step = now.saturating_duration_since(self.renewed_at).min(interval / 4);
         self.renewed_at = now;
         let is_new = self.observe(now, renewed);
+        if self.phase == Phase::Leaving {
+            // The worker is back in service. If the header has changed since it left, a plan has
+            // probably given its partitions to others.
+            self.may_have_leftover |= is_new;
+        } else if is_new && !self.header.is_taken {
+            self.may_have_leftover = false;
+        }
         let is_member = !renewed.waits;
-        self.has_joined = is_member && !self.was_member;
-        self.was_member = is_member;
+        self.has_joined = is_member && self.phase != Phase::Member;
+        self.phase = if is_member { Phase::Member } else { Phase::Standby };
         let is_planned = self.header.mode == Some(Mode::Planned);
         // A single partition cannot be balanced, so it needs no plan until its work fails.
         if self.terms.partitions == 1 && !is_failing && !is_planned && self.planned.is_none() {
@@ -152,8 +163,8 @@ impl Follower {
             // owns what. Keep the present set.
             return None;
         }
-        let lacks_plan =
-            self.header.mode.is_none() || (is_planned && is_member && self.part.is_none());
+        let lacks_part = self.part.is_none() || self.may_have_leftover;
+        let lacks_plan = self.header.mode.is_none() || (is_planned && is_member && lacks_part);
         let is_outdated = self.header.version != Some(version.to_string());
         // In a group that keeps changing, every plan is outdated at once. That is no reason to give
         // up as long as new plans arrive. A header that only takes the turn is no new plan.
@@ -248,7 +259,7 @@ impl Follower {
     /// The plan gives its partitions to others, so this empties the set that the worker asks for.
     /// If it is put back into service, it counts as having just joined.
     pub(super) fn handle_leaving(&mut self) {
-        self.was_member = false;
+        self.phase = Phase::Leaving;
         self.waited = Duration::ZERO;
         if self.planned.is_some() {
             self.planned = Some(PartitionSet::new());
@@ -269,6 +280,7 @@ impl Follower {
         self.stamp = stamp;
         self.seen_at = now;
         self.header = header;
+        self.may_have_leftover = false;
         if has_part {
             self.stored_part = stamp;
         }
@@ -294,10 +306,11 @@ impl Follower {
         self.part.as_ref()
     }
 
-    /// Adopts the part that was read, if it is current, and reports what changes.
+    /// Adopts the part that was read, if it is current and the worker is in service, and reports
+    /// what changes.
     fn follow(&mut self) {
         let is_current = self.header.mode == Some(Mode::Planned) && !self.must_read_part();
-        if !is_current {
+        if !is_current || self.phase == Phase::Leaving || self.may_have_leftover {
             return;
         }
         let Some(part) = self.part.take() else { return };

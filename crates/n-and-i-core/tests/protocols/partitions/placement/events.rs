@@ -186,6 +186,47 @@ fn a_drained_worker_gets_its_weighted_share_back_when_it_resumes() {
 }
 
 #[test]
+fn a_resumed_worker_reports_only_the_partitions_that_it_gets() {
+    let mut group = Group::new(vec![1.0; 60]).settle_seconds(&[2, 2, 1, 1], 100.0);
+    group.workers[0].machine.handle_drain(group.now);
+    group.run_seconds(10.0);
+    group.tally.diagnostics.clear();
+    group.workers[0].machine.handle_resume(group.now);
+    group.run_seconds(15.0);
+    let assigned = group.tally.diagnostics.iter().filter_map(|diagnostic| match diagnostic {
+        Diagnostic::Assigned { partitions, .. } => Some(partitions),
+        _ => None,
+    });
+    assert_eq!(assigned.collect::<Vec<_>>(), [&group.workers[0].owned]);
+}
+
+/// If no plan has dropped the worker, its part stays valid, and no new one is written.
+#[test]
+fn resuming_at_any_moment_of_a_drain_keeps_the_plan() {
+    let settled = Group::new(vec![1.0; 60]).settle_seconds(&[2, 2, 1, 1], 100.0);
+    for drained in [1, 4] {
+        for ticks in 0..100 {
+            let mut group = settled.clone();
+            for worker in &mut group.workers[..drained] {
+                worker.machine.handle_drain(group.now);
+            }
+            group.run_seconds(0.02 * f64::from(ticks));
+            for worker in &mut group.workers[..drained] {
+                worker.machine.handle_resume(group.now);
+            }
+            group.run_seconds(20.0);
+            group.assert_all_owned();
+            let by_count = |event: &Diagnostic| matches!(event, Diagnostic::SharesByCount(_));
+            assert!(
+                !group.tally.diagnostics.iter().any(by_count) && group.counts()[0] >= 18,
+                "{drained} drained for {ticks} ticks: {:?}",
+                group.counts()
+            );
+        }
+    }
+}
+
+#[test]
 fn resuming_after_a_long_drain_keeps_the_plan() {
     let mut group = Group::new(vec![1.0; 60]).settle_seconds(&[2, 2, 1, 1], 100.0);
     for _ in 0..3 {
