@@ -104,8 +104,7 @@ impl Failover<'_> {
     /// Starts a trial for each member whose work fails, if a healthier member has room for it.
     pub(super) fn start_evacuations(&mut self) {
         for member in 0..self.evidence.members.len() {
-            let health = &self.evidence.members[member];
-            if !health.needs_help() || self.incidents.trials.contains_key(&health.id) {
+            if !self.evidence.members[member].needs_help() {
                 continue;
             }
             let mut targets = self.evidence.healthier_than(member);
@@ -121,6 +120,11 @@ impl Failover<'_> {
                 !targets.is_empty() || (has_healthier && self.is_failing_below_share(member));
             if may_be_at_fault && misses == 0 {
                 self.draft.workers[member].is_closed = true;
+            }
+            // This comes after the closing. Balancing waits during a trial, but the partitions of a
+            // departed worker are still placed, and an open member would get its share of them.
+            if self.incidents.trials.contains_key(&self.evidence.members[member].id) {
+                continue;
             }
             // There is no healthier member, as in a shared outage, or none has room. Each plan
             // renews the wait below, so it counts from when a target appears.

@@ -39,6 +39,11 @@ impl Failover<'_> {
             if trial.is_probe {
                 self.retire_probes(suspect, &failed);
             }
+            // A trial that has lost all of its targets has no verdict. As a miss, it would clear the
+            // suspect of blame, which would then get a share of the departed workers' partitions.
+            if trial.size == 0 {
+                continue;
+            }
             if !trial.partitions.is_empty() && !self.has_ended(suspect, &mut trial) {
                 self.incidents.trials.insert(id, trial);
                 continue;
@@ -63,12 +68,15 @@ impl Failover<'_> {
     fn undo_failures(&mut self, trial: &mut Trial) -> PartitionSet {
         let mut failed = Vec::new();
         trial.partitions.retain(|&partition, home| {
-            // If the target has left without a successor, the partition can show nothing, and drops
-            // out of the trial without having passed. An index beyond the members is a place
+            // If the target has left without a successor, the partition can show nothing, and
+            // counts neither as passed nor as failed. An index beyond the members is a place
             // reserved for a successor.
             let members = self.evidence.members.len();
             let owner = self.draft.owner(partition).filter(|owner| *owner < members);
-            let Some(owner) = owner else { return false };
+            let Some(owner) = owner else {
+                trial.size = trial.size.saturating_sub(1);
+                return false;
+            };
             if !self.evidence.members[owner].unhealthy.contains(partition) {
                 return true;
             }

@@ -227,3 +227,24 @@ fn work_does_not_return_to_a_broken_worker_that_is_too_big_to_be_probed() {
     group.run_seconds(300.0);
     assert!(group.counts()[0] >= 17, "{:?}", group.counts());
 }
+
+#[test]
+fn a_broken_worker_gets_no_work_from_a_target_that_leaves_during_its_trial() {
+    for is_graceful in [true, false] {
+        let mut group = Group::new(vec![1.0; 48]).settle_seconds(&[1; 4], 100.0);
+        group.workers[0].broken = PartitionSet::all(48);
+        assert_eq!(next_change(&mut group).1, 11);
+        let target = group.counts().iter().position(|count| *count == 13).unwrap();
+        if is_graceful {
+            group.workers[target].is_leaving = true;
+            group.workers[target].machine.handle_leave(group.now);
+        } else {
+            group.workers.remove(target);
+        }
+        for second in 0..60 {
+            group.run_seconds(1.0);
+            assert!(group.counts()[0] <= 11, "{:?} after {second} s", group.counts());
+        }
+        assert_eq!(group.counts(), [0, 24, 24]);
+    }
+}
