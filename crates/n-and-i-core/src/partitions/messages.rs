@@ -183,7 +183,9 @@ pub enum Answer {
         #[doc(alias = "detects_data_loss")]
         is_sure: bool,
     },
-    /// The registry has already seen this request or a newer one from the worker.
+    /// The registry has already seen this request or a newer one from the worker. A
+    /// [`Table`](super::Table) also ignores a request in this way if its revision, or a token that
+    /// the table has not issued, exceeds 2^62.
     Stale,
     /// A conflicting group, with other parameters or another protocol, holds the name.
     #[doc(alias("conflict", "mismatch"))]

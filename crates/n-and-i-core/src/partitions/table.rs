@@ -34,6 +34,10 @@ pub use notes::Notes;
 pub use state::Table;
 pub use text::InvalidTable;
 
+/// The greatest fencing token or revision that the table adopts from a request. The table counts on
+/// from both, and this leaves more room for that than it can ever use.
+const MAX_ADOPTED: i64 = 1 << 62;
+
 impl Table {
     /// Applies a request to the stored table, and returns the answer.
     ///
@@ -73,7 +77,7 @@ impl Table {
     }
 
     /// Applies a request: creates the table if there is none, checks the terms, and serves the
-    /// caller.
+    /// caller. Ignores a request whose counters could overflow.
     fn apply(
         kept: &mut Option<Self>,
         terms: Terms,
@@ -81,6 +85,11 @@ impl Table {
         times: RequestTimes,
         server: Option<u128>,
     ) -> Answer {
+        // A token that the table has issued itself is valid, even beyond the limit.
+        let max_token = kept.as_ref().map_or(MAX_ADOPTED, |table| table.token.max(MAX_ADOPTED));
+        if request.token > max_token || request.revision > MAX_ADOPTED.cast_unsigned() {
+            return Answer::Stale;
+        }
         let terms = request.terms.unwrap_or(terms);
         let at = times.clock;
         let table = kept.get_or_insert_with(|| Self::start_era(terms, request, at, server, 0));

@@ -6,6 +6,7 @@ mod answers;
 mod balancing;
 mod broken;
 mod clockless;
+mod extremes;
 mod guard;
 mod machine;
 mod notes;

@@ -12,6 +12,7 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
+use super::MAX_ADOPTED;
 use super::state::{Table, WorkerRecord};
 use super::time::RequestTimes;
 use crate::partitions::messages::{Answer, Era, Request, Seen};
@@ -118,7 +119,7 @@ impl Table {
             server,
             answers: 0,
             watermark: 0,
-            token: token.max(request.token),
+            token: token.max(request.token.min(MAX_ADOPTED)),
             last_request: at,
             grace_until: ServerTime::default(),
             records: BTreeMap::new(),
