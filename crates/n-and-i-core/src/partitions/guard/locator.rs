@@ -71,6 +71,9 @@ impl Locator {
             // The old group may still run, but share by pairs or be unreachable. The old registry's
             // reply then names no owner, which is better than the new registry's wrong one.
             Occupant::Nobody if is_waiting => Location::Old,
+            // With guards, a reader that still waits believes the new registry too, because other
+            // new workers may have taken over already. If none has, as after data loss, the named
+            // worker checks its own lease and serves nothing.
             Occupant::Guards | Occupant::Nobody => Location::New,
         }
     }
