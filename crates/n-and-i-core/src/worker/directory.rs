@@ -214,7 +214,7 @@ impl Directory {
                 // The store may just have lost its data. The cached owners then keep working, so
                 // forget them only when their leases must have ended.
                 if !are_recent {
-                    self.owners = CachedOwners::default();
+                    self.owners = CachedOwners::without_group();
                 }
             }
             _ => return false,

@@ -63,7 +63,8 @@ pub(super) struct CachedOwners {
     /// The owner of each partition, or `None` if no other worker owns it. Empty before the first
     /// view, and if the group does not exist.
     by_partition: Vec<Option<Peer>>,
-    /// Whether the latest view showed no other worker that could take a partition.
+    /// Whether the latest view showed no other worker that could take a partition, or the group
+    /// does not exist.
     is_alone: bool,
     /// How many workers that view listed, including waiting and leaving ones. It tells how costly
     /// the view is to read.
@@ -71,6 +72,11 @@ pub(super) struct CachedOwners {
 }
 
 impl CachedOwners {
+    /// Returns the cache for a group that does not exist. It has no owners, and no successor.
+    pub(super) fn without_group() -> Self {
+        Self { is_alone: true, ..Self::default() }
+    }
+
     /// Returns the number of partitions of the cached group, or `None` if there is no group.
     pub(super) fn partition_count(&self) -> Option<u32> {
         u32::try_from(self.by_partition.len()).ok().filter(|&count| count > 0)

@@ -533,3 +533,19 @@ fn a_timer_that_fires_early_is_set_again() {
     worker.handle_timeout(just_before(deadline));
     assert!(matches!(outputs(&mut worker)[..], [Output::ScheduleAt(at)] if at == deadline));
 }
+
+#[test]
+fn the_last_worker_is_still_alone_when_the_store_has_deleted_its_group() {
+    let mut scene = Scene::with(1);
+    scene.workers[0].handle_leave(scene.now);
+    scene.workers[0].refresh_owners(scene.now);
+    scene.run(INTERVAL);
+    assert!(scene.workers[0].is_stopped() && scene.workers[0].is_alone());
+
+    scene.store = WithNotes::default();
+    scene.run(INTERVAL * 3);
+    let refreshes = scene.refreshes;
+    scene.workers[0].refresh_owners(scene.now);
+    scene.run(INTERVAL);
+    assert!(scene.refreshes > refreshes && scene.workers[0].is_alone());
+}
