@@ -34,7 +34,7 @@ mod streak;
 mod summary;
 
 pub(crate) use addresses::is_active_member;
-pub use addresses::{SharedAddress, UnreachableAddress, is_wildcard_address};
+pub use addresses::{SharedAddress, UnreachableAddress, is_wildcard_address, may_poll_eagerly};
 pub use diagnostic::{ByCount, Cause, Diagnostic};
 pub use load::Load;
 pub use note::Note;

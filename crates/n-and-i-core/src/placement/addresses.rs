@@ -4,7 +4,8 @@
 //! publishes about itself. A wrong address does not affect the leases, so the group looks healthy
 //! while requests fail. Three mistakes can be detected: an address that names no host, one that
 //! several workers publish, and one that other workers report as unreachable. `n-and-i inspect`
-//! reports all three.
+//! reports all three. An address also makes its worker poll faster, which the estimate of who is
+//! silent must allow for.
 //!
 //! The *view* is the registry's snapshot of the group. A *member* is a worker that shares the
 //! partitions, and is neither a standby nor leaving. A *silent* worker is overdue with its requests
@@ -16,6 +17,7 @@ use alloc::vec::Vec;
 use core::net::IpAddr;
 
 use super::note::Note;
+use super::part::Part;
 use crate::partitions::{Phase, View, WorkerView};
 
 /// Returns whether an address names no host, like `0.0.0.0:8080`, `:8080` or `http://[::]/`. A
@@ -111,6 +113,22 @@ impl<'a> UnreachableAddress<'a> {
 /// lead to it.
 pub(crate) fn is_active_member(worker: &WorkerView) -> bool {
     worker.phase == Phase::Member && !worker.is_silent
+}
+
+/// Returns whether a worker may have polled faster than usual within the last half interval. A
+/// member with an address does that while it waits for partitions, because requests wait too.
+#[doc(hidden)]
+pub fn may_poll_eagerly(view: &View, worker: &WorkerView) -> bool {
+    let lacks_partitions = match Part::decode(&worker.part.text, view.terms.partitions) {
+        Some(part) => !part.partitions.difference(&worker.partitions).is_empty(),
+        None => worker.target.is_none_or(|target| worker.partitions.len() < target),
+    };
+    // The fencing token is the time of the latest grant in milliseconds, when the wait has ended.
+    let since_grant = (view.at.as_micros() / 1_000).abs_diff(worker.token.unsigned_abs());
+    let has_just_waited = since_grant < u64::from(view.terms.interval_millis) / 2;
+    let has_address =
+        || worker.note.as_ref().is_some_and(|note| Note::decode(note.text()).address.is_some());
+    worker.phase == Phase::Member && (lacks_partitions || has_just_waited) && has_address()
 }
 
 /// Returns whether the worker has certainly run for [`SharedAddress::OVERLAP_INTERVALS`].

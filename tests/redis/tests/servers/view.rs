@@ -199,6 +199,32 @@ async fn a_member_that_misses_many_answers_is_silent() {
 }
 
 #[tokio::test]
+async fn the_eager_polls_of_a_worker_with_an_address_make_no_healthy_member_silent() {
+    let server = RedisServer::start();
+    let registry = RedisRegistry::from_client(server.client());
+    let mut workers = Workers::start(&server);
+    workers.send(1, Says::Stays);
+    publish(&registry, 1, "address=10.0.0.7:8080").await;
+    // A healthy member renews after at most 64 such polls.
+    for _ in 0..64 {
+        workers.send(1, Says::Stays);
+    }
+    assert!(!read(&registry).await.workers[0].is_silent);
+
+    // The polls still count right after the grant that ends them.
+    workers.request.returns = "0-5".parse().unwrap();
+    workers.send(0, Says::Stays);
+    workers.request.returns = "".parse().unwrap();
+    for is_silent in [false, true] {
+        for _ in 0..64 {
+            workers.send(1, Says::Stays);
+        }
+        let view = read(&registry).await;
+        assert_eq!((view.workers[0].is_silent, view.workers[1].partitions.len()), (is_silent, 6));
+    }
+}
+
+#[tokio::test]
 async fn a_group_with_pairs_is_listed_but_has_no_view_and_a_scratch_group_is_hidden() {
     let server = RedisServer::start();
     let registry = RedisRegistry::from_client(server.client());

@@ -13,6 +13,7 @@ use std::str::Lines;
 use n_and_i_core::partitions::{
     Era, Note, PartitionSet, Phase, Stamped, Terms, View, ViewVersion, WorkerView,
 };
+use n_and_i_core::placement::may_poll_eagerly;
 use n_and_i_core::{ServerTime, WorkerId};
 
 use crate::registry::wire::{Receipt, next, parse_stamped, parse_worker};
@@ -21,9 +22,13 @@ use crate::registry::wire::{Receipt, next, parse_stamped, parse_worker};
 /// times per interval, and the rest is a margin.
 const STABLE_REQUEST_RATE: u64 = 5;
 /// The assumed maximum of requests per interval from any other worker, such as one that waits for
-/// partitions. It usually polls 16 times per interval, and the rest is a margin. A worker with an
-/// address polls faster during a change, which can make healthy members look silent.
+/// partitions. It usually polls 16 times per interval, and the rest is a margin.
 const WAITING_REQUEST_RATE: u64 = 18;
+/// The same for a member with an address, which polls faster while it waits for partitions: up to
+/// 64 times between two renewals of a healthy member. With a lower figure, that member would look
+/// silent, and load balancing would pass it over. A whole interval's polls would be too high a
+/// figure, because the polls soon slow down, and a crash would then never show.
+const EAGER_REQUEST_RATE: u64 = 96;
 
 /// A partly read view. Its parsers return `None` for a malformed page.
 #[derive(Debug)]
@@ -98,9 +103,10 @@ impl Pages {
         // Put the later pages first, because both steps below keep the first appearance.
         records.reverse();
         records.retain(|record| listed.insert(record.worker.id));
-        let group_rate = records.iter().map(WorkerLine::request_rate).sum();
-        for mut record in records {
-            record.worker.is_silent = self.is_silent(&record, group_rate);
+        let rates: Vec<_> = records.iter().map(|record| record.request_rate(&self.view)).collect();
+        let group_rate: u64 = rates.iter().sum();
+        for (mut record, own_rate) in records.into_iter().zip(rates) {
+            record.worker.is_silent = self.is_silent(&record, group_rate - own_rate);
             self.view.workers.push(record.worker);
         }
         // The lists of unowned partitions come last, because they are from the first page.
@@ -111,20 +117,20 @@ impl Pages {
         self.view
     }
 
-    /// Estimates whether a worker has stopped sending requests. `group_rate` is the assumed maximum
-    /// of requests that all workers together send in an interval.
+    /// Estimates whether a worker has stopped sending requests. `others_rate` is the assumed
+    /// maximum of requests that the other workers together send in an interval.
     ///
     /// The table has no current time for a member's latest request, only the number of its latest
     /// answer. So the answers serve as a clock: a member is silent once the table has given more
     /// answers since then than the other workers can get in one interval.
-    fn is_silent(&self, record: &WorkerLine, group_rate: u64) -> bool {
+    fn is_silent(&self, record: &WorkerLine, others_rate: u64) -> bool {
         let view = &self.view;
         let phase = record.worker.phase;
         if phase == Phase::Standby {
             return view.is_overdue(phase, record.last_request);
         }
         let answers_per_interval = if view.detects_data_loss {
-            group_rate - record.request_rate()
+            others_rate
         } else {
             // A server that cannot detect data loss numbers its answers by its clock, in
             // microseconds.
@@ -161,7 +167,10 @@ impl WorkerLine {
 
     /// Returns the assumed maximum of this worker's requests per interval. It is higher unless the
     /// worker is a member with as many partitions as it should own.
-    fn request_rate(&self) -> u64 {
+    fn request_rate(&self, view: &View) -> u64 {
+        if may_poll_eagerly(view, &self.worker) {
+            return EAGER_REQUEST_RATE;
+        }
         let WorkerView { phase, target, partitions, .. } = &self.worker;
         let is_stable = *phase == Phase::Member && *target == Some(partitions.len());
         if is_stable { STABLE_REQUEST_RATE } else { WAITING_REQUEST_RATE }
