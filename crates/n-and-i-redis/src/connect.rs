@@ -6,7 +6,7 @@ use redis::{AsyncConnectionConfig, Client, ConnectionInfo, RedisResult};
 
 use crate::error::{self, ConnectError};
 use crate::locator::{self, ANY_KEY, Locator};
-use crate::time::{STEP_TIMEOUT, sleep};
+use crate::runtime::{STEP_TIMEOUT, sleep};
 
 /// The target of every event of n-and-i.
 const TARGET: &str = "n_and_i";

@@ -17,6 +17,7 @@ use redis::{AsyncConnectionConfig, Client, Cmd};
 
 use crate::error::NotOpened;
 use crate::locator::Locator;
+use crate::runtime::check_runtime;
 
 /// The lower bound of the connect timeout for one server.
 const MIN_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -101,20 +102,6 @@ pub(crate) fn from_client(client: Client) -> Open {
             }
         })
     })
-}
-
-/// Fails outside a Tokio runtime if redis-rs supports only Tokio, where it would panic.
-#[cfg_attr(feature = "smol", expect(clippy::unnecessary_wraps, reason = "smol runs anywhere"))]
-pub(crate) fn check_runtime() -> Result<(), redis::RedisError> {
-    #[cfg(not(feature = "smol"))]
-    if tokio::runtime::Handle::try_current().is_err() {
-        return Err(redis::RedisError::from((
-            redis::ErrorKind::InvalidClientConfig,
-            "no Tokio runtime is current",
-            "run the worker on Tokio, or enable the feature `smol` of n-and-i-redis".to_owned(),
-        )));
-    }
-    Ok(())
 }
 
 /// Opens connections to a cluster.

@@ -47,7 +47,7 @@ mod registry;
 #[cfg(any(feature = "tokio", feature = "smol"))]
 mod routes;
 #[cfg(any(feature = "tokio", feature = "smol"))]
-mod time;
+mod runtime;
 
 #[cfg(any(feature = "tokio", feature = "smol"))]
 pub use error::ConnectError;

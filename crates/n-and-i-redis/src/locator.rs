@@ -127,7 +127,7 @@ impl Locator {
     }
 
     fn check_runtime(&self) -> Result<(), ConnectError> {
-        crate::connection::check_runtime().map_err(|error| ConnectError::at(self, error))
+        crate::runtime::check_runtime().map_err(|error| ConnectError::at(self, error))
     }
 }
 

@@ -13,8 +13,7 @@ use n_and_i::placement::Streak;
 use n_and_i::{FailureReport, Handle, boot_time};
 use serde::{Deserialize, Serialize};
 
-use crate::exec::health::{Input, ProgramId};
-use crate::exec::readiness::SharedHealth;
+use crate::exec::health::{Input, ProgramId, SharedHealth};
 
 /// How many of the program's earlier crashes count against a partition that the worker has just
 /// been granted.

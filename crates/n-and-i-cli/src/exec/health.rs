@@ -19,6 +19,7 @@
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use n_and_i::Instant;
 use n_and_i::placement::{Failing, Streak};
@@ -39,6 +40,16 @@ pub(super) enum Input {
     Succeeded,
     /// The program will not run again.
     Removed,
+}
+
+/// The health of the worker's programs, shared by all that report to it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SharedHealth(Arc<Mutex<Health>>);
+
+impl SharedHealth {
+    pub(super) fn lock(&self) -> MutexGuard<'_, Health> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 #[derive(Debug, Default)]

@@ -11,7 +11,7 @@ use n_and_i::placement::{Failing, Summary};
 use n_and_i::{Group, Registry, WorkerId};
 use tokio::time::{sleep, timeout};
 
-use crate::exec::readiness::SharedHealth;
+use crate::exec::health::SharedHealth;
 
 /// How often the view is read, half an interval apart. One read is not enough: a rollout stops the
 /// failing worker just as this one starts, and the next owner takes a while to fail too. The reads

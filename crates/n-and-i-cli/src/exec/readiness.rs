@@ -9,7 +9,6 @@ use std::fs::{self, File};
 use std::future::pending;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use n_and_i::{Group, Handle, Registry, Status, boot_time};
@@ -17,7 +16,7 @@ use tokio::time::sleep;
 
 use crate::exec::Place;
 use crate::exec::credentials::check_credentials;
-use crate::exec::health::Health;
+use crate::exec::health::SharedHealth;
 use crate::exec::known_failures::read_known_failures;
 
 /// How often the status and the health are read.
@@ -31,16 +30,6 @@ pub(crate) struct Readiness {
     pub(super) health: SharedHealth,
     worker: OnceCell<Handle>,
     is_program_away: Cell<bool>,
-}
-
-/// The health of the worker's programs, shared by all that report to it.
-#[derive(Clone, Debug, Default)]
-pub(super) struct SharedHealth(Arc<Mutex<Health>>);
-
-impl SharedHealth {
-    pub(super) fn lock(&self) -> MutexGuard<'_, Health> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Readiness {

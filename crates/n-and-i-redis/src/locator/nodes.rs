@@ -18,7 +18,7 @@ use redis::{RedisResult, ServerErrorKind, Value, cmd, from_redis_value_ref};
 
 use super::{ANY_KEY, explain, open, optional, sibling};
 use crate::error::{self, ConnectError};
-use crate::time::{limited, timeout};
+use crate::runtime::{limited, timeout};
 
 /// How long the URL's node has before another node is asked too.
 const HEAD_START: Duration = Duration::from_millis(50);

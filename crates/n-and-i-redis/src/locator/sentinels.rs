@@ -19,7 +19,7 @@ use redis::{RedisConnectionInfo, RedisError, RedisResult, cmd};
 use super::sentinel_url::SentinelUrl;
 use super::{open, optional, sibling};
 use crate::error::{self, ConnectError};
-use crate::time::{limited, timeout};
+use crate::runtime::{limited, timeout};
 
 /// How long to wait for a further sentinel once there is a usable answer. It is short because a
 /// frozen sentinel adds it to every new connection, within the worker's timeout for one request.

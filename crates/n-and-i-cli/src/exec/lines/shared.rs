@@ -11,8 +11,8 @@ use super::machine::{Grant, Machine};
 use super::patience::Patience;
 use crate::exec::alarm::{earlier, kill_margin};
 use crate::exec::crashes::{Crashes, RunEvent};
+use crate::exec::health::SharedHealth;
 use crate::exec::load::LoadReports;
-use crate::exec::readiness::SharedHealth;
 
 /// The machine, shared by the partition tasks and the runner.
 pub(super) struct Shared {

@@ -1,4 +1,4 @@
-//! Timers on whichever runtime the features select.
+//! The runtime that the features select: a check that it is there, and its timers.
 
 use std::io;
 use std::pin::pin;
@@ -9,6 +9,20 @@ use redis::RedisResult;
 
 /// The limit for one step of finding a server. A worker's connection has no response timeout.
 pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Fails outside a Tokio runtime if redis-rs supports only Tokio, where it would panic.
+#[cfg_attr(feature = "smol", expect(clippy::unnecessary_wraps, reason = "smol runs anywhere"))]
+pub(crate) fn check_runtime() -> RedisResult<()> {
+    #[cfg(not(feature = "smol"))]
+    if tokio::runtime::Handle::try_current().is_err() {
+        return Err(redis::RedisError::from((
+            redis::ErrorKind::InvalidClientConfig,
+            "no Tokio runtime is current",
+            "run the worker on Tokio, or enable the feature `smol` of n-and-i-redis".to_owned(),
+        )));
+    }
+    Ok(())
+}
 
 pub(crate) async fn sleep(duration: Duration) {
     // smol's timer has its own thread, so it also works under Tokio.
