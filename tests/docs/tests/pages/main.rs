@@ -3,6 +3,7 @@
 mod address;
 #[cfg(feature = "alerts")]
 mod alerts;
+mod fencing;
 mod layouts;
 mod links;
 mod manifests;

@@ -8,7 +8,6 @@ mod deployments;
 mod devices;
 mod factories;
 mod failovers;
-mod fencing;
 mod interoperation;
 mod leases;
 mod log;
