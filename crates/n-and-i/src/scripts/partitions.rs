@@ -91,17 +91,35 @@ fn encode_terms(terms: Terms) -> String {
 /// Sends a request to the lease table.
 ///
 /// # Errors
-/// If the script failed, or the request was made for other terms than those of `group`.
+/// If the script failed, the request was made for other terms than those of `group`, or its fencing
+/// token is 2^53 or more.
 pub async fn lease(
     client: &mut impl Client,
     group: &Group,
     request: &Request,
 ) -> Result<Answer, RegistrationError> {
     wire::check_terms(group, request)?;
+    check_token(request.token)?;
     match run(client, &Call::lease(group, request)).await? {
         call::Answer::Text(text) => parse_lease(&text),
         call::Answer::Error(line) => Err(server_error(line)),
     }
+}
+
+/// Refuses a fencing token that the script cannot count on from.
+///
+/// Lua's numbers are doubles, for which `token + 1` equals `token` from 2^53 on. The table would
+/// adopt such a token, and then give it to every later owner. Tokens that Redis has issued are
+/// milliseconds and far lower, but a group that moves from a custom registry brings its own.
+fn check_token(token: i64) -> Result<(), RegistrationError> {
+    if token < 1 << f64::MANTISSA_DIGITS {
+        return Ok(());
+    }
+    let text = format!(
+        "the fencing token is {token}, must be below 2^53 on Redis: keep the group in a registry \
+         that can count this far, such as PostgreSQL"
+    );
+    Err(RegistrationError::Configuration(text.into()))
 }
 
 /// Parses the reply to [`Call::lease`].

@@ -54,6 +54,26 @@ async fn ask(
 }
 
 #[tokio::test]
+async fn a_token_that_the_script_cannot_raise_is_refused() {
+    let server = RedisServer::start();
+    let registry = RedisRegistry::from_client(server.client());
+    let group = group("tokens", Duration::from_secs(60), Some(12));
+    let with_token = |token| {
+        let mut request = partitions::Request::new(WorkerId::from_u128(1), Says::Stays);
+        request.token = token;
+        request
+    };
+
+    let error = registry.lease(&group, with_token(1 << 53)).await.unwrap_err();
+    assert!(matches!(error, RegistrationError::Configuration(_)), "{error}");
+    assert!(error.to_string().contains("token is 9007199254740992, must be below"), "{error}");
+    assert_eq!(server.command::<usize>(&["DBSIZE"]), 0);
+
+    let in_microseconds = 1_800_000_000_000_000;
+    registry.lease(&group, with_token(in_microseconds)).await.unwrap();
+}
+
+#[tokio::test]
 async fn what_belongs_to_others_is_left_alone() {
     let server = RedisServer::start();
     let registry = RedisRegistry::from_client(server.client());
