@@ -56,7 +56,8 @@ pub(crate) fn parse() -> (Task, u8) {
     }
 }
 
-/// Escapes the arguments that an error quotes, and hides a misplaced URL, which may hold a password.
+/// Escapes the arguments that an error quotes, and hides a misplaced URL, which may hold a
+/// password.
 fn redact(mut error: clap::Error) -> clap::Error {
     let context: Vec<_> = error.context().map(|(kind, value)| (kind, value.clone())).collect();
     for (kind, value) in context {
@@ -148,8 +149,9 @@ struct RegistryArguments {
 struct SharingArguments {
     /// Number of partitions; must be the same for all workers in the group
     ///
-    /// Each worker owns some partitions, and a rebalance pauses only those that move. Without this option the group
-    /// uses pairs: a worker owns the tasks with task % n == i, and a rebalance pauses all workers.
+    /// Each worker owns some partitions, and a rebalance pauses only those that move. Without this
+    /// option the group uses pairs: a worker owns the tasks with task % n == i, and a rebalance
+    /// pauses all workers.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..=i64::from(Config::MAX_PARTITIONS)))]
     partitions: Option<i32>,
 }
@@ -169,7 +171,8 @@ struct StoreArguments {
     /// Redis URL; defaults to 127.0.0.1:6379 [env: REDIS_URL]
     #[arg(long, value_name = "URL", value_hint = ValueHint::Url)]
     redis: Option<String>,
-    /// PostgreSQL URL, to use instead of Redis; only for groups with partitions [env: N_AND_I_POSTGRES_URL]
+    /// PostgreSQL URL, to use instead of Redis; only for groups with partitions [env:
+    /// N_AND_I_POSTGRES_URL]
     #[arg(long, value_name = "URL", value_hint = ValueHint::Url, conflicts_with = "redis")]
     postgres: Option<String>,
 }

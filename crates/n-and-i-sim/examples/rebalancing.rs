@@ -1,6 +1,6 @@
-//! Prints the cost of membership changes with pairs and with partitions as a Markdown table:
-//! `cargo run --release -p n-and-i-sim --example rebalancing`. The optional argument is the number of runs to
-//! average (default 20). Seeds start at 1.
+//! Prints the cost of membership changes with pairs and with partitions as a Markdown table: `cargo
+//! run --release -p n-and-i-sim --example rebalancing`. The optional argument is the number of runs
+//! to average (default 20). Seeds start at 1.
 
 use n_and_i_sim::{Faults, Outcome, Plan, Scenario};
 

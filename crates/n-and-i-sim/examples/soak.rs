@@ -1,7 +1,7 @@
-//! A long run over all faults, together and each alone, that counts what happened:
-//! `cargo run --release -p n-and-i-sim --example soak -- 100` for 100 million worker-intervals, half of
-//! them in groups that share by pairs and half in partitioned ones; `-- 100 partitions` for one way only.
-//! Ends with the seed and the trace of the first violation.
+//! A long run over all faults, together and each alone, that counts what happened: `cargo run
+//! --release -p n-and-i-sim --example soak -- 100` for 100 million worker-intervals, half of them
+//! in groups that share by pairs and half in partitioned ones; `-- 100 partitions` for one way
+//! only. Ends with the seed and the trace of the first violation.
 
 use std::collections::BTreeMap;
 use std::num::NonZero;
@@ -67,7 +67,8 @@ fn plan(partitions: Option<i32>) -> Vec<(String, Scenario, f64)> {
     let mut add = |name: &str, workers, faults: &Faults, peace, share| {
         let scenario = Scenario::new(workers, faults.clone()).with_intervals(INTERVALS);
         let mut scenario = scenario.with_weather(24, peace).with_partitions(partitions);
-        // With different gaps, two workers' turns can coincide, so that they swap indices. The guide to pairs says so.
+        // With different gaps, two workers' turns can coincide, so that they swap indices. The
+        // guide to pairs says so.
         if faults.mixed_gaps && partitions.is_none() {
             scenario = scenario.allow_unsettled();
         }

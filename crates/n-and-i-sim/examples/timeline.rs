@@ -1,8 +1,8 @@
 //! Draws what each worker of a simulated group does over time:
 //! `cargo run -p n-and-i-sim --example timeline -- docs/images/one-of-each.svg`.
 //!
-//! Above, each worker has a row of bars: the partitions that it owns, or why it owns none. Below is the
-//! share of the tasks that had an owner. For a picture of another group, change `scenario`.
+//! Above, each worker has a row of bars: the partitions that it owns, or why it owns none. Below is
+//! the share of the tasks that had an owner. For a picture of another group, change `scenario`.
 
 use std::error::Error;
 

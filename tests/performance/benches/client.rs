@@ -1,7 +1,9 @@
-//! What a worker costs the process that it is in, beside a task that only sends an `INCR` in each interval.
+//! What a worker costs the process that it is in, beside a task that only sends an `INCR` in each
+//! interval.
 //!
-//! `cargo bench -p n-and-i-performance --bench client` takes about four minutes. Each row is measured in a process of
-//! its own, with one thread and one connection. The memory of 100 workers is mostly that of the connection.
+//! `cargo bench -p n-and-i-performance --bench client` takes about four minutes. Each row is
+//! measured in a process of its own, with one thread and one connection. The memory of 100 workers
+//! is mostly that of the connection.
 
 use std::process::Command;
 use std::time::Duration;

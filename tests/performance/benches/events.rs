@@ -1,11 +1,12 @@
-//! What each event costs a group of ten workers, in seconds of the whole group's work that are lost.
+//! What each event costs a group of ten workers, in seconds of the whole group's work that are
+//! lost.
 //!
-//! `cargo bench -p n-and-i-performance --bench events` takes about six minutes. The workers are processes of their own,
-//! and share 256 tasks, in three groups: by pairs, by partition count and by load. All meet the same events.
-//! All runs five times as fast
-//! as with an interval of 5 seconds, and the figures are scaled to that. Only the work on a task, which takes 50 ms, and
-//! the start of a process take as long as ever. So on a busy machine Redis is away for longer than it should be: from 7.5
-//! seconds on, leases end.
+//! `cargo bench -p n-and-i-performance --bench events` takes about six minutes. The workers are
+//! processes of their own, and share 256 tasks, in three groups: by pairs, by partition count and
+//! by load. All meet the same events. All runs five times as fast as with an interval of 5 seconds,
+//! and the figures are scaled to that. Only the work on a task, which takes 50 ms, and the start of
+//! a process take as long as ever. So on a busy machine Redis is away for longer than it should be:
+//! from 7.5 seconds on, leases end.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
@@ -237,8 +238,8 @@ impl Group {
         work
     }
 
-    /// How long the workers that started in these windows had no task after they stood by for one and a half intervals,
-    /// in seconds.
+    /// How long the workers that started in these windows had no task after they stood by for one
+    /// and a half intervals, in seconds.
     fn delays(&self, windows: &[Window]) -> Vec<f64> {
         let standby = 3 * u64::try_from(INTERVAL.as_nanos()).expect("it is short") / 2;
         let first = self.processes().filter_map(|lines| {
@@ -274,7 +275,8 @@ fn moves(work: &[Vec<Job>], (from, until): Window) -> usize {
     successive.filter(|two| two[0].2 != two[1].2 && (from..until).contains(&two[1].0)).count()
 }
 
-/// A worker. It prints when it started, and then for each job from when to when it took, and the tasks.
+/// A worker. It prints when it started, and then for each job from when to when it took, and the
+/// tasks.
 async fn run(url: &str, sharing: &str) {
     let client = redis::Client::open(url).expect("a well-formed address");
     let registry = RedisRegistry::from_client(client);

@@ -1,4 +1,5 @@
-//! What asking a lease or looking up an owner costs, and how late a consumer learns that its lease is over.
+//! What asking a lease or looking up an owner costs, and how late a consumer learns that its lease
+//! is over.
 //!
 //! `cargo bench -p n-and-i-performance --bench latency` takes about a minute.
 

@@ -1,8 +1,8 @@
 //! What requests cost PostgreSQL, beside an `UPDATE` of one row.
 //!
-//! `cargo bench -p n-and-i-performance --bench postgres` takes about five minutes. With `-- requests`, `-- workers` or
-//! `-- growth` it measures only that. `HOURS=168` lets a group of 100 workers ask as often as in a week, instead of as in an
-//! hour.
+//! `cargo bench -p n-and-i-performance --bench postgres` takes about five minutes. With `--
+//! requests`, `-- workers` or `-- growth` it measures only that. `HOURS=168` lets a group of 100
+//! workers ask as often as in a week, instead of as in an hour.
 
 use std::env;
 use std::fs;

@@ -1,7 +1,8 @@
 //! What a join costs `run_each`, by the number of partitions.
 //!
-//! `cargo bench -p n-and-i-performance --bench rebalance` takes some seconds. Time is virtual, so all that is measured
-//! is computation: both workers, their drivers and the memory registry, on one thread.
+//! `cargo bench -p n-and-i-performance --bench rebalance` takes some seconds. Time is virtual, so
+//! all that is measured is computation: both workers, their drivers and the memory registry, on one
+//! thread.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
@@ -12,7 +13,8 @@ use n_and_i_tokio::{Tokio, discover_on};
 
 fn main() {
     println!("| partitions | a second worker joins | per partition |\n|---|---|---|");
-    // Up to 4,096 partitions, the workers' sets interleave. The ratio compares groups with contiguous runs.
+    // Up to 4,096 partitions, the workers' sets interleave. The ratio compares groups with
+    // contiguous runs.
     let costs = [4_096, 4_098, 8_192, 16_384, 32_768, 65_536].map(|partitions| {
         let runs = (0..5).map(|_| {
             let mut builder = tokio::runtime::Builder::new_current_thread();
@@ -33,7 +35,8 @@ fn main() {
     assert!(ratio < 4.0, "the cost is not proportional to the partitions");
 }
 
-/// Returns the real time from the start of a second worker until it works on half of the partitions.
+/// Returns the real time from the start of a second worker until it works on half of the
+/// partitions.
 async fn join(partitions: i32) -> Duration {
     let clock = Tokio::with_tokio_clock();
     let registry =

@@ -1,7 +1,8 @@
 //! What `run_tasks` costs, by the number of tasks in one worker.
 //!
-//! `cargo bench -p n-and-i-performance --bench tasks` takes some seconds. Time is virtual, so only computation is
-//! measured. Keys have 16 bytes, like UUIDs. Memory is the peak of the heap, including the task's own future and timer.
+//! `cargo bench -p n-and-i-performance --bench tasks` takes some seconds. Time is virtual, so only
+//! computation is measured. Keys have 16 bytes, like UUIDs. Memory is the peak of the heap,
+//! including the task's own future and timer.
 
 use std::cell::Cell;
 use std::future::poll_fn;

@@ -1,7 +1,7 @@
 //! How long a request waits in a planned change, on real processes and a real store.
 //!
-//! `cargo bench -p n-and-i-performance --bench waits` takes about 80 seconds. With
-//! `-- redis` or `-- postgres` it measures only that store. `WORKERS=20` sets the size of the groups.
+//! `cargo bench -p n-and-i-performance --bench waits` takes about 80 seconds. With `-- redis` or
+//! `-- postgres` it measures only that store. `WORKERS=20` sets the size of the groups.
 //!
 //! Each store has a group by count and one by load, with an interval of 5 seconds. A worker that
 //! loses a partition at once sends a request for it, to each process of its group in turn. That one
@@ -68,7 +68,8 @@ fn main() {
     }
 }
 
-/// Runs the two groups side by side. Their changes are out of step, so that they seldom compete for a core.
+/// Runs the two groups side by side. Their changes are out of step, so that they seldom compete for
+/// a core.
 fn measure(store: &str, url: &str, workers: usize) {
     thread::scope(|scope| {
         for sharing in ["count", "load"] {

@@ -1,4 +1,5 @@
-//! What the benchmarks in `benches` share. There is one for each part of `docs/reference/performance.md`.
+//! What the benchmarks in `benches` share. There is one for each part of
+//! `docs/reference/performance.md`.
 #![allow(clippy::missing_panics_doc, reason = "a benchmark wants to fail")]
 
 use n_and_i::partitions::{Answer, PartitionSet, Request, Says};
@@ -6,7 +7,8 @@ use n_and_i::scripts::{Call, parse_lease};
 use n_and_i::{Group, WorkerId};
 use redis::{Cmd, Connection};
 
-/// The requests of workers that share by partitions, without a clock and a driver: each is made when you say so.
+/// The requests of workers that share by partitions, without a clock and a driver: each is made
+/// when you say so.
 #[derive(Debug)]
 pub struct Requests {
     group: Group,
@@ -26,7 +28,8 @@ impl Requests {
         Self::claiming(group, workers, connection, |_| PartitionSet::new())
     }
 
-    /// So many workers that have joined after the server has lost its data, and claimed what they had.
+    /// So many workers that have joined after the server has lost its data, and claimed what they
+    /// had.
     pub fn claiming(
         group: &Group,
         workers: usize,
@@ -38,7 +41,8 @@ impl Requests {
             let request = Request::new(WorkerId::from_u128((number as u128) << 64), Says::Stays);
             requests.workers.push(Worker { latest: request, has: PartitionSet::new() });
         }
-        // The first hears of the era. All join before the partitions are free, so that none is moved.
+        // The first hears of the era. All join before the partitions are free, so that none is
+        // moved.
         requests.ask(0, connection, |_| {});
         let era = requests.workers[0].latest.era;
         for over in 0..2 {

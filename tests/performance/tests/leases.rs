@@ -1,4 +1,5 @@
-//! What groups that share by partitions may cost Redis, as far as that does not depend on the machine.
+//! What groups that share by partitions may cost Redis, as far as that does not depend on the
+//! machine.
 
 use std::time::Duration;
 

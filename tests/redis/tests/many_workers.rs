@@ -43,8 +43,8 @@ fn check<S: Sharing>(server: &RedisServer, group: &Group<S>) {
     assert!(server.calls("evalsha") >= 3 * workers() as u64);
 }
 
-/// Not all own at a time: on a busy computer neighbours, two milliseconds apart, change places, which
-/// costs both their leases.
+/// Not all own at a time: on a busy computer neighbours, two milliseconds apart, change places,
+/// which costs both their leases.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn workers_with_pairs_are_counted_once_and_come_to_own() {
     let server = RedisServer::start();

@@ -74,7 +74,8 @@ pub fn a_standby_joins_a_healthy_group_at_its_timeout<S: Store>() {
 pub fn a_cold_start_overloads_nobody<S: Store>() {
     for mut world in groups::<S>(6) {
         let mut workers = 1..;
-        // The time between two stops, and before the first start. The last pause lets the table expire.
+        // The time between two stops, and before the first start. The last pause lets the table
+        // expire.
         let cases = [(0, 4), (0, 2), (1, 4), (0, 20)];
         // Real stores are slow, so they run only the first.
         for (stagger, pause) in cases.into_iter().take(S::PHASES as usize) {

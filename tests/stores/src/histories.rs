@@ -5,8 +5,8 @@ use n_and_i_core::{ServerTime, WorkerId};
 
 use crate::world::{Faults, INTERVAL, Size, Store, World, seeds, terms};
 
-/// Runs small and large random groups under worker, network and server faults. `is_sure` decides per seed whether the
-/// server detects data loss.
+/// Runs small and large random groups under worker, network and server faults. `is_sure` decides
+/// per seed whether the server detects data loss.
 pub fn misbehave<S: Store>(runs: u64, intervals: u32, is_sure: impl Fn(u64) -> bool) {
     for seed in seeds(runs) {
         let messages = [4, 60][usize::try_from(seed % 2).unwrap()];
@@ -23,7 +23,8 @@ pub fn misbehave<S: Store>(runs: u64, intervals: u32, is_sure: impl Fn(u64) -> b
     }
 }
 
-/// A conflicting worker is refused until the group has been inactive for long enough, or all members have left.
+/// A conflicting worker is refused until the group has been inactive for long enough, or all
+/// members have left.
 pub fn change_terms<S: Store>() {
     let mut both = S::default();
     let terms = [12, 7].map(terms);
@@ -127,8 +128,8 @@ pub fn lose_scattered<S: Store>() {
     }
 }
 
-/// A worker claims partitions, is disconnected, and returns without them. Then the registry rolls back to the claim.
-/// It must detect the revision mismatch, or those partitions would stay unowned.
+/// A worker claims partitions, is disconnected, and returns without them. Then the registry rolls
+/// back to the claim. It must detect the revision mismatch, or those partitions would stay unowned.
 pub fn go_back_to_a_claim<S: Store>() {
     let mut both = S::default();
     let mut at = 1_800_000_000_000_000;
@@ -170,7 +171,8 @@ pub fn go_back_to_a_claim<S: Store>() {
     assert!(matches!(ask(&mut both, &mut second, second_server), Answer::NewEra { .. }));
 }
 
-/// Sets up two members, of which the first owns all twelve partitions. Returns that member's latest request.
+/// Sets up two members, of which the first owns all twelve partitions. Returns that member's latest
+/// request.
 pub fn owner_above_target(store: &mut impl Store, at: ServerTime) -> Request {
     let mut requests = [1, 2].map(|id| Request::new(WorkerId::from_u128(id << 64), Says::Stays));
     for worker in [0, 0, 1, 1, 0] {
@@ -185,7 +187,8 @@ pub fn owner_above_target(store: &mut impl Store, at: ServerTime) -> Request {
     requests[0].clone()
 }
 
-/// Assigns versions in the order in which workers first ask: three released ones, three current ones, and so on.
+/// Assigns versions in the order in which workers first ask: three released ones, three current
+/// ones, and so on.
 #[derive(Default)]
 pub struct Rollout(Vec<WorkerId>);
 
@@ -199,7 +202,8 @@ impl Rollout {
     }
 }
 
-/// A [`Rollout`] and its rollback idle and move exactly as many partitions as two rolling updates within one version.
+/// A [`Rollout`] and its rollback idle and move exactly as many partitions as two rolling updates
+/// within one version.
 pub fn upgrade_and_roll_back<S: Store>() {
     fn cost<S: Store>() -> (std::time::Duration, u32) {
         let mut world: World<S> = World::settled(Size { workers: 3, partitions: 12 });
@@ -215,7 +219,8 @@ pub fn upgrade_and_roll_back<S: Store>() {
     assert_eq!(cost::<S>(), (cost::<Option<Table>>().0, 24));
 }
 
-/// A current worker drains and resumes beside released ones, and is rolled back while it is drained.
+/// A current worker drains and resumes beside released ones, and is rolled back while it is
+/// drained.
 pub fn drain_during_a_rollout<S: Store>() {
     let mut world: World<S> = World::settled(Size { workers: 6, partitions: 60 });
     let mut step = |change: fn(&mut World<S>), owned: &[u32]| {
@@ -234,7 +239,8 @@ pub fn drain_during_a_rollout<S: Store>() {
     step(World::start, &[15; 4]);
 }
 
-/// The last member drains just after another one has shut down. It must learn that no one is left, so that it can resume.
+/// The last member drains just after another one has shut down. It must learn that no one is left,
+/// so that it can resume.
 pub fn drain_beside_a_vacancy<S: Store>() {
     let (mut store, at) = (S::default(), ServerTime::from_micros(1_800_000_000_000_000));
     let mut last = owner_above_target(&mut store, at);

@@ -1,8 +1,8 @@
 //! Tests that the core's reference table, the Redis script and the PostgreSQL function share.
 //!
-//! A store implements [`world::Store`]. It can then serve the random groups of [`world`], and run the tests of
-//! [`store_tests!`]. Those of [`arbitrary`] and [`histories`] are for a store that compares each of its answers with
-//! the reference table's.
+//! A store implements [`world::Store`]. It can then serve the random groups of [`world`], and run
+//! the tests of [`store_tests!`]. Those of [`arbitrary`] and [`histories`] are for a store that
+//! compares each of its answers with the reference table's.
 //!
 //! This crate depends only on the core, so it shares no mistake with the driver's test kit.
 #![allow(clippy::missing_panics_doc, reason = "a test wants to fail")]
@@ -20,7 +20,8 @@ pub mod world;
 
 pub use spread::{assert_skew_at_most, settle, together};
 
-/// Defines `store_tests!` from a list. The modules are private, so a test that the list lacks is reported as dead code.
+/// Defines `store_tests!` from a list. The modules are private, so a test that the list lacks is
+/// reported as dead code.
 macro_rules! list_tests {
     ($($module:ident { $($test:ident,)+ })+) => {
         #[doc(hidden)]
@@ -28,7 +29,8 @@ macro_rules! list_tests {
             $($(pub use crate::$module::$test;)+)+
         }
 
-        /// Defines the modules `events`, `scenarios` and `spread`, with their tests for the store of this name.
+        /// Defines the modules `events`, `scenarios` and `spread`, with their tests for the store
+        /// of this name.
         #[macro_export]
         macro_rules! store_tests {
             ($store:ident) => {

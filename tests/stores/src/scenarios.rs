@@ -139,7 +139,8 @@ pub fn a_rollback_does_not_prove_that_all_workers_left<S: Store>() {
     }
 }
 
-/// Returns a standby that was unreachable from before the only member left until after the vacancy closed.
+/// Returns a standby that was unreachable from before the only member left until after the vacancy
+/// closed.
 fn skipped_standby<S: Store>() -> (Scene<S>, Worker) {
     let (mut scene, mut owner) = Scene::<S>::with_owner(seconds(5));
     let mut standby = worker(2, seconds(5), Says::StandsBy);

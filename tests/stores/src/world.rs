@@ -41,10 +41,12 @@ pub trait Store: Default {
     /// Whether the store answers [view requests](Self::view).
     const HAS_VIEW: bool = false;
 
-    /// At how many phases of the renewal cycle each event is tried. Real servers are too slow for more than one.
+    /// At how many phases of the renewal cycle each event is tried. Real servers are too slow for
+    /// more than one.
     const PHASES: u32 = 1;
 
-    /// Answers a lease request at this time. `server` changes with a failover, and is `None` if that goes undetected.
+    /// Answers a lease request at this time. `server` changes with a failover, and is `None` if
+    /// that goes undetected.
     fn answer(
         &mut self,
         terms: Terms,
@@ -148,7 +150,8 @@ pub struct World<S: Store = Option<Table>> {
     /// The rule that is disabled.
     pub broken: Option<Broken>,
     partitions: u32,
-    /// Whether workers start on random terms. The registry then never loses a change of terms, which no rule could survive.
+    /// Whether workers start on random terms. The registry then never loses a change of terms,
+    /// which no rule could survive.
     mixes_terms: bool,
     /// Whether the faults include random plans, pins, drains and resumes.
     pub steers: bool,
@@ -158,7 +161,8 @@ pub struct World<S: Store = Option<Table>> {
     pub weights: &'static [u32],
     /// Whether workers run jobs under holds.
     has_jobs: bool,
-    /// Whether consumers drain at once. Otherwise they take up to two intervals, and may release the lower half first.
+    /// Whether consumers drain at once. Otherwise they take up to two intervals, and may release
+    /// the lower half first.
     pub drains_at_once: bool,
     /// The terms of every worker that ever started, and those of the latest era.
     terms: BTreeMap<usize, Terms>,
@@ -235,7 +239,8 @@ impl<S: Store> World<S> {
         }
     }
 
-    /// Runs workers on random terms under faults, then checks that those on the default terms take over.
+    /// Runs workers on random terms under faults, then checks that those on the default terms take
+    /// over.
     pub fn mix_terms(seed: u64, intervals: u32) {
         let messages = if seed.is_multiple_of(2) { 8 } else { 60 };
         let mut world = Self::new(seed, 5, Faults { messages, every: INTERVAL, is_sure: true });
@@ -349,7 +354,8 @@ impl<S: Store> World<S> {
         }
     }
 
-    /// Returns the processes that have not stopped. A stopped one stays in the world while its jobs may finish.
+    /// Returns the processes that have not stopped. A stopped one stays in the world while its jobs
+    /// may finish.
     fn running(&self) -> impl Iterator<Item = (usize, &Process)> {
         let all = self.processes.iter().map(|(worker, process)| (*worker, process));
         all.filter(|(_, process)| !process.machine().is_stopped())
@@ -393,7 +399,8 @@ impl<S: Store> World<S> {
         });
     }
 
-    /// Stores a command to drain or to resume, as an operator does. The registry ignores one for an unlisted worker.
+    /// Stores a command to drain or to resume, as an operator does. The registry ignores one for an
+    /// unlisted worker.
     pub fn command(&mut self, worker: usize, order: Order) {
         let drain = order == Order::Drain;
         let Some(View { era, command_stamp: expected, .. }) = self.view() else { return };

@@ -18,8 +18,8 @@ fn counts(processes: &[Process]) -> Vec<(usize, usize)> {
     processes.iter().map(count).collect()
 }
 
-/// Waits until each device has one connection, and every process its part. Two partitions more or less make no
-/// difference.
+/// Waits until each device has one connection, and every process its part. Two partitions more or
+/// less make no difference.
 fn settle(processes: &[Process]) {
     let part = DEVICES / processes.len();
     let few = 2 * DEVICES / 251;
@@ -106,7 +106,8 @@ fn restart_scale_and_update(
     kept_deadlines(processes)?;
     kept_deadlines(&group.gone)?;
     let twice = again.values().filter(|times| **times > 1).count();
-    // A replacement whose standby period ends before its predecessor has drained joins as an additional worker.
+    // A replacement whose standby period ends before its predecessor has drained joins as an
+    // additional worker.
     if twice > DEVICES / 20 {
         return Err(format!("{twice} connections were opened more than once"));
     }

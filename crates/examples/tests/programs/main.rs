@@ -1,4 +1,5 @@
-//! The examples as a user runs them: several processes, of which some are killed, stopped or suspended.
+//! The examples as a user runs them: several processes, of which some are killed, stopped or
+//! suspended.
 #![cfg(unix)]
 
 mod blocking_thread;

@@ -14,7 +14,8 @@ pub(super) struct Replica {
 impl Replica {
     /// Starts a replica, and waits until its health endpoint answers.
     ///
-    /// Its port goes to `ports`, to outlive it: a stale address must never lead to another test's process.
+    /// Its port goes to `ports`, to outlive it: a stale address must never lead to another test's
+    /// process.
     pub(super) fn start(command: &mut Command, ports: &mut Vec<Port>) -> Self {
         let port = Port::claim();
         let address = format!("127.0.0.1:{}", port.number());

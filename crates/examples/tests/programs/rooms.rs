@@ -1,4 +1,5 @@
-//! The rooms example on several processes, with Redis for the leases and PostgreSQL for the messages.
+//! The rooms example on several processes, with Redis for the leases and PostgreSQL for the
+//! messages.
 
 mod outages;
 mod writers;
@@ -60,7 +61,8 @@ fn scale_up(service: &mut Service, writers: &Writers) {
     writers.send_to(&service.replicas);
 }
 
-/// Drains the oldest replica, which keeps getting requests until it has no partitions. Then stops it.
+/// Drains the oldest replica, which keeps getting requests until it has no partitions. Then stops
+/// it.
 fn drain(service: &mut Service, writers: &Writers, meanwhile: impl FnOnce(&mut Service)) {
     let address = service.replicas[0].address.clone();
     assert_eq!(http::call(&address, "POST", "/drain", "").unwrap().status, 200);

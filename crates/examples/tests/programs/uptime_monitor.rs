@@ -1,4 +1,5 @@
-//! The uptime monitor on four processes, under 50 requests a second. `MONITORS` sets the number of monitors.
+//! The uptime monitor on four processes, under 50 requests a second. `MONITORS` sets the number of
+//! monitors.
 
 mod service;
 mod site;
@@ -22,7 +23,8 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_secs(5);
 const CRASH_RECOVERY: Duration = Duration::from_secs(13);
 
-/// Runs a scenario on a settled service. Whatever its result, no two replicas may have checked a monitor at once.
+/// Runs a scenario on a settled service. Whatever its result, no two replicas may have checked a
+/// monitor at once.
 fn run(claim: &str, scenario: impl Fn(&mut Service) -> Result<(), String>) {
     retry_after_stall(claim, INTERVAL, |_| {
         let mut service = Service::start();

@@ -1,4 +1,5 @@
-//! The wallet example on several processes, with Redis for the leases and PostgreSQL for the ledger.
+//! The wallet example on several processes, with Redis for the leases and PostgreSQL for the
+//! ledger.
 
 mod customers;
 

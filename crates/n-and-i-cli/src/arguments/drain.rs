@@ -11,8 +11,9 @@ use crate::inspect::trial_config;
 
 /// Move a running worker's partitions to the other workers
 ///
-/// The worker finishes its jobs and releases its partitions. It keeps running, and gets no partitions until it is resumed
-/// or restarted. The command waits until the partitions have new owners. The group must use partitions.
+/// The worker finishes its jobs and releases its partitions. It keeps running, and gets no
+/// partitions until it is resumed or restarted. The command waits until the partitions have new
+/// owners. The group must use partitions.
 #[derive(Debug, Args)]
 #[command(after_long_help = DRAIN)]
 pub(super) struct DrainArguments {

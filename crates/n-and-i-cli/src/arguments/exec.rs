@@ -17,13 +17,13 @@ use crate::exec::{Exec, Group, MOVED_FROM_URL, OldPlace, Place, Readiness, Resta
 
 /// Run a program as a worker, passing its assignment in environment variables
 ///
-/// Joins the group and runs the program while this worker holds a lease. On a rebalance, or if the server is
-/// unreachable, the program receives the stop signal. At the drain deadline, the program and its descendants are
-/// killed. No other worker takes over its tasks before it has exited or that deadline has passed. The program
-/// restarts with the next lease.
+/// Joins the group and runs the program while this worker holds a lease. On a rebalance, or if the
+/// server is unreachable, the program receives the stop signal. At the drain deadline, the program
+/// and its descendants are killed. No other worker takes over its tasks before it has exited or
+/// that deadline has passed. The program restarts with the next lease.
 ///
-/// SIGINT and SIGTERM drain the program in the same way, and then this process exits. If this process is killed,
-/// the program is killed immediately.
+/// SIGINT and SIGTERM drain the program in the same way, and then this process exits. If this
+/// process is killed, the program is killed immediately.
 #[derive(Debug, Args)]
 #[command(after_long_help = ENVIRONMENT)]
 #[expect(clippy::struct_excessive_bools, reason = "they are the flags of the command")]
@@ -39,9 +39,9 @@ pub(super) struct ExecArguments {
     stop_signal: (&'static str, Signal),
     /// Restart policy for a program that exits on its own
     ///
-    /// on-exit: restart after 0.2 s. The backoff doubles after each run shorter than 10 s, up to 30 s. never: leave
-    /// the group and exit with the program's exit code. With --each, the first program to exit determines the exit
-    /// code, and the others are stopped.
+    /// on-exit: restart after 0.2 s. The backoff doubles after each run shorter than 10 s, up to 30
+    /// s. never: leave the group and exit with the program's exit code. With --each, the first
+    /// program to exit determines the exit code, and the others are stopped.
     #[arg(long, value_name = "WHEN", default_value = "on-exit")]
     restart: Restart,
     #[command(flatten)]
@@ -52,14 +52,16 @@ pub(super) struct ExecArguments {
     sharing: SharingArguments,
     /// With --partitions, run one program for each partition that the worker owns
     ///
-    /// When a partition moves, only its program stops. Each partition costs two processes, the program and a
-    /// monitor, and a lone worker runs all of them. Use few partitions, such as 16.
+    /// When a partition moves, only its program stops. Each partition costs two processes, the
+    /// program and a monitor, and a lone worker runs all of them. Use few partitions, such as 16.
     #[arg(long)]
     each: bool,
-    /// With --partitions, keep one program running, and send it gained and lost partitions over a Unix socket
+    /// With --partitions, keep one program running, and send it gained and lost partitions over a
+    /// Unix socket
     ///
-    /// The program connects to the socket when it is able to work, and only then does the worker join
-    /// the group. The program acknowledges each lost partition, and is killed if an acknowledgement misses its deadline.
+    /// The program connects to the socket when it is able to work, and only then does the worker
+    /// join the group. The program acknowledges each lost partition, and is killed if an
+    /// acknowledgement misses its deadline.
     #[arg(long, requires = "partitions", conflicts_with_all = ["each", "json_lines"])]
     socket: bool,
     /// Like --socket, but over the program's standard input and output
@@ -69,13 +71,15 @@ pub(super) struct ExecArguments {
     json_lines: bool,
     /// Create this file once the worker has reached its store, for a readiness probe
     ///
-    /// With --socket, the program must have connected too. The file stays through outages. It is removed at the start,
-    /// at the exit, and from the program's third crash in a row until it has worked for a minute.
+    /// With --socket, the program must have connected too. The file stays through outages. It is
+    /// removed at the start, at the exit, and from the program's third crash in a row until it has
+    /// worked for a minute.
     #[arg(long, value_name = "PATH", value_hint = ValueHint::FilePath)]
     ready_file: Option<PathBuf>,
     /// With --partitions, the program's grace period when partitions move; defaults to 20s
     ///
-    /// Other workers wait up to this long. The grace period is shorter if the server is unreachable.
+    /// Other workers wait up to this long. The grace period is shorter if the server is
+    /// unreachable.
     #[arg(long, value_name = "DURATION", value_parser = duration, requires = "partitions")]
     time_to_finish: Option<Duration>,
     /// With --partitions, where the program takes requests, such as 10.0.0.7:8080
@@ -83,24 +87,28 @@ pub(super) struct ExecArguments {
     /// Owner lookups and inspect return this address. exec does not listen on it or connect to it.
     #[arg(long, value_hint = ValueHint::Other, requires = "partitions")]
     address: Option<String>,
-    /// With --partitions, whether to announce a shutdown to the other workers; defaults to true with --address
+    /// With --partitions, whether to announce a shutdown to the other workers; defaults to true
+    /// with --address
     ///
-    /// With true, the worker keeps working for a quarter of an interval, and the others then take its partitions almost
-    /// at once. With false, it releases them immediately, and they stay reserved for a successor for half an interval.
-    /// Use false in a Kubernetes stateful set.
+    /// With true, the worker keeps working for a quarter of an interval, and the others then take
+    /// its partitions almost at once. With false, it releases them immediately, and they stay
+    /// reserved for a successor for half an interval. Use false in a Kubernetes stateful set.
     #[arg(long, value_name = "BOOL", requires = "partitions")]
     announced_stop: Option<bool>,
-    /// With --partitions, place partitions by load and weight, and move them away from a program that keeps crashing
+    /// With --partitions, place partitions by load and weight, and move them away from a program
+    /// that keeps crashing
     ///
     /// The group shares by count until all its workers have this option or --weight.
     #[arg(long, requires = "partitions")]
     load_balancing: bool,
-    /// With --partitions, this worker's relative capacity, such as 2 for a double share; implies --load-balancing
+    /// With --partitions, this worker's relative capacity, such as 2 for a double share; implies
+    /// --load-balancing
     #[arg(long, value_hint = ValueHint::Other, allow_negative_numbers = true, requires = "partitions")]
     weight: Option<u32>,
     /// With --partitions, the most partitions that this worker takes
     ///
-    /// Partitions that nobody has room for stay unowned. Give all workers the same limit, or add --load-balancing.
+    /// Partitions that nobody has room for stay unowned. Give all workers the same limit, or add
+    /// --load-balancing.
     #[arg(long, value_name = "COUNT", value_hint = ValueHint::Other, allow_negative_numbers = true, requires = "partitions")]
     max_partitions: Option<u32>,
     #[command(flatten)]
@@ -116,8 +124,9 @@ pub(super) struct ExecArguments {
 struct MovedArguments {
     /// URL of the Redis or PostgreSQL that the group is migrating from
     ///
-    /// This worker owns nothing until the last worker of the old group is gone. Without this option, each task has
-    /// two owners during a migration. Once all workers run with it, deploy again without it.
+    /// This worker owns nothing until the last worker of the old group is gone. Without this
+    /// option, each task has two owners during a migration. Once all workers run with it, deploy
+    /// again without it.
     #[arg(long, value_name = "URL", value_hint = ValueHint::Url, env = MOVED_FROM_URL, hide_env_values = true)]
     moved_from: Option<String>,
     /// The group's name at the old location, if different

@@ -7,9 +7,9 @@ use crate::inspect::{Inspection, Listing, trial_config};
 
 /// Show the state of a group and check its server, without joining
 ///
-/// Reports whether work is being done, and the state of each worker. Also detects unsafe server settings and missing
-/// permissions by sending the same requests as a worker. In Redis, these use separate keys that expire within
-/// milliseconds. In PostgreSQL, they are rolled back.
+/// Reports whether work is being done, and the state of each worker. Also detects unsafe server
+/// settings and missing permissions by sending the same requests as a worker. In Redis, these use
+/// separate keys that expire within milliseconds. In PostgreSQL, they are rolled back.
 #[derive(Debug, Args)]
 #[command(after_long_help = MORE)]
 #[expect(clippy::struct_excessive_bools, reason = "they are the flags of the command")]
@@ -26,13 +26,14 @@ pub(super) struct InspectArguments {
     keys: KeyArguments,
     /// Expected number of partitions
     ///
-    /// Without this option, any number is accepted, and so are pairs. If the group does not exist yet, the server
-    /// is then checked for pairs.
+    /// Without this option, any number is accepted, and so are pairs. If the group does not exist
+    /// yet, the server is then checked for pairs.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..=65_536))]
     partitions: Option<i32>,
     /// Observe the group for this many intervals before reporting
     ///
-    /// Redis retains two or three intervals. Observe eight to distinguish flapping from a single rebalance.
+    /// Redis retains two or three intervals. Observe eight to distinguish flapping from a single
+    /// rebalance.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1000), conflicts_with = "watch")]
     intervals: Option<u32>,
     /// Print a line whenever the state or a finding changes, until SIGINT or SIGTERM
@@ -40,12 +41,13 @@ pub(super) struct InspectArguments {
     watch: bool,
     /// Print only the owner of this task, given by name, number or UUID
     ///
-    /// With partitions, an integer can be a task's number or its name, and the two may map to different partitions.
-    /// Both answers are then printed: the first applies if your workers use `owns(id)` or `id % partitions`, the
-    /// second if they use `owns_key(name)` or `partition_of(name)`.
+    /// With partitions, an integer can be a task's number or its name, and the two may map to
+    /// different partitions. Both answers are then printed: the first applies if your workers use
+    /// `owns(id)` or `id % partitions`, the second if they use `owns_key(name)` or
+    /// `partition_of(name)`.
     ///
-    /// A UUID gets two answers too: the first applies if your workers pass it as a string, the second if they pass a
-    /// `Uuid`, which is hashed as 16 bytes.
+    /// A UUID gets two answers too: the first applies if your workers pass it as a string, the
+    /// second if they pass a `Uuid`, which is hashed as 16 bytes.
     #[arg(long, value_name = "TASK", value_hint = ValueHint::Other, allow_negative_numbers = true, conflicts_with = "watch")]
     owner_of: Option<String>,
     /// Also list each worker's partitions, weight and load, and the partitions without an owner

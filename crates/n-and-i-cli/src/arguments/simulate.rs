@@ -47,7 +47,8 @@ pub(super) struct SimulateArguments {
     /// Interval length; a worker sends one request per interval, or four with partitions
     #[arg(long, value_name = "DURATION", value_delimiter = ',', default_value = "5s", value_parser = duration)]
     interval: Vec<Duration>,
-    /// Timing slack as a fraction of the interval, more than 0 and less than 0.5; partitions need none
+    /// Timing slack as a fraction of the interval, more than 0 and less than 0.5; partitions need
+    /// none
     #[arg(long, value_name = "FRACTION", value_delimiter = ',', default_value = "0.15", allow_negative_numbers = true, value_parser = number)]
     gap: Vec<f64>,
     /// Mean one-way network latency to Redis
@@ -55,26 +56,26 @@ pub(super) struct SimulateArguments {
     delay: Vec<Duration>,
     /// Scenario to simulate
     ///
-    /// storms: 24 intervals with faults alternate with 14 intervals of recovery. rolling-restart: workers are
-    /// replaced one at a time; see --lead. join-and-leave: workers alternately join and leave. one-of-each: one
-    /// worker joins, one is replaced, one crashes.
+    /// storms: 24 intervals with faults alternate with 14 intervals of recovery. rolling-restart:
+    /// workers are replaced one at a time; see --lead. join-and-leave: workers alternately join and
+    /// leave. one-of-each: one worker joins, one is replaced, one crashes.
     #[arg(long, value_name = "NAME", value_delimiter = ',', default_value = "storms", value_parser = one_of(SCENARIOS, scenario_name))]
     scenario: Vec<Option<Plan>>,
     /// Intervals from one planned change to the next, 0.1 to 1000000
     /// [default: 4, with one-of-each a quarter of --intervals]
     #[arg(long, value_name = "INTERVALS", value_delimiter = ',', allow_negative_numbers = true, value_parser = number)]
     every: Vec<f64>,
-    /// With rolling-restart, by how many intervals a new worker starts before the old one is told to stop
-    /// [default: 0]
+    /// With rolling-restart, by how many intervals a new worker starts before the old one is told
+    /// to stop [default: 0]
     ///
     /// If negative, the new worker starts that long after the old one has exited. From -10 to 10.
     #[arg(long, value_name = "INTERVALS", value_delimiter = ',', allow_negative_numbers = true, value_parser = number)]
     lead: Vec<f64>,
-    /// Faults to inject: all, none, or a comma-separated list such as crash=0.1,lost-reply [default: all, with
-    /// planned changes none]
+    /// Faults to inject: all, none, or a comma-separated list such as crash=0.1,lost-reply
+    /// [default: all, with planned changes none]
     ///
-    /// A fault without a rate uses its default, listed below. Entries after all override single rates, as in
-    /// all,flush=0. Repeat the option for several runs.
+    /// A fault without a rate uses its default, listed below. Entries after all override single
+    /// rates, as in all,flush=0. Repeat the option for several runs.
     #[arg(long, value_name = "LIST", value_parser = fault_list::parse)]
     faults: Vec<FaultList>,
     /// Number of partitions; 0 or omitted uses pairs (task % n == i)
@@ -82,8 +83,9 @@ pub(super) struct SimulateArguments {
     partitions: Vec<i32>,
     /// Instead of faults, replay this CSV file of load through the load balancer
     ///
-    /// The file has a header, a row per key, and a column per minute after the key. Reports the busiest worker's load
-    /// over the mean, and the moves per hour. --partitions defaults to 251, and each --seed hashes the keys anew.
+    /// The file has a header, a row per key, and a column per minute after the key. Reports the
+    /// busiest worker's load over the mean, and the moves per hour. --partitions defaults to 251,
+    /// and each --seed hashes the keys anew.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["intervals", "interval", "gap", "delay", "scenario", "every", "lead", "faults"])]
     pub(super) load: Option<PathBuf>,
     /// Random seed
@@ -180,7 +182,8 @@ impl SimulateArguments {
     }
 }
 
-/// Treats `rest` as a mixed-radix number, pops its lowest digit, and returns the value at that index.
+/// Treats `rest` as a mixed-radix number, pops its lowest digit, and returns the value at that
+/// index.
 fn pick<T: Clone>(rest: &mut usize, values: &[T]) -> Option<T> {
     let place = rest.checked_rem(values.len())?;
     *rest /= values.len();

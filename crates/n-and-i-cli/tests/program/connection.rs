@@ -1,4 +1,5 @@
-//! Reaching the store through routine events: rotated passwords, proxy outages and changes of a cluster.
+//! Reaching the store through routine events: rotated passwords, proxy outages and changes of a
+//! cluster.
 
 mod cluster;
 mod postgres;

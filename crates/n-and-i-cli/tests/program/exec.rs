@@ -70,7 +70,8 @@ fn the_program_has_arguments_environment_and_output_but_no_input() {
         first.contains("program starts when this worker has tasks group=\"x\" about=2s"),
         "{told}"
     );
-    // The only tolerated log lines are failed requests and expired leases, which a busy machine can cause.
+    // The only tolerated log lines are failed requests and expired leases, which a busy machine can
+    // cause.
     let is_late = |line: &str| {
         line.contains(" WARN n_and_i: lease expired ")
             || line.contains(" ERROR n_and_i: registration failed ")

@@ -41,7 +41,8 @@ fn look(url: &str, more: &[&str]) -> (Option<i32>, String) {
     (code, program.stdout().join("\n"))
 }
 
-/// Inspects the group x. Asserts that the exit code matches the findings and that each has a remedy.
+/// Inspects the group x. Asserts that the exit code matches the findings and that each has a
+/// remedy.
 fn report(url: &str, more: &[&str]) -> Value {
     let (code, line) = look(url, &[more, &["--json"]].concat());
     let report = json(&line);

@@ -1,5 +1,5 @@
-//! Programs that were written for `exec` of `869f397` and `e2be5b0` work under the current one, with
-//! the command lines of those releases.
+//! Programs that were written for `exec` of `869f397` and `e2be5b0` work under the current one,
+//! with the command lines of those releases.
 
 use std::collections::BTreeSet;
 use std::process::Command;

@@ -1,5 +1,5 @@
-//! Builds `no-std/` to show that the core needs neither the standard library nor an allocator. Two negative controls
-//! show that this build can fail.
+//! Builds `no-std/` to show that the core needs neither the standard library nor an allocator. Two
+//! negative controls show that this build can fail.
 
 // Miri starts no processes.
 #![cfg(not(miri))]

@@ -1,6 +1,6 @@
-//! Random groups that share by partitions, in which everything goes wrong: no partition ever has two owners, and all
-//! have one when the faults are over. `SEED=n` repeats a run, `SCALE=n` makes so many times as many, and `QUICK=1`
-//! a quarter.
+//! Random groups that share by partitions, in which everything goes wrong: no partition ever has
+//! two owners, and all have one when the faults are over. `SEED=n` repeats a run, `SCALE=n` makes
+//! so many times as many, and `QUICK=1` a quarter.
 
 mod answers;
 mod balancing;

@@ -1,7 +1,7 @@
 //! The rules of the protocol, a module for each: replies and times in, outputs out.
 //!
-//! The rules are stated and argued for in `docs/internals/pairs-protocol.md`. The worker under test and the
-//! way in which these tests speak of time are described in `support.rs`.
+//! The rules are stated and argued for in `docs/internals/pairs-protocol.md`. The worker under test
+//! and the way in which these tests speak of time are described in `support.rs`.
 
 mod support;
 

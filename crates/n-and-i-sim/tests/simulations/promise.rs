@@ -1,5 +1,5 @@
-//! The invariants hold under every fault, with pairs and with partitions. A failure prints its seed. `SEED=n`
-//! repeats it, and `SCALE=n` runs n times as many seeds (with `--release`).
+//! The invariants hold under every fault, with pairs and with partitions. A failure prints its
+//! seed. `SEED=n` repeats it, and `SCALE=n` runs n times as many seeds (with `--release`).
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ const WAYS: [Option<i32>; 3] = [None, Some(256), Some(4)];
 #[derive(Clone, Copy)]
 struct Seeds(u64);
 
-/// Runs some seeds in each way, or the seed in the environment. Returns the worker-intervals simulated. Workers that lease
-/// partitions make four requests per interval, and get fewer seeds.
+/// Runs some seeds in each way, or the seed in the environment. Returns the worker-intervals
+/// simulated. Workers that lease partitions make four requests per interval, and get fewer seeds.
 fn holds(scenario: &Scenario, Seeds(seeds): Seeds, what: &str) -> u64 {
     let seeds_of = |way: Option<i32>| if way.is_some() { seeds.div_ceil(4) } else { seeds };
     WAYS.map(|way| holds_in(way, scenario, Seeds(seeds_of(way)), what)).into_iter().sum()
@@ -83,8 +83,8 @@ fn each_fault_alone() {
         for workers in [1, 2, 5] {
             // Often enough that a storm meets several.
             let faults = Faults::none().with(fault, fault.usual_rate() * 4.0);
-            // Groups recover within five intervals, except after a backward clock step or while another interval's
-            // guard has yet to expire.
+            // Groups recover within five intervals, except after a backward clock step or while
+            // another interval's guard has yet to expire.
             let slow =
                 matches!(fault, Fault::ClockStep | Fault::OtherInterval | Fault::LostAfterRefusal);
             let peace = if slow { 20 } else { 9 };

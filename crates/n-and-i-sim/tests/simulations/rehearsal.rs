@@ -129,7 +129,8 @@ fn who_does_not_ask_is_found_out() {
     }
 }
 
-/// Work on one partition that takes up to an interval for each write, and writes while it may finish.
+/// Work on one partition that takes up to an interval for each write, and writes while it may
+/// finish.
 async fn watch(partition: Partition, time: Time, writers: Rc<RefCell<Writers>>) {
     let task = u64::try_from(partition.number()).unwrap();
     let waits = task.is_multiple_of(2);

@@ -1,5 +1,5 @@
-//! Server clock slew, as during an NTP correction. A [`Scenario`](n_and_i_sim::Scenario) drifts only the workers'
-//! clocks, so this test builds its own small pairs group.
+//! Server clock slew, as during an NTP correction. A [`Scenario`](n_and_i_sim::Scenario) drifts
+//! only the workers' clocks, so this test builds its own small pairs group.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,8 @@ const TASKS: usize = 6;
 /// How many milliseconds the group has to settle, and for how many it is watched then.
 const TIMES: [usize; 2] = [50_000, 250_000];
 
-/// Returns the total ownership time in milliseconds when the server's clock advances by `micros` per millisecond.
+/// Returns the total ownership time in milliseconds when the server's clock advances by `micros`
+/// per millisecond.
 fn owned(micros: u64) -> usize {
     let timing = Timing::new(Duration::from_secs(5), Timing::DEFAULT_GAP).unwrap();
     let mut workers =

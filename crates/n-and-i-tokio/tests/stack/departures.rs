@@ -28,7 +28,8 @@ struct Pauses {
 }
 
 impl Group {
-    /// Returns five settled workers. `phase` shifts their renewals against each other and against the change.
+    /// Returns five settled workers. `phase` shifts their renewals against each other and against
+    /// the change.
     async fn settled(config: Config<Partitions>, phase: u8) -> Self {
         let mut group =
             Self { server: Server::new(), config, workers: Vec::new(), pauses: Arc::default() };

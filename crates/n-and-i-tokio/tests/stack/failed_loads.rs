@@ -52,7 +52,8 @@ impl Deployment {
         self.service.join_with(self.registry.clone(), worker, self.config.clone(), self.period)
     }
 
-    /// Returns the failing partitions, and asserts that the statuses and the registry agree on them.
+    /// Returns the failing partitions, and asserts that the statuses and the registry agree on
+    /// them.
     async fn failing(&self) -> Vec<i32> {
         let mut listed: Vec<_> = self.workers.iter().flat_map(failing).collect();
         listed.sort_unstable();

@@ -14,8 +14,8 @@ fn at_interval_seconds(seconds: u64) -> Config<Partitions> {
     Config::new("feeds", Duration::from_secs(seconds)).unwrap().with_partitions(12).unwrap()
 }
 
-/// Replaces the last working member of a group with two drained workers. Its successor must take over within `seconds`.
-/// Returns the drained workers and the successor.
+/// Replaces the last working member of a group with two drained workers. Its successor must take
+/// over within `seconds`. Returns the drained workers and the successor.
 async fn replace_within_seconds<S: Send + 'static>(
     seconds: f64,
     ledger: &Ledger,
@@ -100,7 +100,8 @@ async fn stays_in_a_group_that_nobody_else_wants() {
     assert_eq!(kept.status().state, WorkerState::Drained);
 }
 
-/// Returns a drained worker, and its successor with another partition count, which has taken the name.
+/// Returns a drained worker, and its successor with another partition count, which has taken the
+/// name.
 async fn superseded(old: impl Registry, new: impl Registry, ledger: &Ledger) -> [Handle; 2] {
     let kept = work(join(old, partitions(12)), 1, ledger);
     pass(20.0).await;

@@ -26,7 +26,8 @@ pub(crate) fn work<S: Send + 'static>(peers: Peers<S>, worker: usize, ledger: &L
     handle
 }
 
-/// Moves a group of two workers, and rolls the move back. The new workers must take over within `seconds`.
+/// Moves a group of two workers, and rolls the move back. The new workers must take over within
+/// `seconds`.
 async fn moves_within_seconds<O: Send + 'static, N: Send + 'static>(
     seconds: f64,
     old: impl Fn() -> Peers<O>,

@@ -23,7 +23,8 @@ enum Sharing {
 const SHARINGS: [Sharing; 4] =
     [Sharing::Clones, Sharing::Reference, Sharing::SpawnedReference, Sharing::Arc];
 
-/// A worker with two tasks for each partition: one with short jobs, and one whose jobs take `job` seconds.
+/// A worker with two tasks for each partition: one with short jobs, and one whose jobs take `job`
+/// seconds.
 #[derive(Clone)]
 struct Worker {
     number: usize,
@@ -176,7 +177,8 @@ async fn the_drain_window_of_a_partition_ignores_other_partitions() {
 #[tokio::test(start_paused = true)]
 async fn the_loop_yields_while_many_partitions_start_and_end() {
     let server = Server::new();
-    // How many partitions have started or ended in one poll of the loop: in this one, at most, and in all.
+    // How many partitions have started or ended in one poll of the loop: in this one, at most, and
+    // in all.
     let [events, most, total] = [(); 3].map(|()| Arc::new(AtomicUsize::new(0)));
     let counted = Arc::clone(&events);
     let mut run =

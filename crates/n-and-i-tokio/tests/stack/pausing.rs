@@ -59,7 +59,8 @@ async fn only_pause(
         () => {
             async move |lease| {
                 starts.add(true);
-                // Bounded, so that a loop that cannot be cancelled fails the test instead of hanging it.
+                // Bounded, so that a loop that cannot be cancelled fails the test instead of
+                // hanging it.
                 while late.add(!lease.may_finish()) < 100 {
                     draining.add(!lease.is_live());
                     blocking_job().await;

@@ -151,7 +151,8 @@ async fn a_successor_plans_at_once_even_if_a_renewal_is_nearly_due() {
     assert_eq!(successor.handle().status().partitions.len(), 4);
 }
 
-/// Partition 0 has nine tasks, and the other three have three each. The tasks in `failing` fail on worker 0.
+/// Partition 0 has nine tasks, and the other three have three each. The tasks in `failing` fail on
+/// worker 0.
 async fn run_tasks(registry: &Link, failing: std::ops::Range<i32>) -> Vec<Handle> {
     let start = |worker| {
         let peers = join(registry.clone(), partitions(4).with_load_balancing());

@@ -11,7 +11,8 @@ use n_and_i_test_support::{Link, Server};
 
 use crate::fleet::Fleet;
 
-/// Once outdated, it behaves like `PostgresRegistry` on the schema of release 601fc46, and counts requests.
+/// Once outdated, it behaves like `PostgresRegistry` on the schema of release 601fc46, and counts
+/// requests.
 struct Store {
     inner: Link,
     is_outdated: AtomicBool,

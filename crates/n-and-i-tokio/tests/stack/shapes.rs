@@ -43,7 +43,8 @@ enum Rival {
     Absent,
 }
 
-/// The work starts at 10.2 s, and is cut off at 22 s. Returns how often it started, and who serves in the end.
+/// The work starts at 10.2 s, and is cut off at 22 s. Returns how often it started, and who serves
+/// in the end.
 async fn cut_off<F: Future<Output = ()> + Send + 'static>(
     rival: Rival,
     work: fn(Partition, Ledger) -> F,
@@ -232,7 +233,8 @@ async fn work_may_borrow_and_need_not_be_sync() {
     });
 }
 
-/// Returns for how many tenths of a second both workers own task 0, if the newcomer asks first after a clock step.
+/// Returns for how many tenths of a second both workers own task 0, if the newcomer asks first
+/// after a clock step.
 async fn overlap_after_a_clock_step<O, N>(old: Config<O>, new: Config<N>) -> usize {
     let server = Server::new();
     let mut first = join(server.registry(), old);
@@ -263,7 +265,8 @@ async fn a_clock_step_and_a_newcomer_with_partitions() {
     assert_eq!(overlap_after_a_clock_step(old, new).await, 0);
 }
 
-/// The allocator gives the `live()` futures of both tasks the same address. The padding keeps other allocations out.
+/// The allocator gives the `live()` futures of both tasks the same address. The padding keeps other
+/// allocations out.
 #[tokio::test(start_paused = true)]
 async fn two_tasks_share_a_handle_and_box_each_call() {
     async fn boxed_jobs_of_seconds(seconds: f64, p: Arc<Partition>, ledger: Option<Ledger>) {

@@ -140,7 +140,8 @@ fn increment(shard: &Shard<u64>) -> Result<u64, ShardError> {
     })
 }
 
-/// Increments every partition's counter in a loop, with slow handlers. Returns when `replicas` is emptied.
+/// Increments every partition's counter in a loop, with slow handlers. Returns when `replicas` is
+/// emptied.
 async fn write_until_stopped(replicas: Arc<Mutex<Vec<Shards<u64>>>>, partition: i32) -> u64 {
     let mut acknowledged = 0;
     loop {

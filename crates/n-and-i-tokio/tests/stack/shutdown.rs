@@ -7,7 +7,8 @@ use n_and_i_tokio::{Config, Handle, TestRegistry};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-/// Returns how many of four partitions a successor has five seconds after `stop`. Each job takes a second.
+/// Returns how many of four partitions a successor has five seconds after `stop`. Each job takes a
+/// second.
 async fn handed_over(stop: impl FnOnce(&Handle, oneshot::Sender<()>)) -> usize {
     let (registry, config) = (TestRegistry::new(), Config::partitioned("feeds", 4).unwrap());
     let (signal, signalled) = oneshot::channel();

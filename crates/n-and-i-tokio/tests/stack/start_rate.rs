@@ -9,7 +9,8 @@ use n_and_i_test_support::{Job, Ledger, Server};
 use n_and_i_tokio::{Handle, TaskSource};
 use tokio::time::Instant;
 
-/// A server from which each task restores its state. It refuses more than 110 attempts within a second.
+/// A server from which each task restores its state. It refuses more than 110 attempts within a
+/// second.
 #[derive(Default)]
 struct Backend {
     attempts: Vec<Instant>,

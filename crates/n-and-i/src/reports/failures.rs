@@ -1,8 +1,8 @@
 //! The record of a worker's failing work.
 //!
-//! Whoever retries some work keeps a [`FailureStreak`], which owns one record here and removes it when
-//! dropped. So a failure cannot outlive its task. The worker's status lists the records, and load
-//! balancing uses them to decide whether a partition should move.
+//! Whoever retries some work keeps a [`FailureStreak`], which owns one record here and removes it
+//! when dropped. So a failure cannot outlive its task. The worker's status lists the records, and
+//! load balancing uses them to decide whether a partition should move.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

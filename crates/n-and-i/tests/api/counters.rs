@@ -1,4 +1,5 @@
-//! The reference store of groups that share by pairs: what is lost, what expires, and what is carried on.
+//! The reference store of groups that share by pairs: what is lost, what expires, and what is
+//! carried on.
 //!
 //! Times (`at`) are seconds on the clock of the server.
 
@@ -192,7 +193,8 @@ fn a_group_is_expired_once_its_last_key_is() {
 #[derive(Clone, Copy)]
 struct ServerId(u128);
 
-/// Sends the request of a worker that shares by partitions at a shorter interval. Returns whether it was refused.
+/// Sends the request of a worker that shares by partitions at a shorter interval. Returns whether
+/// it was refused.
 fn is_refused(
     store: &mut Store,
     at: u64,

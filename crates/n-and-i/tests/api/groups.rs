@@ -59,7 +59,8 @@ fn each_task_has_one_owner_in_both_ways_to_share() {
     assert_eq!((least(&pairs), least(&partitions)), (Some(0), Some(9)));
 }
 
-/// Lets so many intervals pass. Returns what each worker was told meanwhile: its partitions, or why it has none.
+/// Lets so many intervals pass. Returns what each worker was told meanwhile: its partitions, or why
+/// it has none.
 fn told_in_intervals(group: &mut Workers<Partitions>, intervals: u32) -> Vec<Vec<String>> {
     let mut told = vec![Vec::new(); group.peers.len()];
     for _ in 0..20 * intervals {
@@ -138,7 +139,8 @@ fn twenty_that_join_at_once_settle_within_four_intervals() {
     for newcomer in &mut expected[5..] {
         newcomer.insert(0, "idle (starting)".to_owned());
     }
-    // Whoever was there keeps its index. Five of the others stood by first, since so many could leave.
+    // Whoever was there keeps its index. Five of the others stood by first, since so many could
+    // leave.
     let mut told = told_in_intervals(&mut group, 4);
     told[5..].sort();
     expected[5..].sort();

@@ -52,7 +52,8 @@ impl<S: std::fmt::Debug> Update<S> {
         }
     }
 
-    /// What the one that stands by was told, if anything. The others must not have been told anything.
+    /// What the one that stands by was told, if anything. The others must not have been told
+    /// anything.
     fn successor_owns(&mut self) -> Option<String> {
         let [first, third, successor] = &mut self.group.peers[..] else { panic!("three are left") };
         assert!(poll_change(first).is_pending() && poll_change(third).is_pending(), "they notice");
@@ -149,7 +150,8 @@ fn the_worker_that_has_waited_longest_takes_the_place() {
 fn a_successor_that_came_after_the_place_was_left_may_not_know_the_clock() {
     let mut update = Update::begin(config());
     change(&mut update.leaver);
-    // The worker that has waited longest vanishes, so the next one gets the place only when it asks again.
+    // The worker that has waited longest vanishes, so the next one gets the place only when it asks
+    // again.
     let _vanished = (update.group.drivers.pop(), update.group.peers.pop());
     while !update.has_left {
         let _ = poll_change(&mut update.leaver);

@@ -1,9 +1,9 @@
 //! Every client on every runtime, held to the same faults on real Redis servers.
 //!
-//! A [`Subject`] is a client on a runtime, a [`Row`] a fault with what is expected of whoever meets it.
-//! Each row is run by a subject of each column, once with [single calls](probe) and once with a [group of
-//! workers](workers), and each such run is a test of its own, named after both. `README.md`
-//! is made from the same expectations.
+//! A [`Subject`] is a client on a runtime, a [`Row`] a fault with what is expected of whoever meets
+//! it. Each row is run by a subject of each column, once with [single calls](probe) and once with a
+//! [group of workers](workers), and each such run is a test of its own, named after both.
+//! `README.md` is made from the same expectations.
 
 mod endpoint;
 mod executor;
@@ -59,10 +59,12 @@ fn main() {
     libtest_mimic::run(&arguments, trials).exit();
 }
 
-/// Replaces this process by one with an empty system trust store. The TLS rows bring their own authority.
+/// Replaces this process by one with an empty system trust store. The TLS rows bring their own
+/// authority.
 ///
-/// redis-rs parses the whole store for each TLS connection, and blocks its executor meanwhile. All tests on smol and
-/// async-std share smol's single thread, so they would lose leases without a stall of the machine.
+/// redis-rs parses the whole store for each TLS connection, and blocks its executor meanwhile. All
+/// tests on smol and async-std share smol's single thread, so they would lose leases without a
+/// stall of the machine.
 fn restart_without_system_certificates() {
     const EMPTY: &str = "/dev/null";
     if env::var_os("SSL_CERT_FILE").is_some_and(|file| file == EMPTY) {

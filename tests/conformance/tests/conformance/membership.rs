@@ -11,7 +11,8 @@ use crate::registry::AnyRegistry;
 use crate::subject::{Client, Subject};
 use crate::workers::join_one;
 
-/// What happens, one after the other: its name, and what it is. After each, those who are there own everything.
+/// What happens, one after the other: its name, and what it is. After each, those who are there own
+/// everything.
 pub(crate) const CHANGES: [(&str, &str); 5] = [
     ("settle", "three workers start"),
     ("join", "a fourth starts"),
@@ -119,8 +120,8 @@ pub(crate) fn alone<S: Sharing>(config: &Config<S>, subject: &Subject) -> Result
     Ok(())
 }
 
-/// Workers of all these subjects are one group: it settles and stays exclusive through a join, a crash
-/// and a restart of the server.
+/// Workers of all these subjects are one group: it settles and stays exclusive through a join, a
+/// crash and a restart of the server.
 pub(crate) fn together<S: Sharing>(config: &Config<S>, subjects: &[Subject]) {
     let mut site = OneServer::new(&[]);
     let mut group = Group::new(config, subjects, Some(&site));

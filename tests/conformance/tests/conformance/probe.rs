@@ -128,8 +128,8 @@ struct Time {
 }
 
 impl Time {
-    /// None if leases do not tell it. How long the answer took is missing in every limit, so a machine that is busy is
-    /// asked again.
+    /// None if leases do not tell it. How long the answer took is missing in every limit, so a
+    /// machine that is busy is asked again.
     fn read(
         registry: &AnyRegistry,
         group: &Group,

@@ -42,10 +42,11 @@ pub(crate) struct Row<S> {
 /// What is expected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Expected {
-    /// What becomes of the first call that is made while the server is broken, and how many registrations all
-    /// calls together come to by the server's own count. Any of these.
+    /// What becomes of the first call that is made while the server is broken, and how many
+    /// registrations all calls together come to by the server's own count. Any of these.
     pub(crate) outcomes: &'static [(Class, u32)],
-    /// Whether it may be fewer: the server may notice that a client is gone before it executes what that has sent.
+    /// Whether it may be fewer: the server may notice that a client is gone before it executes what
+    /// that has sent.
     pub(crate) at_most: bool,
     /// What becomes of the leases of a settled group.
     pub(crate) leases: Leases,
@@ -90,7 +91,8 @@ pub(crate) struct Deviation {
 
 /// The interval of groups, unless a row says otherwise.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// The shortest interval where leases must be kept. They have to outlast a reconnect, which fred delays by up to 200 ms.
+/// The shortest interval where leases must be kept. They have to outlast a reconnect, which fred
+/// delays by up to 200 ms.
 pub(crate) const KEPT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How many intervals faults last at least, unless a row says otherwise.
@@ -129,8 +131,8 @@ impl<S> Row<S> {
         Self { calls, ..self }
     }
 
-    /// With calls that do not tell when they will be given up, as of a worker that does not know the server's
-    /// time yet.
+    /// With calls that do not tell when they will be given up, as of a worker that does not know
+    /// the server's time yet.
     pub(crate) fn unlimited(self) -> Self {
         Self { limited: false, ..self }
     }

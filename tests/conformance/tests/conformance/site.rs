@@ -9,8 +9,8 @@ use redis::{FromRedisValue, Value};
 
 use crate::endpoint::Endpoint;
 
-/// What a row breaks and repairs: one server, or several that are one to their clients. All are stopped when it is
-/// dropped.
+/// What a row breaks and repairs: one server, or several that are one to their clients. All are
+/// stopped when it is dropped.
 pub(crate) trait Site {
     /// Where clients find it.
     fn endpoint(&self) -> &Endpoint;
@@ -24,8 +24,9 @@ pub(crate) trait Site {
     /// The servers' clock: seconds and microseconds, as TIME gives them.
     fn time(&mut self) -> (u64, u64);
 
-    /// How many registrations of the group its intervals have, as far as those who count them remember. None if
-    /// they do not answer. Requests for leases are not counted by interval, so all are in interval 0.
+    /// How many registrations of the group its intervals have, as far as those who count them
+    /// remember. None if they do not answer. Requests for leases are not counted by interval, so
+    /// all are in interval 0.
     fn counters(&mut self) -> Vec<(u64, u32)>;
 
     /// The number of the group's present interval.

@@ -86,8 +86,8 @@ const fn column(name: &'static str, subjects: &'static [Subject]) -> Column {
     Column { name, subjects }
 }
 
-/// Those that talk to a single server. What a client and a runtime make of a fault does not depend on how the
-/// group shares, so one of each client stands for all with partitions.
+/// Those that talk to a single server. What a client and a runtime make of a fault does not depend
+/// on how the group shares, so one of each client stands for all with partitions.
 pub(crate) const OF_ONE_SERVER: [Column; 4] = [
     column(
         "redis-rs",

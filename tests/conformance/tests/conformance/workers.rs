@@ -15,8 +15,9 @@ use crate::subject::{PARTITIONS, Subject};
 
 /// How many workers a group has.
 pub(crate) const WORKERS: usize = 2;
-/// The most intervals from the repair until the group has settled. Generous, because reconnect delays and failovers do
-/// not scale with the interval. The strict limits are asserted in virtual time.
+/// The most intervals from the repair until the group has settled. Generous, because reconnect
+/// delays and failovers do not scale with the interval. The strict limits are asserted in virtual
+/// time.
 pub(crate) const RECOVERY_LIMIT: u64 = 20;
 
 /// Breaks and repairs the server of a group and holds what becomes of it against what is expected.

@@ -26,7 +26,8 @@ async fn owned(peers: &mut Peers) -> Lease {
     }
 }
 
-/// Two real owners of one task, one after the other. The first is late, as if its process had been suspended.
+/// Two real owners of one task, one after the other. The first is late, as if its process had been
+/// suspended.
 #[tokio::test]
 async fn a_table_refuses_a_late_writer() {
     let [prepare, claim, mark] = statements();

@@ -1,4 +1,5 @@
-//! Others compute who owns what from the vectors in `docs/internals/layouts.md`: the library agrees with them.
+//! Others compute who owns what from the vectors in `docs/internals/layouts.md`: the library agrees
+//! with them.
 
 use std::time::Duration;
 

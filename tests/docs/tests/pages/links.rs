@@ -1,4 +1,5 @@
-//! Every link within the repository's pages leads to a file that is there, and to a heading that is in it.
+//! Every link within the repository's pages leads to a file that is there, and to a heading that is
+//! in it.
 
 use std::collections::BTreeSet;
 use std::fs;

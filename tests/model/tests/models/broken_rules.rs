@@ -144,7 +144,8 @@ fn a_place_is_left_when_all_work_is_finished() {
     missed(one_hand_off(), BrokenRule::UndrainedPlace, LeaseModel::DRAINED);
 }
 
-/// A worker joins, and then another one stands by. A worker that leaves may just have got its lease.
+/// A worker joins, and then another one stands by. A worker that leaves may just have got its
+/// lease.
 #[test]
 fn a_successor_has_a_greater_token() {
     let setup = Setup { running: 1, starts: 2, intervals: 5, starts_every: 500, ..one_hand_off() };

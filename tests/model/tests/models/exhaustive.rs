@@ -1,5 +1,6 @@
-//! Every state of small groups with a few faults, which share by pairs or by partitions. `MODEL=large`
-//! walks through larger ones, which wants `--release`. With `--nocapture` the numbers of states are printed.
+//! Every state of small groups with a few faults, which share by pairs or by partitions.
+//! `MODEL=large` walks through larger ones, which wants `--release`. With `--nocapture` the numbers
+//! of states are printed.
 
 use n_and_i_model::{Fault, PARTITIONS, Setup, check};
 
@@ -15,8 +16,8 @@ struct MinStates {
     partitions: usize,
 }
 
-/// At least this many states for each way of sharing: fewer would mean that something is not tried any
-/// more.
+/// At least this many states for each way of sharing: fewer would mean that something is not tried
+/// any more.
 fn check_at_least(MinStates { pairs, partitions }: MinStates, setup: &Setup) {
     assert!(check(setup.clone()) >= pairs);
     assert!(check(Setup { partitions: Some(PARTITIONS), ..setup.clone() }) >= partitions);

@@ -1,4 +1,5 @@
-//! Every state of small groups that lease partitions. `MODEL=large` walks through larger ones, which wants `--release`.
+//! Every state of small groups that lease partitions. `MODEL=large` walks through larger ones,
+//! which wants `--release`.
 
 use n_and_i_model::{LeasedPartitions, check_leases};
 

@@ -1,4 +1,5 @@
-//! Steps of the server's clock that a slow answer hides, in groups too large to be searched to the end.
+//! Steps of the server's clock that a slow answer hides, in groups too large to be searched to the
+//! end.
 
 use n_and_i_model::{Action, Fate, Fault, LeaseModel, ServerFault, Setup};
 use stateright::{Expectation, Model};
@@ -6,7 +7,8 @@ use stateright::{Expectation, Model};
 /// When the group has settled, in milliseconds.
 const SETTLED: u64 = 5_000;
 
-/// Does what is planned from so many milliseconds on. All else takes its normal course. Nothing may break.
+/// Does what is planned from so many milliseconds on. All else takes its normal course. Nothing may
+/// break.
 fn follow(setup: Setup, plan: &[(u64, Action)]) {
     let (model, mut plan) = (LeaseModel { setup }, plan.iter().peekable());
     let mut world = model.init_states().remove(0);
@@ -60,7 +62,8 @@ fn of_a_registration() {
     }
 }
 
-/// One crashes. Another one is told to leave, which it announces late. The clock leaps, and a successor takes its place.
+/// One crashes. Another one is told to leave, which it announces late. The clock leaps, and a
+/// successor takes its place.
 #[test]
 fn of_a_worker_that_leaves() {
     for count in [4, 8] {

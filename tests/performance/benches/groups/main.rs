@@ -1,7 +1,7 @@
 //! How large a group can be for every worker to own, by interval and delay, in the simulator.
 //!
-//! `cargo bench -p n-and-i-performance --bench groups` takes up to an hour, most of it for partitions. It
-//! also draws `docs/images/group-size.svg`.
+//! `cargo bench -p n-and-i-performance --bench groups` takes up to an hour, most of it for
+//! partitions. It also draws `docs/images/group-size.svg`.
 
 mod plot;
 
@@ -56,8 +56,8 @@ fn main() {
     plot::draw(path, &cells).expect("the file can be written");
 }
 
-/// The largest group for which that is enough, to some 2 %: the size is doubled, and what lies between is
-/// halved.
+/// The largest group for which that is enough, to some 2 %: the size is doubled, and what lies
+/// between is halved.
 fn largest(
     sharing: &str,
     interval: Duration,

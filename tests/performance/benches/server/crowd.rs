@@ -15,7 +15,8 @@ const PARTITIONS: i32 = 4_096;
 const INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) fn measure() {
-    // In a group that begins, the partitions are without an owner for a little more than two intervals.
+    // In a group that begins, the partitions are without an owner for a little more than two
+    // intervals.
     for (present, limit) in [(10, 2.0), (0, 2.6)] {
         let server = RedisServer::start();
         let runtime = tokio::runtime::Runtime::new().expect("a runtime");

@@ -66,7 +66,8 @@ pub(crate) fn measure() {
     }
 }
 
-/// So many workers, and no partition is beside another of its worker. After hundreds of changes, many are like that.
+/// So many workers, and no partition is beside another of its worker. After hundreds of changes,
+/// many are like that.
 fn scattered(group: &Group, workers: usize, connection: &mut Connection) -> Requests {
     Requests::claiming(group, workers, connection, |worker| {
         (0..=u16::MAX).filter(|partition| usize::from(*partition) % workers == worker).collect()

@@ -1,7 +1,7 @@
 //! What requests cost Redis, beside an `INCR`.
 //!
-//! `cargo bench -p n-and-i-performance --bench server` takes about seven minutes. With `-- renewals`, `-- released`,
-//! `-- longest`, `-- crowd` or `-- rollout` it measures only that.
+//! `cargo bench -p n-and-i-performance --bench server` takes about seven minutes. With
+//! `-- renewals`, `-- released`, `-- longest`, `-- crowd` or `-- rollout` it measures only that.
 
 mod crowd;
 mod longest;

@@ -26,7 +26,8 @@ pub(crate) fn measure() {
     }
 }
 
-/// Runs both scripts in turn on one group. Returns each round's CPU microseconds per renewal, the released script's first.
+/// Runs both scripts in turn on one group. Returns each round's CPU microseconds per renewal, the
+/// released script's first.
 fn alternate(size: u16) -> [[f64; 2]; ROUNDS] {
     let server = RedisServer::start();
     let mut connection = server.client().get_connection().expect("a running server");

@@ -10,8 +10,8 @@ use gungraun::{
 };
 use n_and_i_performance_core::Cycle;
 
-/// The limits are what Rust 1.95 needs on x86-64, plus 10 %. If another compiler needs more, set them to its counts
-/// plus 10 %.
+/// The limits are what Rust 1.95 needs on x86-64, plus 10 %. If another compiler needs more, set
+/// them to its counts plus 10 %.
 fn at_most(instructions: u64) -> LibraryBenchmarkConfig {
     let mut callgrind = Callgrind::with_args(["cache-sim=no"]);
     callgrind.hard_limits([(EventKind::Ir, instructions)]);

@@ -55,7 +55,8 @@ impl Service {
         self.group.join(registry, &self.config);
     }
 
-    /// Waits until all workers have asked again since now, and the partitions of each are known to be its own.
+    /// Waits until all workers have asked again since now, and the partitions of each are known to
+    /// be its own.
     async fn recovers(&self) {
         let reached =
             "SELECT (count(*) = 1 AND bool_and(calm IS NOT NULL))::text FROM n_and_i.groups_1";
@@ -81,7 +82,8 @@ impl Service {
         answers.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap()
     }
 
-    /// Fails if a worker has paused. Panics if the database was never away for long enough to explain that.
+    /// Fails if a worker has paused. Panics if the database was never away for long enough to
+    /// explain that.
     fn went_on(&self) -> Result<(), String> {
         let silence = self.silence();
         println!("the database was away for {silence:?} at most");
@@ -132,7 +134,8 @@ async fn the_server_restarts_in_order() {
         service.server.restart();
         service.recovers().await;
         service.went_on()?;
-        // The tables are still there, but the server cannot be sure of that: the next change begins a new era.
+        // The tables are still there, but the server cannot be sure of that: the next change begins
+        // a new era.
         let era = "SELECT era FROM n_and_i.groups_1";
         let before = ask(&service.pool, era).await;
         service.join().await;

@@ -1,5 +1,5 @@
-//! The function in the database and the table in plain Rust: the same answers to the same requests at the same times,
-//! while workers, messages and the server misbehave.
+//! The function in the database and the table in plain Rust: the same answers to the same requests
+//! at the same times, while workers, messages and the server misbehave.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -125,7 +125,8 @@ impl<const MIXED: bool> Both<MIXED> {
             (ViewReply::View(rust), ViewReply::View(sql)) => {
                 self.versions.translate(&mut rust.version, sql.version);
                 for worker in rust.workers.iter_mut().chain(&mut sql.workers) {
-                    // The reference stores no names. A leaving worker's target is unused: only the SQL resets it.
+                    // The reference stores no names. A leaving worker's target is unused: only the
+                    // SQL resets it.
                     worker.name = None;
                     worker.target.take_if(|_| worker.phase == Phase::Leaving);
                 }

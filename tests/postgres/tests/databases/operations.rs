@@ -124,7 +124,8 @@ async fn workers_that_share_silent_connections_keep_their_leases() {
     .await;
 }
 
-/// Transaction 32,768 starts a page of the commit log, so it writes WAL although the tables are unlogged.
+/// Transaction 32,768 starts a page of the commit log, so it writes WAL although the tables are
+/// unlogged.
 #[tokio::test]
 async fn an_absent_synchronous_standby_blocks_nothing_even_on_the_released_schema() {
     retry_after_stall_async("commits wait for no standby", INTERVAL, async |interval| {

@@ -111,7 +111,8 @@ async fn many_that_start_at_once_create_the_tables_once() {
     }
 }
 
-/// Some databases have other defaults for transactions. Isolation is overridden, and a role can opt out of read-only.
+/// Some databases have other defaults for transactions. Isolation is overridden, and a role can opt
+/// out of read-only.
 #[tokio::test]
 async fn defaults_for_transactions_do_not_matter() {
     let database = Database::new().await;

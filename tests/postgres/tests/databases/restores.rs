@@ -61,7 +61,8 @@ impl Site {
         execute(&self.pool, &format!("{drop_columns}; {drop_routines}; {RELEASED_SCHEMA}")).await;
     }
 
-    /// Sends a worker's next request to a group that never expires during a test, and applies the answer.
+    /// Sends a worker's next request to a group that never expires during a test, and applies the
+    /// answer.
     async fn send(&self, request: &mut Request) -> Answer {
         let config = Config::new("manual", 1000 * INTERVAL).unwrap().with_partitions(12).unwrap();
         request.number += 1;

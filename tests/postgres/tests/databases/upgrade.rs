@@ -29,7 +29,8 @@ pub(crate) async fn database_with(schema: &str) -> (Database, PgPool) {
     (database, pool)
 }
 
-/// Returns a digest of one catalog column over all functions, except two that only older releases install.
+/// Returns a digest of one catalog column over all functions, except two that only older releases
+/// install.
 async fn functions(pool: &PgPool, column: &str) -> String {
     let sql = format!(
         "SELECT md5(string_agg({column}::text, '' ORDER BY proname)) FROM pg_proc
@@ -66,7 +67,8 @@ async fn current_and_newer_functions_are_left_alone() {
     }
 }
 
-/// `pg_restore --clean` of an older dump drops only the objects that the dump knows, without `CASCADE`.
+/// `pg_restore --clean` of an older dump drops only the objects that the dump knows, without
+/// `CASCADE`.
 #[tokio::test]
 async fn added_functions_do_not_depend_on_the_tables() {
     let (_database, pool) = database_with(PostgresRegistry::SCHEMA).await;
@@ -75,7 +77,8 @@ async fn added_functions_do_not_depend_on_the_tables() {
     sqlx::raw_sql(clean).execute(&pool).await.expect("no signature names a row type");
 }
 
-/// A released worker refuses to start if it finds another `groups_N`, and reinstalls its SQL if its probe fails.
+/// A released worker refuses to start if it finds another `groups_N`, and reinstalls its SQL if its
+/// probe fails.
 #[tokio::test]
 async fn the_startup_checks_of_a_released_worker_pass_after_an_upgrade() {
     let (_database, pool) = database_with(RELEASED_SCHEMA).await;

@@ -13,7 +13,8 @@ use crate::Database;
 
 const LIMIT: Duration = Duration::from_mins(1);
 
-/// Starts a server that accepts only TLS. The directory has its `server.pem` and an unrelated `other.pem`.
+/// Starts a server that accepts only TLS. The directory has its `server.pem` and an unrelated
+/// `other.pem`.
 pub(crate) fn tls_only_server() -> (PostgresServer, TempDir) {
     let directory = tempfile::tempdir().unwrap();
     let certify = || rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();

@@ -1,5 +1,5 @@
-//! Views and notes in operation: upgrades, rights, restores and connections. `leases` compares their content with the
-//! reference.
+//! Views and notes in operation: upgrades, rights, restores and connections. `leases` compares
+//! their content with the reference.
 
 use std::time::Duration;
 
@@ -47,7 +47,8 @@ impl Owner {
         renewed
     }
 
-    /// Renews with the statement of release 601fc46, and checks that the reply has that release's format.
+    /// Renews with the statement of release 601fc46, and checks that the reply has that release's
+    /// format.
     async fn renew_as_released(&mut self, pool: &PgPool) {
         self.request.number += 1;
         let Request { worker, number, era, revision, .. } = self.request;
@@ -97,7 +98,8 @@ impl Owner {
     }
 }
 
-/// Returns a released schema, its owner's pool, and the pool of a user with the grants of that release.
+/// Returns a released schema, its owner's pool, and the pool of a user with the grants of that
+/// release.
 pub(crate) async fn released_database() -> (Database, PgPool, PgPool) {
     let (database, admin) = database_with(RELEASED_SCHEMA).await;
     let (user, pool) = database.user().await;

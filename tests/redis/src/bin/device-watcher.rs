@@ -52,7 +52,8 @@ async fn poll(device: u32, partition: &Partition) {
     for _ in 0..=device % 30 {
         sleep(STEP).await;
         let now = boot_time();
-        // Only a fencing token stops a process that froze past its lease. Otherwise the library must cancel the poll.
+        // Only a fencing token stops a process that froze past its lease. Otherwise the library
+        // must cancel the poll.
         let has_stalled = now.saturating_duration_since(poll.until) > 5 * STEP;
         if has_stalled && !partition.may_finish() {
             return;

@@ -1,8 +1,9 @@
 //! A thread that asks its lease all the time whether it is live, to be suspended from outside.
 //!
 //! `lease-witness URL NAME`: prints `owned TOKEN` when handed a lease, and `NANOS live` or
-//! `NANOS dead` about every millisecond: what the lease said after the clock read `NANOS`.
-//! Runs until it gets SIGTERM or SIGINT. `lease-witness URL NAME stubborn` then prints `draining` and goes on.
+//! `NANOS dead` about every millisecond: what the lease said after the clock read `NANOS`. Runs
+//! until it gets SIGTERM or SIGINT. `lease-witness URL NAME stubborn` then prints `draining` and
+//! goes on.
 
 use std::error::Error;
 use std::sync::mpsc;

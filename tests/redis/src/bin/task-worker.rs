@@ -1,8 +1,9 @@
 //! A worker that works on every task it owns, all the time, and says when.
 //!
-//! `task-worker URL NAME MILLIS PARTITIONS`: prints `worked BEGIN END TOKEN TASK...` for each job that it has
-//! finished, in nanoseconds of the clock that all processes share. There are 60 tasks, and it may own none of them.
-//! With 0 partitions the group shares by pairs. Events go to standard error. Ends on SIGTERM.
+//! `task-worker URL NAME MILLIS PARTITIONS`: prints `worked BEGIN END TOKEN TASK...` for each job
+//! that it has finished, in nanoseconds of the clock that all processes share. There are 60 tasks,
+//! and it may own none of them. With 0 partitions the group shares by pairs. Events go to standard
+//! error. Ends on SIGTERM.
 
 use std::error::Error;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Which commands a registration makes the server run: as few as can be, whatever the size of the group.
+//! Which commands a registration makes the server run: as few as can be, whatever the size of the
+//! group.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -78,7 +79,8 @@ fn expected(each: &[&str], first: &[&str]) -> BTreeMap<String, u32> {
     calls
 }
 
-/// By which the first registration of an interval looks at the server, and whether workers are refused.
+/// By which the first registration of an interval looks at the server, and whether workers are
+/// refused.
 const SERVER: &[&str] = &["info", "info", "hget", "hset", "pexpire", "hgetall"];
 
 #[test]

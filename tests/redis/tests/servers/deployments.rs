@@ -1,5 +1,5 @@
-//! Groups of real processes that are replaced, in every order and while other things go wrong: no task is
-//! ever worked on by two of them at a time. `SEED=n` repeats the choices of one run.
+//! Groups of real processes that are replaced, in every order and while other things go wrong: no
+//! task is ever worked on by two of them at a time. `SEED=n` repeats the choices of one run.
 
 use std::process::Command;
 use std::time::Duration;
@@ -67,8 +67,8 @@ impl Group {
         });
     }
 
-    /// Checks all that was ever done. Returns the share of the time since `from` in which the tasks were worked
-    /// on, on average.
+    /// Checks all that was ever done. Returns the share of the time since `from` in which the tasks
+    /// were worked on, on average.
     fn check(&self, from: u64) -> f64 {
         let mut jobs = self.workers.checked_jobs();
         jobs.sort_unstable_by_key(|(task, job)| (*task, job.from));
@@ -90,15 +90,15 @@ impl Group {
     }
 }
 
-/// Whether a new worker stands by, or has joined already. It does that at once if a place is free, or if the group
-/// is changing.
+/// Whether a new worker stands by, or has joined already. It does that at once if a place is free,
+/// or if the group is changing.
 fn is_ready(worker: &Process) -> bool {
     ["standing-by", "took-over", "granted"].iter().any(|word| worker.says(word))
 }
 
-/// As a Kubernetes Deployment does it: when a new worker runs and is ready, an old one is told to stop, and the
-/// next new one starts at once. To measure what that costs, say after how many intervals a worker is `READY`, with
-/// `--nocapture`.
+/// As a Kubernetes Deployment does it: when a new worker runs and is ready, an old one is told to
+/// stop, and the next new one starts at once. To measure what that costs, say after how many
+/// intervals a worker is `READY`, with `--nocapture`.
 #[test]
 fn a_rolling_update_hands_places_over() {
     let ready = env::var("READY").map_or(1.0, |ready| ready.parse().expect("READY is a number"));

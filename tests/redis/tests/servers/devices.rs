@@ -1,4 +1,5 @@
-//! Five processes of the `run_each` example go through cut-offs, a changed interval and a move to a second Redis.
+//! Five processes of the `run_each` example go through cut-offs, a changed interval and a move to a
+//! second Redis.
 
 use std::collections::BTreeSet;
 use std::fs::remove_file;

@@ -1,5 +1,5 @@
-//! The script for leases and the table in plain Rust: the same answers to the same requests at the same times, while
-//! workers, messages and the server misbehave.
+//! The script for leases and the table in plain Rust: the same answers to the same requests at the
+//! same times, while workers, messages and the server misbehave.
 
 mod staged;
 mod views;

@@ -142,8 +142,8 @@ async fn a_counter_that_another_made_gets_an_end() {
     assert!(left > 0, "the counter never expires");
 }
 
-/// Tries a group that shares by pairs and one that shares by partitions. The attempt gives nothing if steps that
-/// belong into one interval took longer.
+/// Tries a group that shares by pairs and one that shares by partitions. The attempt gives nothing
+/// if steps that belong into one interval took longer.
 async fn try_both(attempt: impl AsyncFn(&n_and_i::Group) -> Option<()>) {
     for partitions in [None, Some(12)] {
         let attempt = async |interval| {

@@ -47,7 +47,8 @@ async fn follows_every_change<S: Sharing>(config: Config<S>) {
     for worker in group.workers() {
         let seen = group.seen(worker);
         assert_eq!(seen[0].reason(), Some(Reason::Starting), "{seen:?}");
-        // A slow consumer misses the idle change between two leases on the same tasks, but their tokens differ.
+        // A slow consumer misses the idle change between two leases on the same tasks, but their
+        // tokens differ.
         let owned =
             |change: &Change<S>| change.lease().map(|lease| (lease.to_string(), lease.token()));
         assert!(seen.windows(2).all(|two| owned(&two[0]) != owned(&two[1])), "{seen:?}");
@@ -55,8 +56,8 @@ async fn follows_every_change<S: Sharing>(config: Config<S>) {
     group.check();
     assert!(group.spans().len() >= 5 + 6 + 5 + 4);
 
-    // All of them share one connection: the other is this test's own. A third is on its way out if who
-    // crashed was registering.
+    // All of them share one connection: the other is this test's own. A third is on its way out if
+    // who crashed was registering.
     eventually_async("one connection is left", || {
         let clients: String = server.command(&["CLIENT", "LIST", "TYPE", "normal"]);
         (clients.lines().count() == 2).then_some(())

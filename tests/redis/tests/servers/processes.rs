@@ -61,7 +61,8 @@ fn after_a_suspend_the_lease_is_dead_from_the_first_moment_on() {
         let mut later = lines.iter().skip_while(|line| !line.starts_with("owned"));
         later.any(|line| line.ends_with(" live")).then_some(lines)
     });
-    // Until it was handed another lease, it took new registrations, and all it could say is that it is dead.
+    // Until it was handed another lease, it took new registrations, and all it could say is that it
+    // is dead.
     let before_that = lines.iter().take_while(|line| !line.starts_with("owned"));
     let said: BTreeSet<&str> = before_that
         .map(|line| line.split_once(' ').unwrap())

@@ -9,8 +9,8 @@ use n_and_i_test_support::{Event, Group, Log, RedisServer, Sharing, eventually_a
 
 use super::group;
 
-/// The commands that a group needs that shares by pairs, as in an ACL. Besides them HGET tells it what
-/// another has in its place, and PEXPIRE is for counters that another implementation made.
+/// The commands that a group needs that shares by pairs, as in an ACL. Besides them HGET tells it
+/// what another has in its place, and PEXPIRE is for counters that another implementation made.
 const PAIRS: [&str; 8] =
     ["+eval", "+evalsha", "+time", "+get", "+set", "+setrange", "+incr", "+info"];
 /// Those of a partitioned group.

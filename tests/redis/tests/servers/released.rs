@@ -88,8 +88,8 @@ enum Data {
     Lost,
 }
 
-/// Three workers of one version are replaced by three of the other, one after the other. Returns how many intervals
-/// it took from when the last one had left.
+/// Three workers of one version are replaced by three of the other, one after the other. Returns
+/// how many intervals it took from when the last one had left.
 async fn replace(
     server: &RedisServer,
     before: impl Registry + Clone,

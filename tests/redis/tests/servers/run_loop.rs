@@ -144,7 +144,8 @@ async fn rolling_restart<S: Sharing>(config: &Config<S>, owns: Owns<S>) {
     let mut workers: VecDeque<Worker> = (0..WORKERS).map(start).collect();
     all_finish(&log, boot_time()).await;
 
-    // Each is replaced, and more if need be: until some work was finished in a drain and some was dropped.
+    // Each is replaced, and more if need be: until some work was finished in a drain and some was
+    // dropped.
     let seen = |which: fn(&Run) -> bool| log.runs().iter().any(which);
     let seen_all = || seen(|run| run.finished && run.drained) && seen(|run| !run.finished);
     for new in WORKERS.. {
@@ -152,7 +153,8 @@ async fn rolling_restart<S: Sharing>(config: &Config<S>, owns: Owns<S>) {
             break;
         }
         assert!(new < 20 * WORKERS, "no work is finished in a drain, or none is dropped");
-        // At a constant pace, every stop could hit the same phase of a long task, and always have the same outcome.
+        // At a constant pace, every stop could hit the same phase of a long task, and always have
+        // the same outcome.
         tokio::time::sleep(length(0) * u32::try_from(new % 7).unwrap() / 7).await;
         let old = workers.pop_front().unwrap();
         old.handle.stop();

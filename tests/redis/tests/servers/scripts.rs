@@ -111,8 +111,8 @@ fn registrations_and_hand_offs_come_to_the_same() {
     }
 }
 
-/// A worker may still come that had a place above the closing count. It does not keep the place from
-/// others, even if so much else is to be forgotten that its fields are there.
+/// A worker may still come that had a place above the closing count. It does not keep the place
+/// from others, even if so much else is to be forgotten that its fields are there.
 #[test]
 fn a_place_above_the_closing_count_is_free() {
     let server = RedisServer::start();
@@ -143,7 +143,8 @@ fn a_place_above_the_closing_count_is_free() {
     assert_eq!(indices, [(1, Some(2)), (2, Some(2)), (3, Some(2))]);
 }
 
-/// An answer may be lost. Then its worker asks again, and hears the same, however many others stand by.
+/// An answer may be lost. Then its worker asks again, and hears the same, however many others stand
+/// by.
 #[test]
 fn a_worker_that_asks_again_has_the_same_place() {
     let server = RedisServer::start();
@@ -202,7 +203,8 @@ fn a_server_that_takes_another_identity_is_noticed() {
     }
 }
 
-/// However many workers stand by, each question costs the server the same, and no more wait than there are places.
+/// However many workers stand by, each question costs the server the same, and no more wait than
+/// there are places.
 #[test]
 fn a_crowd_that_stands_by_costs_no_more_for_each() {
     const MEMBERS: usize = 100;

@@ -32,6 +32,7 @@ async fn tasks_start_no_faster_than_their_limit() {
     });
     let began = Instant::now();
     tokio::time::timeout(Duration::from_secs(60), work).await.unwrap().unwrap();
-    // A new group waits for two intervals, and 11 tasks may start together. A stall can only add time.
+    // A new group waits for two intervals, and 11 tasks may start together. A stall can only add
+    // time.
     assert!(starts.lock().unwrap()[199] >= began + Duration::from_millis(2_000 + 1_890));
 }

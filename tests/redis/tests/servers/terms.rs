@@ -13,7 +13,8 @@ fn config(milliseconds: u64) -> Config {
     config.with_gap(0.4).unwrap()
 }
 
-/// After Redis has lost its data, the first worker decides on the terms. One that was refused is not the first.
+/// After Redis has lost its data, the first worker decides on the terms. One that was refused is
+/// not the first.
 #[tokio::test]
 async fn a_worker_that_was_refused_does_not_take_over_an_emptied_server() {
     let server = RedisServer::start();

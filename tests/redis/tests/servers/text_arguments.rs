@@ -1,4 +1,5 @@
-//! Scripts must format numbers themselves: Lua 5.4 passes `35000.0` to a command where Lua 5.1 passes `35000`.
+//! Scripts must format numbers themselves: Lua 5.4 passes `35000.0` to a command where Lua 5.1
+//! passes `35000`.
 
 use n_and_i_test_support::RedisServer;
 

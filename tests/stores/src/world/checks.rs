@@ -10,11 +10,13 @@ use super::process::Process;
 use super::{Event, LENGTH, Store, World};
 
 impl<S: Store> World<S> {
-    /// Asserts that this worker's ownership is exclusive, and that fencing tokens rise from owner to owner.
+    /// Asserts that this worker's ownership is exclusive, and that fencing tokens rise from owner
+    /// to owner.
     pub(super) fn check(&mut self, worker: usize, holds: &[(u16, i64)]) {
         let process = &self.processes[&worker];
         let token = process.machine().lease().map(|lease| lease.token);
-        // If the registry may have lost the latest token without notice, only its clock makes the next one greater.
+        // If the registry may have lost the latest token without notice, only its clock makes the
+        // next one greater.
         let is_sure = self.is_sure;
         for partition in process.works_on(self.now).iter() {
             let (before, last) = self.owners[usize::from(partition)];
@@ -88,7 +90,8 @@ impl<S: Store> World<S> {
         assert!(most - least <= 1, "{owned:?}");
     }
 
-    /// Returns whether the group follows a plan, or `None` unless each worker owns its part or an even share.
+    /// Returns whether the group follows a plan, or `None` unless each worker owns its part or an
+    /// even share.
     pub fn follows_plan(&mut self) -> Option<bool> {
         let summary = Summary::of(&self.view()?);
         let mut counts = Vec::new();
@@ -106,7 +109,8 @@ impl<S: Store> World<S> {
         (summary.is_planned || is_even).then_some(summary.is_planned)
     }
 
-    /// Returns whether the group has fallen back to sharing by count, because a plan was late or not followed.
+    /// Returns whether the group has fallen back to sharing by count, because a plan was late or
+    /// not followed.
     pub fn is_plan_suspended(&mut self) -> bool {
         self.view().is_some_and(|view| Summary::of(&view).by_count == Some(ByCount::NoPlan))
     }
@@ -122,7 +126,8 @@ impl<S: Store> World<S> {
         self.processes[&worker].embedder().is_some_and(|embedder| embedder.worker.is_drained())
     }
 
-    /// Returns whether one worker can begin a hold on each partition, and the lookups of all others name that worker.
+    /// Returns whether one worker can begin a hold on each partition, and the lookups of all others
+    /// name that worker.
     pub fn all_find_the_owners(&mut self) -> bool {
         let mut all_agree = true;
         for partition in PartitionSet::all(self.partitions).iter() {

@@ -1,4 +1,5 @@
-//! Runs random jobs on a `Worker`, and checks what one worker promises by itself: its deadlines, holds and tokens.
+//! Runs random jobs on a `Worker`, and checks what one worker promises by itself: its deadlines,
+//! holds and tokens.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -295,7 +296,8 @@ impl Embedder {
 
     // ---- checks ----
 
-    /// Asserts that a new hold has the token of the valid holds on its partition, and keeps that for the world's check.
+    /// Asserts that a new hold has the token of the valid holds on its partition, and keeps that
+    /// for the world's check.
     fn note_token(&mut self, now: Instant, new: &Hold) {
         let holds = self.jobs.iter().filter_map(|job| job.hold.as_ref());
         for hold in holds.filter(|hold| hold.partition() == new.partition()) {
@@ -305,7 +307,8 @@ impl Embedder {
         self.new_tokens.push((new.partition(), new.token()));
     }
 
-    /// Asserts that the deadline was announced, covers every drain and view request, and does not make the loop spin.
+    /// Asserts that the deadline was announced, covers every drain and view request, and does not
+    /// make the loop spin.
     fn check_deadline(&mut self, now: Instant, may_be_due: bool) {
         self.timer = self.worker.poll_timeout();
         self.views.retain(|(number, _)| self.worker.awaits_view(*number));

@@ -15,7 +15,8 @@ pub struct Faults {
     pub messages: u64,
     /// The time between other faults.
     pub every: Duration,
-    /// Whether the registry notices when it has lost data. If not, it loses a tenth of an interval at most.
+    /// Whether the registry notices when it has lost data. If not, it loses a tenth of an interval
+    /// at most.
     pub is_sure: bool,
 }
 

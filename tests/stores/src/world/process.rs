@@ -45,7 +45,8 @@ pub(super) struct Process {
     /// The time of the last request, and this era's answers with their arrival times.
     pub(super) sent: u64,
     pub(super) heard: Vec<(u64, u64)>,
-    /// With a disabled rule: the lease's excess length, and the released partitions that are still in use.
+    /// With a disabled rule: the lease's excess length, and the released partitions that are still
+    /// in use.
     stretch: u64,
     pub(super) unfinished: (u64, PartitionSet),
 }
@@ -108,7 +109,8 @@ impl Process {
 }
 
 impl<S: Store> World<S> {
-    /// Gives a wake-up, a reply or a turn of its jobs to a process, or keeps that for later if the process is frozen.
+    /// Gives a wake-up, a reply or a turn of its jobs to a process, or keeps that for later if the
+    /// process is frozen.
     pub(super) fn deliver(&mut self, worker: usize, event: Event) {
         let now = self.now;
         let Some(process) = self.processes.get_mut(&worker) else { return };

@@ -5,8 +5,8 @@ use n_and_i_core::partitions::{Answer, PartitionSet, Request, Says, Terms};
 
 use super::{LENGTH, MICRO, Store, World};
 
-/// A rule to disable, to show that the checks catch its absence. The simulation tampers with inputs and outputs,
-/// never with the worker or the table.
+/// A rule to disable, to show that the checks catch its absence. The simulation tampers with inputs
+/// and outputs, never with the worker or the table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Broken {
     /// A lease counts from when the answer came.

@@ -11,8 +11,8 @@ struct Connection {
     closed: Option<u64>,
     /// The time and the fencing token of each poll.
     polls: Vec<(u64, u64)>,
-    /// Whether the process lost its lease or missed a drain deadline after opening. The connection may then stay open
-    /// beside the next owner's, but must not poll.
+    /// Whether the process lost its lease or missed a drain deadline after opening. The connection
+    /// may then stay open beside the next owner's, but must not poll.
     may_linger: bool,
 }
 
@@ -21,7 +21,8 @@ pub(super) fn reports_a_missed_deadline(line: &str) -> bool {
     line.contains("lease expired") || line.contains("work dropped")
 }
 
-/// Panics if a process polled a device that another process was still serving. Takes the output of each process.
+/// Panics if a process polled a device that another process was still serving. Takes the output of
+/// each process.
 pub(super) fn assert_exclusive(outputs: &[Vec<String>]) {
     let mut jobs = Vec::new();
     for (device, connections) in parse(outputs) {
@@ -33,7 +34,8 @@ pub(super) fn assert_exclusive(outputs: &[Vec<String>]) {
 }
 
 impl Connection {
-    /// Returns a tenure for each poll. It lasts until the connection closes, unless the connection may linger.
+    /// Returns a tenure for each poll. It lasts until the connection closes, unless the connection
+    /// may linger.
     fn tenures(&self) -> impl Iterator<Item = Tenure> {
         let end = if self.may_linger { 0 } else { self.closed.unwrap_or(u64::MAX) };
         self.polls.iter().map(move |&(from, token)| {
@@ -79,7 +81,8 @@ fn parse(outputs: &[Vec<String>]) -> BTreeMap<u64, Vec<Connection>> {
     devices
 }
 
-/// Checks a history in which a second process polls at time 20, and the first process continues with `rest`.
+/// Checks a history in which a second process polls at time 20, and the first process continues
+/// with `rest`.
 fn check_takeover(rest: &str) {
     let first = format!("opens 7\npolls 7 at 10 with token 1\n{rest}");
     let outputs = [&first, "opens 7\npolls 7 at 20 with token 2"];

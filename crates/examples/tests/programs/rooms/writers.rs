@@ -1,4 +1,5 @@
-//! Clients behind a load balancer. They post 50 messages a second, however slow the answers are, and never retry.
+//! Clients behind a load balancer. They post 50 messages a second, however slow the answers are,
+//! and never retry.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -85,7 +86,8 @@ impl Write {
         self.took
     }
 
-    /// Returns whether the two may have waited for the same load or save. Includes the write itself.
+    /// Returns whether the two may have waited for the same load or save. Includes the write
+    /// itself.
     pub(super) fn is_beside(&self, other: &Self) -> bool {
         self.room == other.room && self.overlaps(&(other.sent..other.sent + other.took))
     }

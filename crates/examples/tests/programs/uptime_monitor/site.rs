@@ -59,7 +59,8 @@ impl Site {
         log.iter().filter_map(|(id, checks)| Some((*id, checks.last()?.replica.clone()))).collect()
     }
 
-    /// Returns whether a new owner began its first check of a monitor within two seconds of a request.
+    /// Returns whether a new owner began its first check of a monitor within two seconds of a
+    /// request.
     pub(super) fn changed_hands_around(&self, id: Uuid, request: Range<Instant>) -> bool {
         let (log, slack) = (self.log.lock().unwrap(), Duration::from_secs(2));
         let mut tenures = log[&id].chunk_by(|old, new| old.token == new.token);

@@ -83,7 +83,8 @@ impl Outcome {
         Self { id, answered: Instant::now(), sent, is_moving: false, reply }
     }
 
-    /// Returns whether the reply has a check's result, which only the owner knows. A new owner may have none yet.
+    /// Returns whether the reply has a check's result, which only the owner knows. A new owner may
+    /// have none yet.
     pub(super) fn is_ok(&self) -> bool {
         self.reply.as_ref().is_ok_and(|reply| match reply.status {
             200 => reply.body == "200 OK",

@@ -157,8 +157,8 @@ for line in sys.stdin:
 #[test]
 fn json_logs_of_node_reach_a_slow_reader_of_a_non_blocking_pipe() {
     let (server, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());
-    // Using standard error makes Node set `O_NONBLOCK` on the pipe that it shares with `exec`. The logs fill that pipe,
-    // and the rest fits the program's own.
+    // Using standard error makes Node set `O_NONBLOCK` on the pipe that it shares with `exec`. The
+    // logs fill that pipe, and the rest fits the program's own.
     let logs = r#"console.error("started");
         for (let n = 0; n < 1000; n++) console.log(JSON.stringify({ type: "log", n, msg: "x".repeat(60) }));
         setTimeout(() => require("fs").writeFileSync("done", ""), 500);"#;

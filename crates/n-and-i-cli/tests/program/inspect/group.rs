@@ -9,8 +9,9 @@ use serde_json::{Value, json};
 use super::{WAYS, has_problems, look, report, settles, worker};
 use crate::child::Program;
 
-/// Writes the data of a group for the next minutes, so that no worker has to register in time. An interval lasts half
-/// a second. Counters have one of these counts in even intervals, and the other in odd ones.
+/// Writes the data of a group for the next minutes, so that no worker has to register in time. An
+/// interval lasts half a second. Counters have one of these counts in even intervals, and the other
+/// in odd ones.
 fn write_group(server: &RedisServer, partitions: Option<i32>, counts: [&str; 2]) {
     const SCRIPT: &str = "
         local time, key = redis.call('TIME'), KEYS[1]
@@ -171,7 +172,8 @@ fn a_group_can_be_seen_by_a_user_who_may_only_read() {
         let report = report(&url, &[]);
         // A worker would need more.
         has_problems(&report, &["Redis refuses what workers need: "]);
-        // Redis may retain only one interval of a partitioned group, so `inspect` waits for the next.
+        // Redis may retain only one interval of a partitioned group, so `inspect` waits for the
+        // next.
         assert!(report["closed"].as_array().unwrap().len() >= 2, "{report}");
         assert!(["settled", "changing"].contains(&report["state"].as_str().unwrap()), "{report}");
     }

@@ -12,7 +12,8 @@ use super::{has_problems, look, report};
 /// The released version's standby script.
 const RELEASED: &str = include_str!("../../../../../tests/released/scripts/hand-off.lua");
 
-/// The state, the partitions of each worker, those that stand by, and the partitions without an owner.
+/// The state, the partitions of each worker, those that stand by, and the partitions without an
+/// owner.
 fn seen(store: &Store) -> Value {
     let report = report(&store.url(), &[]);
     let workers = report["workers"].as_array().unwrap().iter();
@@ -133,7 +134,8 @@ fn the_owner_of_a_task_is_found_by_its_name_and_its_number() {
         second.ask(Says::Stays, "");
         first.ask(Says::Stays, "2-3");
 
-        // Here and below, as databases compute it: ('x' || left(md5('dev-00017'), 7))::bit(28)::int % 4
+        // Here and below, as databases compute it: ('x' || left(md5('dev-00017'), 7))::bit(28)::int
+        // % 4
         assert_eq!(owners(&store, "dev-00017"), (Some(0), json!([["name", 0, "first"]])));
         assert_eq!(owners(&store, "dev-00016"), (Some(1), json!([["name", 3, null]])));
         let (code, text) = look(&store.url(), &["--owner-of", "dev-00016"]);

@@ -94,7 +94,8 @@ fn each_worker_is_within_12_percent_of_its_weighted_share() {
     });
 }
 
-/// Two workers run a script that reports partition 0 as hot, and first a partition that does not exist.
+/// Two workers run a script that reports partition 0 as hot, and first a partition that does not
+/// exist.
 fn a_hot_partition_is_isolated(url: &str, mode: &str, script: &str) {
     let workers =
         [(); 2].map(|()| exec(url, &format!("--partitions=4 --load-balancing {mode}"), script));

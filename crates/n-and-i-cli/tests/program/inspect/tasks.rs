@@ -16,7 +16,8 @@ const BAD_PARTITION: i32 = 17;
 
 type Runs = Arc<Mutex<Vec<Task<i32, ()>>>>;
 
-/// Starts a worker of the group x, with one task per partition. It runs until the result is dropped.
+/// Starts a worker of the group x, with one task per partition. It runs until the result is
+/// dropped.
 fn worker(server: &RedisServer, runs: Runs) -> Runtime {
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let config = Config::new("x", Duration::from_secs(1)).unwrap();

@@ -1,4 +1,5 @@
-//! A breach that happens only in the first attempt of one check is reported, although there is a reason to retry.
+//! A breach that happens only in the first attempt of one check is reported, although there is a
+//! reason to retry.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,8 +14,8 @@ use super::fault::Fault;
 use super::registry::Broken;
 use super::{Sluggish, contract_with_interval_ms};
 
-/// Faulty in one group, and sound in all others. The first lease request of that group is slow, and the first attempt of
-/// an unrelated check meets a transient error.
+/// Faulty in one group, and sound in all others. The first lease request of that group is slow, and
+/// the first attempt of an unrelated check meets a transient error.
 struct BreachesOnce {
     broken: Broken,
     suffix: String,
@@ -56,7 +57,8 @@ impl Registry for BreachesOnce {
     }
 }
 
-/// Returns the only breach, on a busy machine, of a registry that has the fault in the first attempt of `check`.
+/// Returns the only breach, on a busy machine, of a registry that has the fault in the first
+/// attempt of `check`.
 async fn only_breach(fault: Fault, check: Check, sharing: &str) -> Breach {
     let registry = Arc::new(BreachesOnce {
         broken: Broken::leasing(fault),

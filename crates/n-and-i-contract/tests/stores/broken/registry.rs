@@ -39,7 +39,8 @@ pub(crate) struct Shared {
     places: BTreeMap<String, News>,
     workers: u128,
     registrations: u64,
-    /// Of leases: the latest answer, the first token, how many requests, and the answers that are just being made.
+    /// Of leases: the latest answer, the first token, how many requests, and the answers that are
+    /// just being made.
     pub(crate) answers: BTreeMap<String, u64>,
     pub(crate) tokens: BTreeMap<String, i64>,
     pub(crate) requests: u64,
@@ -288,8 +289,8 @@ impl Registry for Broken {
     }
 }
 
-/// Returns a sound registry on Tokio's clock. It starts at midnight, so every run has the same phase. As on a real server,
-/// no two requests see the same time.
+/// Returns a sound registry on Tokio's clock. It starts at midnight, so every run has the same
+/// phase. As on a real server, no two requests see the same time.
 fn on_virtual_time() -> MemoryRegistry {
     const DAY: u64 = 24 * 60 * 60;
     let midnight = Duration::from_secs(UNIX_EPOCH.elapsed().unwrap().as_secs() / DAY * DAY);

@@ -130,7 +130,8 @@ impl Embedder {
 
     /// Handles every deadline until a registration is in flight, if ever one will be.
     pub(crate) fn sleep_until_in_flight(&mut self) {
-        // At most four deadlines can pass: request timeout, lease end, registration expiry and next registration.
+        // At most four deadlines can pass: request timeout, lease end, registration expiry and next
+        // registration.
         for _ in 0..5 {
             match self.machine.poll_timeout() {
                 Some(deadline) if deadline <= self.now || self.machine.in_flight().is_none() => {
@@ -248,7 +249,8 @@ impl Embedder {
 
     // ---- checks ----
 
-    /// Asserts that an answer is rejected exactly if its attempt has ended, and that a rejection changes nothing.
+    /// Asserts that an answer is rejected exactly if its attempt has ended, and that a rejection
+    /// changes nothing.
     fn judge(
         &mut self,
         now: Instant,

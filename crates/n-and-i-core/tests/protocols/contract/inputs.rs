@@ -1,4 +1,5 @@
-//! Random inputs. Most resemble a healthy group, so that leases are granted and lost. The rest are arbitrary.
+//! Random inputs. Most resemble a healthy group, so that leases are granted and lost. The rest are
+//! arbitrary.
 
 use std::time::Duration;
 

@@ -41,7 +41,8 @@ impl Store for WithNotes {
     }
 }
 
-/// Runs until every partition can be held, all lookups agree, and a plan is followed exactly if all members balance.
+/// Runs until every partition can be held, all lookups agree, and a plan is followed exactly if all
+/// members balance.
 #[track_caller]
 fn converge(world: &mut World<WithNotes>) {
     // After a member has failed to follow a plan, the group shares by count for 120 intervals.
@@ -62,7 +63,8 @@ fn converge(world: &mut World<WithNotes>) {
     panic!("{:?}, follows a plan: {follows_plan:?}, all balance: {all_balance}", world.leases());
 }
 
-/// Runs groups with these weights under faults. Afterwards each must recover, and obey a drain and a resume.
+/// Runs groups with these weights under faults. Afterwards each must recover, and obey a drain and
+/// a resume.
 fn survives(runs: u64, weights: &'static [u32]) {
     for seed in seeds(runs) {
         let faults = Faults {

@@ -28,7 +28,8 @@ fn first_violation(world: &mut World, time: Duration) -> Option<Violation> {
 fn causes(broken: Broken, expected: Violation, is_sure: bool) -> bool {
     let caught_at = (1..=4_000).find(|&seed| {
         let messages = if seed % 2 == 0 { 4 } else { 60 };
-        // A failover loses few writes, so this needs frequent faults. Other broken rules show best with rare faults.
+        // A failover loses few writes, so this needs frequent faults. Other broken rules show best
+        // with rare faults.
         let every =
             if is_sure { INTERVAL * if seed % 4 < 2 { 1 } else { 4 } } else { INTERVAL / 4 };
         let faults = Faults { messages, every, is_sure };
@@ -66,7 +67,8 @@ fn rules_for_a_registry_that_cannot_tell_when_it_has_lost_data() {
     assert!(causes(Broken::SecondAnswer, Violation::TwoOwners, detects_data_loss));
 }
 
-/// Counts the partitions that an event moves in a stable group, with all rules and with one disabled.
+/// Counts the partitions that an event moves in a stable group, with all rules and with one
+/// disabled.
 fn moved(broken: Broken, happens: impl Fn(&mut World)) -> [u32; 2] {
     [None, Some(broken)].map(|broken| {
         let mut world: World = World::settled(Size { workers: 10, partitions: 256 });

@@ -13,7 +13,8 @@ struct Server {
     loses_data: bool,
 }
 
-/// Starts the outage at every phase of the renewals, with requests that are refused and with requests that vanish.
+/// Starts the outage at every phase of the renewals, with requests that are refused and with
+/// requests that vanish.
 fn work_continues(outage: Duration, server: Server) {
     for hangs in [false, true] {
         for phase in (0..130).map(|step| STEP * step) {

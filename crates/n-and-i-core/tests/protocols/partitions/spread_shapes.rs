@@ -1,7 +1,7 @@
 //! The spread of consecutive ids in groups of many sizes, and with many histories.
 //!
-//! Where several workers take partitions at once, consumers drain at once. Otherwise the order in which drains end decides
-//! who gets what, as the guide says.
+//! Where several workers take partitions at once, consumers drain at once. Otherwise the order in
+//! which drains end decides who gets what, as the guide says.
 
 use n_and_i_store_tests::world::{INTERVAL, Random, Size, World, seeds};
 use n_and_i_store_tests::{assert_skew_at_most, settle, together};
@@ -13,7 +13,8 @@ const SEED: u64 = 1;
 
 const PARTITIONS: [u32; 4] = [64, 251, 256, 1_024];
 
-/// Returns the limit after changes of membership. In larger groups, one more task is up to a sixth of a share.
+/// Returns the limit after changes of membership. In larger groups, one more task is up to a sixth
+/// of a share.
 fn limit(workers: usize) -> f64 {
     if workers <= 4 { 1.5 } else { 1.85 }
 }

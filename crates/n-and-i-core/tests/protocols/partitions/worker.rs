@@ -162,7 +162,8 @@ impl Scene {
         self.workers[worker].may_finish(self.now, hold)
     }
 
-    /// Runs until the first worker's next request, and returns it with an answer that is not delivered.
+    /// Runs until the first worker's next request, and returns it with an answer that is not
+    /// delivered.
     fn intercept_renewal(&mut self) -> (Request, Answer) {
         self.drops_leases = true;
         self.run_until(self.workers[0].poll_timeout().unwrap());
@@ -464,7 +465,8 @@ fn a_bad_address_is_refused() {
     );
 }
 
-/// Ends holds in a drain, and polls after each. Returns the number of wake-ups and outputs, and the time per hold.
+/// Ends holds in a drain, and polls after each. Returns the number of wake-ups and outputs, and the
+/// time per hold.
 fn end_holds(count: u32) -> ([usize; 2], Duration) {
     let mut scene = Scene::with(1);
     let partitions = (0..PARTITIONS).cycle().take(count as usize);
@@ -485,7 +487,8 @@ fn end_holds(count: u32) -> ([usize; 2], Duration) {
 fn a_drain_is_linear_in_the_number_of_holds() {
     let [few, many] = [500, 50_000].map(|count| end_holds(count).0);
     assert_eq!((few, few[0]), (many, PARTITIONS.into()));
-    // A quadratic drain would take a hundred times as long per hold. Further attempts outlast a busy machine.
+    // A quadratic drain would take a hundred times as long per hold. Further attempts outlast a
+    // busy machine.
     let fastest = (0..5).map(|_| end_holds(500).1).min().unwrap();
     assert!((0..20).any(|_| end_holds(50_000).1 < 10 * fastest), "{fastest:?}");
 }

@@ -19,8 +19,8 @@ fn question(worker: &mut Worker) -> Option<AttemptId> {
 const AWAITED: bool = true;
 const NOT_AWAITED: bool = false;
 
-/// Starts the shutdown of a worker that has owned 1 of 3 since stage 102 and last registered at 2,500. The registry
-/// replies whether a standby is waiting.
+/// Starts the shutdown of a worker that has owned 1 of 3 since stage 102 and last registered at
+/// 2,500. The registry replies whether a standby is waiting.
 fn leaving_at(now: u64, is_awaited: bool) -> Worker {
     let mut worker = Worker::settled();
     worker.input_at(now, Machine::handle_leave);

@@ -107,9 +107,9 @@ fn a_lease_granted_again_counts_from_its_own_request() {
 
 #[test]
 fn work_may_be_finished_until_nobody_can_have_been_handed_it() {
-    // The request of stage 102 was sent at 2,500. The drain window closes when interval 104 starts, at 4,000, but is
-    // capped at 1,425 ms after the request (1.5 intervals minus drift). After a step of the server's clock, a
-    // newcomer may own tasks that soon.
+    // The request of stage 102 was sent at 2,500. The drain window closes when interval 104 starts,
+    // at 4,000, but is capped at 1,425 ms after the request (1.5 intervals minus drift). After a
+    // step of the server's clock, a newcomer may own tasks that soon.
     let renewed = counted(1, 3);
     let cases: [(&str, &[Counted], u64); 7] = [
         ("at once", &[counted(1, 3)], 3_925),

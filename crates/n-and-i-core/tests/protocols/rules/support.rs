@@ -22,7 +22,8 @@ pub(crate) const GAP: u64 = 200;
 /// The number of the interval that begins at local time 0.
 const FIRST: u64 = 100;
 
-/// At most three deadlines pass until the worker registers: lease end, registration expiry and next registration.
+/// At most three deadlines pass until the worker registers: lease end, registration expiry and next
+/// registration.
 const MOST_DEADLINES: usize = 3;
 
 /// One change, registration and deadline, and at most six reports.

@@ -1,5 +1,5 @@
-//! Inputs that arrive before earlier outputs were drained. The newest output wins, no valid output is lost, and no
-//! stale output is emitted.
+//! Inputs that arrive before earlier outputs were drained. The newest output wins, no valid output
+//! is lost, and no stale output is emitted.
 
 use n_and_i_core::{Diagnostic, Output};
 

@@ -89,7 +89,8 @@ async fn a_loop_can_be_spawned_from_within_a_block() {
     running.reach(2).await;
     handle.stop();
     worker.await.unwrap().unwrap();
-    // `run` keeps one closure, which may mutate its captures. The compiler wants such a future as it is.
+    // `run` keeps one closure, which may mutate its captures. The compiler wants such a future as
+    // it is.
     let peers = peers(&registry, 2);
     let handle = peers.handle();
     let worker = tokio::spawn(peers.run(async move |lease| {

@@ -1,4 +1,5 @@
-//! A permit excludes other workers, whatever moves its partition and whichever loop consumes the changes.
+//! A permit excludes other workers, whatever moves its partition and whichever loop consumes the
+//! changes.
 
 use std::convert::Infallible;
 

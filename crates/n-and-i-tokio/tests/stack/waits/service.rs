@@ -33,7 +33,8 @@ struct State {
 }
 
 impl Service {
-    /// Returns a settled service. `phase` shifts the renewals against each other and against what follows.
+    /// Returns a settled service. `phase` shifts the renewals against each other and against what
+    /// follows.
     pub(super) async fn settled(
         store: Store,
         config: Config<Partitions>,

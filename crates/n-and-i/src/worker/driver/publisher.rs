@@ -146,8 +146,8 @@ impl Publisher {
         }
     }
 
-    /// Polls for [`DriverCommand::Stop`], and discards other commands. It is for a worker that is already
-    /// at the end of its graceful shutdown.
+    /// Polls for [`DriverCommand::Stop`], and discards other commands. It is for a worker that is
+    /// already at the end of its graceful shutdown.
     pub(super) fn poll_forced_stop(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         while ready!(self.poll_command(cx)) != DriverCommand::Stop {}
         Poll::Ready(())

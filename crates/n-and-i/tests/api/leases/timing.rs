@@ -1,4 +1,5 @@
-//! Strict versions, in virtual time, of the timing claims that tests on real servers may retry after a stall.
+//! Strict versions, in virtual time, of the timing claims that tests on real servers may retry
+//! after a stall.
 
 use std::fmt::Debug;
 use std::task::Poll;
@@ -8,7 +9,8 @@ use n_and_i_test_support::manual::{INTERVAL, Workers, change, config, poll_chang
 
 use super::{Size, partitioned, settled};
 
-/// Asserts that both workers own tasks again within `intervals` after a long outage, at whichever phase it ends.
+/// Asserts that both workers own tasks again within `intervals` after a long outage, at whichever
+/// phase it ends.
 fn recovers_within_intervals<S: Clone + Debug>(
     intervals: u32,
     config: &Config<S>,

@@ -147,8 +147,8 @@ pub(super) fn kill_clients(site: &mut OneServer) {
     let_it_be_noticed();
 }
 
-/// The clients' ends learn of it by themselves, a moment later. What is sent before that may have arrived,
-/// for all that the client knows.
+/// The clients' ends learn of it by themselves, a moment later. What is sent before that may have
+/// arrived, for all that the client knows.
 pub(super) fn let_it_be_noticed() {
     thread::sleep(Duration::from_millis(100));
 }

@@ -1,7 +1,7 @@
 //! Measures the forwarding layer with h2load, beside nginx as a plain reverse proxy.
 //!
-//! Every server has one thread. All cases take turns in several rounds, and each ratio is the median
-//! of the rounds, so that a change in the machine's speed affects both of its sides.
+//! Every server has one thread. All cases take turns in several rounds, and each ratio is the
+//! median of the rounds, so that a change in the machine's speed affects both of its sides.
 
 mod load;
 mod servers;

@@ -28,7 +28,8 @@ async fn abandon_requests(client: &mut Client, requests: u32) {
     }
 }
 
-/// A new session costs far more than a request, so reconnecting would keep an overloaded server overloaded.
+/// A new session costs far more than a request, so reconnecting would keep an overloaded server
+/// overloaded.
 #[tokio::test]
 async fn a_slow_server_causes_no_reconnect_storm() {
     let database = Database::new().await;
@@ -90,7 +91,8 @@ async fn repeated_silence_never_delays_a_reconnect() {
     }
 }
 
-/// Imitates a pooler that has lost its server: handshakes succeed, but `requests` requests get no reply.
+/// Imitates a pooler that has lost its server: handshakes succeed, but `requests` requests get no
+/// reply.
 async fn client_after_outage(requests: u32) -> (Database, PgPool, Client) {
     let (database, proxy, _) = proxied_pool_of(2).await;
     let (proxy, remaining) = (Arc::new(proxy), Arc::new(AtomicU32::new(0)));

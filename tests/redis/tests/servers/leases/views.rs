@@ -14,7 +14,8 @@ pub(super) struct Views {
 }
 
 impl Views {
-    /// Checks that the script's version changes when the model's does. The values differ, so this then copies it.
+    /// Checks that the script's version changes when the model's does. The values differ, so this
+    /// then copies it.
     pub(super) fn align_version(&mut self, found: &Answer, expected: &mut Answer) {
         let (Answer::Renewed(found), Answer::Renewed(expected)) = (found, expected) else { return };
         assert!(found.version.is_some());

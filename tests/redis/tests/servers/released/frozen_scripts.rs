@@ -120,7 +120,8 @@ fn the_frozen_scripts_are_those_of_the_release() {
     }
 }
 
-/// Replaces three released workers one by one, and then rolls back. The group settles after each step.
+/// Replaces three released workers one by one, and then rolls back. The group settles after each
+/// step.
 async fn upgrade_and_roll_back<S: Sharing>(lease_script: &'static str, config: Config<S>) {
     let (_server, released, current) = start(lease_script).await;
     let mut group = Group::of(&config);

@@ -59,8 +59,8 @@ impl Both {
         self.numbers.is_multiple_of(3)
     }
 
-    /// Runs a script, or instead of it now and then the `released` one. Its answer, and the server's time before and
-    /// after.
+    /// Runs a script, or instead of it now and then the `released` one. Its answer, and the
+    /// server's time before and after.
     fn run(&mut self, call: &Call, released: Option<&str>) -> (String, [u64; 2]) {
         let current = crate::text_arguments::enforce(call.script.text);
         let text = released.filter(|_| self.is_released_turn()).unwrap_or(&current);
@@ -77,8 +77,8 @@ impl Both {
         u64::try_from(self.group.interval().as_micros()).unwrap() / 5
     }
 
-    /// Whether the times are too close to the group's end to tell what the server made of it, or too far apart to tell
-    /// until when it keeps that.
+    /// Whether the times are too close to the group's end to tell what the server made of it, or
+    /// too far apart to tell until when it keeps that.
     fn is_blurred(&self, [before, after]: [u64; 2]) -> bool {
         let terms = |at| self.store.terms(ServerTime::from_micros(at));
         after - before > self.slack() || terms(before - self.slack()) != terms(after + self.slack())
@@ -89,7 +89,8 @@ impl Both {
         self.lose_everything();
     }
 
-    /// Runs a scenario in an empty group. The scenario returns `None` if it fell behind its schedule.
+    /// Runs a scenario in an empty group. The scenario returns `None` if it fell behind its
+    /// schedule.
     pub(super) fn compare<T>(
         server: &RedisServer,
         group: &Group,
@@ -227,7 +228,8 @@ impl Both {
         redis::cmd("HLEN").arg(key).query(&mut self.connection).unwrap()
     }
 
-    /// Returns how many reads and writes the server has executed. One round trip, so that scenarios keep their schedule.
+    /// Returns how many reads and writes the server has executed. One round trip, so that scenarios
+    /// keep their schedule.
     pub(super) fn data_commands(&mut self) -> u64 {
         let stats: InfoDict =
             redis::cmd("INFO").arg("commandstats").query(&mut self.connection).unwrap();

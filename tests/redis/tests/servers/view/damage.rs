@@ -1,4 +1,5 @@
-//! Damage to the fields of notes, plans and commands fails no request, and the next write repairs it.
+//! Damage to the fields of notes, plans and commands fails no request, and the next write repairs
+//! it.
 
 use std::time::Duration;
 

@@ -47,7 +47,8 @@ impl Pollers {
         command.args(["-c", &format!(r#"exec "$@" -- {program} >>"$0""#)]).arg(self.log.path());
         command.args([env!("CARGO_BIN_EXE_n-and-i"), "exec", "-v", "--name", &self.name]);
         command.args(["--interval", &format!("{:?}", self.interval), "--partitions=4"]);
-        // Without a buffer, Python writes a line in two parts, and another program could come between them.
+        // Without a buffer, Python writes a line in two parts, and another program could come
+        // between them.
         Program::run(command.args(&self.store).args(options).env_remove("PYTHONUNBUFFERED"))
     }
 
@@ -55,7 +56,8 @@ impl Pollers {
         fs::read_to_string(&self.log).unwrap()
     }
 
-    /// Returns how often each partition was started. Asserts that no owner stopped after its successor started.
+    /// Returns how often each partition was started. Asserts that no owner stopped after its
+    /// successor started.
     pub(super) fn starts(&self) -> [usize; 4] {
         let (mut starts, ledger) = ([0; 4], Ledger::default());
         let log = self.log();

@@ -40,7 +40,8 @@ fn a_poisonous_partition_stays_on_one_worker() {
             workers.iter().position(|worker| crashes(worker) >= 4)
         });
         let before = workers.each_ref().map(crashes);
-        // The sixth crash is followed by a backoff of 6.4 seconds, which is longer than an interval.
+        // The sixth crash is followed by a backoff of 6.4 seconds, which is longer than an
+        // interval.
         let after = eventually("the crashes go on", || {
             let counts = workers.each_ref().map(crashes);
             (counts.iter().sum::<usize>() >= before.iter().sum::<usize>() + 3).then_some(counts)

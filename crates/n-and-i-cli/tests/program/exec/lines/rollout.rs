@@ -63,7 +63,8 @@ fn the_old_worker_keeps_its_partitions_until_a_slow_program_has_connected() {
         let program = format!("sh -c '{}'", after_file(&gate, PYTHON));
         let mut new = start_pod(&pollers, &ready, &program);
         new.wait_for_error("program started");
-        // Outlast the standby period, after which a worker that had joined would be granted partitions.
+        // Outlast the standby period, after which a worker that had joined would be granted
+        // partitions.
         std::thread::sleep(2 * interval);
         assert!(!ready.exists());
         assert!(!new.stderr().concat().contains("discover started"));

@@ -199,7 +199,8 @@ fn a_drain_by_an_operator_outlasts_a_slow_restart() {
     let mut drain = Program::start(&["drain", "first:80", "--name=x", "--redis", &server.url()]);
     assert!(drain.end().success(), "{:?}", drain.stderr());
 
-    // The first sleep outlasts the wait for an automatic drain. In the second, a resumed worker would gain partitions.
+    // The first sleep outlasts the wait for an automatic drain. In the second, a resumed worker
+    // would gain partitions.
     crash(&pid_file, &gate);
     first.wait_for_error("program ended, to be started again");
     std::thread::sleep(Duration::from_secs(2));

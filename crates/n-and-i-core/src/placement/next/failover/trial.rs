@@ -39,8 +39,9 @@ impl Failover<'_> {
             if trial.is_probe {
                 self.retire_probes(suspect, &failed);
             }
-            // A trial that has lost all of its targets has no verdict. As a miss, it would clear the
-            // suspect of blame, which would then get a share of the departed workers' partitions.
+            // A trial that has lost all of its targets has no verdict. As a miss, it would clear
+            // the suspect of blame, which would then get a share of the departed workers'
+            // partitions.
             if trial.size == 0 {
                 continue;
             }
