@@ -1,5 +1,5 @@
-//! What a registry stores for workers to follow: the plan of load balancing, each worker's part of
-//! it, and operators' commands that take a worker out of service or put it back.
+//! The *advice* that a registry stores for workers to follow: the plan of load balancing, each
+//! worker's part of it, and operators' commands that take a worker out of service or put it back.
 //!
 //! Each write gets a *stamp*: the registry's time in microseconds, or the previous stamp plus one
 //! if that is greater. So a stamp does not repeat after data loss. The registry parses no text, and
@@ -48,7 +48,8 @@ pub struct Command {
 }
 
 impl Command {
-    /// Returns the stored form: the stamp, negated for a resume.
+    /// Returns the stored form: the stamp, negated if the command puts the worker back into
+    /// service.
     pub fn to_signed(self) -> i64 {
         let stamp = i64::try_from(self.stamp).unwrap_or(i64::MAX);
         if self.drain { stamp } else { -stamp }

@@ -4,9 +4,10 @@
 //! The new workers must own nothing while an old worker still can, although the old workers know
 //! nothing of the move. So each new worker keeps a stand-in, its *guard*, under the old name. The
 //! guards form a group with parameters (*terms*) that no service uses, so the old registry admits
-//! either the guards or the old workers, never both. A worker renews its [`Guard`] before each of
-//! its own requests, so the guard outlasts the lease that the request earns. A [`Locator`] tells
-//! owner lookups which registry to believe.
+//! either the guards or the old workers, never both. Each [`Guard`] holds a lease there, and the
+//! old workers are refused while it lasts. A worker renews that lease before each of its own
+//! requests, so it outlasts the lease that the request earns in the new registry. A [`Locator`]
+//! tells owner lookups which registry to believe.
 //!
 //! Wrap each request of the worker in a [`Check`], and perform [steps](Step) until one ends the
 //! check:
@@ -93,10 +94,9 @@ pub struct Guard {
     /// Whether the new registry has refused the latest request, because a group with other terms
     /// has the name there.
     is_refused: bool,
-    /// Whether the waiting worker's partitions in the new registry can stay as they are, because
-    /// the latest answer demanded none back. While the old group runs, the worker is not told which
-    /// partitions it has, so it could not choose any to release. Unless this is set, its next
-    /// request therefore releases all of them.
+    /// Whether the new registry's latest answer demanded no partitions back from the waiting
+    /// worker. If this is false, the next request releases all of its partitions. It cannot choose
+    /// some, because it is not told which it has while the old group runs.
     is_settled: bool,
     /// Whether the new registry's latest list of the worker's partitions was empty.
     is_unassigned: bool,
@@ -158,7 +158,7 @@ impl Check {
         Self::new(Some(request))
     }
 
-    /// Starts the check of a registration of the pairs protocol.
+    /// Starts the check of a registration, the request by which a worker gets its pair `(i, n)`.
     pub const fn registration() -> Self {
         Self::new(None)
     }
@@ -192,8 +192,9 @@ impl Guard {
 
     /// Returns the parameters of the guard group in the old registry, given those of the new group.
     pub const fn old_terms(terms: Terms) -> Terms {
-        // One millisecond more gives terms that no service uses, so the guards and the old workers
-        // refuse each other. It also makes the guard's lease a little longer than the worker's.
+        // A single partition and an odd interval, such as 5.001 s, are terms that no service uses,
+        // so the guards and the old workers refuse each other. The extra millisecond also makes the
+        // guard's lease a little longer than the worker's.
         Terms { interval_millis: terms.interval_millis.saturating_add(1), partitions: 1 }
     }
 
@@ -346,8 +347,8 @@ impl Guard {
     }
 
     /// Returns the step that ends the check. If no old worker can hold a lease, the worker's
-    /// request passes. Otherwise it fails, unless it is a lease request from before the takeover,
-    /// which passes with its grants withheld.
+    /// request passes. Otherwise it fails, with one exception: before the takeover, the lease
+    /// request of a worker that holds nothing passes with its grants withheld.
     fn conclude(&self, check: &mut Check) -> Step {
         match (check.verdict, check.request.clone()) {
             (Verdict::Clear { .. }, None) => Step::Register,

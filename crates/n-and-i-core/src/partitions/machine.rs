@@ -141,6 +141,8 @@ enum MachinePhase {
 }
 
 impl MachinePhase {
+    /// Returns whether the worker accepts grants. A standby does, because any answer may make it a
+    /// member.
     const fn takes_partitions(self) -> bool {
         matches!(self, Self::Standby { .. } | Self::Member)
     }
@@ -224,13 +226,15 @@ impl Machine {
     }
 
     /// Returns when work on the [revoked partitions](Machine::giving) must have ended, or `None` if
-    /// there are none. This is never after the lease expires, so a renewal can extend it.
+    /// there are none. This is never after the lease expires, so a renewal can extend it. So can a
+    /// further revocation, which restarts the drain timeout for all revoked partitions.
     #[doc(alias = "drain_deadline")]
     pub fn finish_by(&self) -> Option<Instant> {
         self.holdings.drain_deadline().map(|deadline| deadline.min(self.leased_until()))
     }
 
-    /// Returns the revoked partitions that are still draining.
+    /// Returns the partitions that the worker is giving up: they are *revoked*, but the consumer
+    /// has not drained them yet.
     #[doc(alias("draining", "revoked"))]
     pub const fn giving(&self) -> &PartitionSet {
         self.holdings.draining()
@@ -248,8 +252,8 @@ impl Machine {
 
     // ---- inputs ----
 
-    /// Handles the answer to request `number`, or ignores it if that request is no longer in
-    /// flight. An [invalid](Answer::check) answer counts as a failure.
+    /// Handles the answer to request `number`, or ignores it if that request has timed out or is no
+    /// longer in flight. An [invalid](Answer::check) answer counts as a failure.
     ///
     /// Read `now` after the answer has arrived. The worker times the other workers' leases from
     /// then, so with an earlier time it could have them evicted too soon.
@@ -265,6 +269,7 @@ impl Machine {
                 Answer::Stale => self.fail(now, FailureKind::Transient),
                 Answer::Occupied { terms, seen, .. } => self.apply_conflict(now, terms, seen),
             }
+            // The answer may have moved a deadline to the present, such as the end of the lease.
             self.advance(now);
         }
     }
@@ -293,7 +298,8 @@ impl Machine {
     }
 
     /// Queues a request immediately, abandoning the one in flight. This also ends a drained
-    /// worker's [pause in its renewals](Diagnostic::FallsSilent).
+    /// worker's [pause in its renewals](Diagnostic::FallsSilent). Does nothing if a request already
+    /// waits to be polled, or the machine has stopped.
     #[doc(alias = "renew_now")]
     pub fn handle_hurry(&mut self, now: Instant) {
         let now = self.advance(now);
@@ -318,7 +324,8 @@ impl Machine {
 
     /// Starts a graceful shutdown, which revokes every partition. The machine
     /// [stops](Machine::is_stopped) once they are [released](Machine::handle_finished) and the
-    /// registry has acknowledged the release.
+    /// registry has acknowledged the release. If the registry cannot be reached, it stops at the
+    /// latest when the lease expires.
     #[doc(alias = "shutdown")]
     pub fn handle_leave(&mut self, now: Instant) {
         let now = self.advance(now);

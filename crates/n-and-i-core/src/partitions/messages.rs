@@ -68,31 +68,33 @@ pub struct Request {
     pub era: Option<Era>,
     /// The revision of the assignment that the worker holds; 0 for none.
     pub revision: u64,
-    /// The *expiry watermark*, which is the [number of an answer](Renewed::number); 0 for none. By
-    /// the sender's clock, every lease that this answer or an earlier one renewed has expired. So
-    /// the registry evicts the workers that have had no later answer.
+    /// The [number of the answer](Renewed::number) up to which all leases are over; 0 for none.
+    /// This is the *expiry watermark*. The sender has waited out a whole lease since it received
+    /// that answer, so the registry evicts the workers that have had no later one.
     #[doc(alias = "watermark")]
     pub over: u64,
-    /// The number of the answer that last renewed the sender's lease. If the registry has only
+    /// The number of the latest answer that renewed the sender's lease. If the registry has only
     /// recorded an earlier one, it has lost writes. 0 before the era's first renewal, or if the
     /// registry detects data loss by itself.
     pub latest: u64,
     /// The greatest fencing token that the worker has seen; 0 if the registry cannot have lost it.
     /// The registry issues only greater ones, so that tokens keep rising after data loss.
     pub token: i64,
-    /// The worker's intent.
+    /// What the worker says that it wants to do: its *intent*.
     #[doc(alias = "intent")]
     pub says: Says,
-    /// The partitions that the worker releases, because no work runs on them any more.
+    /// The partitions that the worker returns to the registry, or *releases*, because no work runs
+    /// on them any more.
     #[doc(alias = "released")]
     pub returns: PartitionSet,
-    /// The previously assigned partitions. In a [claim](Says::Claims), the worker still holds a
-    /// lease on them. Otherwise its lease has expired, and it prefers to get them back.
+    /// The partitions that the worker had before the registry lost its data, or before its own
+    /// lease expired. After data loss it still leases them, and [claims](Says::Claims) them. After
+    /// an expiry it only prefers them to other free partitions.
     #[doc(alias = "previous")]
     pub had: PartitionSet,
-    /// The fingerprint from [`Answer::Occupied`], once it has stayed the same for so long that the
-    /// conflicting group's leases have expired. If it still matches, the worker takes over the
-    /// group's name.
+    /// Set if a conflicting group has gone silent: its fingerprint in [`Answer::Occupied`] has
+    /// stayed the same for so long that its leases have expired. This is that fingerprint. If it
+    /// still matches, the worker takes over the group's name.
     #[doc(alias = "takeover")]
     pub silent: Option<Seen>,
     /// The partitions that the plan of load balancing assigns to the worker, and that it lacks. The
@@ -102,18 +104,21 @@ pub struct Request {
     /// Whether a worker that [leaves](Says::Leaves) is *drained*: it is out of service, but keeps
     /// running. The registry then keeps its record, and does not reserve its share for a successor.
     pub is_drained: bool,
-    /// The number of an answer since which every healthy worker has renewed; 0 for none. A
-    /// [standby](Says::StandsBy) sends it when its wait is about to end. While some worker has not
-    /// renewed since, and so may have crashed, the registry keeps the standby waiting even if it
-    /// asks to [join](Says::Stays). The standby can then take that worker's place.
+    /// The number of an answer since which every healthy worker has renewed; 0 for none. A worker
+    /// that has not is *overdue*, and may have crashed.
+    ///
+    /// A [standby](Says::StandsBy) sends this when its wait is about to end. While any worker is
+    /// overdue, the registry keeps the standby waiting even if it asks to [join](Says::Stays), so
+    /// that it can take that worker's place.
     pub overdue: u64,
     /// The parameters by which the sender times its lease. A registry must apply the request on
     /// these terms, or fail it. A [`Machine`](super::Machine) always sets them. With `None`, the
     /// registry uses those of the group that the request is sent for.
     pub terms: Option<Terms>,
     /// The number of the sender's latest successful request, or 0, and the time since its answer by
-    /// the sender's clock. [`Table::answer`](super::Table::answer) advances the table's time by it
-    /// if the clock that it is given is behind. `None` unless a `Machine` has built the request.
+    /// the sender's clock. [`Table::answer`](super::Table::answer) uses that time to advance the
+    /// table's own time if the clock that it is given is behind. `None` unless a `Machine` has
+    /// built the request.
     pub elapsed: Option<(u64, Duration)>,
 }
 
@@ -157,9 +162,9 @@ pub enum Says {
     Leaves,
 }
 
-/// A fingerprint of the data of a conflicting group, one that uses the same name with other
-/// parameters or another protocol. It changes while that group is active, so a refused worker can
-/// tell when the group has stopped.
+/// What a refused worker has seen of a *conflicting group*, one that uses the same name with other
+/// parameters or another protocol. It is a *fingerprint* of that group's data, and changes while
+/// the group is active, so the worker can tell when the group has stopped.
 #[doc(alias = "fingerprint")]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Seen(pub u128);
@@ -178,22 +183,23 @@ pub enum Answer {
         era: Era,
         /// The sequence number of this answer within the era.
         number: u64,
-        /// Whether the registry detects its own data loss. If not, a grant or renewal counts only
-        /// once a later answer confirms it.
+        /// Whether the registry is sure to detect its own data loss. If not, a grant or renewal
+        /// counts only once a later answer confirms it.
         #[doc(alias = "detects_data_loss")]
         is_sure: bool,
     },
     /// The registry has already seen this request or a newer one from the worker. A
-    /// [`Table`](super::Table) also ignores a request in this way if its revision, or a token that
-    /// the table has not issued, exceeds 2^62.
+    /// [`Table`](super::Table) also gives this answer to a request that could make its counters
+    /// overflow: one whose revision exceeds 2^62, or whose token exceeds both 2^62 and the table's
+    /// own.
     Stale,
     /// A conflicting group, with other parameters or another protocol, holds the name.
     #[doc(alias("conflict", "mismatch"))]
     Occupied {
         /// The parameters of the conflicting group.
         terms: Terms,
-        /// Whether that group runs the deprecated legacy protocol, which derives each worker's
-        /// partitions from its index instead of leasing them.
+        /// Whether that group runs the older, deprecated *legacy protocol*, which derives each
+        /// worker's partitions from its index instead of leasing them.
         is_older: bool,
         /// The fingerprint of that group's data.
         seen: Seen,
@@ -243,20 +249,23 @@ pub struct Renewed {
     pub number: u64,
     /// The current revision of the worker's assignment.
     pub revision: u64,
-    /// The assignment, or `None` if the worker already holds the current revision.
+    /// The partitions that the worker now has (its assignment), or `None` if it already holds the
+    /// current revision.
     #[doc(alias = "assignment")]
     pub has: Option<Granted>,
-    /// How many partitions the worker must release, including those that it is already giving up.
-    /// The worker chooses which.
+    /// How many partitions the worker must give up, including those that it has begun to give up
+    /// but not yet released. The worker chooses which.
     #[doc(alias = "revoke")]
     pub give: u32,
-    /// Whether the worker still lacks partitions that it is due, so that it should poll faster.
+    /// Whether the worker is due more partitions than it has, so that it should poll faster.
     pub more: bool,
     /// Whether the worker is a standby, which waits to replace a member.
     #[doc(alias = "standby")]
     pub waits: bool,
-    /// Whether the table is recovering from data loss. Partitions that no worker has
-    /// [claimed](Says::Claims) then stay unowned until the leases of earlier eras have expired.
+    /// Whether the table is *recovering* from data loss, and still filling up with the workers'
+    /// [claims](Says::Claims). Unclaimed partitions stay unowned until the leases of earlier eras
+    /// have expired. A new group starts in this state too, because a missing table may have been
+    /// lost.
     #[doc(alias = "recovering")]
     pub is_filling: bool,
     /// The number of members in the group, including *vacancies*: shares of departed members that
@@ -282,6 +291,8 @@ pub struct Renewed {
 pub struct Granted {
     /// Every partition assigned to the worker.
     pub partitions: PartitionSet,
-    /// The fencing token, greater than that of any previous owner of these partitions.
+    /// The fencing token, greater than that of any previous owner of these partitions. If the
+    /// registry has lost that token, as after data loss, this holds only if its clock is not
+    /// behind.
     pub token: i64,
 }

@@ -7,8 +7,8 @@
 
 use core::time::Duration;
 
-/// What each worker of the group adds to the pause. So all of them together poll at most a thousand
-/// times a second.
+/// What each worker of the group adds to the pause. So eager polling takes the whole group to at
+/// most a thousand polls a second.
 const PAUSE_PER_WORKER: Duration = Duration::from_millis(1);
 
 /// What the pause between two eager polls depends on.
@@ -26,14 +26,17 @@ pub(crate) struct Pace {
 impl Pace {
     /// Returns the pause before the next poll, which is never longer than the `usual` one.
     pub(crate) fn pause(self, usual: Duration) -> Duration {
+        // The floor for a small group with a quick registry: about 20 ms at an interval of 5 s.
         let shortest = self.interval / 256;
         let for_group = PAUSE_PER_WORKER.saturating_mul(self.workers);
         // PostgreSQL serves the requests of a group one at a time, so slow answers may mean that
-        // polls are queueing up in front of renewals.
+        // polls are queueing up in front of renewals. With a pause of four round trips, a poller
+        // has a request in flight for only a fifth of the time.
         let for_registry = self.round_trips.shorter().saturating_mul(4);
         // Every owner has learned of a change and revoked its partitions within a quarter of an
-        // interval. A much longer wait has another cause, such as a long job, and may last. The
-        // pause then grows in proportion, so that it adds little to what requests wait anyway.
+        // interval. A wait of more than twice that has another cause, such as a long job, and may
+        // last. The pause is then an eighth of the excess, so that it adds little to what requests
+        // wait anyway.
         let backoff = self.waited.saturating_sub(self.interval / 2) / 8;
         shortest.max(for_group).max(for_registry).max(backoff).min(usual)
     }

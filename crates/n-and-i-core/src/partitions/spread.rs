@@ -25,8 +25,8 @@ pub(super) fn pick(candidates: &PartitionSet, count: u32, owned: &PartitionSet) 
     positions(candidates.len(), count as usize, offset).map(|at| candidates[at]).collect()
 }
 
-/// Returns up to `count` evenly spaced positions below `len`, in ascending order. Both are at most
-/// [`MAX_SPREAD_PARTITIONS`].
+/// Returns up to `count` evenly spaced positions below `len`, in ascending order. `len` and `count`
+/// are at most [`MAX_SPREAD_PARTITIONS`].
 ///
 /// `offset` rotates the pattern. Callers pass the worker's lowest partition, which differs from
 /// worker to worker. Otherwise all workers would give up neighbouring partitions, and a newcomer

@@ -34,8 +34,8 @@ pub use notes::Notes;
 pub use state::Table;
 pub use text::InvalidTable;
 
-/// The greatest fencing token or revision that the table adopts from a request. The table counts on
-/// from both, and this leaves more room for that than it can ever use.
+/// The greatest fencing token or revision that the table adopts from a request. The table goes on
+/// to increment both, and this limit leaves far more room for that than it can ever use.
 const MAX_ADOPTED: i64 = 1 << 62;
 
 impl Table {
@@ -78,6 +78,9 @@ impl Table {
 
     /// Applies a request: creates the table if there is none, checks the terms, and serves the
     /// caller. Ignores a request whose counters could overflow.
+    ///
+    /// `times.clock` is the clock as it was read, from which eras and fencing tokens derive.
+    /// `times.table` may be later, if that clock is behind an earlier request's.
     fn apply(
         kept: &mut Option<Self>,
         terms: Terms,

@@ -5,8 +5,8 @@ use core::fmt::{self, Write};
 
 use super::checksum::Checksum;
 
-/// A digest that changes when a partition's owner changes or a worker publishes a note, such as its
-/// address.
+/// A digest that changes when a partition's owner or the group's size changes, or a worker
+/// [publishes](super::ViewRequest::Publish) a note, such as its address.
 ///
 /// It is constant in a stable group, and does not repeat after data loss. Versions have no order.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

@@ -166,14 +166,15 @@ impl View {
         }
     }
 
-    /// Returns whether the group has sent no request for six intervals. A lease lasts only two, so
-    /// the listed workers then own nothing.
+    /// Returns whether the group has sent no request for six intervals, after which its lease table
+    /// expires. A lease lasts only two, so the listed workers then own nothing.
     pub const fn has_expired(&self) -> bool {
         self.micros_since(self.last_request) > 6 * self.terms.micros()
     }
 
-    /// Returns whether a worker whose latest request arrived at `last_request` [is
-    /// silent](WorkerView::is_silent).
+    /// Returns whether a worker's next request is overdue at the time of this view, if its latest
+    /// arrived at `last_request`. Such a worker counts as [silent](WorkerView::is_silent). The
+    /// limit is one interval, or a quarter for a standby, which sends requests more often.
     pub const fn is_overdue(&self, phase: Phase, last_request: ServerTime) -> bool {
         match phase {
             Phase::Standby => self.micros_since(last_request) >= self.terms.micros() / 4,

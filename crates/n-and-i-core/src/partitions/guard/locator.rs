@@ -96,10 +96,12 @@ impl Occupant {
 /// interval.
 ///
 /// The store does not mark guards, so they are recognized by their parameters: one partition, and
-/// an interval 1 ms longer than the new group's. A move may change the interval, and then the
-/// reader's is not the new group's. So any other interval that is no multiple of 10 ms counts too.
-/// The exceptions are the reader's own interval, and a group in which a worker has published a note
-/// (such as its address), which guards never do.
+/// an interval 1 ms longer than the new group's.
+///
+/// A move may change the interval, so the reader's need not be the new group's. Services are
+/// assumed to use round intervals. So a group with one partition also counts as guards if its
+/// interval is neither a multiple of 10 ms nor the reader's own, and none of its workers has
+/// published a note (such as its address), which guards never do.
 pub(crate) fn shows_guards(view: &View, own_interval_millis: u32) -> bool {
     let interval = view.terms.interval_millis;
     let is_unusual = interval != own_interval_millis && !interval.is_multiple_of(10);

@@ -16,8 +16,8 @@ use crate::{Instant, WorkerId};
 pub(super) enum Verdict {
     /// An old worker may hold a lease.
     Wait,
-    /// No old worker holds a lease or gets one within two intervals. None had a greater fencing
-    /// token than this.
+    /// No old worker holds a lease, or gets one during the guard's own lease of two intervals. None
+    /// had a greater fencing token than this.
     Clear { token: i64 },
 }
 
@@ -107,6 +107,8 @@ impl GuardMembership {
     /// once per interval. If the old group's data has expired by then, that looks like data loss,
     /// and the guard must wait two more intervals.
     pub(super) fn imminent_takeover(&self, now: Instant) -> Option<Instant> {
+        // A guard that knows an era has not been refused since, so there is nobody to take over
+        // from.
         if self.era.is_some() {
             return None;
         }
@@ -124,9 +126,9 @@ impl GuardMembership {
         // registry is itself the target of an earlier move, and still waits for that to finish.
         // Such a renewal does not prove that no old worker has a lease.
         let is_member = renewed.revision != 0 && now < self.machine.leased_until();
-        // A registry that recovers from data loss does not know of the old workers' leases. There
-        // are none all the same if this guard has kept them out without a gap, or has waited for a
-        // whole lease since the loss.
+        // A registry that recovers from data loss (`is_filling`) does not know of the old workers'
+        // leases. Even so, none is left if this guard has kept them out without a gap, or has
+        // waited for a whole lease since the loss.
         let have_old_leases_expired =
             !renewed.is_filling || now < self.clear_until || self.has_outwaited_old_leases();
         if !(is_member && have_old_leases_expired) {

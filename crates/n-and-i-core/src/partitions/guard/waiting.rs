@@ -2,8 +2,9 @@
 //! to another registry or name.
 //!
 //! The new registry assigns it partitions, but the worker is not told, and its *revision*, the
-//! version of the assignment that it holds, stays 0. So its first request after the wait gets its
-//! assignment with a fresh token.
+//! version of the assignment that it holds, stays 0. The registry answers revision 0 with the whole
+//! assignment and a new fencing token, so the worker gets both with its first request after the
+//! wait.
 
 use crate::partitions::{Answer, PartitionSet, Request, Says, Terms};
 
@@ -11,10 +12,9 @@ use crate::partitions::{Answer, PartitionSet, Request, Says, Terms};
 /// release a *surplus*, the partitions beyond its share. This releases all of them instead, and the
 /// registry grants the right number again.
 ///
-/// The worker *is settled* if the previous [`withhold`] found no surplus. It then releases nothing,
-/// or with load balancing only what is outside its plan. Its request must then not make the
-/// registry issue a fencing token, because each new token makes the group look changed, which
-/// outdates plans and cached owners.
+/// That is needless if the worker *is settled*, that is, the previous [`withhold`] found no
+/// surplus. Unless it leaves, a settled worker releases nothing, or with load balancing only what
+/// is outside its plan.
 pub(super) fn rewrite(request: &mut Request, terms: Terms, is_settled: bool) {
     let all = PartitionSet::all(terms.partitions);
     if !is_settled || request.says == Says::Leaves {
@@ -25,9 +25,9 @@ pub(super) fn rewrite(request: &mut Request, terms: Terms, is_settled: bool) {
         Some(planned) => all.difference(planned),
         None => PartitionSet::new(),
     };
-    // The worker sends revision 0, to which the registry responds with a new token. So send 1
-    // instead. A revision above the stored one would look like a rollback, but no stored revision
-    // is below 1.
+    // The registry would answer revision 0 with a new fencing token. Each new token makes the group
+    // look changed, which outdates plans and cached owners. So send 1 instead. A revision above the
+    // stored one would look like data loss, but no stored revision is below 1.
     request.revision = 1;
     // With token 0, this would pass for a plain renewal, which adapters send in a short form
     // without the worker's name. The registry needs the name if it has evicted the worker and must
@@ -35,8 +35,9 @@ pub(super) fn rewrite(request: &mut Request, terms: Terms, is_settled: bool) {
     request.token = request.token.max(1);
 }
 
-/// Removes the assignment from an answer. Returns whether the worker is settled: the registry
-/// demands no surplus, so the assignment can stay as it is.
+/// Removes the assignment (`has`) and the demand for a surplus (`give`) from an answer. Returns
+/// whether the worker is settled: the registry demands no surplus, so the assignment can stay as it
+/// is.
 pub(super) fn withhold(answer: &mut Answer) -> bool {
     let Answer::Renewed(renewed) = answer else { return false };
     // A registry never answers with revision 0. If it is 0 already, an inner guard has withheld the

@@ -18,11 +18,10 @@ const JITTER_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 /// hour at an interval of five seconds.
 const SUPERSEDED_INTERVALS: u32 = 720;
 
-/// How often the retry delay doubles. After transient failures it thus stays short enough for many
-/// retries within one lease.
+/// How many times the retry delay doubles. After transient failures it thus stays short enough for
+/// many retries within one lease.
 const MAX_BACKOFF_DOUBLINGS: u32 = 2;
 
-/// The durations for one group's terms.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Durations {
     pub(super) interval: Duration,
@@ -32,14 +31,15 @@ pub(super) struct Durations {
     pub(super) drain_window: Duration,
     /// The longest delay between an answer and the next renewal.
     pub(super) renewal: Duration,
-    /// Long enough to open a connection, and short enough for three attempts within a lease.
+    /// Long enough to open a connection, and short enough for three attempts between the time when
+    /// a renewal is due and the drain window.
     pub(super) request_timeout: Duration,
     /// How long before the drain window the last retry is sent. Two round trips must fit, because
     /// after data loss the first one only tells the worker to claim its partitions again.
     pub(super) last_retry: Duration,
     /// How long after an answer a request must be sent to confirm that the answer was not rolled
     /// back. Only a registry that cannot detect data loss needs this. Its failover is assumed to
-    /// lose at most the last `T/10` of writes, so an older write is safe.
+    /// lose at most the last `T/10` of writes, so after this `T/8` a write is safe, with a margin.
     pub(super) confirmation: Duration,
 }
 
@@ -92,7 +92,8 @@ pub(super) enum FailureKind {
     Transient,
     /// An error that is likely to last, such as a wrong password or a refusal.
     Persistent,
-    /// A group with other terms has taken the name, and this worker is out of service. It has no
-    /// use for the name, and asks only rarely so as not to win it back after data loss.
+    /// A group with another interval or partition count has taken the group's name, and this worker
+    /// is out of service. It asks only rarely: if it were the first to ask after data loss, it
+    /// would get the name back, and keep out the workers that do the work.
     Superseded,
 }

@@ -38,11 +38,13 @@ impl Machine {
         eager.round_trips.record(now.saturating_duration_since(self.exchange.sent_at()));
         // With a plan of load balancing, a member learns of its larger share only from the next
         // plan. Another member may be computing that right now, and at the usual pace this worker
-        // would learn of it only after the partitions were released. So poll eagerly for a moment.
+        // would learn of it only after the partitions were released. So poll eagerly for a
+        // sixteenth of an interval.
         let follows_plan = self.phase.takes_partitions() && self.plan.wanted().is_some();
         if follows_plan && renewed.members < self.members {
             eager.expects_plan_until = now.saturating_add(self.durations.interval / 16);
         }
+        // `more` is the registry's word that the worker is due more partitions than it has.
         let expects_partitions = renewed.more || now < eager.expects_plan_until;
         if !expects_partitions {
             eager.since = None;

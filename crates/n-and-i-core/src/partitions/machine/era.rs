@@ -68,7 +68,9 @@ impl KnownEra {
         }
     }
 
-    /// Fills in the era's fields, and the fencing token if the registry may have lost it.
+    /// Fills in the era and the revision, and the fencing token if the registry may have lost it. A
+    /// registry that cannot detect data loss also gets the latest renewal, so that it notices if
+    /// its table lacks that.
     pub(super) fn write_to(&self, request: &mut Request, token: i64) {
         request.era = self.id;
         request.revision = self.revision.unwrap_or(0);

@@ -33,7 +33,7 @@ pub(super) struct Exchange {
     is_outdated: bool,
     /// What the request asked for: to stand by, to stay, to claim partitions or to leave.
     sent_intent: Says,
-    /// The version of the worker's partitions that the request named.
+    /// The *revision* that the request named: the version of the worker's set of partitions.
     sent_revision: u64,
     /// The partitions that the request released.
     sent_released: PartitionSet,
@@ -199,8 +199,9 @@ impl Exchange {
             && self.sent_at < last_retry
         {
             let left = last_retry.saturating_duration_since(now);
-            // Skip to the last retry if the backoff would end after it, or shortly before it. A
-            // retry in that gap would be abandoned before its answer could arrive.
+            // Skip to the last retry if the backoff would end after it, or less than a round trip
+            // before it: such a retry would be abandoned before its answer could arrive.
+            // `durations.last_retry` is the time allowed for two round trips.
             if left < delay + durations.last_retry / 2 {
                 delay = left.max(MIN_DELAY);
             }

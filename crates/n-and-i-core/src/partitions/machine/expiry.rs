@@ -105,6 +105,7 @@ impl ExpiryTracker {
         };
         self.conflict = Some((fingerprint, since));
         self.longest_lease = self.longest_lease.max(lease);
+        // The answers so far were numbered by the table of the worker's own group, which is gone.
         self.reset_watermark();
         since.saturating_add(self.wait())
     }
@@ -114,8 +115,8 @@ impl ExpiryTracker {
         self.conflict = None;
     }
 
-    /// Fills in the watermark, and the fingerprint of a conflicting group whose leases have
-    /// expired.
+    /// Fills in the watermark as `over`. If a conflicting group's leases have expired, also fills
+    /// in its fingerprint as `silent`, which asks to take the name over.
     pub(super) fn write_to(&self, request: &mut Request, sent_at: Instant) {
         request.over = self.watermark.unwrap_or(0);
         request.silent = match self.conflict {

@@ -142,7 +142,8 @@ impl Holdings {
         let usable = self.reconcile(&granted.partitions);
         let new = self.missing(&usable);
         let excess = (usable.len() + self.draining.len()).saturating_sub(max).min(new.len());
-        // Decline first what the worker did not have before its lease expired (rule 6).
+        // A worker whose lease has expired should get its previous partitions back (rule 6), so
+        // decline the others first.
         let unfamiliar = pick(&new.difference(&self.previous), excess, total);
         let others = pick(&new.difference(&unfamiliar), excess - unfamiliar.len(), total);
         self.released = self.released.union(&unfamiliar).union(&others);
@@ -252,8 +253,9 @@ impl Holdings {
         }
     }
 
-    /// Fills in the partitions that the worker releases, and either those that it still leases and
-    /// claims after data loss, or those that it wants back after its lease has expired.
+    /// Fills in `returns`, the partitions that the worker releases, and `had`. That lists either
+    /// the partitions that it still leases and claims after data loss, or those that it wants back
+    /// after its lease has expired.
     pub(super) fn write_to(&self, request: &mut Request) {
         request.returns = self.released.clone();
         if request.says == Says::Claims {

@@ -1,11 +1,13 @@
 //! The deadlines of the worker's own lease (rule 1 in `rules/partitions.md`).
 //!
 //! The lease must end before the other workers consider it expired. They count from when they
-//! receive an answer, so this worker counts from earlier: when it sent the request.
+//! receive an answer that the registry gave after this worker's. So this worker counts from
+//! earlier: when it sent its request.
 //!
-//! Some registries cannot detect that a failover has lost their latest writes. After such a loss,
-//! the others would time an older renewal than this worker does. So a renewal there counts only
-//! once it is *confirmed*: a request that was sent a while after its answer has succeeded too.
+//! Some registries cannot detect that a failover has lost their latest writes. If a renewal is lost
+//! in that way, the others evict the worker when the renewal before it expires, while the worker
+//! still relies on the lost one. So a renewal there counts only once it is *confirmed*: a request
+//! that was sent a while after its answer has succeeded too.
 
 use core::time::Duration;
 

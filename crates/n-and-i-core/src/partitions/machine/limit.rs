@@ -55,7 +55,8 @@ impl Machine {
     }
 
     /// Returns the partitions to [ask for](crate::partitions::Request::planned), or `None` to ask
-    /// for a share by count.
+    /// for a share by count. With a plan, these are the planned partitions that the worker lacks,
+    /// as far as it has room for them.
     ///
     /// The registry knows nothing of limits. So a full worker that shares by count asks for an
     /// empty set, or the registry would keep granting what the worker has just declined.

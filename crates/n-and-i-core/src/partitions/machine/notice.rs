@@ -33,8 +33,9 @@ pub(super) struct NoticePeriods {
 }
 
 impl Notice {
-    /// Starts the notice. Unless the registry acknowledges the announcement, it ends after one
-    /// `renewal` period, so that an outage cannot hold up the departure.
+    /// Starts the notice. Unless the registry acknowledges the announcement, it ends after
+    /// `renewal`, the usual time between two requests, so that an outage cannot hold up the
+    /// departure.
     pub(super) const fn new(now: Instant, members: u32, renewal: Duration) -> Self {
         Self { ends_at: now.saturating_add(renewal), members_before: Some(members), stops: false }
     }
@@ -60,12 +61,12 @@ impl Notice {
             self.members_before = Some(renewed.members);
             return;
         }
-        // If the group has not shrunk, a standby has replaced this worker.
+        // The registry either gives this worker's place to a standby, or shrinks the group at once.
+        // So a group that has not shrunk has a successor.
         let has_successor = renewed.members >= before;
-        // The last member has no successor to wait for, so its shutdown goes ahead at once. A last
-        // member that only goes out of service keeps its partitions for the notice period. The
-        // `Worker` may cancel that departure once it learns that no other member is left, and then
-        // no work is interrupted.
+        // If no member is left, a shutdown has nobody to wait for. A worker that only goes out of
+        // service still waits: the `Worker` may cancel that departure when it learns that nobody
+        // else would do the work, and then no work is interrupted.
         let is_last = renewed.members == 0 && self.stops;
         let period = if is_last {
             Duration::ZERO

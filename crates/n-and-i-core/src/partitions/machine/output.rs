@@ -19,7 +19,8 @@ pub enum Output {
     /// Work on the partitions that are no longer listed may go on until
     /// [`Machine::finish_by`](super::Machine::finish_by).
     Own(Lease),
-    /// The worker no longer owns any partition.
+    /// The worker owns no partition, for this reason. While it owns none, this may be repeated with
+    /// another reason.
     Expire(Reason),
     /// Send this request to the registry now, and abandon any earlier request.
     #[doc(alias = "send")]
@@ -36,7 +37,8 @@ pub enum Output {
 pub struct Lease {
     /// The owned partitions.
     pub partitions: PartitionSet,
-    /// The fencing token. A later owner of a partition has a greater token.
+    /// The fencing token. A later owner of a partition has a greater token. If the registry has
+    /// lost this one, as after data loss, that holds only if its clock is not behind.
     pub token: i64,
     /// No task may start at or after this instant, unless the lease is renewed.
     pub ends: Instant,
@@ -75,11 +77,13 @@ pub enum Diagnostic {
     },
     /// The worker is a standby, waiting to replace a member that leaves.
     StandsBy,
-    /// The standby was promoted to a member.
+    /// The standby has become a member and was granted partitions, usually those of the member that
+    /// it replaces.
     TookOver,
     /// The worker left gracefully and released all of its partitions.
     HandedOver,
-    /// The registry has lost data since its previous answer.
+    /// The registry has started a new *era*, or lifetime of its lease table, since its previous
+    /// answer. It has lost data, or the table has expired.
     NewEra,
     /// The lease was not renewed in time, so no task may start. Running tasks may still finish
     /// until [`Lease::drain_until`].

@@ -3,10 +3,10 @@
 //!
 //! A partition whose state cannot be saved would lose that state if it moved, so the *consumer*,
 //! the code that does the work, pins it. The registry never takes a partition from a live worker.
-//! It only repeats in every answer how many the worker should give up, and a plan of load
-//! balancing, which names the worker's partitions, stays in force too. So the worker can postpone a
-//! revocation without telling anyone, and the first renewal after the pin has ended makes up for
-//! it.
+//! It only repeats in every answer how many the worker should give up. With a plan of load
+//! balancing, the worker itself compares its partitions with the plan at every renewal. Either way,
+//! it can postpone a revocation without telling anyone, and the first renewal after the pin has
+//! ended makes up for it.
 
 use super::Machine;
 use crate::partitions::set::PartitionSet;

@@ -13,6 +13,7 @@ pub(super) struct OwnPlan {
     /// The partitions that the worker should own, or `None` without a plan.
     partitions: Option<PartitionSet>,
     /// Whether the registry has lost data, and still waits for the leases from before to expire.
+    /// Renewals report this as `is_filling`.
     is_recovering: bool,
     /// Whether any renewal has carried the version of a *view*, the snapshot of the group from
     /// which plans are computed.
@@ -24,7 +25,7 @@ pub(super) struct OwnPlan {
 }
 
 impl OwnPlan {
-    /// Returns the partitions to acquire, or `None` to share by count.
+    /// Returns all planned partitions, or `None` if the worker shares by count.
     pub(super) fn wanted(&self) -> Option<&PartitionSet> {
         if self.is_suspended { None } else { self.partitions.as_ref() }
     }

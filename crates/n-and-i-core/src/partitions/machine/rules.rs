@@ -73,7 +73,8 @@ impl Machine {
 
     // ---- requests ----
 
-    /// Queues a request, abandoning the one in flight. A standby whose wait is over joins with it.
+    /// Queues a request, abandoning the one in flight. A standby that has timed out becomes a
+    /// member, unless it still waits for a worker that may have crashed.
     pub(super) fn queue_request(&mut self, now: Instant) {
         if let MachinePhase::Standby { until } = self.phase
             && now >= until
@@ -85,8 +86,8 @@ impl Machine {
         self.exchange.queue(now, self.last_retry());
     }
 
-    /// Returns when to send the last request that can keep the work from being interrupted
-    /// (rule 1).
+    /// Returns when to send the last request that can still prevent an interruption (rule 1), or
+    /// `None` if there is no work or the lease no longer lets tasks start.
     fn last_retry(&self) -> Option<Instant> {
         let closes_at = self.lease.open_until(&self.durations)?;
         if !self.holdings.is_in_use() {
@@ -115,9 +116,9 @@ impl Machine {
         request.overdue = self.overdue_answer(self.exchange.sent_at()).unwrap_or(0);
         request.is_drained = self.is_drained();
         if request.is_drained {
-            // Never ask to take over from a group with other terms that has stopped renewing. A
-            // drained worker would do no work under the name, and would keep out workers that can
-            // (rule 12).
+            // `silent` asks to take the name over from a group with other terms that has stopped
+            // renewing. A drained worker would do no work under the name, and would keep out
+            // workers that can (rule 12).
             request.silent = None;
         }
         if self.phase.takes_partitions() {
@@ -144,7 +145,7 @@ impl Machine {
             return None;
         }
         // Take an answer from at least two renewal periods before the checks start. A healthy
-        // worker has renewed since.
+        // worker renews once per period, so it has renewed since even if it was late.
         self.expiry.latest_answer_by(checks.start.saturating_sub(2 * renewal))
     }
 
@@ -164,8 +165,8 @@ impl Machine {
         if has_joined && matches!(self.phase, MachinePhase::Standby { .. }) {
             self.phase = MachinePhase::Member;
         }
-        // A worker that has announced its departure keeps its partitions until the notice ends, so
-        // it does not rebalance.
+        // A worker that has announced its departure keeps its partitions for a notice period, so it
+        // does not rebalance.
         if let Some(mut notice) = self.notice {
             let periods = NoticePeriods {
                 for_members: self.durations.renewal,
@@ -189,9 +190,10 @@ impl Machine {
         // would grant the same partitions again, so releasing them at once would be a busy loop.
         let is_futile = has_declined && self.exchange.sent_plan();
         let must_release = self.holdings.has_pending_release() && !is_futile;
-        // A worker at its limit asks for an empty list of partitions, and the answer to a list
-        // never demands a surplus. If the group has grown so that the even share fits the limit,
-        // ask again by count to learn how many partitions the new members are due.
+        // A worker at its limit asks for an empty list of partitions, and the registry never
+        // demands a surplus from a worker that sends a list. If the group has now grown so that no
+        // partition is beyond the members' limits, this worker may own more than its share. Ask
+        // again by count to find out.
         let may_have_surplus = was_refusing && self.beyond_limits() == 0;
         if must_release || must_leave || may_have_surplus || self.exchange.is_outdated() {
             self.queue_request(now);
@@ -274,7 +276,7 @@ impl Machine {
     /// Updates the reason that a member without partitions reports.
     fn update_idle_reason(&mut self, renewed: &Renewed) {
         // Keep `Expired` while the worker may still get its previous partitions back: the registry
-        // is recovering from data loss, or a grant awaits confirmation.
+        // is recovering from data loss (`is_filling`), or a grant awaits confirmation.
         let may_recover = self.idle_reason == Reason::Expired
             && (renewed.is_filling || self.holdings.has_unconfirmed());
         if self.holdings.active().is_empty() && self.phase == MachinePhase::Member && !may_recover {
@@ -287,7 +289,9 @@ impl Machine {
         }
     }
 
-    /// Returns the pause after a renewal. It is shorter while the worker waits for something.
+    /// Returns the pause after a renewal. It is shorter while the worker waits for `more`
+    /// partitions, for a member's place, for the confirmation of a grant, or for the end of the
+    /// registry's recovery from data loss (`is_filling`).
     fn next_request_delay(&self, now: Instant, renewed: &Renewed) -> Duration {
         if let Some(delay) = self.eager_delay(now) {
             delay
@@ -316,9 +320,9 @@ impl Machine {
         number: u64,
         detects_data_loss: bool,
     ) {
-        // `next_advance` is set if the worker has recently had an answer in the known era. If that
-        // era has brought no renewal, the registry keeps announcing eras. Back off then, or the
-        // worker would retry in a tight loop.
+        // If the worker has recently had an answer in the known era (`next_advance` is then set),
+        // but never a renewal, the registry is announcing one era after another. Back off then, or
+        // the worker would retry in a tight loop.
         let is_repeated = !self.era.has_renewed() && self.expiry.next_advance().is_some();
         if self.era.id() != Some(era) {
             if self.era.id().is_some() {
@@ -349,9 +353,9 @@ impl Machine {
         let theirs = Durations::new(terms);
         self.era.forget_id();
         let takeover_at = self.expiry.record_conflict(now, fingerprint, theirs.lease);
-        // Shorten our lease. The other group started after our latest renewal, and may not know of
-        // it. If that group shares by pairs, its workers can own tasks after 1.5 of their
-        // intervals, which may be sooner than our lease would end.
+        // The other group started after our latest renewal, and may not know of our lease. If it
+        // shares by pairs, its workers can own tasks after 1.5 of their intervals. So cut the lease
+        // to 1.5 intervals, theirs or ours, whichever is shorter.
         let interval = self.durations.interval.min(theirs.interval).max(MIN_DELAY);
         self.lease.truncate(3 * interval / 2);
         self.outbox.report(Diagnostic::Refused { own: self.terms, group: terms });

@@ -17,13 +17,14 @@ use crate::partitions::terms::Terms;
 /// intervals. It may need a third to notice the silence, and a fourth to act on it. The fifth
 /// allows for other drained workers, which fall silent only at their next renewal.
 const SILENT_INTERVALS: u32 = 5;
-/// How often the silence doubles while nobody takes over.
+/// How many times the silence doubles while nobody takes over.
 const MAX_DOUBLINGS: u8 = 2;
 
 /// Decides when a drained worker stops renewing, and for how long.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Silence {
-    /// How many silences in a row have not led to a takeover.
+    /// How many silences in a row have not led to a takeover, up to `MAX_DOUBLINGS`. Each of them
+    /// doubles the length of the next.
     fruitless: u8,
 }
 
@@ -37,8 +38,8 @@ impl Silence {
         is_idle: bool,
         durations: &Durations,
     ) -> Option<(Terms, Duration)> {
-        // After data loss, the registry may not know all members yet, so a count of 0 means
-        // nothing.
+        // While the registry recovers from data loss (`is_filling`), it may not know all members,
+        // so a count of 0 means nothing.
         if renewed.is_filling {
             return None;
         }

@@ -24,6 +24,7 @@ impl Machine {
         if !self.plan.replace(planned) || !self.phase.takes_partitions() {
             return;
         }
+        // A plan is not enforced while the registry recovers from data loss.
         if let Some(planned) = self.plan.enforced().cloned() {
             let was_owner = self.lease().is_some();
             self.revoke_unplanned(now, &planned);
@@ -57,9 +58,10 @@ impl Machine {
         }
     }
 
-    /// Like [`handle_drain`](Machine::handle_drain), but revokes the partitions only a quarter of
-    /// an interval after the registry has acknowledged the drain. By then the other members have
-    /// renewed and poll for the partitions, so those are unowned only briefly.
+    /// Like [`handle_drain`](Machine::handle_drain), but keeps working until a quarter of an
+    /// interval after the registry has acknowledged the drain. By then the other members have
+    /// renewed and poll for the partitions, so those are unowned only briefly. A worker that owns
+    /// nothing, or is the only member, drains at once.
     ///
     /// If a standby (a worker that waits to replace a member) takes over instead, this worker
     /// revokes as soon as it learns of that. The exception is a

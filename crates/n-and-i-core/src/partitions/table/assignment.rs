@@ -17,8 +17,8 @@ use crate::partitions::spread::{self, MAX_SPREAD_PARTITIONS};
 use crate::time::ServerTime;
 
 impl Table {
-    /// After data loss, assigns the caller the partitions that it still leases, unless another
-    /// worker owns them.
+    /// Grants a *claim*: after data loss, the caller says that it still leases the partitions that
+    /// it `had`. It gets them back, except those that another worker owns.
     pub(super) fn claim(&mut self, caller: &mut WorkerRecord, request: &Request) {
         if request.says == Says::Claims {
             let claimed = request.had.intersection(&self.unknown.union(&self.free));
@@ -28,8 +28,8 @@ impl Table {
         }
     }
 
-    /// Frees the partitions that the caller releases. Raising the revision, the version of its
-    /// assignment, makes the reply list what it still owns.
+    /// Frees the partitions that the caller releases, which its request lists in `returns`. Raising
+    /// the revision, the version of its assignment, makes the reply list what it still owns.
     pub(super) fn release(&mut self, caller: &mut WorkerRecord, request: &Request) {
         let released = caller.assigned.intersection(&request.returns);
         if !released.is_empty() {
@@ -72,7 +72,7 @@ impl Table {
 
     /// Chooses the free partitions to grant. A caller that follows a plan of load balancing gets
     /// those that it asks for. Any other gets enough to reach its target, preferably those that it
-    /// had before its lease expired.
+    /// `had` before its lease expired.
     fn pick_free(&self, caller: &WorkerRecord, request: &Request) -> PartitionSet {
         if let Some(planned) = &request.planned {
             return self.free.intersection(planned);
@@ -94,7 +94,8 @@ impl Table {
         }
     }
 
-    /// Grants the caller free partitions, with a new fencing token.
+    /// Grants the caller the free partitions that it is due. It gets a new fencing token if there
+    /// are any, or if it starts its work anew.
     pub(super) fn grant(&mut self, caller: &mut WorkerRecord, request: &Request, at: ServerTime) {
         let granted = self.pick_free(caller, request);
         if !granted.is_empty() {

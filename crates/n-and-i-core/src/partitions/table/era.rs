@@ -1,9 +1,10 @@
 //! Eras and terms: how the table stays safe when it does not know all leases.
 //!
 //! An *era* is an epoch: one lifetime of the table. A new era starts when the table is missing, has
-//! expired, has lost writes, or changes its terms. Workers may still hold leases that the new table
-//! knows nothing of. So its partitions start as `unknown`: their holders can claim them, but nobody
-//! is granted one until a whole lease has passed (rule 5 in `rules/partitions.md`).
+//! expired, has lost writes, or changes its terms. Except after a change of terms, workers may
+//! still hold leases that the new table knows nothing of. Its partitions then start as `unknown`:
+//! their holders can claim them, but nobody is granted one until a whole lease has passed (rule 5
+//! in `rules/partitions.md`).
 //!
 //! The *terms* are the group's interval and partition count. A worker with other terms would time
 //! leases wrongly, or map tasks to other partitions. So it is refused until no lease on the old
@@ -45,8 +46,9 @@ impl Table {
             > intervals * self.terms.micros()
     }
 
-    /// Whether the table can be deleted. Unless all workers left gracefully, it must have expired
-    /// at least a day ago. The margin keeps a clock step from erasing the terms of live leases.
+    /// Whether the table can be deleted. It must have expired at least a day ago. If it rules out
+    /// any live lease, as after all workers have left gracefully, it need only have expired. The
+    /// day's margin keeps a clock step from erasing the terms of live leases.
     pub fn is_abandoned(&self, at: ServerTime) -> bool {
         const DAY_MICROS: u64 = 86_400_000_000;
         let margin = if self.is_vacant() { 0 } else { DAY_MICROS };
@@ -138,8 +140,8 @@ impl Table {
         }
     }
 
-    /// Numbers the next answer. A registry that cannot detect data loss uses its clock, so that a
-    /// rollback never repeats a number.
+    /// Numbers the next answer. A registry that cannot detect data loss (`server` is `None`) uses
+    /// its clock, so that a rollback never repeats a number.
     pub(super) fn number_answer(&mut self, at: ServerTime) {
         let next = self.answers + 1;
         self.answers = if self.server.is_some() { next } else { next.max(at.as_micros()) };
@@ -150,9 +152,9 @@ impl Table {
         Answer::NewEra { era: self.era, number: self.answers, is_sure: self.server.is_some() }
     }
 
-    /// Returns whether the caller knows of a write that the table lacks. The request then names an
-    /// answer that the table has not given yet, or a later renewal or revision than the caller's
-    /// record has. A revision is the version of a worker's assignment.
+    /// Returns whether the caller knows of a write that the table lacks. The request then names in
+    /// `over` an answer that the table has not given yet, or its `latest` renewal or its revision
+    /// is later than the caller's record has. A revision is the version of a worker's assignment.
     pub(super) fn is_rolled_back(&self, caller: Option<&WorkerRecord>, request: &Request) -> bool {
         // Only a registry that cannot detect data loss by its server's identity compares renewals.
         let confirmed = if self.server.is_some() { 0 } else { request.latest };

@@ -28,16 +28,15 @@ pub(super) fn is_pending(deadline: ServerTime, at: ServerTime, terms: Terms) -> 
 }
 
 impl Table {
-    /// Adopts the caller's report of which leases have expired, if it goes further than the
-    /// table's.
+    /// Adopts the watermark that the caller reports in `over`, if it is higher than the table's.
     pub(super) fn advance_watermark(&mut self, request: &Request) {
         self.watermark = self.watermark.max(request.over);
     }
 
-    /// Starts a grace period if no request has arrived for half an interval, which suggests an
-    /// outage (rule 7 in `rules/partitions.md`). Otherwise the first worker to reconnect would
-    /// evict all the others, just before they reconnect too. The grace period suspends evictions
-    /// for another half interval.
+    /// Starts a grace period if no request has arrived for half an interval (or the clock has
+    /// stepped back by that much), which suggests an outage (rule 7 in `rules/partitions.md`).
+    /// Otherwise the first worker to reconnect would evict all the others, just before they
+    /// reconnect too. The grace period suspends evictions for another half interval.
     pub(super) fn update_grace_period(&mut self, at: ServerTime) {
         let half = self.terms.micros() / 2;
         if at.as_micros().abs_diff(self.last_request.as_micros()) > half {
@@ -68,9 +67,9 @@ impl Table {
     }
 
     /// Returns whether some worker may be *overdue*: it has not renewed since the answer that the
-    /// caller, a standby, has named, and so may have crashed (rule 13). This goes by
-    /// `oldest_answer`, the oldest of all workers' latest answers at the last sweep, so that worker
-    /// may have renewed since.
+    /// caller, a standby, has named, and so may have crashed (rule 13). The result may be out of
+    /// date, because it goes by `oldest_answer`: the oldest of all workers' latest answers, as the
+    /// last sweep found them.
     pub(super) const fn may_be_overdue(&self, request: &Request) -> bool {
         request.overdue > 0 && self.oldest_answer <= request.overdue
     }
@@ -135,8 +134,9 @@ impl Table {
         }
     }
 
-    /// Frees the partitions that nobody has claimed since a data loss. Once the watermark covers
-    /// any answer of this era (lifetime of the table), all leases of earlier eras have expired.
+    /// Frees the `unknown` partitions, those that no worker has claimed back since a data loss.
+    /// Once the watermark covers any answer of this era (lifetime of the table), all leases of
+    /// earlier eras have expired.
     pub(super) fn finish_recovery(&mut self) {
         if self.watermark > 0 {
             self.free = self.free.union(&core::mem::take(&mut self.unknown));

@@ -27,7 +27,8 @@ pub(super) const NOT_QUEUED: ServerTime = ServerTime::from_micros(0);
 const MAX_INITIAL_REVISION: u64 = 500_000_000;
 
 impl Table {
-    /// Returns a record for a caller that is new or was evicted.
+    /// Returns a record for a caller that is new or was evicted. It starts as a standby, until
+    /// `apply_intent` moves it to the phase that it asks for.
     pub(super) fn admit(&mut self, request: &Request) -> WorkerRecord {
         self.slots.push(request.worker);
         WorkerRecord {
@@ -35,10 +36,10 @@ impl Table {
             number: 0,
             answer: 0,
             last_request: NOT_QUEUED,
-            // Exceed the caller's revision, so that the reply carries the assignment. An evicted
-            // worker may send 0, so also use its request number, which keeps rising. The new
-            // revision thus tends to exceed that of its earlier record. If a failover restores that
-            // record, the worker is ahead of the table, which reveals the data loss.
+            // Exceed the caller's revision, so that the reply carries the assignment. Also try to
+            // exceed the revision of an evicted caller's earlier record: if a failover restores
+            // that record, the worker is then ahead of the table, which reveals the data loss. Such
+            // a caller may send revision 0, so use its request number too, which keeps rising.
             revision: (request.revision + 1).max(request.number.min(MAX_INITIAL_REVISION)),
             token: request.token,
             phase: Phase::Standby,
@@ -60,8 +61,9 @@ impl Table {
         caller.last_request = at;
     }
 
-    /// Moves the caller to the phase that it asks for. A worker that asks to stand by joins at once
-    /// if there is a vacancy or no member, or if it cannot be queued. `is_queued` says whether it
+    /// Moves the caller to the phase that it asks for. Its *intent* is in `request.says`, where
+    /// `Stays` asks to join or to remain a member. A worker that asks to stand by joins at once if
+    /// there is a vacancy or no member, or if it cannot be queued. `is_queued` says whether it
     /// already has an entry in the queue.
     pub(super) fn apply_intent(
         &mut self,
@@ -90,7 +92,8 @@ impl Table {
     }
 
     /// Queues the caller as a standby. Returns false, so that it joins instead, if the table is
-    /// recovering from data loss, or already has one standby per member.
+    /// recovering from data loss (some partitions are `unknown`), or already has one standby per
+    /// member.
     fn enqueue_standby(&mut self, worker: WorkerId) -> bool {
         // A worker that joins or leaves is not removed from the queue. Drop such entries from the
         // front now, or they would count against the queue's limit.
@@ -117,8 +120,8 @@ impl Table {
         }
     }
 
-    /// Ends the caller's membership. Its target goes to a standby, to a vacancy or to the other
-    /// members. The caller keeps its partitions until it releases them.
+    /// Ends the caller's membership. Its target goes to a standby, to a vacancy that lasts half an
+    /// interval, or to the other members. The caller keeps its partitions until it releases them.
     fn leave(&mut self, caller: &mut WorkerRecord, request: &Request) {
         self.assign_target(caller);
         caller.phase = Phase::Leaving;

@@ -127,6 +127,8 @@ pub(super) struct WorkerRecord {
     /// The number of the answer to that request. The lease has expired once the watermark reaches
     /// it.
     pub(super) answer: u64,
+    /// When that request arrived. For a standby that has lost its entry in the queue, this is
+    /// `NOT_QUEUED` instead.
     pub(super) last_request: ServerTime,
     /// The version of `assigned`. An answer lists the partitions only if the worker names another
     /// version.
@@ -138,7 +140,7 @@ pub(super) struct WorkerRecord {
     pub(super) assigned: PartitionSet,
 }
 
-/// How many partitions a member should own. Valid only in the table's current generation.
+/// How many partitions a member should own. Valid only while `generation` equals the table's.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct MemberTarget {
     pub(super) generation: u64,

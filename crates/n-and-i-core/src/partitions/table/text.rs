@@ -153,6 +153,7 @@ impl Table {
         record: &WorkerRecord,
     ) -> fmt::Result {
         let phase = match record.phase {
+            // The format calls standbys waiting workers.
             Phase::Standby => 'w',
             Phase::Member => 'm',
             Phase::Leaving => 'l',

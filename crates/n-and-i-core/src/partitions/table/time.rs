@@ -21,7 +21,7 @@ pub(super) struct RequestTimes {
     /// tokens derive from it, because they must not repeat after data loss, which also loses the
     /// table's time.
     pub(super) clock: ServerTime,
-    /// The table's time, for all deadlines.
+    /// The table's time, for deadlines such as the end of a suspension of evictions.
     pub(super) table: ServerTime,
 }
 
@@ -39,8 +39,8 @@ impl Table {
             Some(caller) if caller.number == number => caller,
             _ => return self.last_request,
         };
-        // Count only 15/16 of the time. After the clocks have stepped back, the table's time would
-        // otherwise stay ahead of them forever.
+        // Count only 15/16 of the time, so that the clocks gain on the table. Otherwise, once they
+        // have stepped back, the table's time would stay ahead of them forever.
         let micros = u64::try_from(elapsed.as_micros() * 15 / 16).unwrap_or(u64::MAX);
         let measured = caller.last_request.as_micros().saturating_add(micros);
         self.last_request.max(ServerTime::from_micros(measured).min(ServerTime::MAX))
