@@ -281,11 +281,11 @@ impl Machine {
             && (renewed.is_filling || self.holdings.has_unconfirmed());
         if self.holdings.active().is_empty() && self.phase == MachinePhase::Member && !may_recover {
             let is_crowded = renewed.members > self.terms.partitions && !renewed.is_filling;
-            let is_surplus = match self.plan.enforced() {
+            let gets_none = match self.plan.enforced() {
                 Some(planned) => planned.is_empty(),
                 None => is_crowded,
             };
-            self.idle_reason = if is_surplus { Reason::NoPartition } else { Reason::Rebalancing };
+            self.idle_reason = if gets_none { Reason::NoPartition } else { Reason::Rebalancing };
         }
     }
 
