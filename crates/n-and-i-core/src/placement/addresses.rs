@@ -4,8 +4,8 @@
 //! publishes about itself. A wrong address does not affect the leases, so the group looks healthy
 //! while requests fail. Three mistakes can be detected: an address that names no host, one that
 //! several workers publish, and one that other workers report as unreachable. `n-and-i inspect`
-//! reports all three. An address also makes its worker poll faster, which the estimate of who is
-//! silent must allow for.
+//! reports all three. The module also tells whether a worker polls faster because it has an
+//! address.
 //!
 //! The *view* is the registry's snapshot of the group. A *member* is a worker that shares the
 //! partitions, and is neither a standby nor leaving. A *silent* worker is overdue with its requests
@@ -42,7 +42,7 @@ pub fn is_wildcard_address(address: &str) -> bool {
 pub struct SharedAddress<'a> {
     /// The address.
     pub address: String,
-    /// The members that have published it, and are neither silent nor leaving.
+    /// The members that have published it, without the [silent](WorkerView::is_silent) ones.
     pub workers: Vec<&'a WorkerView>,
     /// Whether two of them have run side by side for [long enough](Self::OVERLAP_INTERVALS). Until
     /// then, one may be a restarted process, and the other its crashed predecessor.
@@ -81,7 +81,7 @@ impl<'a> SharedAddress<'a> {
 pub struct UnreachableAddress<'a> {
     /// The address.
     pub address: String,
-    /// The member that has published it, and is neither silent nor leaving.
+    /// The member that has published it.
     pub worker: &'a WorkerView,
     /// The workers whose [notes](Note::unreachable) list the member. None of them is silent.
     pub reporters: Vec<&'a WorkerView>,
@@ -116,14 +116,19 @@ pub(crate) fn is_active_member(worker: &WorkerView) -> bool {
 }
 
 /// Returns whether a worker may have polled faster than usual within the last half interval. A
-/// member with an address does that while it waits for partitions, because requests wait too.
+/// member with an address does that while it waits for partitions, because the application's
+/// requests for them wait too.
+///
+/// With Redis, a worker is taken for silent by how many answers the others have had since its last
+/// one. That estimate must allow for the extra answers to such a member.
 #[doc(hidden)]
 pub fn may_poll_eagerly(view: &View, worker: &WorkerView) -> bool {
     let lacks_partitions = match Part::decode(&worker.part.text, view.terms.partitions) {
         Some(part) => !part.partitions.difference(&worker.partitions).is_empty(),
         None => worker.target.is_none_or(|target| worker.partitions.len() < target),
     };
-    // The fencing token is the time of the latest grant in milliseconds, when the wait has ended.
+    // A wait ends with a grant of partitions, and the fencing token is the time of the latest
+    // grant, in milliseconds.
     let since_grant = (view.at.as_micros() / 1_000).abs_diff(worker.token.unsigned_abs());
     let has_just_waited = since_grant < u64::from(view.terms.interval_millis) / 2;
     let has_address =

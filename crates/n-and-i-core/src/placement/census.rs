@@ -93,8 +93,8 @@ impl<'a> Census<'a> {
         self.members.iter().chain(&self.others)
     }
 
-    /// Returns whether the group has too many members or partitions to be planned. Places that are
-    /// reserved for the successors of departed members count as members.
+    /// Returns whether the group has too many members or partitions to be planned. Vacancies, the
+    /// places that are reserved for the successors of departed members, count as members.
     pub(super) fn is_too_large(&self) -> bool {
         let members = u32::try_from(self.members.len()).unwrap_or(u32::MAX);
         is_too_large(members.saturating_add(self.view.vacancies), self.view.terms.partitions)
@@ -119,6 +119,7 @@ impl<'a> Census<'a> {
             // record of its load.
             let awaited = report.planned.as_ref().map(|set| set.intersection(&self.view.free));
             for partition in view.partitions.union(&awaited.unwrap_or_default()).iter() {
+                // A note lists only the heaviest loads. `rest` is the mean of the others.
                 if let Some(load) = report.loads.get(&partition).copied().or(report.rest) {
                     // A worker that still counts tasks while others record loads has recorded
                     // nothing, so its partitions count as idle.

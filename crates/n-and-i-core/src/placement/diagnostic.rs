@@ -92,7 +92,7 @@ pub enum ByCount {
     /// The group exceeds [`MAX_WORKERS`](super::MAX_WORKERS) or
     /// [`MAX_PARTITIONS`](super::MAX_PARTITIONS).
     TooLarge,
-    /// The registry does not store plans.
+    /// The registry offers no *view*, or snapshot of the group, and so stores no plans.
     NoView,
     /// No plan was written in time, or a member could not read its part.
     NoPlan,

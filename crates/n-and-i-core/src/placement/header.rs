@@ -28,7 +28,6 @@ impl Mode {
     }
 }
 
-/// The decoded header.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Header {
     /// `None` if no header is stored, as in a new group or after data loss, or if it is damaged.

@@ -51,8 +51,8 @@ impl Load {
             return;
         }
         // The earlier samples keep the fraction `kept` of their weight, and the new one has the
-        // weight `1 - kept`. Dividing by the total weight, `history`, makes the first sample count
-        // in full, instead of being averaged with zero.
+        // weight `1 - kept`. `gain` is its share of the total weight, `history`. So the first
+        // sample counts in full, instead of being averaged with zero.
         let kept = exp_of_negative(DECAY * periods);
         let history = 1.0 - kept * (1.0 - f64::from(self.history) / 255.0);
         let gain = ((1.0 - kept) / history).min(1.0);
@@ -137,16 +137,18 @@ fn is_valid(value: f64) -> bool {
     value.is_finite() && value >= 0.0
 }
 
-/// Approximates `exp(-x)`, which `core` lacks, by its Taylor series.
+/// Approximates `exp(-x)`, which `core` lacks, as one over the first four terms of the Taylor
+/// series of `exp(x)`.
 fn exp_of_negative(x: f64) -> f64 {
     1.0 / (1.0 + x * (1.0 + x / 2.0 * (1.0 + x / 3.0)))
 }
 
-/// Computes the square root, which `core` lacks, by Newton's method from half the exponent.
+/// Computes the square root, which `core` lacks, by three steps of Newton's method.
 pub(super) fn square_root(value: f64) -> f64 {
     if value <= 0.0 {
         return 0.0;
     }
+    // Averaging the bits with those of 1.0 halves the exponent, and so roughly gives the root.
     let guess = f64::from_bits(value.to_bits().midpoint(1.0_f64.to_bits()));
     (0..3).fold(guess, |root, _| root.midpoint(value / root))
 }

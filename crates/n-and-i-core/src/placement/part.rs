@@ -23,8 +23,9 @@ pub struct Part {
     /// Whether the worker has slowed down: nearly all of its loads have fallen, and those of other
     /// workers have not. The worker only reports this to operators.
     pub(super) is_slow: bool,
-    /// The partitions that arrive because of load or a failure. The others arrive because a worker
-    /// joined or left. Logs and metrics give these causes.
+    /// The *arriving* partitions, which the worker does not own yet, if they move because of load
+    /// or a failure. Any others move because a worker joined or left. Logs and metrics give these
+    /// causes.
     pub(super) causes: BTreeMap<Cause, PartitionSet>,
     /// What `loads` measures.
     pub(super) unit: Unit,

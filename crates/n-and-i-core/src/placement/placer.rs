@@ -126,7 +126,8 @@ impl Placer {
         self.follower.without_room()
     }
 
-    /// Returns the partitions that the worker should own, or `None` if it shares by count.
+    /// Returns the partitions that the worker should own, or `None` if it shares by count. The set
+    /// is empty while a new worker waits for its first plan.
     pub const fn planned(&self) -> Option<&PartitionSet> {
         self.follower.planned.as_ref()
     }
@@ -184,9 +185,10 @@ impl Placer {
         let is_failing = self.author.failing().iter().any(Failing::is_acute);
         let was_planned = self.follower.mode == Some(Mode::Planned);
         let turn = self.follower.handle_renewal(now, renewed, is_failing);
-        // The worker has started or stopped following the plan, and its note must say so. If the
-        // mode changed because this worker's note was damaged and had lost its weight, this also
-        // repairs the note. A `Loud` note changes the view's version, so that planners react.
+        // The worker has started or stopped following the plan, and its note must say so. A damaged
+        // note can be the cause, because a member without a weight in its note makes the group
+        // share by count. Publishing then also repairs the note. A `Loud` note changes the view's
+        // version, so that planners react.
         if was_planned != (self.follower.mode == Some(Mode::Planned)) {
             self.author.schedule(Urgency::Loud);
         }
@@ -246,8 +248,9 @@ impl Placer {
         if self.sampled + time / 2 >= self.periods.report {
             self.sampled = Duration::ZERO;
             self.meter.end_period(self.periods.report);
-            // Report each period only if the note has figures that change: loads for planners, or
-            // counts of failures.
+            // Publish after each period only if the note has figures that change: loads for
+            // planners, or counts of failures. A worker without load balancing has no `mode`, and
+            // no loads.
             if self.follower.mode.is_some() || !self.author.failing().is_empty() {
                 self.author.schedule(Urgency::Quiet);
             }

@@ -63,8 +63,8 @@ pub struct Failing {
     /// would interrupt it, so the partition stays with its worker.
     pub is_running: bool,
     /// The time from the first failure to the third. It decides how long the work must run
-    /// elsewhere to count as recovered. A note stores one value for all of its failures: the
-    /// median, in whole seconds.
+    /// elsewhere to count as recovered. A note stores one value for all of its failures, in whole
+    /// seconds: the median of those that are neither partial nor running.
     pub onset: Duration,
 }
 

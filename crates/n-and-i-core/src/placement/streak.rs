@@ -58,6 +58,7 @@ impl Streak {
         if self.count == 1 {
             self.began = now;
         }
+        // The onset ends with the third failure, which makes the streak *persistent*.
         if self.count <= Failing::PERSISTENT {
             self.onset = now.saturating_duration_since(self.began);
         }

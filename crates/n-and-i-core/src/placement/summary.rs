@@ -73,7 +73,8 @@ pub struct PartitionLoad {
     pub owner: Option<WorkerId>,
     /// The partition's load.
     pub load: f64,
-    /// Whether this load alone exceeds every worker's fair share.
+    /// Whether this load alone, not counting bursts, exceeds every worker's fair share by over
+    /// 10 %.
     pub is_too_hot: bool,
 }
 
@@ -82,8 +83,9 @@ impl Summary {
     pub fn of(view: &View) -> Self {
         let mut census = Census::of(view);
         let mode = if census.members.iter().all(|member| member.report.weight.is_none()) {
-            // No member follows plans, so nobody updates the stored one. It is left over from
-            // before load balancing was turned off, and its loads and moves are outdated.
+            // A member that follows plans publishes a weight. None does, so nobody updates the
+            // stored plan. It is left over from before load balancing was turned off, and its loads
+            // and moves are outdated.
             census.plan = super::plan::Plan::default();
             None
         } else if census.is_too_large() {

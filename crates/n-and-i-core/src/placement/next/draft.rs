@@ -156,8 +156,9 @@ impl Draft {
 
     /// Returns the partitions whose owner differs from the previous plan, each with its cause.
     pub(super) fn moves(&self, census: &Census<'_>, outcome: &Outcome) -> Vec<Move> {
-        // A move counts as caused by load only if the planner has taken the partition from one
-        // worker, and given it to another that is not new.
+        // The planner's move counts as caused by load if it takes the partition from one worker,
+        // and gives it to another that is not new. A move from before the planner ran (`relocated`)
+        // has its own cause. All others are due to a change of membership.
         let mut causes = vec![Cause::Membership; self.partitions.len()];
         for step in outcome.moves.iter().filter(|step| step.from.is_some()) {
             if !self.workers[step.to].is_new {

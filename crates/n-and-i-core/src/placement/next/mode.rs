@@ -40,16 +40,16 @@ pub(super) fn decide(census: &Census<'_>, plan: &mut Plan) -> Option<Mode> {
     // have taken them by count. Later that proves nothing: a successor takes its predecessor's
     // partitions before it has a note or a part.
     let is_first_plan = plan.shares.is_empty() && !is_rebuilding;
-    // A note arrives a round trip after its worker has joined. Without a grace period, every new
-    // member would make the group share by count for a moment.
+    // A note arrives a round trip after its worker has joined. Without a grace period, here half an
+    // interval, every new member would make the group share by count for a moment.
     for DecodedWorker { view, .. } in
         census.members.iter().filter(|member| member.report.weight.is_none())
     {
         let since = census.plan.unannounced.get(&view.id).copied().unwrap_or(now);
         // A stamp identifies a write, so zero means that no part is stored for the member.
         let took_by_count = is_first_plan && view.part.stamp == 0 && !view.partitions.is_empty();
-        // A group that already shares by count for this reason grants no grace period. It would
-        // follow a plan for that long, and then fall back again.
+        // A group that already shares by count for this reason grants no grace period. Otherwise it
+        // would follow a plan for that long, and then fall back again.
         let was_mixed = census.mode == Some(Mode::ByCount(ByCount::MixedGroup));
         if was_mixed || took_by_count || elapsed(since, now) >= periods.interval / 2 {
             plan.unannounced.clear();
@@ -57,7 +57,8 @@ pub(super) fn decide(census: &Census<'_>, plan: &mut Plan) -> Option<Mode> {
         }
         plan.unannounced.insert(view.id, since);
     }
-    // The stamp of a part is also the time of its write, in microseconds.
+    // The stamp of a part is also the time of its write, in microseconds. `terms.micros()` is the
+    // group's interval in that unit.
     let is_stuck = |member: &DecodedWorker<'_>| {
         ignores_part(member)
             && now.saturating_sub(member.view.part.stamp)

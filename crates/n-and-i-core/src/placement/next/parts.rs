@@ -47,9 +47,9 @@ pub(super) fn changed(
         if census.mode == Some(Mode::Planned) && member.part.as_ref().is_some_and(is_current) {
             return None;
         }
-        // The worker continues to measure from an arriving partition's earlier load, and logs the
-        // cause of its move. It needs neither for the partitions that it owns already. Include no
-        // more of the others than fit in a part.
+        // For each partition that the worker does not own yet, the part also has the earlier load,
+        // from which the worker continues to measure, and the cause of the move, which it logs. A
+        // part has room for only `MAX_LOADS` of these.
         let arriving = set.difference(&member.view.partitions);
         let arriving = arriving.lowest(u32::try_from(MAX_LOADS).unwrap_or(u32::MAX));
         let loads = arriving

@@ -1,11 +1,11 @@
 //! Keeps a slow worker from looking idle.
 //!
-//! Work that records what it has done records less on a slow worker, and balancing would answer
-//! with more work. But demand falls partition by partition, or everywhere. So if nearly all loads
-//! of one worker fall below their *baselines*, which are their averages over the last hours, the
-//! worker is in a *slowdown*. It then gets no more than its share *by count*, the number of
-//! partitions that it would have by weight alone. `docs/internals/placement-rules.md` has the
-//! rules.
+//! A slow worker gets less done, so it records less load, and balancing would give it more work. A
+//! true fall in demand looks different: it affects single partitions, or all workers. So if nearly
+//! all loads of one worker fall below their *baselines*, which are their averages over the last
+//! hours, the worker is in a *slowdown*. It then gets no more than its share *by count*
+//! (`fair_count`), the number of partitions that it would have by weight alone.
+//! `docs/internals/placement-rules.md` has the rules.
 //!
 //! A *period* is the time between two load reports. A member's *trend* is the range, from `low` to
 //! `high`, that holds most of its partitions' ratios of load to baseline. The *floor* is the ratio
@@ -51,9 +51,9 @@ const HOT: f64 = 0.125;
 /// The time constant of the baselines. It is long enough to notice a decline of 1 % a minute.
 const MEMORY: Duration = Duration::from_secs(3 * 3_600);
 
-/// Updates the baselines and the slowdowns. In the `draft` of the next plan, closes the slow
-/// members to further partitions, and makes their partitions count with the loads that they would
-/// have on a healthy member.
+/// Updates the baselines and the slowdowns. In the `draft` of the next plan, closes a slow member
+/// to further partitions once it has its share by count. Also makes the partitions of all slow
+/// members count with the loads that they would have on a healthy member.
 pub(super) fn detect(census: &Census<'_>, baselines: &mut Baselines, draft: &mut Draft) {
     let now = census.view.at.as_micros();
     // The loads are only numbers of tasks, which do not fall when a worker is slow.
@@ -112,6 +112,8 @@ fn slowdowns(
         let has_never_recorded =
             member.report.unit != Unit::Recorded && !member.report.loads.is_empty();
         let ongoing = Slowdown { seen_at: now, ..known.unwrap_or(new) };
+        // A trend `is_significant` if it rests on enough busy partitions to begin a slowdown, and
+        // `is_certain` if on enough to tell an operator. A member without baselines has no trend.
         let Some(Trend { high, is_significant, is_certain, .. }) = *trend else {
             return (has_never_recorded && known.is_some()).then_some((member.view.id, ongoing));
         };
@@ -141,8 +143,8 @@ fn slowdowns(
 }
 
 /// Ends the slowdown of each member that has in fact become faster, and makes its loads the
-/// baselines. Such a member records time spent, and after [`PERIODS_TO_HANG`] its loads are still
-/// too high for a hang.
+/// baselines. Such a member records time spent, has not been reported as hung, and after
+/// [`PERIODS_TO_HANG`] its loads are still too high for a hang.
 #[expect(clippy::cast_possible_truncation, reason = "a load is an `f32`")]
 fn adopt_speedups(census: &Census<'_>, baselines: &mut Baselines, draft: &Draft, trends: &Trends) {
     let patience = PERIODS_TO_HANG * Periods::new(census.view.terms).report;
@@ -191,7 +193,9 @@ fn update(census: &Census<'_>, baselines: &mut Baselines, draft: &Draft, trends:
     let age = elapsed(baselines.started_at, now).min(MEMORY);
     for (baseline, partition) in baselines.rates.iter_mut().zip(&draft.partitions) {
         let trend = partition.owner.and_then(|owner| *trends.members.get(owner)?);
-        // Nearly all loads of the owner have risen, and clearly more than those of the group.
+        // Whether nearly all loads of the owner have risen clearly more than the group's. This
+        // mirrors the test for a slowdown: `ceiling` is the lowest `high` in the group, and at
+        // least one.
         let has_risen = trend.is_some_and(|trend| BEGINS * trend.low > trends.ceiling);
         let is_slow =
             partition.owner.is_some_and(|owner| is_slow(census, &baselines.slowdowns, owner));

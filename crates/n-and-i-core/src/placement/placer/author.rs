@@ -137,9 +137,10 @@ impl Author {
     /// Replaces the failures that the note lists, and makes a note due if the failing partitions or
     /// their kinds of failure have changed.
     ///
-    /// Only failures that have repeated often enough count, and one for each partition. Work that
-    /// is down as a whole comes first, because only that is a reason to move the partition. Then
-    /// comes work that runs again, and then a failure of only some tasks (`is_partial`).
+    /// Only failures that have repeated often enough count. Of a partition's failures it keeps one,
+    /// and prefers work that is down as a whole, because only that is a reason to move the
+    /// partition. The second choice is work that runs again (`is_running`), and the last a failure
+    /// of only some tasks (`is_partial`).
     pub(super) fn set_failures(&mut self, failures: impl IntoIterator<Item = Failing>) {
         let persistent =
             failures.into_iter().filter(|failure| failure.count >= Failing::PERSISTENT);
@@ -182,6 +183,7 @@ impl Author {
         let urgency = self.due.take()?;
         let note = self.compose(report())?;
         self.number = note.number();
+        // Both requests store the note, but only `Publish` changes the view's version.
         Some(match urgency {
             Urgency::Quiet => ViewRequest::Report { worker, note },
             Urgency::Loud => ViewRequest::Publish { worker, note },

@@ -75,7 +75,8 @@ pub(super) struct Follower {
 impl Follower {
     pub(super) fn new(terms: Terms, follows_plans: bool) -> Self {
         // A worker that expects a plan asks for no partitions until it has one. Partitions that the
-        // worker took by count would move again as soon as the plan arrives.
+        // worker took by count would move again as soon as the plan arrives. The number of members
+        // is not known yet, so only the partitions can make the group too large for plans.
         let awaits_plan =
             follows_plans && terms.partitions > 1 && !is_too_large(0, terms.partitions);
         Self {
@@ -99,8 +100,8 @@ impl Follower {
         }
     }
 
-    /// Returns the worker's set if it comes from a stored plan, and is not just the empty set with
-    /// which the worker waits for one.
+    /// Returns `planned` if it comes from a stored plan, and is not just the empty set with which
+    /// the worker waits for one.
     pub(super) fn followed(&self) -> Option<PartitionSet> {
         if self.mode == Some(Mode::Planned) { self.planned.clone() } else { None }
     }
@@ -134,12 +135,14 @@ impl Follower {
         self.renewed_at = now;
         let is_new = self.observe(now, renewed);
         if self.phase == Phase::Leaving {
-            // The worker is back in service. If the header has changed since it left, a plan has
-            // probably given its partitions to others.
+            // This method is called only for a worker in service, so the worker has just come back.
+            // If the header has changed since it left, a plan has probably given its partitions to
+            // others.
             self.may_have_leftover |= is_new;
         } else if is_new && !self.header.is_taken {
             self.may_have_leftover = false;
         }
+        // `waits` means that the worker is a standby, which waits to replace a member.
         let is_member = !renewed.waits;
         self.has_joined = is_member && self.phase != Phase::Member;
         self.phase = if is_member { Phase::Member } else { Phase::Standby };
@@ -192,16 +195,17 @@ impl Follower {
     }
 
     /// Returns whether the worker should read the view without taking the turn. A new member of a
-    /// small group does that once, because the partitions of the member that it replaces may have
-    /// no owner until it has a part. That saves them a round trip.
+    /// small group does that once, to get its part a round trip sooner. The partitions of the
+    /// member that it replaces may have no owner until then.
     pub(super) fn may_skip_turn(&self, renewed: &Renewed) -> bool {
         let lacks_part = self.header.mode == Some(Mode::Planned) && self.stored_part == 0;
         self.has_joined && lacks_part && renewed.members <= SMALL_GROUP
     }
 
-    /// Follows the worker's first part, given as `text`, from the plan that it has just computed
-    /// and the registry has yet to accept. The worker can then ask for its partitions sooner. If
-    /// the proposal loses, the stored part replaces it. Returns the part if it is followed.
+    /// Follows `text`, this worker's part of a plan that it has just computed, before the registry
+    /// has accepted that plan. The worker can then ask for its partitions sooner. If another plan
+    /// wins, that plan's part replaces this one. Returns the part if it is followed, which only a
+    /// worker's first part is.
     pub(super) fn anticipate(&mut self, text: &str) -> Option<Part> {
         let is_first = self.stored_part == 0 && self.planned.as_ref()?.is_empty();
         if !is_first {
@@ -234,14 +238,14 @@ impl Follower {
     /// Returns how long the header must have stayed unchanged before this worker tries to plan.
     ///
     /// A taken turn expires after half an interval. A stale plan is replaced at once in a small
-    /// group. A provisional plan, whose planner is waiting for a timer, is redone after half an
-    /// interval. Any other is redone twice per load report, because new loads do not make a plan
-    /// stale.
+    /// group, and within an interval in any group. A provisional plan, whose planner waits for a
+    /// timer or for a new member's settings, is redone after half an interval. Any other is redone
+    /// twice per load report, because new loads do not make a plan stale.
     fn pause(&self, renewed: &Renewed, is_stale: bool) -> Duration {
         let Periods { interval, report } = Periods::new(self.terms);
         // Reading the view costs the registry in proportion to the group's size, so large groups
-        // plan less often: a millisecond for each member beyond a small group, and three beyond a
-        // large one.
+        // plan less often: a millisecond for each member beyond `SMALL_GROUP`, and two more for
+        // each beyond `LARGE_GROUP`.
         let beyond = |size| Duration::from_millis(renewed.members.saturating_sub(size).into());
         let shortest = beyond(SMALL_GROUP) + 2 * beyond(LARGE_GROUP);
         if self.header.is_taken {

@@ -42,7 +42,6 @@ pub(super) struct Demand {
 }
 
 impl Demand {
-    /// Computes the costs and the level for one plan.
     pub(super) fn new(workers: &[Worker], partitions: &[Partition]) -> Self {
         let mut costs = rates(partitions);
         let is_reliable = is_skewed(partitions, workers.len());
@@ -95,7 +94,6 @@ pub(in crate::placement) fn lasting(load: Load) -> f64 {
     (load.rate() - LASTING * load.error()).max(0.0)
 }
 
-/// Returns the values, greatest first.
 pub(super) fn descending(values: impl Iterator<Item = f64>) -> Vec<f64> {
     let mut values: Vec<f64> = values.collect();
     values.sort_unstable_by(|a, b| b.total_cmp(a));
@@ -113,8 +111,8 @@ fn mean(values: impl Iterator<Item = f64>) -> f64 {
     sum / f64::max(count, 1.0)
 }
 
-/// Tests whether loads vary much more between partitions than over time, as an analysis of variance
-/// does. If so, the differences are real, and not noise.
+/// Returns whether the loads' standard deviation between partitions is over [`LASTING`] times their
+/// typical standard error. If so, the differences are real, and not noise.
 ///
 /// Leaves out the heaviest partitions, one for every two `workers`, so that neither a few bursts
 /// nor a few busy partitions speak for all others.

@@ -18,8 +18,8 @@ use crate::partitions::spread::{self, MAX_SPREAD_PARTITIONS};
 pub(super) fn spread_moves(assignment: &mut WorkingAssignment<'_>) {
     let partitions = assignment.partitions;
     let costs = assignment.costs;
-    // Larger groups keep contiguous ranges, because Redis blocks while it parses a set of
-    // partitions, range by range.
+    // With very many partitions, keep the contiguous ranges, because Redis blocks while it parses a
+    // set of partitions, range by range.
     if partitions.len() > MAX_SPREAD_PARTITIONS as usize {
         return;
     }

@@ -43,8 +43,8 @@ use crate::placement::load::square_root;
 
 /// The tolerance under steady load, as a fraction of the fair share.
 pub(super) const STEADY: f64 = 0.08;
-/// Fluctuating load widens the tolerance up to these fractions above and below the fair share. The
-/// lower side is wider, because too little load does less harm than too much.
+/// If the imbalance is real, noise widens the tolerance only up to these fractions above and below
+/// the fair share. The lower side is wider, because too little load does less harm than too much.
 const MAX_ABOVE: f64 = 0.1;
 const MAX_BELOW: f64 = 0.2;
 /// A distance of this many standard errors of a typical worker practically never occurs by chance.
@@ -58,8 +58,9 @@ pub(super) struct Tolerance {
     pub(super) above: f64,
     /// The deficit at which the worker takes partitions.
     pub(super) below: f64,
-    /// The distance that noise cannot explain. Only that justifies exchanging a heavy partition for
-    /// lighter ones, which takes several moves.
+    /// The distance that noise cannot explain, and at least the fraction [`STEADY`] of the level.
+    /// Only that justifies exchanging a heavy partition for lighter ones, which takes several
+    /// moves.
     pub(super) certain: f64,
     /// The distance at which a correction ends. Unless the noise is high, it is well below `above`
     /// and `below`, because a worker left at one of those thresholds would soon cross it again.
@@ -68,7 +69,6 @@ pub(super) struct Tolerance {
     pub(super) margin: f64,
 }
 
-/// Returns each worker's tolerance.
 pub(super) fn of_workers(assignment: &WorkingAssignment<'_>, demand: &Demand) -> Vec<Tolerance> {
     // In the terms of the derivation, `variances` holds each worker's `v / w`. `median` is `m`,
     // `capacity` is `W`, `total` is `V`, and `per_cost` is `1 / w`.

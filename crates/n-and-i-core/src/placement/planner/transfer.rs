@@ -111,7 +111,8 @@ impl WorkerPair<'_> {
         *work += 4 + self.receiver().movable.len();
         // A receiver at its limit of partitions must return at least one partition.
         let is_overfull = |returned: &[usize]| returned.is_empty() && self.receiver().room() == 0;
-        // Return the heaviest partitions that fit, so that few move.
+        // Return the heaviest partitions that fit, so that few move. The donor gives up one
+        // partition, so it can take one more than it has room for now.
         for &other in self.receiver().movable.iter().rev() {
             if (net > MOST_OF_IDEAL * ideal || is_overfull(&returned))
                 && returned.len() <= self.donor().room()

@@ -29,8 +29,8 @@ impl Draft {
         };
         // A vacancy, or a member whose note (its published settings) has not arrived, has no known
         // limit. It will probably be configured like the other workers, so assume their highest
-        // limit, but take nothing from it on that guess. A worker that follows plans always
-        // publishes a weight, so a weight shows that its note has arrived.
+        // limit, but take no partitions away from it on that guess. A worker that follows plans
+        // always publishes a weight, so a weight shows that its note has arrived.
         let announced = census.workers().filter(|worker| worker.report.weight.is_some());
         let assumed = announced.map(limit).max().unwrap_or(usize::MAX);
         let counts = self.counts();
@@ -99,9 +99,10 @@ impl Draft {
                 entry.owner = Some(workers.len());
                 entry.is_pinned = true;
             }
-            // The extra worker must not lower the others' fair share of the load. With a huge
-            // weight, its limit is the tightest in relation to its weight. The planner then cuts
-            // that weight to what the limit allows, and the others keep their proportions.
+            // The extra worker must not lower the others' fair share of the load. The planner cuts
+            // a worker's weight down to what its limit allows, and begins with the lowest limit per
+            // weight. A huge weight makes the extra worker come first, so that it counts for just
+            // its partitions, and the others keep their proportions.
             workers.push(Worker { is_closed: true, ..Worker::new(u32::from(u16::MAX)) });
             limits.push(left_over.len());
         }

@@ -56,12 +56,15 @@ impl Failover<'_> {
             let failing = health.failing.len();
             // `None` if no trial of this member runs. Otherwise whether that trial is a probe.
             let is_probe = self.incidents.trials.get(&id).map(|trial| trial.is_probe);
+            // `unhealthy` has the failing partitions, and those that run again but have not yet
+            // recovered.
             if health.unhealthy.is_empty() && is_probe.is_none() {
                 continue;
             }
             // The onset is the time from the first failure to the third, and so spans two failed
-            // runs. On its target, the work must fail three times to be reported, and the trial
-            // must outlast that.
+            // runs. On its target, the work is reported after three failed runs, which take about
+            // 3/2 of the onset. The trial must outlast that. The rest of its length, one more onset
+            // and an interval, is a safety margin.
             let length = health.onset.min(MAX_TRIAL) * 5 / 2 + self.periods.interval;
             let length = whole_seconds(length.clamp(MIN_TRIAL, MAX_TRIAL));
             let suspect = self.suspect(member);
@@ -101,7 +104,8 @@ impl Failover<'_> {
             .retain(|id, suspect| !has_recovered(suspect, now) || probations.contains_key(id));
     }
 
-    /// Starts a trial for each member whose work fails, if a healthier member has room for it.
+    /// Closes the members whose work fails and that may be at fault. Starts a trial for a failing
+    /// member once its wait is over, if a healthier member has room for the work.
     pub(super) fn start_evacuations(&mut self) {
         for member in 0..self.evidence.members.len() {
             if !self.evidence.members[member].needs_help() {
@@ -113,16 +117,20 @@ impl Failover<'_> {
             targets.retain(|&target| rooms[target] > 0);
             let SuspectRecord { since, wait, misses, .. } = *self.suspect(member);
             // Failing work records little load, so balancing would send more. The member is closed
-            // until a miss has shown that it is not at fault. That also goes for a member whose
-            // healthier peers have no room: they can run no trial, but balancing could still
-            // exchange their busiest work for failing work.
+            // until a miss has shown that it is not at fault.
+            //
+            // If the healthier members have no room, no trial can start. But balancing could still
+            // hand the member a heavy, healthy partition in exchange for light ones, and that work
+            // would then fail too. So the member is also closed if most of its work fails and it
+            // has less than its fair share of the load.
             let may_be_at_fault =
                 !targets.is_empty() || (has_healthier && self.is_failing_below_share(member));
             if may_be_at_fault && misses == 0 {
                 self.draft.workers[member].is_closed = true;
             }
-            // This comes after the closing. Balancing waits during a trial, but the partitions of a
-            // departed worker are still placed, and an open member would get its share of them.
+            // A member has one trial at a time. This check comes after the closing, because the
+            // partitions of a departed worker are placed even during a trial, and an open member
+            // would get its share of them.
             if self.incidents.trials.contains_key(&self.evidence.members[member].id) {
                 continue;
             }
@@ -140,8 +148,9 @@ impl Failover<'_> {
         }
     }
 
-    /// Returns whether all of the group's work fails on the member, and too slowly for a short
-    /// trial to notice. Its backoff is then kept short.
+    /// Returns whether all of the group's work fails on the member, and so slowly that the shortest
+    /// trial could miss it: the *onset*, from the first failure to the third, is over half of that
+    /// trial. The member's backoff is then kept short.
     ///
     /// The member may then have got the work by a trial that only seemed to succeed, and the
     /// previous owner may recover at any time. Trials fill no worker beyond twice its fair number
@@ -195,7 +204,8 @@ impl Failover<'_> {
                 .saturating_mul(4_u32.saturating_pow(suspect.misses.into()));
             suspect.batch = 1;
             // The count also selects the next partition and target. If it stuck at its maximum,
-            // every further trial would repeat the same miss.
+            // every further trial would repeat the same miss. So it drops to half of that, which
+            // still gives the longest backoff.
             suspect.misses = suspect.misses.checked_add(1).unwrap_or(u8::MAX / 2);
             self.postpone(member, backoff.min(MAX_BACKOFF));
         }
@@ -225,8 +235,9 @@ impl Failover<'_> {
 
 /// Returns whether the suspect's fault is over, so that its next failure is a new incident.
 ///
-/// A pause in the reports does not show that. Work that returns from a trial or after a probation
-/// needs as long as a trial to be reported again. So the pause must be longer than that.
+/// A short pause in the reports does not show that. Work that returns from a trial or after a
+/// probation needs as long as a trial to be reported again. So the pause must outlast both the
+/// suspect's trial length and [`AFTER_OUTAGE`], with [`MIN_TRIAL`] as a margin.
 fn has_recovered(suspect: &SuspectRecord, now: u64) -> bool {
     elapsed(suspect.failed_at, now) > seconds(suspect.trial_length).max(AFTER_OUTAGE) + MIN_TRIAL
 }

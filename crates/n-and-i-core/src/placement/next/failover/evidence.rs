@@ -85,10 +85,10 @@ impl Evidence {
             .is_some_and(|health| 2 * health.unhealthy.len() as usize > health.reportable)
     }
 
-    /// Returns the members on which less than half as much of the work fails as on `suspect`. In a
-    /// shared outage there are none. A silent member, one that is overdue with its renewals, is
-    /// left out, because its note may be outdated. For the same reason, there are none if `suspect`
-    /// is silent.
+    /// Returns the members whose proportion of `unhealthy` partitions is less than half of the
+    /// proportion that is `failing` on `suspect`. In a shared outage there are none. A silent
+    /// member, one that is overdue with its renewals, is left out, because its note may be
+    /// outdated. For the same reason, there are none if `suspect` is silent.
     pub(super) fn healthier_than(&self, suspect: usize) -> Vec<usize> {
         let own = &self.members[suspect];
         let is_healthier = |index: &usize| {

@@ -2,8 +2,8 @@
 //!
 //! A worker without work reports no failures, so only work can show whether it has been repaired.
 //! During its *probation*, after a wait it gets one partition as a *probe*, then four more, and
-//! then its share of the load. A failed probe is a *strike*, which doubles the wait. So is a
-//! relapse right after the probation.
+//! then its share of the load. A failed probe or a relapse right after the probation is a *strike*,
+//! which doubles the wait.
 //!
 //! Meanwhile the other workers carry its share, perhaps beyond their capacity. So the wait is
 //! bounded, and a probation that seems to make the others fail is lifted.
@@ -32,9 +32,9 @@ impl Failover<'_> {
     /// run elsewhere.
     pub(super) fn begin_probation(&mut self, member: usize, recovered: &PartitionSet) {
         // A worker can pass its probes and still fail at its full share, as when it lacks memory.
-        // Its record of failures then still has the strikes of the last probation. The new
-        // probation continues from them, so that the worker waits longer after each relapse. The
-        // record of a worker that has recovered in between has started over, without strikes.
+        // Its record of failures (`suspect`) then still has the strikes of the last probation. The
+        // new probation continues from them, so that the worker waits longer after each relapse.
+        // The record of a worker that has recovered in between has started over, without strikes.
         let new = Probation {
             strikes: self.suspect(member).strikes.min(MAX_STRIKES - 1) + 1,
             failing_before: self.failing_except(member),
@@ -68,8 +68,9 @@ impl Failover<'_> {
             // The probe waits while most work fails on the present owner of a probe partition,
             // because a failure would then say nothing about this member.
             let mut owners = probation.probes.iter().filter_map(|probe| self.draft.owner(probe));
-            // A member at its limit of partitions can take no probe, so its own work has to show
-            // that it has recovered. Until then, the probation goes on.
+            // A member at its limit of partitions can take no probe, and that would end its
+            // probation below. So it waits if most of its own work fails and balancing would give
+            // it more.
             let room = self.draft.rooms()[member];
             // The probe also waits while a trial of the member runs, or the member is overdue with
             // its renewals.
@@ -89,11 +90,12 @@ impl Failover<'_> {
                 self.start_trial(member, &moves, true);
                 continue;
             }
-            // No probe is possible, which normally ends the probation. But trials fill no worker
-            // beyond twice its fair number of partitions. That can leave a broken member with too
-            // much of its work to be probed. Ending its probation would give it back all that was
-            // rescued, so its own work must recover first. After a miss, though, that work has
-            // failed elsewhere too, and shows nothing.
+            // No probe is possible, which normally ends the probation. But the member may still be
+            // broken. A probe needs an owner with more partitions than the member, and there may be
+            // none, because trials fill no worker beyond twice its fair number. Ending the
+            // probation would then give the member back all that was rescued, so its own work must
+            // recover first. After a miss, though, that work has failed elsewhere too, and shows
+            // nothing.
             let is_still_broken =
                 self.is_failing_below_share(member) && self.suspect(member).misses == 0;
             if !is_still_broken {
@@ -127,8 +129,8 @@ impl Failover<'_> {
         moves
     }
 
-    /// Stops probing with the `failed` partitions if they are all that fails on a member with over
-    /// half of its share.
+    /// Stops probing with the `failed` partitions if they are all that fails on a member that
+    /// carries over half of its fair share of the load.
     ///
     /// Such a member works, except for these partitions. Probing with them again would keep it on
     /// probation for ever.
@@ -162,8 +164,9 @@ impl Failover<'_> {
     /// Ends each probation that does lasting harm: the work that has begun to fail on other members
     /// since it started exceeds the work that it keeps away from its own member.
     ///
-    /// The concentration of work may be the cause, as when a worker runs out of memory well below
-    /// twice its share. Giving the work back then loses less, even if the member is still broken.
+    /// The concentration of work may be the cause, as when the other workers run out of memory
+    /// under the member's share. Giving the work back then loses less, even if the member is still
+    /// broken.
     pub(super) fn lift_harmful_probations(&mut self) {
         let mut harmful = Vec::new();
         for (id, probation) in &self.incidents.probations {

@@ -39,9 +39,9 @@ impl Failover<'_> {
             if trial.is_probe {
                 self.retire_probes(suspect, &failed);
             }
-            // A trial that has lost all of its targets has no verdict. As a miss, it would clear
-            // the suspect of blame, which would then get a share of the departed workers'
-            // partitions.
+            // A trial that has lost all of its targets has no verdict. Counting it as failed would
+            // clear the suspect of blame, and the suspect would then get a share of the departed
+            // workers' partitions.
             if trial.size == 0 {
                 continue;
             }
@@ -87,6 +87,7 @@ impl Failover<'_> {
                 if self.draft.rooms()[home] > 0 {
                     self.draft.relocate(partition, home, Cause::Failure);
                 }
+                // The failure came with the partition, so it must not count against the target.
                 self.excuse(owner, partition);
             }
             failed.push(partition);

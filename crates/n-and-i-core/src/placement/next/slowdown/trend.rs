@@ -39,7 +39,7 @@ pub(super) struct Trends {
 pub(super) struct Trend {
     pub(super) low: f64,
     pub(super) high: f64,
-    /// The median of the samples' `steady` ratios, without the partitions that weigh little.
+    /// The median `steady` ratio of the samples that weigh more than one half.
     steady: f64,
     /// Whether the member has enough busy partitions to begin a slowdown.
     pub(super) is_significant: bool,
@@ -83,9 +83,10 @@ impl Trends {
         Self { members, floor, ceiling }
     }
 
-    /// Returns the median `steady` ratio of the other members. Operators are told of a slowdown
-    /// only if the member is far below it. The median is low if demand has fallen on most members,
-    /// or comes in bursts, as with periodic jobs. Then a member's low loads are no news.
+    /// Returns the median `steady` ratio of the other members with a significant trend. Operators
+    /// are told of a slowdown only if the member is far below it. The median is low if demand has
+    /// fallen on most members, or comes in bursts, as with periodic jobs. Then a member's low loads
+    /// are no news.
     pub(super) fn typical_except(&self, member: usize) -> f64 {
         let others = self.members.iter().enumerate().filter(|(index, _)| *index != member);
         let significant =
