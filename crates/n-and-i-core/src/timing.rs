@@ -129,9 +129,9 @@ impl Timing {
         let gap = self.gap_nanos();
         let span = self.interval_nanos() - 2 * gap;
         let index = u64::from(index);
-        // `replicas` is the count of the previous interval. In a growing group the index can exceed
-        // it, and the turn would then fall into the closing gap or beyond. So make enough slots for
-        // this index.
+        // `replicas` is the count of the previous interval. In a growing group the index can reach
+        // or exceed it, and the turn would then fall into the closing gap or beyond. So make enough
+        // slots for this index.
         let members = u64::from(replicas).max(index + 1);
         // This is `span · (index + 0.5) / members`, with both sides of the fraction doubled.
         let offset = u128::from(span) * u128::from(2 * index + 1) / u128::from(2 * members);

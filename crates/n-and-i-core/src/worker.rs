@@ -153,6 +153,8 @@ impl Worker {
             placer = placer.with_max_partitions(max);
         }
         if settings.address.is_some() {
+            // Forwarded requests wait for the partitions that move to a worker with an address, so
+            // it asks the store more often during a move.
             machine = machine.with_eager_polls();
         }
         let mut worker = Self {
@@ -340,8 +342,9 @@ impl Worker {
     /// Returns the next output. Call this until it returns `None`.
     #[must_use = "the caller must perform every output"]
     pub fn poll_output(&mut self) -> Option<Output> {
-        // `end_hold` only notes that the last hold on a revoked partition has ended. Releasing here
-        // lets one request carry all partitions whose holds have ended since the previous poll.
+        // `end_hold` only notes that the last hold on a revoked partition has ended. Releasing the
+        // partition here, with `handle_finished_on`, lets one request carry all partitions whose
+        // holds have ended since the previous poll.
         if let Some(drained) = self.holds.take_drained() {
             self.input(self.now, |worker, now| worker.machine.handle_finished_on(now, &drained));
         }
@@ -440,8 +443,8 @@ impl Worker {
         output
     }
 
-    /// Passes an answer to the machine. The other parts get a renewal too, unless it answers a
-    /// request that is no longer in flight.
+    /// Passes an answer to the machine. If it renews the lease and its request is still in flight,
+    /// the other parts get it first.
     fn apply_answer(&mut self, now: Instant, number: u64, answer: Answer) {
         if let Answer::Renewed(renewed) = &answer
             && self.machine.in_flight() == Some(number)
@@ -472,8 +475,9 @@ impl Worker {
     /// Lets the parts catch up after an input: passes the drain command and the plan on to the
     /// machine, and the machine's state on to the holds.
     fn settle(&mut self) {
-        // The drain comes first. A drain command also empties the worker's plan, and a machine that
-        // is still a member would revoke everything for that plan at once, without an announcement.
+        // The drain comes first. A renewal that brings a drain command also empties the worker's
+        // plan. A machine that did not know of the drain yet would revoke everything for that empty
+        // plan at once, without announcing the drain.
         while let Some(step) = self.steering.apply(self.now, &mut self.machine) {
             self.report(Diagnostic::Drain(step));
         }
@@ -503,7 +507,8 @@ impl Worker {
             Some(_) => self.placer.without_room(),
             // By count, the shortage is estimated from the number of members. When a whole group
             // starts, that number is briefly too low, but the others usually join before this
-            // worker has reached its limit. So report no new shortage until it has.
+            // worker has reached its limit. So report no new shortage until it has, which
+            // `refuses_share` tells.
             None if self.without_room == 0 && !self.machine.refuses_share() => 0,
             None => self.machine.beyond_limits(),
         };

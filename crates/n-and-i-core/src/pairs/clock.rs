@@ -55,10 +55,12 @@ impl ServerClock {
         advance > most.cast_signed() + tolerance || advance < least.cast_signed() - tolerance
     }
 
-    /// Returns whether the server's clock certainly kept pace with the local clock, to within
-    /// `gap / 4` nanoseconds. `gap` is the protocol's timing slack at each end of an interval.
+    /// Returns whether the server's clock has advanced by the least that the two round trips allow,
+    /// to within `gap / 4` nanoseconds. It has then certainly not leapt ahead by more than that.
+    /// `gap` is the protocol's timing slack at each end of an interval.
     ///
-    /// A worker that replaces a leaving one asks this before it skips a new worker's wait. So it is
+    /// A new worker normally waits before it owns tasks, in case the clock has just leapt ahead.
+    /// One that replaces a leaving worker may skip that wait only if this is true. So the test is
     /// stricter than the absence of a [step](Self::stepped_since). There, a slow round trip widens
     /// the allowed range. Here, network delay counts against the tolerance.
     pub(crate) const fn kept_pace_since(&self, before: &Self, gap: u64) -> bool {

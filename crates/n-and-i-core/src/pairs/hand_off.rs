@@ -17,9 +17,9 @@ pub enum HandOff {
     /// each place to only one worker, and must return the same place if that worker retries.
     StandBy,
     /// A worker announces that it will [leave](crate::Machine::handle_leave), and asks whether a
-    /// standby is waiting. When the worker later stores its place, it must quote the server's time
-    /// in the reply. So the registry can ignore a duplicate of that request, which would offer the
-    /// place twice.
+    /// standby is waiting. When the worker later stores its place, it must quote the time of this
+    /// announcement, as [`Left::announced`]. That lets the registry ignore a duplicate of the
+    /// storing request, which would offer the place twice.
     Announce,
 }
 
@@ -37,7 +37,7 @@ pub struct Place {
     pub index: u32,
     /// The final count of the interval before.
     pub replicas: u32,
-    /// The share of the tasks that the worker owned.
+    /// The share of the tasks that the worker owned. The first of its two pairs is the latest.
     pub share: Share,
     /// The number of the interval in which the lease on that share was granted. It is the worker's
     /// fencing token, which the successor's must exceed.

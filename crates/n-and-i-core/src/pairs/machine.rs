@@ -1,14 +1,14 @@
 //! The state machine of the pairs protocol: its inputs, outputs and getters.
 //!
 //! A worker registers once per interval. Each reply gives the final count of the previous interval,
-//! which together with the worker's index there *implies* a pair. The worker owns the tasks that
-//! belong to both of its latest two pairs, until its next registration is overdue. Rule numbers in
-//! comments refer to [`crate::rules::pairs`].
+//! which together with the worker's index there *implies* a pair. The worker owns its *share*, the
+//! tasks that belong to both of its latest two pairs, until its next registration is overdue. Rule
+//! numbers in comments refer to [`crate::rules::pairs`].
 //!
 //! Inside the machine, a local time is a `u64` of nanoseconds, as in [`Instant::as_nanos`].
 //!
 //! A worker's *turn* is the time within an interval at which it registers. Its *place* is its
-//! index, pairs and lease. In a *hand-off*, a leaving worker passes its place to a *standby*, a new
+//! index, share and lease. In a *hand-off*, a leaving worker passes its place to a *standby*, a new
 //! worker that has not registered yet.
 
 mod hand_off;
@@ -236,8 +236,8 @@ impl Machine {
         self.timing
     }
 
-    /// Returns the lease, or `None` if the worker owns nothing. Every renewal extends its
-    /// deadlines.
+    /// Returns the lease, or `None` if the worker owns nothing or a shutdown has revoked its tasks.
+    /// Every renewal extends its deadlines.
     pub fn lease(&self) -> Option<Lease> {
         if self.is_revoked() {
             return None;
@@ -264,8 +264,8 @@ impl Machine {
 
     /// Handles the reply to a registration.
     ///
-    /// Read `now` after the reply has arrived. The lease is timed from when the request was sent,
-    /// and for that the machine takes the time of the input that triggered the request.
+    /// Read `now` after the reply has arrived. The lease is timed from the input that queued the
+    /// request, so a delay in sending it only shortens the lease.
     ///
     /// # Errors
     /// If the attempt is not in flight or the reply is invalid. The machine is unchanged.

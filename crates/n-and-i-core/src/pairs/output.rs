@@ -29,7 +29,8 @@ pub struct Lease {
     /// The lease was renewed last by the registration in some interval `K`. The deadline is the
     /// start of `K + 2` by the server's clock. In case that clock leaps ahead, it is capped at
     /// `1.5 · (1 - g / 4) · T` after the worker sent that registration. `T` is the interval and `g`
-    /// the [gap](crate::Timing::gap).
+    /// the [gap](crate::Timing::gap). A new worker waits `1.5 · T` before it owns anything, and
+    /// `g / 4` allows for clock drift.
     pub drain_until: Instant,
 }
 
@@ -120,7 +121,7 @@ pub enum Diagnostic {
         interval: u64,
         /// The worker's index in that interval.
         index: u32,
-        /// The closing count of the interval before, if known.
+        /// The final count of the interval before, if known.
         replicas: Option<u32>,
         /// How far the server's clock gained on the local clock since the previous reply, in
         /// microseconds, including network delay. `None` for the first reply.

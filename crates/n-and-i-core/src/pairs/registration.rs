@@ -70,7 +70,7 @@ pub struct Reply {
     pub interval: u64,
     /// This registration's position in `N`, from 0.
     pub index: u32,
-    /// How many workers registered in `N - 1`, if known.
+    /// The closing count of `N - 1`, that is, how many workers registered in it, if known.
     pub replicas: Option<u32>,
     /// The server's time when it counted.
     pub at: ServerTime,

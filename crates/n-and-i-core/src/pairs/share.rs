@@ -50,9 +50,9 @@ impl fmt::Debug for Pair {
 /// The tasks that a lease covers: the **intersection** of the worker's pairs in the last two
 /// intervals that have ended. In a stable group the two pairs are equal.
 ///
-/// Workers learn of a new pair at different times. But the shares of any two workers have at least
-/// one interval in common, and in one interval no task belongs to two pairs. So no task belongs to
-/// both shares.
+/// Workers learn of a new pair at different times, but one that has a lease is at most one interval
+/// behind another. So the shares of any two workers rest on at least one common interval, and in
+/// one interval no task belongs to two pairs. No task therefore belongs to both shares.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Share {
     pairs: [Pair; 2],

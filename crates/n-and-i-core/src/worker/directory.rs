@@ -170,10 +170,10 @@ impl Directory {
         if self.conflicts.take_recheck(now) {
             self.schedule.forget_version();
         }
-        // While a group moves from one store to another, a *guard* withholds the new store's
-        // assignment until the old store's workers are gone, and marks that with revision 0. The
-        // real owners may still be in the old store, so this renewal's version cannot confirm the
-        // cache. Refresh it instead.
+        // While a group moves from one store to another, this worker gets no partitions until the
+        // old store's workers are gone. Until then, its renewals arrive with `revision` set to 0,
+        // which no store sends itself. The owners may still be in the old store, so the new store's
+        // version cannot confirm the cache. Refresh it instead.
         if renewed.revision == 0 {
             self.schedule.handle_possible_change();
         } else {
@@ -197,9 +197,9 @@ impl Directory {
                 self.schedule.handle_view(now, view.version, view.has_expired());
                 let interval_millis = self.interval.as_millis().try_into().unwrap_or(u32::MAX);
                 if shows_guards(view, interval_millis) {
-                    // The group has moved to another store. The members here are only its guards,
-                    // which keep workers with the old configuration out and serve no request. So
-                    // none of them is an owner.
+                    // The group has moved to another store. The members here are only *guards*:
+                    // placeholders that keep workers with the old configuration out and serve no
+                    // request. So none of them is an owner.
                     self.owners = CachedOwners::default();
                 } else {
                     self.owners.apply(view, self.local, are_recent);

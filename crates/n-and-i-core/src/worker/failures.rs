@@ -47,7 +47,7 @@ impl FailedWork {
     }
 
     /// Returns whether the work is running in spite of its failures: it never stopped, or it was
-    /// restarted and has outlasted its failed runs.
+    /// restarted and has run for more than twice as long as its last failed run.
     fn is_running(&self, now: Instant) -> bool {
         self.impact == Impact::KeepsRunning || self.streak.is_running(now)
     }
@@ -69,9 +69,10 @@ pub(super) fn summarize(
     };
     let mut failing = Failing::new(worst.partition, worst.streak.count(now), error);
 
-    // Only failures that another worker might not have speak for a move. Count the streaks that are
-    // persistent (three failures in a row), or the longest ones while none is. Otherwise one
-    // persistent failure and the occasional errors of other tasks could add up to a majority.
+    // Bad input would fail on any worker, so it is no reason to move. Of the other streaks, count
+    // those with at least three failures in a row (`PERSISTENT`), or with as many as the longest
+    // streak if that is shorter. Otherwise one persistent failure and the occasional errors of
+    // other tasks could add up to a majority.
     let threshold = failing.count.min(Failing::PERSISTENT);
     let mut counted: Vec<_> = failures.to_vec();
     counted.retain(|work| work.impact != Impact::BadInput && work.streak.count(now) >= threshold);

@@ -48,9 +48,12 @@ impl Hold {
         self.partition
     }
 
-    /// Returns the fencing token. All holds on a partition have the same one until the worker loses
-    /// the partition, and a later owner has a greater one. Only [`share_token`](Self::share_token)
-    /// changes it.
+    /// Returns the fencing token. Send it with each write, so that your database can *fence off* a
+    /// former owner: refuse writes with a lower token than it has seen.
+    ///
+    /// All holds on a partition have the same one until the worker loses the partition. Only
+    /// [`share_token`](Self::share_token) changes it. A later owner has a greater one, unless the
+    /// store has forgotten the token, as after data loss, and its clock is behind.
     #[doc(alias = "fencing_token")]
     pub const fn token(&self) -> i64 {
         self.token
@@ -82,7 +85,8 @@ pub(super) struct Holds {
     /// Indexed by partition. Allocated with the first grant, so that a hold allocates nothing.
     by_partition: Vec<PartitionHolds>,
     /// A copy of the machine's state at the latest [`follow`](Self::follow), to find what has
-    /// changed: the partitions in use, those that are revoked, and the end of the lease.
+    /// changed: the owned partitions that are not revoked, those that are revoked but not yet
+    /// released, and the end of the lease. After a stop, `follow` may set that end earlier.
     active: PartitionSet,
     draining: PartitionSet,
     leased_until: Instant,
@@ -200,8 +204,8 @@ impl Holds {
         if gone.is_empty() { first } else { Instant::ORIGIN }
     }
 
-    /// Adopts the machine's state. Returns a hold on each partition that it has revoked since the
-    /// previous call.
+    /// Adopts the machine's state. Returns a new hold on each partition that the machine has
+    /// revoked since the previous call.
     pub(super) fn follow(&mut self, now: Instant, machine: &Machine) -> Vec<Hold> {
         if machine.is_stopped() {
             // A stopped worker sends no more releases, so its partitions stay reserved until the
@@ -218,6 +222,7 @@ impl Holds {
         }
         self.set_leased_until(machine.leased_until());
         let active = machine.active();
+        // The machine calls the draining partitions `giving`.
         let draining = machine.giving();
         if self.active == *active && self.draining == *draining {
             return Vec::new();

@@ -128,8 +128,8 @@ pub enum Diagnostic {
         /// The peer, which has an address.
         peer: Peer,
     },
-    /// Ends a [`PeerUnreachable`](Self::PeerUnreachable). The peer has answered, or is no longer an
-    /// active member, or nobody has tried to reach it for twelve intervals.
+    /// Ends a [`PeerUnreachable`](Self::PeerUnreachable). The peer has answered, or has left or
+    /// stopped renewing its lease, or nobody has tried to reach it for twelve intervals.
     PeerNoLongerUnreachable {
         /// The peer.
         peer: Peer,

@@ -1,8 +1,9 @@
 //! The worker's interface for code that forwards requests to *peers*, the other workers: this
 //! worker's id, and which peers cannot be reached.
 //!
-//! That code records the outcome of each attempt here. The [directory](super::directory) decides
-//! when failed attempts mean that a peer runs at an unreachable address.
+//! That code records the outcome of each attempt here. The [directory](super::directory) keeps the
+//! peers whose latest attempt has failed as `suspects`, and decides when one of them runs at an
+//! unreachable address.
 
 use super::Worker;
 use super::directory::Peer;
@@ -38,8 +39,8 @@ impl Worker {
     }
 
     /// Returns whether the worker remembers a peer whose latest attempt has failed. While it is
-    /// false, [`record_reachable`](Self::record_reachable) does nothing, so a caller can skip that
-    /// call, and need not lock the worker for it.
+    /// false, [`record_reachable`](Self::record_reachable) does nothing. So a caller that keeps a
+    /// copy of this flag outside its lock need not lock the worker for each successful request.
     pub fn has_failed_attempts(&self) -> bool {
         !self.directory.suspects.is_empty()
     }

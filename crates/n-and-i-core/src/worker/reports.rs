@@ -46,7 +46,8 @@ impl Worker {
 
     /// Declares that the [loads](Self::record_load) are time spent, such as seconds of CPU. Load
     /// balancing otherwise takes a falling load as a sign that the worker has slowed down and gets
-    /// less done. Time spent also falls when the worker becomes faster.
+    /// less done. That would be wrong for time spent, which also falls when the worker becomes
+    /// faster. Without load balancing, this does nothing.
     pub const fn declare_loads_as_time(&mut self) {
         self.placer.set_records_time(self.reports.is_balancing);
     }
@@ -98,7 +99,8 @@ impl Worker {
         self.placer.wants_sample(now.max(self.now))
     }
 
-    /// Passes what was recorded since the previous sample to the placer.
+    /// Passes what was recorded since the previous sample to the placer, if that wants a sample
+    /// now. Without load balancing, samples begin only with the first failure.
     pub(super) fn sample_if_due(&mut self, now: Instant) {
         let has_content = self.reports.is_balancing || self.reports.has_failed;
         if !has_content || !self.wants_sample(now) {

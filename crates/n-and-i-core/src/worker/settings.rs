@@ -68,7 +68,7 @@ impl Settings {
         Self { weight: Some(weight), ..self }
     }
 
-    /// Limits how many partitions the worker holds at once. Those that nobody has room for stay
+    /// Limits how many partitions the worker owns at once. Those that nobody has room for stay
     /// unowned, which it [reports](super::Diagnostic::NoRoom).
     #[must_use]
     pub fn with_max_partitions(self, max: NonZeroU32) -> Self {

@@ -71,8 +71,8 @@ pub(super) struct Steering {
     /// command of its own.
     obeyed: u64,
     /// Whether the latest renewal counted exactly one member, which need not be this worker. It is
-    /// false while the store recovers from data loss, because not all members have reported back
-    /// yet.
+    /// false while the store recovers from data loss (`Renewed::is_filling`), because not all
+    /// members have reported back yet.
     is_alone: bool,
     /// Finds out whether the current drain has left the group without a member.
     last_worker: LastWorkerCheck,
@@ -127,15 +127,16 @@ impl Steering {
         if is_forced {
             self.intent = DrainIntent::Drain;
         } else if !self.wants_drain() {
-            // A worker that owns partitions is that one member. Any other, such as a new worker
-            // that waits to join, stops no work by draining.
+            // `is_alone` says that the group has one member. If this worker owns partitions, it is
+            // that member. Any other worker, such as a new worker that waits to join, stops no work
+            // by draining.
             if self.is_alone && machine.lease().is_some() {
                 return Err(DrainError::LastWorker);
             }
             self.intent = DrainIntent::DrainUnlessLast;
-            // Each drain needs a new check, and `apply` begins one when it starts a drain. But if
-            // an earlier drain was resumed and `apply` has not run since, it takes this drain for
-            // the earlier one, and starts nothing. So begin the check here.
+            // Each drain needs a new check for the last worker. `apply` normally begins it. But
+            // after a drain, a resume and this drain with no `apply` between the last two, it sees
+            // only one drain. So begin the check here too.
             self.last_worker = LastWorkerCheck::Unannounced;
         }
         Ok(())
@@ -150,8 +151,9 @@ impl Steering {
         self.is_stopping = true;
     }
 
-    /// Passes the intent of an outgoing lease request to the check for the last worker, which waits
-    /// for the answer to the request that announces the drain.
+    /// Tells the check for the last worker what an outgoing lease request `says`, such as that the
+    /// worker stays or leaves. The check waits for the answer to the request that announces the
+    /// drain.
     pub(super) fn handle_request(&mut self, says: Says) {
         self.last_worker.handle_request(says);
     }

@@ -50,8 +50,10 @@ impl Worker {
         Some(Assignment { lease, expiries: self.holds.expiries })
     }
 
-    /// Gives the work under an outdated assignment at most `timeout` to finish. The
-    /// [drain timeout](super::Settings::with_drain_timeout) is the upper limit.
+    /// Gives the work under an outdated assignment at most `timeout` to finish. The [drain
+    /// timeout](super::Settings::with_drain_timeout) is the upper limit. The window closes sooner
+    /// if the drain timeout of one of the assignment's partitions is running already, and at once
+    /// if the worker has lost one.
     ///
     /// Call it before you send the next lease request, whose answer could grant a released
     /// partition again and so hide that it was lost. Keep the holds of

@@ -1,7 +1,7 @@
 //! Hand-offs: passing a place to a successor, and taking a place over.
 //!
 //! When a worker stops or starts, the count `n` changes and the whole group pauses. A rolling
-//! restart avoids that by passing on the *place* of the old worker: its index, pairs and lease.
+//! restart avoids that by passing on the *place* of the old worker: its index, share and lease.
 //!
 //! - The old worker announces its departure, keeps registering while its *consumer* (the code that
 //!   works on the tasks) drains, and finally stores its place in the registry.
@@ -14,6 +14,10 @@
 //! A worker's *turn* is the time within an interval at which it registers. The *gap* is the slack
 //! at each end of an interval, in which nobody has a turn. *Stage* `N` lasts from a worker's
 //! registration in interval `N` until its next one.
+//!
+//! Each registration can give the worker a pair `(i, n)`. Its *share* holds the latest two pairs,
+//! and covers only the tasks that belong to both, because workers learn of a new `n` at different
+//! times.
 
 use core::time::Duration;
 
@@ -45,10 +49,11 @@ pub(super) enum HandOffPhase {
         /// noticed a clock step before it.
         saw_no_vacancy: bool,
     },
-    /// A group with other parameters has the name. The worker polls instead of registering, and
-    /// joins once that group has stayed absent for one of its own intervals, at `free_at`. That is
-    /// `NEVER` until a poll finds the group absent. Registering sooner would take the name from a
-    /// running group whose data was just lost.
+    /// A running group of the same name has another interval or protocol, and has refused the
+    /// worker. The worker polls instead of registering, and joins once that group has stayed absent
+    /// for one of its own intervals, at `free_at`. That is `NEVER` until a poll finds the group
+    /// absent. Registering sooner would take the name from a running group whose data was just
+    /// lost.
     Refused { free_at: u64 },
     /// Registers once per interval.
     Member,
@@ -57,9 +62,10 @@ pub(super) enum HandOffPhase {
     /// Stays for one more registration, to give a successor time to start.
     Lingering { announced: ServerTime },
     /// Keeps registering to hold its place while the consumer finishes its running tasks. Each
-    /// renewal extends their deadline, up to the local time `until`. That is 0 once the share has
-    /// changed, because renewals then no longer cover those tasks. `is_drained` says that the
-    /// consumer has finished, and the worker waits only for the registration in flight.
+    /// renewal extends their deadline, but never beyond the local time `until`. That limit is set
+    /// to 0, for no extension, once the share has changed, because renewals then no longer cover
+    /// those tasks. `is_drained` says that the consumer has finished, and the worker waits only for
+    /// the registration in flight.
     Draining { announced: ServerTime, until: u64, is_drained: bool },
     /// Stopped, with a place to hand over.
     Left { announced: ServerTime },
@@ -200,9 +206,9 @@ impl Machine {
     /// [`Output::Expire`](crate::Output::Expire) than that of the shutdown:
     ///
     /// - The shutdown has not revoked the tasks yet.
-    /// - An earlier `Expire` had no call, and the worker has not registered since that lease's
-    ///   drain deadline. So until the shutdown begins, call this whenever the work of an `Expire`
-    ///   has ended.
+    /// - You have not called this for an earlier `Expire`, and its work may still run, because the
+    ///   worker has not registered since that lease's drain deadline. So until the shutdown begins,
+    ///   call this whenever the work of an `Expire` has ended.
     pub fn handle_drained(&mut self, now: Instant) {
         self.expire_due(now.as_nanos());
         let may_be_for_earlier_drain = core::mem::take(&mut self.is_earlier_drain_open);
@@ -237,6 +243,8 @@ impl Machine {
             HandOffPhase::Draining { until: until @ 1.., is_drained: false, .. }
                 if self.owned.is_some() =>
             {
+                // The field `drain_until` is the deadline that the latest renewal allows. The
+                // phase's `until` is the fixed limit of the whole drain.
                 Some(Instant::from_nanos(self.drain_until.min(until)))
             }
             _ => None,
@@ -250,8 +258,9 @@ impl Machine {
             return None;
         };
         let latest = self.implied?;
-        // A renewal keeps the share as it was granted, even if its two pairs have swapped since.
-        // The successor takes the first pair for the latest one, so restore that order.
+        // The successor treats the share's first pair as the latest one, so put `implied`, the pair
+        // from the latest reply, first. `owned` may have it second: if the replies imply the pairs
+        // A, B and A again, the last one renews the share `[B, A]` without reordering it.
         let [first, second] = self.owned?.pairs();
         let previous = if latest == first { second } else { first };
         let place = Place {
@@ -264,9 +273,9 @@ impl Machine {
         };
         // The registry refuses the place if its clock is outside the window `between`, because that
         // clock has then stepped since our last reply. `expected` is a lower bound, and the request
-        // still has to travel, so allow more lateness than earliness. The successor tolerates
-        // another quarter of the gap, and the sum must stay below the gap, which separates two
-        // owners of a task.
+        // still has to travel, so allow more lateness than earliness. A leap ahead by half the gap
+        // can thus go unnoticed here, and the successor tolerates another quarter. The sum stays
+        // below the gap, which separates two owners of a task.
         let expected = clock.earliest_at(self.sent).as_micros();
         let gap = self.timing.gap_micros();
         let between = [expected - gap / 4, expected + gap / 2];
@@ -446,9 +455,11 @@ impl Machine {
         let until_end = until_stage_ends.min(until_turn + self.timing.gap_nanos());
         self.expire_at = self.sent.saturating_add(until_end);
         if knows_clock {
+            // Cancel the new worker's wait, which began with the first reply.
             self.own_from = 0;
-            // Our fencing token will be `place.interval`. If the predecessor's lease was granted in
-            // that same interval, the tokens would be equal, so wait for the next registration.
+            // Our fencing token will be `place.interval`. The predecessor's is `place.stage`, the
+            // interval in which its lease was granted. If that is the same interval, the tokens
+            // would be equal, so wait for the next registration.
             if place.stage < place.interval {
                 self.own(place.share, until_stage_ends);
             }

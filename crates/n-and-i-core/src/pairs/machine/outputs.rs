@@ -89,9 +89,9 @@ impl Machine {
         };
         self.outbox.yielded = match (lease.share.pair(), before) {
             (Some(_), _) => Yielded::Pair,
-            // A caller that only knows pairs ignores a share without one (the intersection of two
-            // different pairs), and would keep working on its old pair. So emit `Expire` first, and
-            // the new share at the next poll.
+            // The new share is the intersection of two different pairs, which no single `(i, n)`
+            // describes. A caller that works only with `(i, n)` ignores it, and would keep working
+            // on its old pair. So emit `Expire` first, and the new share at the next poll.
             (None, Yielded::Pair) => {
                 self.outbox.push(OutputKind::Yield);
                 return Some(self.expire_output(Reason::Rebalancing));
@@ -101,8 +101,8 @@ impl Machine {
         Some(Output::Yield(lease))
     }
 
-    /// Returns an `Expire`, and records that the caller now drains its tasks, unless this is the
-    /// last `Expire` of a graceful shutdown.
+    /// Returns an `Expire`. Unless it is that of a graceful shutdown, records that the revoked
+    /// tasks may still run, so that a shutdown does not take their `handle_drained` for its own.
     fn expire_output(&mut self, reason: Reason) -> Output {
         if !self.is_revoked() {
             self.is_earlier_drain_open = true;

@@ -32,9 +32,9 @@ impl Machine {
 
         // The first two pauses precede the quick retries, and the third begins the backoff. Each
         // counts from when the failed request was sent, and they add up to `T/8`. So the third
-        // retry is due `T/8` after the first failure, however long the quick retries took to fail.
-        // By default a lease ends `0.15 · T` after the turn, so that retry is the last one that can
-        // renew it.
+        // retry is due `T/8` after the first failure, unless a quick retry takes longer to fail
+        // than the pause after it. By default a lease ends `0.15 · T` after the turn, so the third
+        // retry is the last one that can renew it.
         let step = self.timing.interval_nanos() / 32;
         let pause = match self.quick_retries {
             0 => 0,

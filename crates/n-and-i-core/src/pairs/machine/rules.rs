@@ -100,7 +100,8 @@ impl Machine {
             self.wait_out_current_leases(received);
         }
         // A slow round trip allows a wide range of server times, which can hide a step both from
-        // that reply and from the next. So also compare with the fastest recent sample.
+        // that reply and from the next. So also compare with the fastest sample of the last 2.5
+        // intervals. Older ones do not count, because mere drift adds up and would pass for a step.
         let max_age = 5 * self.timing.interval_nanos() / 2;
         let recent_fastest = self
             .fastest_sample
@@ -126,7 +127,7 @@ impl Machine {
     }
 
     /// Blocks ownership until every lease that exists now has expired and drained. That takes at
-    /// most `1.5 · T`, the limit of any drain deadline (rule 9).
+    /// most `1.5 · T`, the limit of any drain deadline, plus a margin for clock drift (rule 9).
     pub(super) fn wait_out_current_leases(&mut self, now: u64) {
         let span = self.with_drift_margin(3 * self.timing.interval_nanos() / 2);
         self.own_from = self.own_from.max(now.saturating_add(span));
@@ -145,15 +146,16 @@ impl Machine {
         }
     }
 
-    /// Returns the pair that the worker's previous index makes with the count in `reply`. It is
-    /// `None` unless both come from the same interval, and that interval has lost no counts in
+    /// Returns the pair that the worker's previous index makes with the count `reply.replicas`. It
+    /// is `None` unless both come from the same interval, and that interval has lost no counts in
     /// between (rules 1 and 8). The *stamp*, a random id of the interval's counter, would differ
     /// after such a loss.
     pub(super) fn pair_implied_by(&self, reply: &Reply) -> Option<Pair> {
         let stamp = self.stamp?;
         let is_next_interval = self.interval.checked_add(1) == Some(reply.interval);
         if is_next_interval && reply.previous_stamp == Some(stamp) {
-            // In the legacy protocol, the reply's index replaces that of the previous interval.
+            // Only the legacy protocol sets `is_kept`. Its workers keep their indices, so the
+            // reply's index holds for the previous interval too.
             let index = if reply.is_kept { reply.index } else { self.index };
             Pair::new(index, reply.replicas?)
         } else {
@@ -184,8 +186,9 @@ impl Machine {
     /// `until_stage_ends` is the time from the server's reply to the start of interval `N + 2`,
     /// where `N` counted the worker last. From then on another worker may own the tasks.
     pub(super) fn own(&mut self, share: Share, until_stage_ends: u64) {
-        // The registration before this one granted or renewed the current lease. An earlier lease
-        // was renewed at least one interval before that, so its drain deadline has now passed.
+        // A worker that already has a lease got or renewed it with the previous registration. Any
+        // lease that ended before was last renewed at least two intervals ago. Its drain deadline
+        // has passed, so its tasks no longer run.
         if self.owned.is_some() {
             self.is_earlier_drain_open = false;
         }
@@ -193,8 +196,8 @@ impl Machine {
             self.owned = Some(share);
             self.stage = self.interval;
             self.outbox.push(OutputKind::Yield);
-            // The consumer of a leaving worker still drains the old share. The new lease does not
-            // cover those tasks, so it must not extend their deadline.
+            // A leaving worker still drains the tasks of the old share. The new lease does not
+            // cover them, so it must not extend their deadline, which `until = 0` ensures.
             if let HandOffPhase::Draining { until, .. } = &mut self.phase {
                 *until = 0;
             }
@@ -203,8 +206,8 @@ impl Machine {
         self.lease_end = self.expire_at.min(self.sent.saturating_add(self.longest_lease()));
     }
 
-    /// Ends the lease, if there is one, and tells the caller why: without a lease, the pending
-    /// `Yield` becomes an `Output::Expire`.
+    /// Ends the lease, if there is one, and tells the caller why. `OutputKind::Yield` stands for
+    /// any change of ownership, and is polled as an `Output::Expire` if there is no lease.
     pub(super) fn drop_lease(&mut self, reason: Reason) {
         if self.owned.take().is_some() {
             self.lease_end = NEVER;
@@ -240,7 +243,8 @@ impl Machine {
         span + self.timing.drift_nanos(span)
     }
 
-    /// Returns when the request in flight times out.
+    /// Returns when the request in flight times out: after `T` for a registration (rule 6), and
+    /// after at most `T/4` for a request that is part of a hand-off between two workers.
     pub(super) fn request_deadline(&self) -> u64 {
         let length = self.timing.interval_nanos();
         if self.is_hand_off {

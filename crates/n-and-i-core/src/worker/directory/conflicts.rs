@@ -1,5 +1,5 @@
-//! Watches the views (the store's lists of workers) that lookups read for an address that several
-//! workers share.
+//! Notices an address that several workers share. It checks each *view*, the store's list of
+//! workers, that is read for lookups.
 //!
 //! Requests for one of those workers reach the other, so this is worth a warning. But a restarted
 //! worker shares its address with its crashed predecessor until the store evicts that. So a shared
@@ -36,6 +36,7 @@ impl AddressConflicts {
             shared.retain(|conflict| conflict.workers.iter().any(|worker| worker.id == local));
         }
         self.recheck_at = None;
+        // While the reported address is still shared, warn neither of it nor of another one.
         if shared.iter().any(|conflict| Some(&conflict.address) == self.reported.as_ref()) {
             return;
         }
@@ -51,6 +52,8 @@ impl AddressConflicts {
             });
         } else if !shared.is_empty() {
             let interval = Duration::from_millis(view.terms.interval_millis.into());
+            // By then, a crashed predecessor is evicted or visibly overdue, and a real conflict is
+            // confirmed.
             self.recheck_at = Some(now.saturating_add(SharedAddress::OVERLAP_INTERVALS * interval));
         }
     }

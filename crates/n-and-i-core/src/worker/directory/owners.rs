@@ -61,7 +61,7 @@ impl fmt::Debug for Peer {
 #[derive(Default, Debug)]
 pub(super) struct CachedOwners {
     /// The owner of each partition, or `None` if no other worker owns it. Empty before the first
-    /// view, and if the group does not exist.
+    /// view, and if the group has expired, has moved or does not exist.
     by_partition: Vec<Option<Peer>>,
     /// Whether the latest view showed no other worker that could take a partition, or the group
     /// does not exist.
@@ -72,7 +72,8 @@ pub(super) struct CachedOwners {
 }
 
 impl CachedOwners {
-    /// Returns the cache for a group that does not exist. It has no owners, and no successor.
+    /// Returns the cache for a group that does not exist. It has no owners, and no other worker
+    /// that could take a partition.
     pub(super) fn without_group() -> Self {
         Self { is_alone: true, ..Self::default() }
     }
@@ -100,9 +101,9 @@ impl CachedOwners {
     pub(super) fn apply(&mut self, view: &View, local: WorkerId, are_recent: bool) {
         let is_successor =
             |worker: &WorkerView| worker.id != local && worker.phase != Phase::Leaving;
-        // A worker with other parameters is refused for now, but takes over once this group ends.
-        // So it counts as a successor too. An expired group has been idle for so long that the
-        // listed workers own nothing.
+        // A *successor* is another worker that could take a partition. A worker with other
+        // parameters is refused for now, but takes over once this group ends, so it counts too. An
+        // expired group has been idle for so long that the listed workers own nothing.
         let has_successor = view.workers.iter().any(is_successor) || !view.refused.is_empty();
         self.is_alone = view.has_expired() || !has_successor;
         self.worker_count = view.workers.len();

@@ -1,5 +1,5 @@
-//! Decides when to read the *view*, the store's list of workers with their partitions, as a pure
-//! state machine.
+//! Decides when to read the *view*, the store's list of workers with their partitions, for the
+//! cache of owners.
 //!
 //! Lookups need current owners, but a view is large, and every process that looks owners up reads
 //! it from one store. So a *refresh* first asks only for the view's version, and reads the view if
@@ -29,8 +29,8 @@ use changes::ChangeDetector;
 
 /// How long a lookup should wait for a refresh of the cached owners.
 pub const MAX_WAIT: Duration = Duration::from_secs(1);
-/// Caps the pause between two refreshes, so that a refresh that a lookup waits for starts well
-/// within [`MAX_WAIT`].
+/// Caps the usual pause between two refreshes, so that a refresh that a lookup waits for starts
+/// well within [`MAX_WAIT`]. After failures the pause can be longer, but then no lookup waits.
 const MAX_PAUSE: Duration = Duration::from_millis(250);
 /// How often the pause doubles while refreshes fail.
 const MAX_DOUBLINGS: u32 = 2;
@@ -43,7 +43,7 @@ pub(crate) fn request_timeout(interval: Duration) -> Duration {
     (interval / 2).max(MAX_WAIT)
 }
 
-/// What the directory should do next.
+/// What to ask the store next, if anything.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum RefreshAction {
     /// Ask the store for the view's version alone.
@@ -294,7 +294,6 @@ impl RefreshSchedule {
         self.trusted_until = now.saturating_add(TRUSTED_INTERVALS * self.interval);
     }
 
-    /// Ends the refresh in progress as a success.
     fn succeed(&mut self, now: Instant) {
         self.confirmed_at = Some(now);
         self.refresh_failures = 0;
@@ -311,7 +310,8 @@ impl RefreshSchedule {
         self.next_refresh = now.saturating_add(self.pause(now));
     }
 
-    /// Returns the pause after the refresh that ends at `now`.
+    /// Returns the pause after the refresh that ends at `now`: the usual one, doubled for each
+    /// failure in a row up to a limit, or shortened by `pace` while partitions move.
     fn pause(&self, now: Instant) -> Duration {
         let usual = (self.interval / 32).min(MAX_PAUSE);
         if self.refresh_failures > 0 {

@@ -27,8 +27,8 @@ pub(super) enum LastWorkerCheck {
     Announced,
     /// The store has an outdated PostgreSQL schema, which predates drains. It keeps a drained
     /// worker's share for a successor for half an interval, and counts that *vacancy* as a member.
-    /// So an empty group shows only once its vacancies have expired, and the check reads each
-    /// renewal `until` a whole interval has passed, which outlasts them.
+    /// So the count falls to 0 only once the vacancies have expired. The check goes on reading
+    /// renewals up to `until`, a whole interval after the announcement was answered.
     AwaitsVacancies { until: Instant },
 }
 
@@ -53,8 +53,8 @@ impl LastWorkerCheck {
     ) -> bool {
         *self = match *self {
             Self::Idle | Self::Unannounced => return false,
-            // After data loss, the count is too low until all members have reported back. So wait
-            // for a later renewal.
+            // The store is recovering from data loss, and its count is too low until all members
+            // have reported back. So wait for a later renewal.
             _ if renewed.is_filling => return false,
             Self::Announced if renewed.version == Some(ViewVersion::outdated_schema()) => {
                 Self::AwaitsVacancies { until: now.saturating_add(interval) }

@@ -8,8 +8,8 @@
 //!
 //! - The view's version has changed, or the first view looks like the middle of a change.
 //! - Refreshes begin while the view shows a standby or a leaving owner. A *standby* is a worker
-//!   that waits to replace a leaving member. A hand-over to it changes the version only with the
-//!   release, and requests miss before that.
+//!   that waits to replace a leaving member. The leaving member turns requests away while its jobs
+//!   end, but the version changes only when it releases its partitions. So the misses come first.
 
 use core::time::Duration;
 
