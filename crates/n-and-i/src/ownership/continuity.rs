@@ -5,10 +5,12 @@
 //!
 //! After its lease has expired, a worker may get the same partitions back. The new fencing token
 //! does not tell whether they had another owner in between, but the *revision* of the worker's
-//! record in the registry does. The registry raises it with every grant and every release, and a
-//! worker that was evicted gets a new record with a higher one. The *era* is the epoch of the
-//! registry's data, which ends with a data loss. So if era and revision are what they were before
-//! the outage, the record has kept its partitions throughout, and nobody else was granted any.
+//! record in the registry does. The registry raises it with every grant and every release. To give
+//! a silent worker's partitions to others, it *evicts* the worker, which deletes the record. A new
+//! record has a higher revision, apart from the cases that `as_proof` rules out. The *era* is the
+//! lifetime of the registry's data, which ends with a data loss. So if era and revision are what
+//! they were before the outage, the record has kept its partitions throughout, and nobody else was
+//! granted any.
 //!
 //! Any answer that does not show this counts as a *break*, before which any partition may have had
 //! another owner. The exception is the partitions that a live lease covers just then, because that
@@ -24,10 +26,11 @@ use std::time::Duration;
 use n_and_i_core::Instant;
 use n_and_i_core::partitions::{Answer, Era};
 
-/// A new record's revision starts no lower than the number of the request that creates it. The
-/// registry caps that number at this value.
+/// A new record's revision starts no lower than the number of the request that creates it, or than
+/// this limit if that is less. It must equal the limit that the registries apply.
 const MAX_INITIAL_REVISION: u64 = 500_000_000;
-/// How long a request without an answer may still reach the registry. TCP gives up by then.
+/// How long a request without an answer is assumed to be able to reach the registry. By default,
+/// TCP on Linux gives up resending after about 15 minutes.
 const MAX_REQUEST_DELAY: Duration = Duration::from_secs(16 * 60);
 
 /// What the registry's answers have proved about past ownership.
@@ -70,7 +73,8 @@ impl Continuity {
         self.owned_since(partition).is_some_and(|since| since < time)
     }
 
-    /// Returns the latest time at which another worker may have owned the partition.
+    /// Returns the time of the partition's latest break, since which no other worker can have owned
+    /// it. `None` if nothing is known yet.
     fn owned_since(&self, partition: i32) -> Option<Instant> {
         self.carried.get(&partition).copied().or(self.latest_break)
     }
@@ -115,8 +119,9 @@ impl Continuity {
         self.latest_break = Some(now);
     }
 
-    /// Handles an answer that is no renewal, after which no earlier revision is proof. The era is
-    /// kept only if the registry is sure to detect data loss.
+    /// Handles an answer that is no renewal, after which no earlier revision is proof. The era
+    /// becomes unknown, unless the answer is `NewEra` from a registry that detects its own data
+    /// loss (`is_sure`).
     fn enter_era(&mut self, answer: &Answer) {
         let era = match answer {
             Answer::NewEra { era, is_sure: true, .. } => Some(*era),
@@ -130,9 +135,10 @@ impl Continuity {
     /// `number` is that of the request just answered.
     ///
     /// It proves nothing if the era is unknown, or if a new record could reach the same revision
-    /// after an eviction. A new record starts no lower than the number of the request that creates
-    /// it, and its first grant adds one. So the revision is proof only if it is at most the lowest
-    /// number of any request that may still arrive: an unanswered one, or else the next.
+    /// after an eviction. A new record's revision starts no lower than the number of the request
+    /// that creates it, and the grant of the partitions adds one. That request could be any that
+    /// may still arrive: an unanswered one, or else the next. So a revision is out of a new
+    /// record's reach if it is at most the lowest of their numbers.
     fn as_proof(&self, revision: u64, number: u64) -> Option<u64> {
         let lowest_number = match self.unanswered.front() {
             Some(unanswered) => unanswered.lowest_number,

@@ -26,6 +26,7 @@ use crate::runtime::{Time, first_of};
 #[derive(Clone)]
 #[doc(alias = "grace_period")]
 pub struct DrainWindow {
+    /// The drain deadline.
     pub(super) finish_by: Arc<dyn MovingDeadline>,
     time: Time,
 }
@@ -59,9 +60,8 @@ impl DrainWindow {
         async move { window.reached(|deadline| deadline).await }
     }
 
-    /// Completes at a time that depends on the deadline, however the deadline moves meanwhile.
-    /// `time` computes it from the current deadline. Saves use this to give up shortly before the
-    /// window closes.
+    /// Completes when the clock reaches `time(deadline)`, which is computed anew when the deadline
+    /// moves. Saves of in-memory state use this to give up shortly before the window closes.
     pub(crate) async fn reached(&self, time: impl Fn(Instant) -> Instant) {
         while self.time.now() < time(self.deadline()) {
             // Listen before reading the deadline, so that no change of it is missed.

@@ -1,10 +1,10 @@
 //! The worker's account of state that outlived its lease unsaved.
 //!
-//! `Shards` holds the user's state for each partition in memory. Unsaved state stays there, because
-//! the worker does not know its type. It may be saved only if [`Continuity`] proves that no other
-//! worker has owned the partition, because the save could otherwise overwrite newer data. The
-//! worker holds a [`Claim`] for each such state, and reports the state as lost as soon as that
-//! proof can no longer come.
+//! `Shards` holds the user's state for each partition in memory, and keeps it if the lease expires
+//! before it is saved. It may then be saved only if [`Continuity`] proves that no other worker has
+//! owned the partition, because the save could otherwise overwrite newer data. The worker does not
+//! know the state's type, so it holds only a [`Claim`] for it. It reports the state as lost as soon
+//! as that proof can no longer come.
 //!
 //! A *late save* is that save, made by the partition's next task after the partition has come back
 //! to this worker. A *lease table* is the registry's record of owners.

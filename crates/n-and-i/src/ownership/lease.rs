@@ -55,9 +55,9 @@ impl LeaseGrant {
     /// Converts a lease of the pairs state machine, and computes its fencing token. `terms` has the
     /// group's interval.
     pub(crate) fn from_pairs(lease: &n_and_i_core::Lease, tasks: Tasks, terms: Terms) -> Self {
-        // `stage` is the number of the lease's interval, counted from the Unix epoch. The token is
-        // that interval's start in milliseconds, because the number itself would fall if the
-        // group's interval became longer, and tokens must keep rising.
+        // `stage` is the number of the interval in which the lease was granted, counted from the
+        // Unix epoch. The token is that interval's start in milliseconds, because the number itself
+        // would fall if the group's interval became longer, and tokens must keep rising.
         let token = lease.stage.saturating_mul(terms.interval_millis());
         let token = i64::try_from(token).unwrap_or(i64::MAX);
         Self { tasks, token, ends: lease.ends, drain_until: lease.drain_until }
@@ -180,9 +180,14 @@ impl<S> Lease<S> {
         self.state.tasks.contains(task_id.into())
     }
 
-    /// Returns the fencing token: the time of the grant on the registry's clock, in milliseconds
-    /// since the Unix epoch. A later owner of a task has a greater token, even after a change of
-    /// the group's interval.
+    /// Returns the fencing token. A later owner of a task has a greater token, even after a change
+    /// of the group's interval.
+    ///
+    /// Tokens follow the registry's clock, in milliseconds since the Unix epoch. With partitions, a
+    /// token is the time of the grant, or the previous token plus one if that is greater. So it can
+    /// fall only if the registry no longer knows the previous token, as after data loss, and its
+    /// clock is behind. With pairs and the [legacy protocol](crate::Registry::keeps_places), it is
+    /// the start of the interval of the grant, so it falls if the clock is set back.
     #[doc(alias = "fencing_token")]
     pub fn token(&self) -> i64 {
         self.state.token
@@ -260,9 +265,11 @@ impl<S> Lease<S> {
         DrainWindow::new(Arc::<Deadline>::clone(&self.state.finish_by), self.state.time.clone())
     }
 
-    /// Returns whether the worker's renewals keep extending the drain deadline after this lease has
-    /// ended, as they do with a lease table. If not, `run` freezes the deadline when a rebalance
-    /// ends the lease.
+    /// Returns whether the lease comes from a lease table. After such a lease has ended, the driver
+    /// extends its drain deadline only up to the drain timeout. Any other lease may share the
+    /// deadline with its successor, whose renewals extend it without limit. So `run` fixes the
+    /// deadline of such a lease when a rebalance ends it, or work that ignores the end would never
+    /// be dropped.
     pub(crate) fn has_renewable_drain(&self) -> bool {
         self.state.tasks.from_lease_table
     }
@@ -315,7 +322,7 @@ struct LeaseState {
     ends: AtomicU64,
     /// The drain deadline, which may be shared with the leases that this one extends.
     finish_by: Arc<Deadline>,
-    /// Notified when the lease is revoked, or first seen to have expired.
+    /// Notified when the lease is revoked, or when `is_live` is the first to see it expired.
     ended: Event,
     time: Time,
 }

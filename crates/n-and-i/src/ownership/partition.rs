@@ -51,8 +51,9 @@ pub struct Partition {
 }
 
 impl Partition {
-    /// Creates the handle that the work receives. It counts as running no job until the work asks
-    /// it about the lease, because the work might do nothing but hand out clones.
+    /// Creates the handle that the work receives. Unlike a clone, it is *passive*: it counts as
+    /// running no job, because the work might do nothing but hand out clones. That ends when the
+    /// work first asks it about the lease (`holder.ask`), as with `is_live` or `token`.
     pub(crate) fn new(shared: &Arc<SharedLife>) -> Self {
         Self { holder: Arc::new(HolderGuard::new(shared, Holder::passive())) }
     }
@@ -111,9 +112,11 @@ impl Partition {
             == self.holder.shared.number
     }
 
-    /// Returns the fencing token. A later owner of the partition has a greater token.
+    /// Returns the fencing token. A later owner of the partition has a greater token, unless the
+    /// registry's clock is behind: [`Lease::token`](crate::Lease::token) says when that matters.
     ///
-    /// The token changes only when [`live`](Partition::live) has waited for a new grant.
+    /// The token changes only if the work has waited in [`live`](Partition::live) beyond its drain
+    /// window, and then got the partition back.
     #[doc(alias = "fencing_token")]
     pub fn token(&self) -> i64 {
         self.holder.ask(|life| life.token())
@@ -179,9 +182,10 @@ impl Partition {
     #[doc(alias = "sleep")]
     pub async fn pause(&self, at_most: Duration) {
         let shared = &self.holder.shared;
-        // Do not use `self.ended()`, which would record that the work has seen the lease expire.
-        // Such work may be quitting, so it is restarted. A pause tells the work nothing, so the
-        // work may still wait in `live` and keep its state.
+        // Do not use `self.ended()`, which records that the work has seen the lease expire. Work
+        // that has seen that may be quitting, so it is restarted when the partition is back.
+        // `pause` does not tell its caller why it returned, so the work may still go on to wait in
+        // `live` and keep its state.
         pause(pin!(shared.until_not(|| shared.is_live())), pin!(shared.time.sleep_for(at_most)))
             .await;
     }
@@ -211,15 +215,19 @@ impl Partition {
     /// waits here keeps its state, such as a connection. If only this worker was cut off, another
     /// worker may have owned the partition meanwhile, so reload any shared state.
     ///
-    /// Give each concurrent loop and each background job its own clone, which tells the library who
-    /// may be in the middle of a job. Finish your job before you wait. The work outlives its [drain
-    /// window](Partition::drain_window) only if it does nothing but wait here: on every clone, and
-    /// in every branch of a `join!` or `select!`. A parent that only hands out clones and awaits
-    /// its tasks need not wait, and must run no job. Otherwise the work is dropped, and restarts
-    /// when the partition is back. In a `FuturesUnordered`, a buffered stream or a large
-    /// `join_all`, a loop counts as waiting only if it has its own clone and never calls `is_live`,
-    /// `remaining` or `ended` on it. The library cannot see a job that you spawn or put there
-    /// without a clone.
+    /// The work outlives its [drain window](Partition::drain_window) only if it does nothing but
+    /// wait here: on every clone, and in every branch of a `join!` or `select!`. Otherwise it is
+    /// dropped, and restarts when the partition is back. So that the library can tell who may be in
+    /// the middle of a job:
+    ///
+    /// - Finish your job before you wait.
+    /// - Give each concurrent loop and each background job its own clone. Without one, the library
+    ///   cannot see a job that you spawn, or put in a `FuturesUnordered`, a buffered stream or a
+    ///   large `join_all`.
+    /// - In those three combinators, a loop counts as waiting only if it has its own clone and
+    ///   never calls `is_live`, `remaining` or `ended` on it.
+    /// - A parent that only hands out clones and awaits its tasks need not wait, and must run no
+    ///   job.
     ///
     /// Work that has outlived the window and then gets `false` has 10 seconds to clean up.
     ///
@@ -253,7 +261,7 @@ impl fmt::Debug for Partition {
     }
 }
 
-/// Each clone is tracked by itself. It counts as being in a job unless it waits in
+/// Each clone is tracked separately. It counts as being in a job unless it waits in
 /// [`live`](Partition::live).
 impl Clone for Partition {
     fn clone(&self) -> Self {

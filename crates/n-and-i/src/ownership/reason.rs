@@ -8,7 +8,8 @@ use std::fmt;
 pub enum Reason {
     /// The worker has just started, and waits for its first lease.
     Starting,
-    /// The group is rebalancing, and this worker keeps none of its tasks meanwhile.
+    /// The group is rebalancing, and this worker keeps none of its tasks meanwhile. A worker that
+    /// was [drained](crate::Handle::drain) has this reason too.
     Rebalancing,
     /// The group has more workers than partitions.
     NoPartition,
@@ -74,7 +75,6 @@ pub(crate) enum StopReason {
 }
 
 impl StopReason {
-    /// The reason in one lower-case word.
     pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::Stopped => "stopped",

@@ -50,8 +50,8 @@ impl<K, V> Task<K, V> {
         self.lease.partition.number()
     }
 
-    /// Returns the partition's fencing token. A later owner has a greater token. Successive runs on
-    /// one worker may have the same token.
+    /// Returns the [fencing token](Partition::token) of the task's partition, which rises from
+    /// owner to owner. Successive runs on one worker may have the same token.
     #[doc(alias = "fencing_token")]
     pub fn token(&self) -> i64 {
         self.lease.partition.token()

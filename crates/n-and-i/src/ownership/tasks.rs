@@ -11,7 +11,7 @@ use n_and_i_core::{Pair, Share};
 use super::reason::Reason;
 use crate::legacy::partitions_of;
 
-/// The value of [`Tasks::pair`] for a grant from a lease table, which has no pair.
+/// A placeholder in [`Tasks::pair`] for a grant from a lease table, which has no pair.
 const NO_PAIR: Pair = Pair::new(0, 1).expect("0 is less than 1");
 
 /// The tasks that a lease covers: all of a pair's, or some partitions.
@@ -93,7 +93,8 @@ impl Tasks {
         }
     }
 
-    /// Compares the tasks. Ignores the pair in a partitioned group.
+    /// Returns whether both cover the same tasks: the same partitions or, with pairs, the same
+    /// pair.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.partitions == other.partitions
             && (self.partitions.is_some() || self.pair == other.pair)

@@ -30,6 +30,7 @@ pub fn gateway<R: Registry, T: Runtime>(
     let runtime = Arc::new(runtime);
     let time = Time::of(&runtime);
     let mut worker = Worker::gateway(config.settings(), time.now());
+    // Fill the cache as soon as the driver runs, without waiting for the first lookup.
     worker.refresh_owners(time.now());
     let hub = Hub::new(config.group, time, Loads::default(), Some(worker));
     let gateway = Gateway { hub: User::new(&hub) };
@@ -55,8 +56,8 @@ impl Gateway {
     /// address can refuse.
     ///
     /// # Errors
-    /// If the cache is still empty and the registry cannot be read now, or the key is a negative
-    /// id.
+    /// If the cache is still empty and the registry cannot be read now, the key is a negative id,
+    /// or the driver has ended.
     pub async fn owner_of<Kind>(
         &self,
         key: &(impl Key<Kind> + ?Sized),

@@ -38,8 +38,9 @@ impl Handle {
     ///
     /// It reads the worker's lease and a cache, without a request or an allocation. If the cache is
     /// empty or older than two intervals, it first waits up to a second for the registry, unless
-    /// the registry is known to be down. Lookups keep working for 30 seconds after the worker has
-    /// stopped, so that its last requests find the successor.
+    /// the registry is known to be down. If the worker has an address or has looked up an owner
+    /// before, lookups keep working for 30 seconds after it has stopped, so that its last requests
+    /// find the successor.
     ///
     /// `Local` does not wait for the partition's task in [`run_each`](crate::Peers::run_each),
     /// which may not have started yet or may have ended. To serve state that the task loads, use

@@ -83,8 +83,8 @@ pub fn discover<R: Registry, T: Runtime, S>(
     };
     let hub = Hub::new(config.group, time, loads, core);
     if is_partitioned && !has_lease_table {
-        // This registry runs the legacy protocol, which derives the partitions from a pair. It
-        // records no owners, so there are none to look up.
+        // This registry can at best run the deprecated *legacy protocol*, which derives the
+        // partitions from a pair. That records no owners, so there are none to look up.
         hub.close_lookups(LookupError::NoView { registry: registry.kind() });
     }
     if !is_partitioned {
@@ -96,7 +96,9 @@ pub fn discover<R: Registry, T: Runtime, S>(
     (peers, drive(parts, Box::new(ForPartitions { profile: config.profile, settings, lookups })))
 }
 
-/// Runs the protocol that fits the group and the registry.
+/// Runs the partitions protocol if the group has a lease table, and otherwise the pairs driver,
+/// which also serves the legacy protocol. Ends at once if the group shares by pairs and the
+/// registry does not support them.
 ///
 /// `for_partitions` is boxed, so that it adds only a pointer to the future of a pairs worker.
 #[expect(clippy::manual_async_fn, reason = "an `async fn` would keep its arguments twice")]
@@ -105,7 +107,8 @@ fn drive<R: Registry, T: Runtime>(
     for_partitions: Box<ForPartitions>,
 ) -> impl Future<Output = ()> + Send + 'static {
     async move {
-        // While this flag is set, the publisher reports a panic as the driver's own.
+        // Tells the publisher that the driver's code is running, so that it reports a panic from
+        // here on as the driver's own.
         parts.publisher.set_polled(true);
         parts.publisher.start(parts.registry.kind());
         if for_partitions.settings.is_some() {
@@ -145,7 +148,6 @@ struct ForPartitions {
     lookups: OpenLookups,
 }
 
-/// The resources that both protocols' drivers use.
 struct Parts<R, T> {
     registry: R,
     runtime: Arc<T>,

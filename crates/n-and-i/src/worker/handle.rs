@@ -51,8 +51,8 @@ impl Handle {
     ///
     /// The server must outlive the worker. It forwards requests while the partitions move, and then
     /// until the load balancer and the other workers have noticed the stop. A `delay` of five
-    /// seconds is usually enough. [Owner lookups](Handle::owner_of) work for 30 seconds after the
-    /// stop, so a longer delay does not help with forwarding.
+    /// seconds is usually enough. [Owner lookups](Handle::owner_of) work for at most 30 seconds
+    /// after the stop, so a longer delay does not help with forwarding.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -110,9 +110,10 @@ impl Handle {
     }
 
     /// Moves all partitions of this worker to the others, and takes no more until
-    /// [`resume`](Handle::resume). Work goes on for a quarter of an interval, so that the others
-    /// learn that the partitions are coming. Then the partitions are revoked, and running jobs may
-    /// finish as in a rebalance. The worker keeps running.
+    /// [`resume`](Handle::resume). Work goes on for about a quarter of an interval, so that the
+    /// others learn that the partitions are coming, or for less if a new worker is waiting to take
+    /// them. Then the partitions are revoked, and running jobs may finish as in a rebalance. The
+    /// worker keeps running.
     ///
     /// Returns at once. The [status](Handle::status) becomes
     /// [`Drained`](crate::WorkerState::Drained) when all work has ended.

@@ -84,9 +84,11 @@ pub(crate) struct HubState {
     /// The partition tasks, if the consumer is `run_each`.
     running: Option<Running>,
     /// The lease under which the work of `run` is running, even if that lease has ended. Permits
-    /// take its fencing token.
+    /// take its fencing token, because their writes with a greater one would make a storage refuse
+    /// the writes of that work.
     in_work: Option<UntypedLease>,
-    /// Since when no other worker can have owned each partition. It decides the `claims`.
+    /// Since when no other worker can have owned each partition. This is the proof that the
+    /// `claims` need.
     continuity: Continuity,
     /// One claim for each in-memory state that was still unsaved when its lease expired. The state
     /// may yet be saved if its partition comes back without having had another owner.
@@ -97,7 +99,8 @@ pub(crate) struct HubState {
     pub(crate) renewal: Option<(Instant, Option<u32>)>,
     /// The error of the latest request, if it failed.
     pub(crate) error: Option<Arc<RegistrationError>>,
-    /// Whether the registry has ever answered, for readiness probes. Never reset.
+    /// For readiness probes: whether the worker has ever renewed, or been told by the registry to
+    /// wait for other workers. Never reset.
     pub(crate) is_ready: bool,
     /// When the worker stopped. `Handle::after_stop` counts its delay from then.
     pub(crate) stopped_at: Option<Instant>,
@@ -112,10 +115,11 @@ impl Hub {
         loads: Loads,
         worker: Option<Worker>,
     ) -> Arc<Self> {
-        // Each request carries the group, which is how a migrating registry gets the worker's
-        // clock.
+        // A `Moved` registry, which migrates the group from another one, times leases in that old
+        // registry. It has no clock of its own, and reads the worker's from the group in each
+        // request.
         group.clock = WorkerClock::of(&time);
-        // A migrating registry sets this flag to tell the worker of the migration. Clones of a
+        // A `Moved` registry sets this flag to tell the worker of the migration. Clones of a
         // `Config` share the flag, but each worker needs its own.
         group.migration = Migration::default();
         Arc::new(Self {
@@ -188,7 +192,8 @@ impl Hub {
         if is_short { limit.min(self.group.interval()) } else { limit }
     }
 
-    /// Records a successful renewal, and clears the error.
+    /// Records a successful renewal and the group's size, which makes the worker ready and clears
+    /// the error. A size of zero counts as unknown.
     pub(crate) fn set_renewed(&self, members: Option<u32>) {
         let now = self.time.now();
         let mut state = self.lock();
@@ -206,8 +211,8 @@ impl Hub {
         self.lock().is_ready = true;
     }
 
-    /// Records that the worker has stopped, reports its unsaved states as lost, and wakes those who
-    /// wait for the stop.
+    /// Records that the worker has stopped, reports the unsaved state of every open claim as lost,
+    /// and wakes those who wait for the stop.
     pub(crate) fn set_stopped(&self, now: Instant) {
         self.lock().stopped_at = Some(now);
         self.review_claims(now);

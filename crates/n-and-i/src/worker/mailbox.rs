@@ -65,8 +65,9 @@ impl Mailbox {
         let mut state = self.lock();
         let replaced = state.unread.take();
         if state.delivered == Some(Ok(())) {
-            // The consumer still works on the lease that it read last. Keep the earliest drain
-            // window of the unread changes, which is the one that limits the jobs under that lease.
+            // The consumer still works on the lease that it read last. The `drain` of a change is
+            // the window in which jobs on lost tasks may finish. Of the changes that the consumer
+            // has not read, the first that has one limits those jobs, so keep that window.
             change.drain = replaced.and_then(|replaced| replaced.drain).or(change.drain);
         } else {
             // The consumer is idle or has read nothing yet, so it has nothing to drain.
@@ -146,8 +147,8 @@ impl Mailbox {
 
     // ---- the consumer's side ----
 
-    /// Polls for the unread change, or `None` at the end of the stream. `has_drained` acknowledges
-    /// that no work runs on revoked tasks.
+    /// Polls for the unread change, or `None` at the end of the stream. If the poll is pending,
+    /// `has_drained` acknowledges that no work runs on revoked tasks.
     pub(crate) fn poll_take(
         &self,
         cx: &Context<'_>,
@@ -190,8 +191,9 @@ impl Mailbox {
         notify(self.lock());
     }
 
-    /// Requests a graceful shutdown. A repeated request, or one because the stream was dropped,
-    /// forces the stop. The first `end` stays the reason for the stop.
+    /// Requests a graceful shutdown, if this is the first call and `end` is `Stopped`. A second
+    /// call, or one because the stream was dropped, forces the stop. The first call's `end` remains
+    /// the reason that is logged.
     pub(crate) fn request_stop(&self, end: StopReason) {
         let mut state = self.lock();
         state.stop_requests = state.stop_requests.saturating_add(1);
@@ -229,7 +231,6 @@ impl Mailbox {
         self.lock().is_closed
     }
 
-    /// Whether the driver panicked.
     pub(crate) fn has_panicked(&self) -> bool {
         self.lock().end == Some(StopReason::Panicked)
     }

@@ -94,7 +94,8 @@ impl<S> Peers<S> {
         Handle { hub: self.hub.clone() }
     }
 
-    /// Stops the worker when `signal` completes, even if the consumer is busy.
+    /// Starts a graceful shutdown when `signal` completes, even if the consumer is busy. The signal
+    /// counts as a call of [`stop`](Peers::stop), so a second signal or call forces the stop.
     ///
     /// ```
     /// # async fn example(mut peers: n_and_i::Peers, signal: impl Future<Output = ()> + Send + 'static) {
@@ -118,7 +119,8 @@ impl<S> Peers<S> {
         self.hub.mailbox.has_panicked()
     }
 
-    /// Polls for the next change. `has_drained` acknowledges that no work runs on revoked tasks.
+    /// Polls for the next change. If none is ready, `has_drained` acknowledges that no work runs on
+    /// revoked tasks.
     pub(crate) fn poll_change(
         &mut self,
         cx: &mut Context<'_>,

@@ -71,7 +71,8 @@ impl Status {
             _ if is_stopping => WorkerState::Stopping,
             _ if lease.is_some() => drain.unwrap_or(WorkerState::Active),
             // A worker that owns nothing has no lease that could expire. It counts as connected for
-            // about as long after its latest renewal as a lease would have stayed live.
+            // as long as a renewal keeps a lease on partitions live, which is 7/4 of an interval:
+            // the two intervals of the lease, less a quarter in which jobs may only finish.
             Some(age) if age < hub.group.interval() * 7 / 4 => drain.unwrap_or(WorkerState::Idle),
             // A drained worker may pause its renewals on purpose, so that workers with another
             // interval or partition count can take the group over. Without an error, that silence
@@ -132,8 +133,8 @@ impl fmt::Display for Status {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub enum WorkerState {
-    /// It has not registered yet. With pairs, that includes the [standby
-    /// period](crate::Config::with_standby).
+    /// It has not registered yet, and its latest request has not failed. With pairs, that includes
+    /// the [standby period](crate::Config::with_standby).
     Starting,
     /// It has a live lease.
     Active,

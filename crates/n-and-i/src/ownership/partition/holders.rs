@@ -57,8 +57,8 @@ pub(super) struct Holder {
 }
 
 impl Holder {
-    /// The handle that the work receives. Until it asks about the lease, it is a parent that only
-    /// hands out clones.
+    /// Returns the holder for the handle that the work receives. Until it asks about the lease, it
+    /// counts as a parent that only hands out clones. Any of the work's loops can borrow it.
     pub(super) fn passive() -> Self {
         Self { is_passive: true, saw_end: false, loops: Loops::shared() }
     }
@@ -67,8 +67,9 @@ impl Holder {
         self.is_passive = is_passive;
     }
 
-    /// Records what a check such as `is_live()` has told the holder. Such a check does not show
-    /// which loop has made it, so from now on several loops may be sharing this handle.
+    /// Records what a check such as `is_live()` has told the holder. The check may come from any
+    /// loop, so from now on assume that several loops share this handle, some of which the library
+    /// may be unable to see.
     pub(super) fn observe(&mut self, is_live: bool) {
         if !is_live {
             self.saw_end = true;

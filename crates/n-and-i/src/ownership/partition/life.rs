@@ -66,8 +66,8 @@ pub(super) struct Life<G> {
     grant: G,
     /// The fencing token. It stays the same within a tenure, although each new lease has its own.
     token: i64,
-    /// The number of the current tenure, which rises each time a drain window closes. Comparing it
-    /// tells whether another worker may have owned the partition since.
+    /// The number of the current tenure, which rises each time a drain window closes. If it differs
+    /// from a number that was read earlier, another worker may have owned the partition in between.
     tenure: u32,
     /// When the latest tenure ended.
     closed_at: Instant,
@@ -222,7 +222,9 @@ impl<G: Grant> Life<G> {
 
     /// Unregisters a holder that was dropped.
     pub(super) fn remove_holder(&mut self, now: Instant, id: HolderId) {
-        // A loop that saw the lease end has quit. Only a restart of the whole work brings it back.
+        // If the holder was told that the lease has ended, and has not waited in `live()` since,
+        // its loop has quit. Only a restart of the whole work brings that loop back, so make the
+        // work return.
         if self.holders.remove(id).saw_end() {
             self.handle_revocation(now);
         }
@@ -242,7 +244,8 @@ impl<G: Grant> Life<G> {
 mod tests {
     use super::*;
 
-    /// Granted in this second. It is live for 8 seconds, and drains for 2 more.
+    /// A lease as the second in which it was granted. It is live for 8 seconds, and drains for 2
+    /// more.
     impl Grant for u32 {
         fn is_live_at(&self, now: Instant) -> bool {
             now < at(self + 8)
@@ -261,8 +264,8 @@ mod tests {
         Instant::from_elapsed(Duration::from_secs(seconds.into()))
     }
 
-    /// Work whose lease has expired. It has a parent and two holders, of which the first waits in
-    /// `live()`.
+    /// Work whose lease has expired. It has a passive holder, which only hands out clones, and the
+    /// two holders that are returned, of which the first waits in `live()`.
     fn lapsed() -> (Life<u32>, [HolderId; 2]) {
         let mut life = Life::new(0);
         life.add_holder(Holder::passive());

@@ -64,8 +64,8 @@ impl Probe {
         Self { life: life_address(supervisor), relay: None, waits: 0 }
     }
 
-    /// Polls `work` outside a lapse. No wakers are counted then: the poll only serves to identify
-    /// the callers of `live()`.
+    /// Polls `work` outside a lapse. No wakers are counted then, but the poll still sets
+    /// [`POLLING`], which [`identify_caller`] needs.
     pub(super) fn poll<F: Future>(&self, work: Pin<&mut F>, cx: &Context<'_>) -> Poll<F::Output> {
         self.poll_counting(work, cx.waker()).0
     }
@@ -186,9 +186,9 @@ impl Drop for PendingLive<'_> {
 /// Records that a loop on this holder begins to wait in `live()`.
 fn begin_wait(holder: &mut Holder, caller: Caller) {
     holder.loops.begin_wait(caller);
-    // A loop that saw the lease end and now waits has not quit, so the work can resume. But if the
-    // handle has another loop, that may be the one that saw the end and quit. Then the holder must
-    // go on counting as having seen the end, so that the work restarts.
+    // A holder remembers that it was told of the lease's end, because its loop may have quit, and
+    // the work must then restart. A loop that now waits has not quit, so the holder can forget
+    // that. But not if the handle may have another loop, which could be the one that quit.
     if !holder.loops.may_be_in_job() {
         holder.forget_end();
     }

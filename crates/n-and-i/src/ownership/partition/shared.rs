@@ -90,8 +90,8 @@ impl SharedLife {
         self.update(|life, _| life.token())
     }
 
-    /// Returns the fencing token while the run's tenure lasts. Requests for the partition share it,
-    /// so that they do not fence the work off.
+    /// Returns the fencing token while the run's tenure lasts. Requests for the partition use it
+    /// too, because their writes with a greater token would make a storage refuse the work's.
     pub(crate) fn token_in_use(&self) -> Option<i64> {
         self.update(|life, _| if life.tenure().is_some() { Some(life.token()) } else { None })
     }
@@ -159,8 +159,8 @@ impl HolderGuard {
         Self { id: shared.update(|life, _| life.add_holder(holder)), shared: Arc::clone(shared) }
     }
 
-    /// Changes this guard's holder. Suspended work, which is kept after its tenure only because it
-    /// runs no job, ends if the holder may now run one.
+    /// Changes this guard's holder. If the work has been kept beyond its tenure because it ran no
+    /// job, and the holder may now run one, the work ends.
     pub(super) fn update(&self, update: impl FnOnce(&mut Holder)) {
         self.shared.update(|life, _| life.update_holder(self.id, update));
     }

@@ -5,9 +5,9 @@
 //! worker may own the partition.
 //!
 //! Work that only waits in `Partition::live()` is spared, provided that no [`Holder`] is busy. The
-//! supervisor is a holder itself, and counts as busy until it has polled the work after the lease's
-//! expiry. It stays busy if the [`Probe`] then shows that the work waits both in `live()` and for
-//! something else.
+//! supervisor is a holder itself, and counts as busy (not `passive`) until it has polled the work
+//! after the lease's expiry. It stays busy if the [`Probe`] then shows that the work waits both in
+//! `live()` and for something else, which could be a job.
 //!
 //! The *life* is the state machine of one run of the work, and a *holder* is anyone who could be in
 //! the middle of a job. Work is *lapsed* while its lease has expired but its drain window is open.

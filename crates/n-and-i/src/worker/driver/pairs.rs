@@ -58,9 +58,10 @@ pub(super) fn drive<R: Registry, T: Runtime>(
                         sleep.set(None);
                         wake_at = time;
                     } else if matches!(output, Output::Expire(_)) && machine.lease().is_some() {
-                        // The group's size is changing, and the machine already has the next lease,
-                        // which it announces in the `Yield` output that follows. Publishing this
-                        // expiry would stop the tasks that both leases cover.
+                        // While the group's size changes, the machine ends the lease, and then
+                        // yields one on what the old and the new pair have in common. In the legacy
+                        // protocol that can be some partitions, whose work must go on. So skip this
+                        // expiry, and let the `Yield` that follows publish the change.
                     } else if state.handle_output(&mut parts.publisher, output) {
                         in_flight.set(None);
                     }
@@ -129,9 +130,11 @@ pub(super) fn drive<R: Registry, T: Runtime>(
                         }
                     }
                     PairsEvent::Command(DriverCommand::Leave) => {
-                        // `Drained` will cover the jobs of all leases. So close the drain of an
-                        // earlier rebalance now, or the machine would take `Drained` for the end of
-                        // that drain, and skip the hand-off.
+                        // The machine expects a `handle_drained` after each lease that it ends, but
+                        // this driver gets `Drained` only in the shutdown. Make up for earlier
+                        // rebalances now. Otherwise the machine would suspect that `Drained` is
+                        // about one of those, and stop without a hand-off. This is safe, because
+                        // `Drained` will cover the jobs of all leases.
                         machine.handle_drained(now);
                         machine.handle_leave(now);
                     }
@@ -145,8 +148,9 @@ pub(super) fn drive<R: Registry, T: Runtime>(
             left = machine.left();
         }
         if let Some((id, left)) = state.id().zip(left) {
-            // Leave the place in the registry for a successor. This is best effort, so a short
-            // timeout or a forced stop cancels it.
+            // Leave the place in the registry for a successor. This is best effort, so a forced
+            // stop cancels it, and so does a short timeout: the *gap*, the part of an interval that
+            // is reserved for slow replies.
             let mut release = pin!(parts.registry.release(&hub.group, id, left));
             let mut limit = pin!(parts.runtime.sleep(hub.group.timing().gap_length()));
             poll_fn(|cx| poll_release(cx, &mut parts.publisher, release.as_mut(), limit.as_mut()))
@@ -155,8 +159,8 @@ pub(super) fn drive<R: Registry, T: Runtime>(
     }
 }
 
-/// Polls the request that stores the worker's place, until it ends, `limit` passes or the stop is
-/// forced. Reports the hand-off only in the first case.
+/// Polls `release`, the request that stores the worker's place, until it ends, `limit` passes or
+/// the stop is forced. Reports the hand-off only in the first case.
 fn poll_release(
     cx: &mut Context<'_>,
     publisher: &mut Publisher,
@@ -210,8 +214,8 @@ struct DriverState {
     /// The worker's id, which is drawn for the first request. Non-zero, so that the `Option` takes
     /// no extra space.
     id: Option<NonZeroU128>,
-    /// The key by which the registry recognizes a repeated registration, if it can. Assigned with a
-    /// request, and kept while the worker owns tasks.
+    /// The key by which the registry recognizes a repeated registration, if it can. Drawn when a
+    /// request needs one, and kept while the worker owns tasks: see `replace_key_if_idle`.
     key: Option<IdempotencyKey>,
     /// The request to send at the next poll.
     pending: Option<PendingRequest>,
@@ -326,13 +330,14 @@ impl DriverState {
     ) {
         let Ok(place_of) = machine.handle_hand_off(now, attempt, reply) else { return };
         // A standby does not register, so this reply must make it pass its readiness probe, or a
-        // rolling update would wait for it for ever. The exception is a reply without counts, which
-        // found no established group: the registry has then written nothing, and may yet refuse the
-        // first write.
+        // rolling update would wait for it for ever. The exception is a reply without `counts` of
+        // registrations, which means that there is no established group. The registry has then
+        // written nothing, so it is too early to tell whether it accepts this worker's writes.
         if !matches!(reply.news, News::NoPlace { counts: None, .. }) {
             publisher.hub.set_ready();
         }
-        // A successor takes over the id of the worker whose place it takes.
+        // A successor takes over the id of the worker whose place it takes. A worker that got no
+        // place is a standby, unless the machine has given up waiting and queued a registration.
         if let Some(place_of) = place_of {
             self.id = NonZeroU128::new(place_of.as_u128());
             publisher.hand_off(HandOffRole::TookOver);
@@ -385,10 +390,11 @@ impl DriverState {
         if self.is_hand_off && matches!(error, RegistrationError::Configuration(_)) {
             publisher.reporter().hand_off_failed(&error);
         }
-        // The machine's report of a failure has no cause, so `self.error` keeps the cause for it.
-        // But no report comes for a failed hand-off, unless the group's parameters differ, nor for
-        // a request that has already timed out. Do not keep the error then, or it would be logged
-        // for a later failure.
+        // The machine reports a failure without its cause, so `self.error` keeps the cause until
+        // that report. Keep it only if a report will come, or it would be logged for a later
+        // failure. None comes for a request that has already timed out. Nor does one come for a
+        // failed hand-off, unless the running group has another interval or partition count
+        // (`Mismatch`).
         let should_report = !self.is_hand_off || matches!(failure, Failure::Mismatch { .. });
         if machine.handle_failure(now, attempt, failure).is_ok() && should_report {
             self.error = Some(Arc::new(error));
@@ -408,7 +414,7 @@ impl DriverState {
     }
 
     /// Publishes a lease from the machine, or makes the consumer idle if that lease gives it no
-    /// tasks.
+    /// tasks, as while the group's size changes.
     fn own(publisher: &mut Publisher, lease: &n_and_i_core::Lease) {
         let group = &publisher.hub.group;
         match Tasks::from_share(lease.share, group.partitions()) {

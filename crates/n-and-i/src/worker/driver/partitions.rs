@@ -37,7 +37,8 @@ use reports::Reporting;
 /// last requests. It is the default termination grace period of Kubernetes.
 const LINGER: Duration = Duration::from_secs(30);
 
-/// Runs the worker until it has stopped, and then serves its last lookups.
+/// Runs the worker until it has stopped. A worker that routes requests then serves lookups for up
+/// to [`LINGER`]. The caller has checked that `for_partitions` has settings.
 pub(super) async fn drive<R: Registry, T: Runtime>(
     mut parts: Parts<R, T>,
     for_partitions: Box<ForPartitions>,
@@ -87,8 +88,9 @@ pub(crate) async fn serve_gateway(
     Io::new(&lookups.0, &registry, runtime).serve_lookups(None).await;
 }
 
-/// Returns the worker's id from `draw`, which fails while the system has no random numbers. Retries
-/// once per interval. Returns `None` if the worker is told to stop meanwhile.
+/// Returns a random id for the worker, or the id that a simulated runtime prescribes. `draw` fails
+/// while the system has no random numbers, and is retried once per interval. Returns `None` if the
+/// worker is told to stop meanwhile.
 async fn new_id(
     runtime: &impl Runtime,
     publisher: &mut Publisher,
@@ -123,7 +125,6 @@ async fn new_id(
     }
 }
 
-/// The state of the driver while the worker runs.
 struct Driver<'a, 'b, R, T> {
     io: Io<'a, R, T>,
     publisher: &'b mut Publisher,
@@ -133,7 +134,8 @@ struct Driver<'a, 'b, R, T> {
 }
 
 impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
-    /// Polls for a command, and only then sends the pending lease request and polls the I/O.
+    /// Polls for the next event. Commands come first, so that a worker that was told to stop does
+    /// not send the lease request that it had prepared before.
     fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<DriverEvent> {
         self.publisher.set_polled(true);
         let mut event = self.publisher.poll_command(cx).map(DriverEvent::Command);
@@ -188,10 +190,10 @@ impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
             self.reports.flush(now);
         }
         match self.leases.explain(self.publisher, answer) {
-            // The core's `handle_answer` would put the answer off if `now` equals the time of the
-            // request, in case the caller has not read the clock again. But equal times are normal
-            // in virtual time, and this `now` was read after the answer arrived.
-            // `handle_dated_answer` skips that check.
+            // The core's `handle_answer` delays an answer if the clock has not advanced since the
+            // request, because it suspects that `now` was read too early. This `now` was read after
+            // the answer arrived, and in virtual time it often equals the time of the request. So
+            // use `handle_dated_answer`, which trusts it.
             Ok(answer) => self.step(now, |worker| worker.handle_dated_answer(now, number, answer)),
             Err(is_persistent) => {
                 self.step(now, |worker| worker.handle_failure(now, number, is_persistent));
@@ -227,9 +229,9 @@ impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
                 return;
             }
             let planned = planning.map(Planning::run);
-            // A hold keeps a revoked partition from being released while work may run on it. The
-            // end of a hold and a finished load-balancing plan are inputs too, whose outputs need
-            // another round.
+            // A *hold* keeps a revoked partition from being released while work may run on it. Tell
+            // the core which holds have ended, and give it the load-balancing plan that it asked to
+            // have computed. Both can cause new outputs, hence the loop.
             outputs = self.io.feed(|worker| {
                 for hold in ended {
                     worker.end_hold(now, hold);
@@ -248,8 +250,9 @@ impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
                 Some(assignment) if self.io.registry.may_own(self.id) => {
                     self.leases.own(self.publisher, assignment);
                 }
-                // The grant is gone again, or must not be used yet: the group is moving here from
-                // another registry, where its old workers may still run.
+                // Either the core has lost the grant since it queued this output, or `may_own`
+                // forbids its use: the group is moving here from another registry, where its old
+                // workers may still run.
                 _ => self.leases.own_nothing(self.publisher, partitions::Reason::Rebalancing),
             },
             Output::Expire(reason) => self.leases.own_nothing(self.publisher, reason),

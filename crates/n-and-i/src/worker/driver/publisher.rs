@@ -82,8 +82,8 @@ impl Publisher {
         self.own_nothing(Reason::Starting);
     }
 
-    /// Records why the worker ends at once: a registry of this kind serves no pairs, so no retry
-    /// could succeed.
+    /// Logs and stores the error with which the worker ends at once: it is configured for pairs,
+    /// and a registry of this kind does not support them.
     pub(super) fn refuse_pairs(&mut self, kind: &str) {
         let text = format!(
             "the registry {kind:?} does not serve pairs: write Config::new(name, interval)?.with_partitions(251)?"
@@ -94,8 +94,8 @@ impl Publisher {
         self.hub.set_error(Arc::new(error));
     }
 
-    /// Sets the state of the `waits for tasks` event. Once that is logged, only `AwaitingReply`
-    /// resets it, so that later renewals do not log it again.
+    /// Sets the state of the `waits for tasks` event. `Logged` changes only to `AwaitingReply`, as
+    /// after data loss. Every renewal passes `Due`, and must not log the event again.
     pub(super) fn update_wait_notice(&mut self, wait_notice: WaitNotice) {
         if self.wait_notice != WaitNotice::Logged || wait_notice == WaitNotice::AwaitingReply {
             self.wait_notice = wait_notice;
@@ -212,7 +212,8 @@ impl Publisher {
     /// Makes the worker idle. Returns the previous lease, if any.
     pub(super) fn own_nothing(&mut self, reason: Reason) -> Option<Lease<()>> {
         let before = self.lease.take();
-        // If the consumer is idle already, send it only a new reason that may last for long.
+        // Always tell the consumer that it has lost a lease. If it is idle already, a different
+        // reason is worth a change only if it is one of these two, which can last long.
         let is_persistent = matches!(reason, Reason::Starting | Reason::NoPartition);
         if before.is_some() || (is_persistent && self.idle != Some(reason)) {
             self.idle = Some(reason);
@@ -225,7 +226,9 @@ impl Publisher {
         before
     }
 
-    /// Revokes the `ended` lease, and sends the new assignment to the consumer.
+    /// Revokes the `ended` lease, and sends the consumer `owned`: its new lease, or the reason for
+    /// having none. If tasks were lost, the change carries their drain window, in which running
+    /// jobs may finish.
     fn publish_change(&mut self, owned: Result<Lease<()>, Reason>, ended: Option<&Ended>) {
         self.meter.changed(owned.as_ref().map_err(|&reason| reason));
         let before = ended.map(Ended::lease);
@@ -251,8 +254,9 @@ impl Publisher {
         self.lease.is_none()
     }
 
-    /// Extends the current lease, if there is one. Returns `false` if the consumer has already seen
-    /// it expire, and the caller must then publish a new lease.
+    /// Extends the current lease, if there is one: jobs may start until `ends`, and finish until
+    /// `drain_until`. Returns `false` if the consumer has already seen the lease expire, and the
+    /// caller must then publish a new one.
     pub(super) fn renew(&mut self, ends: Instant, drain_until: Instant) -> bool {
         let Some(lease) = &self.lease else { return true };
         self.meter.renewed(ends);

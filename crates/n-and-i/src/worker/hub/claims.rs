@@ -40,7 +40,8 @@ impl Hub {
     pub(crate) fn add_claim(&self, claim: Arc<Claim>) {
         self.lock().claims.push(claim);
         // Review at once, because the driver may not do so soon. After a process freeze, it may
-        // have handled the deciding answer before this claim was filed. After a stop, it is gone.
+        // have handled the deciding answer before this claim was filed. And once the worker has
+        // stopped, there is no driver.
         self.review_claims(self.time.now());
     }
 
@@ -52,10 +53,11 @@ impl Hub {
         pinning.filter_map(|claim| u16::try_from(claim.partition).ok()).collect()
     }
 
-    /// Settles the claim and returns true, if no other worker has owned the partition since the
-    /// state's lease. The proof reaches only up to this call. So the caller must save the state
-    /// within a drain window (the time for which its lease keeps other workers out) that was open
-    /// before the call.
+    /// Settles the claim and returns true, if it was still open and no other worker has owned the
+    /// partition since the state's lease expired. The caller may then save the state.
+    ///
+    /// That proves nothing about the time after this call. So the caller must already have a new
+    /// lease on the partition, and finish the save while that lease keeps other workers out.
     pub(crate) fn redeem_claim(&self, claim: &Claim) -> bool {
         let is_proven =
             self.lock().continuity.is_unbroken_since(claim.partition, claim.exclusive_until);
@@ -63,7 +65,8 @@ impl Hub {
     }
 
     /// Forgets the claims that are settled, and rejects those that can no longer be proved. Rejects
-    /// all claims once the worker is stopping.
+    /// all claims once the worker is stopping, because a stop does not wait for partitions to come
+    /// back.
     pub(crate) fn review_claims(&self, now: Instant) {
         let is_stopping = self.mailbox.is_stopping();
         let mut state = self.lock();
@@ -93,8 +96,8 @@ impl Hub {
     }
 }
 
-/// Returns the partitions of the lease if it is live. Wakes no task, so the caller may hold the
-/// lock.
+/// Returns the partitions of the lease if it is live. Unlike `Lease::is_live`, it never wakes those
+/// who wait for the lease's end, so the caller may hold the hub's lock.
 fn leased_at(lease: Option<&UntypedLease>, now: Instant) -> &[i32] {
     match lease {
         Some(lease) if now < lease.ends() => {

@@ -15,7 +15,8 @@ use n_and_i_core::partitions::worker::DrainError;
 use super::Hub;
 
 impl Hub {
-    /// Puts the real worker in place of the gateway that has stood in for it.
+    /// Puts the real worker in place of the gateway that has stood in for it, and passes on the
+    /// lookup or drain that was asked for meanwhile.
     pub(crate) fn start(&self, mut worker: Worker, now: Instant) {
         let mut state = self.lock();
         if state.worker.as_deref().is_some_and(Worker::caches_owners) {

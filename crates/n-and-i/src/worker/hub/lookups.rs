@@ -36,11 +36,12 @@ pub(crate) struct Lookups {
     closed: Option<LookupError>,
 }
 
-/// A cached answer, and the refresh that the caller should wait for before it settles for that
-/// answer.
+/// The cache's answer to a lookup.
 pub(crate) struct Cached {
     /// `Ok(None)` if the cache names no other worker as the owner.
     pub(crate) owner: Result<Option<Peer>, LookupError>,
+    /// Set if the cache is empty or outdated. The caller should wait for this refresh, and then
+    /// look up again.
     pub(crate) pending: Option<Ticket>,
 }
 
@@ -62,10 +63,12 @@ impl Hub {
         let number = u16::try_from(partition).ok()?;
         let owner = self.ask_worker(state, |worker| worker.owner_of(now, number))?;
         let Owner::Local(mut hold) = owner else { return None };
-        // The lease's token rises with each grant, while running work keeps the token that it
-        // started with. A request with a greater token would fence that work off, so prefer the
-        // work's token. Without known work, take the lease's, under which a consumer that reads the
-        // stream itself may be working.
+        // A storage refuses a write once it has seen a greater fencing token, so a request must not
+        // use a greater one than this worker's own work on the partition. That work keeps the token
+        // that it started with, while the lease's token rises with each grant. So offer the work's
+        // token first, and then the lease's, which a consumer that reads the stream itself may be
+        // using. The hold takes the first that dates from the worker's current ownership of the
+        // partition, and keeps its own if neither does.
         hold.share_token([work.token().unwrap_or(lease_token), lease_token]);
         Some(hold)
     }
@@ -112,7 +115,7 @@ impl Hub {
         }
     }
 
-    /// Waits for a refresh that starts after this call.
+    /// Asks for a refresh that starts after this call, and waits for it for at most [`MAX_WAIT`].
     pub(crate) async fn refresh_owners(&self) -> Result<(), LookupError> {
         let ticket = self.begin_refresh();
         if ticket.is_err() {
@@ -155,6 +158,7 @@ impl Hub {
             self.may_have_failed_attempts.store(worker.has_failed_attempts(), Ordering::Relaxed);
             has_output
         });
+        // The peer had been reported as unreachable, and the driver must log that it is back.
         if has_output == Some(true) {
             self.mailbox.notify_driver();
         }

@@ -79,9 +79,9 @@ impl Hub {
 
     /// Ends a hold, and wakes the driver if that releases the partition.
     pub(crate) fn end_hold(&self, hold: Hold) {
-        // This runs for every request that was served here, so avoid reading the clock. The core
-        // ignores a time that is earlier than its own, and the driver passes it the real time
-        // before it sends the release.
+        // This runs for every request that was served here, so avoid reading the clock. `ORIGIN`
+        // does no harm: the core never lets its time go back, and the driver passes it the real
+        // time before it sends the release.
         if self.with_worker(|worker| worker.end_hold(Instant::ORIGIN, hold)) == Some(true) {
             self.mailbox.notify_driver();
         }
@@ -127,8 +127,9 @@ pub(super) struct Work {
 }
 
 impl Work {
-    /// Returns the work's fencing token, if the work may still be running. Call this outside the
-    /// hub's lock, because it may wake a task.
+    /// Returns the work's fencing token, unless its time for finishing jobs is over. Call this
+    /// outside the hub's lock: asking a task for its token can reveal that its lease has expired,
+    /// which runs wakers.
     pub(super) fn token(self) -> Option<i64> {
         let of_lease = || self.lease.filter(UntypedLease::may_finish).map(|lease| lease.token());
         self.task.and_then(|task| task.token_in_use()).or_else(of_lease)

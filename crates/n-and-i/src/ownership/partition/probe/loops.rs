@@ -26,9 +26,9 @@ pub(in crate::ownership::partition) struct Loops {
     waits: u32,
     /// The loops whose latest call of `live()` returned `true`.
     in_job: BTreeSet<Caller>,
-    /// The waker's address of the first [hidden](Caller::Hidden) caller.
+    /// The address of the waker with which the first [hidden](Caller::Hidden) caller was polled.
     hidden_waker: Option<usize>,
-    /// Whether that hidden caller may not be the handle's only user.
+    /// Whether the handle may have a user other than that hidden caller.
     may_be_shared: bool,
 }
 

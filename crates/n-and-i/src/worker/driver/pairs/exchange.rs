@@ -16,7 +16,6 @@ pub(super) enum PendingRequest {
     HandOff(HandOff),
 }
 
-/// The registry's reply.
 pub(super) enum PairsReply {
     Counted(Registered),
     HandOff(HandOffReply),
@@ -31,7 +30,6 @@ pub(super) struct Sender {
     pub(super) key: Option<IdempotencyKey>,
 }
 
-/// Sends the request to the registry.
 #[expect(clippy::manual_async_fn, reason = "an `async fn` would keep its arguments twice")]
 pub(super) fn send<R: Registry>(
     registry: &R,
@@ -41,8 +39,9 @@ pub(super) fn send<R: Registry>(
 ) -> impl Future<Output = Result<PairsReply, RegistrationError>> + Send {
     async move {
         match pending {
-            // A partitioned group gets here only on a registry without leases. It then needs the
-            // legacy protocol, in which the registry keeps each worker's index stable.
+            // A partitioned group gets here only on a registry that does not support the partitions
+            // protocol. It then needs the legacy protocol, which the registry offers if it
+            // `keeps_places`: if each worker keeps its index from interval to interval.
             PendingRequest::Register { .. }
                 if group.partitions().is_some() && !registry.keeps_places() =>
             {

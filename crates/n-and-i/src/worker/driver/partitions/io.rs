@@ -40,8 +40,9 @@ pub(super) enum DriverEvent {
 }
 
 impl DriverEvent {
-    /// Passes a view request's result to the core. For any other event, it only lets the core check
-    /// its deadlines: the driver handles lease answers and the commands to leave or stop itself.
+    /// Passes a view request's result to the core. Any other event only makes the core check its
+    /// deadlines, so the driver must itself pass on lease answers and the commands to leave or
+    /// stop.
     pub(super) fn apply(self, now: Instant, worker: &mut Worker) {
         match self {
             Self::View(number, Some(reply)) => worker.handle_view_reply(now, number, reply),
@@ -61,8 +62,8 @@ pub(super) struct CoreSnapshot {
     pub(super) in_flight: Option<u64>,
     /// The number of the view request that refreshes the cache of owners, which lookups read.
     lookup_in_flight: Option<u64>,
-    /// Changes whenever the deadline of a permit, a request's right to serve a key, may have moved
-    /// earlier. Those who wait for such a deadline must then be woken.
+    /// Counts the times that the deadline of a permit, a request's right to serve a key, may have
+    /// moved earlier. When it changes, those who sleep until such a deadline are woken.
     shortenings: u64,
 }
 
@@ -108,9 +109,7 @@ pub(super) struct Io<'a, R, T> {
     /// The lease request to send next. It waits until the driver has checked for commands, so that
     /// a worker that is stopped before its first poll never joins the group.
     pending: Option<Request>,
-    /// The lease request in flight.
     lease: Option<NumberedRequest<'a, Answer>>,
-    /// The view requests in flight.
     views: Vec<NumberedRequest<'a, ViewReply>>,
     wake_at: Option<Instant>,
     /// The sleep until `wake_at`, which the next poll starts if it is `None`.
@@ -212,8 +211,8 @@ impl<'a, R: Registry, T: Runtime> Io<'a, R, T> {
             Output::AskView { number, request } => {
                 let registry = self.registry;
                 let mut group = self.hub.group.clone();
-                // Mark the request if it is for lookups. While the group moves between two
-                // registries, the owners may still be in the old one.
+                // While the group moves between two registries, the owners may still be in the old
+                // one. The registry reads this flag, and consults the old one only for lookups.
                 group.purpose.is_lookup = self.state.lookup_in_flight == Some(number);
                 // The `async` block defers the call until the first poll. A lease request is sent
                 // before that, so it never queues behind a view request of the same step.

@@ -34,9 +34,9 @@ pub(super) struct Leases {
     pub(super) now: Instant,
     /// The error behind the failure that the core is about to report.
     error: Option<RegistrationError>,
-    /// Whether the latest answer was `NewEra`, with which the registry announces a new epoch of its
-    /// data. One such answer is normal, at the start and after data loss. Two in a row are an
-    /// error.
+    /// Whether the latest answer was `NewEra`, with which the registry tells the worker which
+    /// lifetime (era) its data is in. One such answer is normal, at the start and after data loss.
+    /// A second in a row means that the data was lost again, which is logged as an error.
     saw_new_era: bool,
     /// What the core owned when the consumer's current lease was published.
     published: Option<Assignment>,
@@ -80,8 +80,8 @@ impl Leases {
                     .map(|(workers, terms)| Refused { workers, terms: public_terms(terms) });
                 publisher.refuses(refused);
             }
-            // A group of this name already runs with the legacy protocol, or else with another
-            // interval or partition count.
+            // A group of this name already runs: with the deprecated legacy protocol if `is_older`,
+            // and otherwise with another interval or partition count (its `terms`).
             Answer::Occupied { is_older: true, .. } => self.error = Some(RegistrationError::Older),
             Answer::Occupied { terms, .. } => self.error = Some(mismatch(group, *terms)),
             Answer::Stale => {
@@ -122,8 +122,9 @@ impl Leases {
         self.published = Some(assignment.clone());
     }
 
-    /// Copies the core's deadlines to the consumer's leases. Publishes a new lease if the consumer
-    /// has none, or has seen its lease expire, which must never become live again.
+    /// Copies the core's deadlines to the consumer's leases. If the core owns partitions but the
+    /// consumer has no lease, publishes one. It also does so if the consumer has seen its lease
+    /// expire, because that lease must never become live again.
     ///
     /// `may_own` returns false while the group moves here from another registry, where its old
     /// workers may still run. No new lease is published then.
@@ -145,9 +146,9 @@ impl Leases {
 
     /// Tells the consumer that it owns nothing, and lets its lease drain.
     pub(super) fn own_nothing(&mut self, publisher: &mut Publisher, reason: partitions::Reason) {
-        // How long running jobs may take to finish. A shutdown always gets the whole configured
-        // timeout. In a rebalance, a consumer that reads the stream itself may get less, because it
-        // might never acknowledge that its jobs have finished.
+        // How long running jobs may take to finish. A shutdown gets the group's configured timeout.
+        // The hub's value, for all other cases, can be shorter for a consumer that reads the stream
+        // itself, because that might never acknowledge that its jobs have finished.
         let timeout = match reason {
             partitions::Reason::Stopped => publisher.hub.group.time_to_finish(),
             _ => publisher.hub.time_to_finish(),
@@ -211,6 +212,8 @@ impl Leases {
         self.forget_closed_windows();
         for (lease, window) in &self.draining {
             let deadline = hub.with_worker(|worker| worker.drain_window_deadline(*window));
+            // For a window that has closed, the core may return the clock's origin. Store `now`
+            // then, so that the deadline still tells when the window closed.
             lease.drain_deadline().set(deadline.unwrap_or_default().max(self.now));
         }
     }
@@ -232,15 +235,16 @@ impl Leases {
                 publisher.reporter().renewed(members);
             }
             Diagnostic::StandsBy => {
-                // The worker waits to replace a leaving one. The event for that explains the wait,
-                // so `waits for tasks` is not logged too.
+                // The worker waits to replace a leaving one, which `hand_off` logs. So suppress the
+                // general log event `waits for tasks`.
                 publisher.update_wait_notice(WaitNotice::Logged);
                 publisher.hand_off(HandOffRole::StandingBy);
             }
             Diagnostic::TookOver => publisher.hand_off(HandOffRole::TookOver),
             Diagnostic::HandedOver => publisher.hand_off(HandOffRole::HandedOver),
             Diagnostic::NewEra => {
-                // The registry has lost its data, so the worker may have to wait for tasks again.
+                // The registry has lost its data, so the worker may be without tasks for a while.
+                // Allow the log event `waits for tasks` once more.
                 publisher.update_wait_notice(WaitNotice::AwaitingReply);
                 publisher.reporter().data_lost();
             }
@@ -262,7 +266,8 @@ impl Leases {
     }
 }
 
-/// Converts a group's parameters to the public type. A partition count of zero means pairs.
+/// Converts a group's *terms*, its interval and partition count, to the public type. A partition
+/// count of zero means pairs.
 fn public_terms(terms: partitions::Terms) -> Terms {
     let interval = Duration::from_millis(terms.interval_millis.into());
     Terms::new(interval, i32::try_from(terms.partitions).ok().filter(|&count| count > 0))

@@ -46,9 +46,10 @@ impl<'a> Reporting<'a> {
 
     /// Passes what the work has reported to the core. Call this before the core handles a renewal.
     ///
-    /// The renewal may revoke partitions. Those with unsaved state are pinned first, which means
-    /// that a rebalance leaves them here. Loads and failures are passed on only if the core is
-    /// about to take a sample of them.
+    /// The renewal may revoke partitions. So those whose state could not be saved are *pinned*
+    /// first, which means that a rebalance leaves them here. Their save fails or hangs (`unsaved`),
+    /// or their lease expired before the save, which is still to come (`pinned_by_claims`). Loads
+    /// and failures are passed on only if the core is about to take a sample of them.
     pub(super) fn flush(&self, now: Instant) {
         let hub = self.hub;
         let pinned = hub.unsaved.pinned(now).union(&hub.pinned_by_claims(now));
@@ -105,6 +106,7 @@ impl<'a> Reporting<'a> {
                 reporter.no_room(partitions, self.profile.max_partitions.map(u32::from));
             }
             // Log only attempts 1, 2, 4, 8 and so on, so that an outage does not flood the log.
+            // Failed lookups are logged in `io`.
             Diagnostic::ViewFailed { number, purpose, attempt } if attempt.is_power_of_two() => {
                 if purpose == Purpose::Address {
                     reporter.address_not_published(&error.take(number), attempt);
