@@ -121,7 +121,7 @@ impl<S: Storage> KeyedState<S> {
 
     /// Sets how long a load or a save may take, including any wait for a connection. The default is
     /// 10 seconds, and zero restores it. A hung save delays its partition's move to another worker
-    /// for this long.
+    /// for up to this long.
     #[must_use]
     pub fn with_storage_timeout(self, timeout: Duration) -> Self {
         let timeout = if timeout.is_zero() { DEFAULTS.storage_timeout } else { timeout };
@@ -263,10 +263,10 @@ impl<S: Storage> KeyedState<S> {
     /// Begins a call on `key`. The visit keeps the key in memory. The guard, which the call gets
     /// only if the partition is live, delays a hand-off until the call has ended.
     ///
-    /// A call after the revocation may belong to a request that the forwarding layer admitted
-    /// before it, so it is accepted for as long as any guard is left. But it gets no guard itself.
-    /// Otherwise overlapping calls would always leave a guard, and the hand-off would go on
-    /// waiting.
+    /// After a revocation, the table goes on admitting calls until all guards are dropped or have
+    /// expired. That is for requests which took a guard in the forwarding layer before the
+    /// revocation, and make their calls only now. Such a call gets no guard of its own, or a stream
+    /// of overlapping calls could keep the hand-off waiting.
     async fn admit<Kind>(
         &self,
         key: &S::Key,
@@ -275,6 +275,7 @@ impl<S: Storage> KeyedState<S> {
         S::Key: Key<Kind>,
     {
         let partition = self.partition_of(key)?;
+        // Take a guard only if that needs no wait. The table decides whether the call is admitted.
         let guard = self.shards.local(key).now_or_never().and_then(Result::ok);
         if let Some(visit) = Visit::begin(&self.table, partition, key) {
             return Ok((visit, guard));

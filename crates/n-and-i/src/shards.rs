@@ -95,7 +95,8 @@ impl<S> Shards<S> {
     ///
     /// By default, a save may take half of the drain timeout, but at least 10 seconds. A final save
     /// that follows a hung one gets half of the time that is left, but at least a second, and at
-    /// least twice what the latest successful save took. Zero restores this default.
+    /// least twice what the latest successful save took. It never gets more than other saves. Zero
+    /// restores this default.
     #[must_use]
     pub fn with_save_timeout(self, timeout: Duration) -> Self {
         let save_timeout = if timeout.is_zero() { None } else { Some(timeout) };
@@ -132,17 +133,17 @@ impl<S> Shards<S> {
     /// own `state`, which lacks those writes, and returns so that the task loads again.
     ///
     /// If the partition is not live, or another worker may have owned it since the task started,
-    /// `state` may be stale. It is then dropped without being served or saved. In every case the
-    /// partition is not [live](Partition::live) afterwards, so a worker that still owns it starts a
-    /// new task, which loads again.
+    /// `state` may be stale. It is then dropped without being served or saved. Unless `serve` fails
+    /// with `NotServable`, the partition is never [live](Partition::live) afterwards, so a worker
+    /// that still owns it starts a new task, which loads again.
     ///
     /// Do not cancel this future, for example in a `select!` with [`Partition::ended`]. That drops
     /// the state unsaved.
     ///
     /// # Errors
-    /// - The last error of `save`, or [`ShardError::SaveTimedOut`], if the final save never
-    ///   succeeded. Once the state is given up, that is logged as `state not saved`, and counted in
-    ///   the metrics.
+    /// - If the final save never succeeded, its last failure: the error of `save`,
+    ///   [`ShardError::SaveTimedOut`] or [`ShardError::SavePanicked`]. Once the state is given up,
+    ///   that is logged as `state not saved`, and counted in the metrics.
     /// - [`ShardError::NotServable`] if the partition is of another worker, or is being served
     ///   already.
     pub async fn serve<W, F, E>(&self, partition: &Partition, state: S, save: W) -> Result<(), E>
@@ -164,8 +165,8 @@ impl<S> Shards<S> {
         } else {
             saver.serve(self.save_interval, save).await
         };
-        // Unless this is set, dropping the guard keeps the state for a later save, or reports it
-        // lost.
+        // Unless this is set, dropping `tenure_guard` keeps the state for a later save, or reports
+        // it lost.
         tenure_guard.is_saved = result.is_ok();
         result
     }
@@ -221,6 +222,7 @@ impl<S> Shards<S> {
     /// # Errors
     /// [`ShardError::NotOwner`] unless this worker has a live lease on the partition: forward the
     /// request then. [`ShardError::NotLoaded`] if the load takes over 30 seconds.
+    /// [`ShardError::Pairs`] if the group has no partitions.
     pub async fn local<Kind>(
         &self,
         key: &(impl Key<Kind> + ?Sized),

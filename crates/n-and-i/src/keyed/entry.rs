@@ -126,8 +126,8 @@ impl<Value: Clone, Version: Clone, Caller> KeyEntry<Value, Version, Caller> {
         self.activity.as_ref().is_some_and(|activity| activity.saving.is_some())
     }
 
-    /// Counts a call or a watcher that needs the key in memory. The key is loaded if it has no
-    /// value.
+    /// Counts a call or a watcher that needs the key in memory. If the key has no value, `schedule`
+    /// then asks for a load.
     pub(super) fn add_user(&mut self) {
         self.users += 1;
     }
@@ -251,6 +251,7 @@ impl<Value: Clone, Version: Clone, Caller> KeyEntry<Value, Version, Caller> {
                 }
             }
             JobOutcome::Failed(error) => {
+                // The cap on the exponent only keeps the shift from overflowing.
                 let backoff = FIRST_BACKOFF.saturating_mul(1 << self.failures.min(8));
                 self.failures = self.failures.saturating_add(1);
                 let activity = self.activity();
@@ -260,12 +261,14 @@ impl<Value: Clone, Version: Clone, Caller> KeyEntry<Value, Version, Caller> {
                 if activity.saving.is_none() {
                     effects.answer(mem::take(&mut activity.blocked), &Err(error.clone()));
                 }
+                // `for_dependent` turns "may be stored" into "not stored".
                 self.discard_values(&error, &error.for_dependent(), effects);
                 return Some(Job::Backoff(backoff.min(MAX_BACKOFF)));
             }
             JobOutcome::BackedOff => {
-                // Without users, all blocked callers were cancelled, and no load will answer them.
-                // Remove them here, or the key would never become idle.
+                // Each call that waits counts as a user. So without users, all blocked callers were
+                // cancelled, and no load will be scheduled to answer them. Remove them here, or the
+                // key would never become idle.
                 if self.users == 0 {
                     effects.answer(mem::take(&mut self.activity().blocked), &Ok(()));
                 }

@@ -52,12 +52,12 @@ pub(super) struct Jobs<'a, S: Storage> {
 
 impl<S: Storage> Jobs<'_, S> {
     /// Runs jobs until the partition is revoked or its lease expires, and then finishes the pending
-    /// saves.
+    /// saves, as far as the drain deadline allows.
     pub(super) async fn run(&self) -> Result<(), ShardError> {
         // Saves are kept apart, because only they must finish before the partition is released.
         let mut saves = FuturesUnordered::new();
         let mut others = FuturesUnordered::new();
-        // Advances all jobs, and is ready whenever no save is running or due.
+        // Advances all jobs, and is ready whenever no save is running and no job waits to start.
         let mut poll_jobs = |cx: &mut Context<'_>| {
             let table = &self.state.table;
             for key in table.take_scheduled(&self.tenure, cx.waker()) {
@@ -110,8 +110,8 @@ impl<S: Storage> Jobs<'_, S> {
     /// Runs a job and applies its outcome. If the job has failed, returns the key with a backoff
     /// job, which the caller must run next.
     async fn work_on(&self, key: S::Key, job: KeyJob<S>) -> Option<(S::Key, KeyJob<S>)> {
-        // Without the lease, nothing is started and nothing is applied. The callers get their error
-        // when the tenure is closed, which is about to happen.
+        // Once the drain window has closed, start nothing. `run` then ends too, and dropping `Jobs`
+        // gives the callers their error.
         if !self.tenure.window.is_open() {
             return None;
         }
@@ -147,7 +147,8 @@ impl<S: Storage> Jobs<'_, S> {
         Some((key, backoff?))
     }
 
-    /// Loads a key. Returns the outcome and the value's weight.
+    /// Loads a key. Returns the outcome, and the value's *weight*: how much of the worker's
+    /// capacity it takes up. That is 0 after a failure, which leaves the key without a value.
     async fn load(&self, key: &S::Key) -> (KeyOutcome<S>, usize) {
         let storage = &self.state.storage;
         let loaded = self.contain(async {
@@ -161,7 +162,7 @@ impl<S: Storage> Jobs<'_, S> {
         })
     }
 
-    /// Saves a key. Returns the outcome and the value's weight.
+    /// Saves a key. Returns the outcome and the value's weight, as `load` does.
     async fn save(&self, save: Save<'_, S>) -> (KeyOutcome<S>, usize) {
         let storage = &self.state.storage;
         let saved = self.contain(async {

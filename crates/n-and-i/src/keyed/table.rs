@@ -130,7 +130,8 @@ impl<S: Storage> KeyTable<S> {
     }
 
     /// Starts a tenure. Returns `false` if the partition is being served already by the same task,
-    /// or by a later one, which has a greater generation.
+    /// or by a later one. Each task that the worker starts has a greater *generation* than the
+    /// last.
     pub(super) fn open(&self, tenure: &Arc<KeyedTenure>) -> bool {
         let number = tenure.partition.number();
         let served = PartitionKeys {

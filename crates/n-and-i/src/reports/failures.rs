@@ -13,10 +13,10 @@ use slab::Slab;
 
 /// Work that has failed and not yet recovered.
 ///
-/// Work has recovered when it returns `Ok` or runs for a minute. Work that keeps failing must run
-/// for a minute plus twice as long as its last failed run, so that slow failures such as timeouts
-/// stay listed. A failure to load tasks ends with the next successful load. A worker forgets the
-/// failures of tasks and partitions that it no longer has.
+/// Work has recovered when it returns `Ok` or runs for a minute. After three failures in a row, it
+/// must run for a minute plus twice as long as its last failed run, so that slow failures such as
+/// timeouts stay listed. A failure to load tasks ends with the next successful load. A worker
+/// forgets the failures of tasks and partitions that it no longer has.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Failure {
     partition: i32,
@@ -74,7 +74,8 @@ struct FailureRecord {
 }
 
 impl FailureRecord {
-    /// Returns the failure to show in the worker's status, if there is one at present.
+    /// Returns the failure to show in the worker's status. The streak is not *notable*, and the
+    /// result is `None`, if the work has recovered as [`Failure`] describes.
     fn to_failure(&self, now: Instant) -> Option<Failure> {
         if !self.streak.is_notable(now) {
             return None;
@@ -113,8 +114,9 @@ impl Failures {
         self.lock().iter().filter_map(|(_, record)| record.to_failed_work()).collect()
     }
 
-    /// Starts to record the failures of a partition, or of one of its tasks. By default, failures
-    /// are a reason to move the partition to another worker.
+    /// Starts to record the failures of a partition, or of one of its tasks. Unless the streak is
+    /// marked otherwise, they count as having stopped the work, which is a reason to move the
+    /// partition to another worker.
     pub(crate) fn streak(&self, partition: i32, task: Option<String>) -> FailureStreak {
         let index = self.lock().insert(FailureRecord {
             partition,

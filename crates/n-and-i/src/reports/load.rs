@@ -21,8 +21,8 @@ pub trait Load {
     /// Returns whether the amount is time spent.
     ///
     /// If nearly all loads of one worker fall, load balancing concludes that the worker has become
-    /// slow and gets less done. That would be wrong for time spent, which also falls if the worker
-    /// has become faster.
+    /// slow and gets less done. But time spent also falls if the worker has become faster. So for
+    /// time spent, that conclusion stands only if the loads fall almost to zero, as in a hang.
     fn is_time(&self) -> bool {
         false
     }
@@ -64,7 +64,7 @@ pub(crate) struct Loads(Option<Arc<LoadCounters>>);
 struct LoadCounters {
     group: Group,
     /// Each partition's load since the last sample, as the bits of an `f64`. The user chooses the
-    /// unit, so no fixed-point scale would suit all loads.
+    /// unit, so no fixed-point scale would suit all loads. The bits of 0.0 are the integer 0.
     sums: Box<[AtomicU64]>,
     /// Whether any load was [time spent](Load::is_time), such as a [`Duration`].
     is_time: AtomicBool,

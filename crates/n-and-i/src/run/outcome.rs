@@ -14,7 +14,8 @@ pub(super) enum WorkOutcome<E> {
 }
 
 impl<E: Display> WorkOutcome<E> {
-    /// Converts the result of `catch_unwind`, which is `None` for work that was dropped.
+    /// Converts what `catch_unwind` returned for the work. `None` means that the work missed its
+    /// deadline, and so has no result.
     pub(super) fn new(caught: Option<std::thread::Result<Result<(), E>>>) -> Self {
         match caught {
             Some(Ok(result)) => Self::Returned(result),

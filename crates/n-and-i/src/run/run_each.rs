@@ -75,8 +75,9 @@ impl Peers<Partitions> {
     /// ```
     ///
     /// # Errors
-    /// Returns the first error with which a task ends during shutdown, once all other tasks have
-    /// ended too. An earlier error only restarts its task.
+    /// Returns the first error with which a task ends while the worker shuts down and the task's
+    /// partition is no longer live. The other tasks end first. Any other error is only logged, and
+    /// its task restarts if the worker still owns the partition.
     ///
     /// # Panics
     /// If the [`Registry`](crate::Registry) or the [`Runtime`](crate::Runtime) panicked in the
@@ -110,9 +111,10 @@ impl Peers<Partitions> {
         poll_fn(move |cx| {
             budget.refill();
             loop {
-                // The worker never owns more than `limit` partitions, but it could have more tasks:
-                // one that waited in `Partition::live` may still be cleaning up after its partition
-                // is gone and another was granted. So apply the limit to the tasks too.
+                // The worker never owns more than `limit` partitions, but it could have more tasks.
+                // A task that waits in `Partition::live` outlives an expired lease, and may still
+                // be cleaning up when its partition has a new owner and this worker has another
+                // one. So apply the limit to the tasks too.
                 let room = limit.saturating_sub(started.len());
                 let mut allowed_starts = room.min(Budget::POLLS);
                 while allowed_starts > 0
@@ -171,7 +173,9 @@ where
 }
 
 /// Runs the work on a partition, and restarts it with backoff, until the worker no longer owns the
-/// partition. Returns the work's error if it fails during shutdown. Other errors are only reported.
+/// partition. Returns the work's error if the worker is stopping and the partition was no longer
+/// live when the work ended. Other errors are only reported. A shutdown may take a moment to revoke
+/// the partitions, and until then work restarts as usual.
 async fn restart_while_owned<W, F, E>(hub: &Hub, number: i32, work: W) -> Option<E>
 where
     W: FnOnce(Partition) -> F + Clone,
@@ -201,8 +205,10 @@ where
         let now = hub.time.now();
         backoff.ran_for(now.saturating_duration_since(began));
         // Work that ended because it lost its partition did as it was told, and needs no backoff.
+        // `Shards` and `KeyedState` also make a task count as lost, to have it restarted.
         let delay = if was_lost { None } else { Some(backoff.next_delay()) };
-        // Work that has declared that it loses nothing if it is cancelled needs no warning.
+        // `Shards::serve_without_save` marks its task as cancel safe: dropping it loses nothing,
+        // and needs no warning.
         if matches!(outcome, WorkOutcome::Dropped) && !is_cancel_safe {
             metrics::work_dropped(&hub.group);
             tracing::warn!(

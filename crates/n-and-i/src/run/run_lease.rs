@@ -92,9 +92,9 @@ impl<S> Peers<S> {
                 if !lease.is_live() {
                     continue;
                 }
-                // Make requests that this worker serves use this lease's fencing token. With the
-                // greater token of a newer lease, their writes would make a storage refuse those of
-                // the work.
+                // Request handlers on this worker may write to the same storage as the work, so
+                // give them the work's fencing token. If they used the greater token of a newer
+                // lease, the storage would refuse the work's writes from then on.
                 self.hub.set_lease_in_work(Some(lease.clone().untyped()));
                 // The work is a temporary, so it is dropped at the end of this statement. That must
                 // happen before the acknowledgement below lets its tasks go to others.
@@ -128,7 +128,8 @@ impl<S> Peers<S> {
             // Wait for the next lease. `true` acknowledges the previous change meanwhile.
             let change = poll_fn(|cx| self.poll_change(cx, true)).await;
             next = change.and_then(|change| change.owned.ok());
-            // Acknowledge the new change at once: no work is running, so nothing has to drain.
+            // `finished` acknowledges the new change at once: no work is running, so nothing has to
+            // drain.
             self.finished();
         }
     }
@@ -159,12 +160,13 @@ impl<S> Peers<S> {
             });
             match event.await {
                 Wakeup::Change(change) => {
-                    // In a group with pairs or the legacy protocol, a new lease that covers the old
-                    // tasks shares their drain deadline, and each renewal postpones it. Work that
-                    // ignores the end of its lease would never be dropped, and the new work would
-                    // never start. So fix the deadline at its current value. That is not needed in
-                    // a shutdown, or for a lease with a renewable drain: there the driver extends
-                    // the deadline on purpose, up to a limit.
+                    // With pairs or the legacy protocol, the old lease's drain deadline can move
+                    // for ever: if the new lease covers the old tasks too, each of its renewals
+                    // postpones that deadline. Work that ignores the end of its lease would never
+                    // be dropped, and the new work would never start. So fix the deadline at its
+                    // current value. Leave it alone in a shutdown, and in other groups with
+                    // partitions (`has_renewable_drain`): there the driver extends it on purpose,
+                    // and only up to a limit.
                     let is_stopping = change
                         .as_ref()
                         .is_none_or(|change| change.reason() == Some(Reason::Stopped));
@@ -198,8 +200,8 @@ impl<S> Peers<S> {
         }
         // Check the clock before the work is polled. If the process was frozen past the deadline,
         // the alarm may not have fired yet, and the work would resume on tasks that another worker
-        // owns by now. Ask `is_live` too, because its `false` is final: no late renewal then
-        // revives a lease whose work was dropped.
+        // owns by now. The call of `is_live` is for its side effect: once it has returned `false`,
+        // no late renewal can revive the lease whose work is dropped here.
         let is_late = drain_by.is_some_and(|deadline| self.hub.time.now() >= deadline);
         if is_late || (!lease.may_finish() && !lease.is_live()) {
             return Poll::Ready(Wakeup::DeadlinePassed);

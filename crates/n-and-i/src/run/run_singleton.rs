@@ -31,7 +31,8 @@ impl Peers<Partitions> {
     /// ```
     ///
     /// # Errors
-    /// Returns the error if `work` fails during shutdown. An earlier error only restarts `work`.
+    /// Returns the error if `work` fails while the worker shuts down and the lease is no longer
+    /// live. Any other error is only logged, and `work` restarts if this worker is still the owner.
     ///
     /// # Panics
     /// If the [`Registry`](crate::Registry) or the [`Runtime`](crate::Runtime) panicked in the

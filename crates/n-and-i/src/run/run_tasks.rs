@@ -73,8 +73,9 @@ impl Peers<Partitions> {
     /// ```
     ///
     /// # Errors
-    /// Returns the first error with which a task ends during shutdown, once all other tasks have
-    /// ended too. An earlier error only restarts its task.
+    /// Returns the first error with which a task ends while the worker shuts down and the task's
+    /// partition is no longer live. The other tasks end first. Any other error is only logged, and
+    /// its task restarts if the worker still has it.
     ///
     /// # Panics
     /// If the [`Registry`](crate::Registry) or the [`Runtime`](crate::Runtime) panicked in the

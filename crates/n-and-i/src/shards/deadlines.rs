@@ -11,10 +11,10 @@ use n_and_i_core::Instant;
 /// The pause after the first failed final save. It doubles with each failure, up to `MAX_RETRY`.
 const FIRST_RETRY: Duration = Duration::from_millis(50);
 const MAX_RETRY: Duration = Duration::from_millis(400);
-/// The default timeout of a save, if half of the drain timeout is less than this.
+/// A save's default timeout is half of the drain timeout, but at least this.
 const MIN_SAVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The shortest timeout of a final save that follows a hung one.
-const MIN_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+const MIN_TIMEOUT_AFTER_HANG: Duration = Duration::from_secs(1);
 
 /// Computes the deadlines after a revocation. Each method takes the current drain deadline as
 /// `drain_until`, because it moves: it lies at most one lease ahead, and each renewal postpones it
@@ -50,10 +50,11 @@ impl Deadlines {
 
 /// Returns how little of a lease must be left to conclude that its renewals fail.
 ///
-/// A renewal leaves 7/4 of an interval, and the next follows within a quarter. If the registry
-/// cannot detect data loss, a renewal counts only once the next has confirmed it, which costs
-/// another quarter. So a healthy lease always has 5/4 of an interval left. The result is an eighth
-/// less, to allow for slow answers.
+/// A lease lasts two intervals, and its last quarter of an interval is only for draining. So a
+/// renewal leaves 7/4 of an interval, and the next follows within a quarter. If the registry cannot
+/// detect data loss, a renewal counts only once the next has confirmed it, which costs another
+/// quarter. So a healthy lease always has 5/4 of an interval left. The result, 9/8, allows another
+/// eighth for slow answers.
 pub(super) fn lease_at_risk(interval: Duration) -> Duration {
     interval + interval / 8
 }
@@ -99,7 +100,7 @@ impl SaveTimeouts {
             (Some(configured), _) => configured,
             (None, Some(time_left)) if follows_hang => {
                 // A storage that is known to be slow must still get the time that it needs.
-                let needed = self.usual.saturating_mul(2).max(MIN_PROBE_TIMEOUT);
+                let needed = self.usual.saturating_mul(2).max(MIN_TIMEOUT_AFTER_HANG);
                 (time_left / 2).max(needed).min(full)
             }
             (None, _) => full,
@@ -118,5 +119,6 @@ impl SaveTimeouts {
 /// Returns the pause after `failures` failed final saves in a row. It stays short, because no
 /// worker serves the partition's requests until this save is over.
 pub(super) fn retry_delay(failures: u32) -> Duration {
+    // The cap on the exponent only keeps the shift from overflowing.
     FIRST_RETRY.saturating_mul(1 << failures.saturating_sub(1).min(8)).min(MAX_RETRY)
 }

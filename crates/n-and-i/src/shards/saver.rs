@@ -65,7 +65,9 @@ impl<'a, S> Saver<'a, S> {
         E: From<ShardError> + Display,
     {
         // Nothing was revoked, and renewals keep postponing the drain deadline. So set a limit from
-        // now, or a state that the storage always refuses would block its partition for ever.
+        // now, or a state that the storage always refuses would block its partition for ever. The
+        // limit is the drain timeout, or the time for which a request waits for the state, if that
+        // is longer.
         let limit = self.hub.time_to_finish().max(MAX_LOAD_WAIT);
         let now = self.hub.time.now();
         let deadlines = Deadlines {
@@ -134,8 +136,9 @@ impl<'a, S> Saver<'a, S> {
         let partition = &self.tenure.partition;
         let has_lease_table = self.hub.lock().worker.is_some();
         if !has_lease_table {
-            // The deprecated legacy protocol has no lease table, and renews even a healthy lease
-            // only just before it expires. So a lease that is nearly over is no sign of risk there.
+            // Only the deprecated legacy protocol has partitions but no *lease table*, the
+            // registry's record of their owners. It renews even a healthy lease only just before it
+            // expires. So a lease that is nearly over is no sign of risk there.
             return match pause {
                 Some(pause) => partition.pause(pause).await,
                 None => partition.ended().await,
@@ -265,8 +268,9 @@ pub(super) async fn seal_after<S>(
     let group = hub.group.name();
     let partition = tenure.partition();
     let guards = tenure.seal();
-    // Once the tenure was idle, a guard can only be that of a request which is being refused:
-    // `Tenure::enter` counts it before it checks the lease.
+    // If the count of guards had reached zero (`is_idle`), no admitted request is left. A guard
+    // that is counted now is that of a request which is being refused, because `Tenure::enter`
+    // counts it before it checks the lease. That needs no warning.
     if guards > 0 && !is_idle {
         tracing::warn!(target: TARGET, group, partition, guards, "guards expired");
     }

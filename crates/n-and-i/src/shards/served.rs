@@ -9,14 +9,11 @@
 //! which is a *late save*. Otherwise the worker reports the state as lost, and [`Served::sweep`]
 //! frees it.
 //!
-//! States are the user's values, so their destructors run outside the locks.
-//!
-//! A *tenure* is the life of one partition's state, from its load to its final save. Requests reach
-//! the state only through *guards*.
-//!
 //! The worker's *hub*, the state that it shares with its driver, has that proof. It tracks each
 //! kept state by a *claim*, which is *settled* once the state is taken for saving or reported as
 //! lost.
+//!
+//! States are the user's values, so their destructors run outside the locks.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -94,8 +91,8 @@ impl<S> Served<S> {
     /// Opens a tenure. If its partition has kept state that is still current, that state takes the
     /// place of the tenure's own, which lacks its writes. The result's usage is then `LateSave`.
     ///
-    /// Fails if the partition is being served already by the same task, or by a later one, which
-    /// has a greater generation.
+    /// Fails if the partition is being served already by the same task, or by a later one. Each
+    /// task that the worker starts has a greater *generation* than the last.
     pub(super) fn open<'a>(
         &'a self,
         hub: &'a Hub,
@@ -117,8 +114,9 @@ impl<S> Served<S> {
         }
         let kept = lock(&self.states).kept.remove(&partition);
         if let Some(Kept { state, claim }) = kept {
-            // Redeeming succeeds only with proof that the partition has had no other owner.
-            // Rejecting reports the state as lost.
+            // Only a `WriteBehind` tenure has a `save` for the kept state. Redeeming succeeds only
+            // with proof that the partition has had no other owner. Rejecting reports the state as
+            // lost.
             if usage == Usage::WriteBehind && hub.redeem_claim(&claim) {
                 dropped.extend(tenure.replace_state(state));
                 usage = Usage::LateSave;
@@ -135,7 +133,8 @@ impl<S> Served<S> {
         Ok(tenure_guard)
     }
 
-    /// Frees the kept states that the worker has reported as lost.
+    /// Frees the kept states that the worker has reported as lost. A settled claim in `kept` always
+    /// means that, because `open` removes a state from there before it takes it for saving.
     pub(super) fn sweep(&self) {
         let mut states = lock(&self.states);
         let settled = states.kept.iter().filter(|(_, kept)| kept.claim.is_settled());

@@ -79,8 +79,9 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
             // While a request is unanswered, the next call is due at once.
             let due = if requests.is_empty() { schedule.due() } else { Instant::ORIGIN };
             let new = self.next_requests(due).await;
-            // Pick the runners before the load. If a partition is lost and regained during the
-            // load, its new runner must not get this result, which may be outdated by then.
+            // Pick the runners, the `subscribers`, before the load. If a partition is lost and
+            // regained during the load, its new runner must not get this result, which may be
+            // outdated by then.
             let subscribers = self.subscriptions.current();
             let owned = subscribers.keys().copied().collect();
             requests.update(new, &owned);
@@ -103,6 +104,8 @@ impl<K: Ord + Clone + Debug, V: PartialEq> Loader<K, V> {
                     let results = failing.iter().map(|&partition| (partition, Err(error.clone())));
                     // Read the stream to its end, only to wait until the runners have the error.
                     deliver(&subscribers, results).count().await;
+                    // A partition that has no runner any more was lost during the call. Remove it
+                    // from the requests first, so that they do not get the load's error for it.
                     requests.handle_lost(|partition| !self.subscriptions.contains(*partition));
                     // Neither set covers the other: `failing` omits partitions that were reported
                     // before, and in an outage it adds some that were not in this call.

@@ -170,7 +170,8 @@ impl<K: Ord + Clone, V: PartialEq> Roster<K, V> {
         for (key, value) in list.tasks {
             match self.entries.get_mut(&key) {
                 None => self.start(now, Arc::new((key, value)), Backoff::default()),
-                // The new value starts when the old run has ended, or when its turn comes.
+                // The task has changed, and is `Stopping` or `Queued`. The new value starts when
+                // the old run has ended, or when its turn comes.
                 Some(entry) if entry.listed.is_none() => {
                     entry.listed = Some(Arc::new((key, value)));
                 }
@@ -217,7 +218,9 @@ impl<K: Ord + Clone, V: PartialEq> Roster<K, V> {
                 }) => {
                     self.start(now, Arc::clone(task), *backoff);
                 }
-                // Any other timer is the deadline of a run that was told to stop.
+                // Any other timer is the deadline of a run that was told to stop, or a backoff left
+                // over from before `handle_close`. The latter has no run, so the runner ignores its
+                // `Cancel`.
                 _ => self.outputs.push_back(RunCommand::Cancel(key)),
             }
         }
@@ -244,7 +247,8 @@ impl<K: Ord + Clone, V: PartialEq> Roster<K, V> {
     }
 
     /// Tells the task's run to end, or forgets a task that has no run. The runner gets a `Stop` in
-    /// both cases, because it must also forget the task's failures.
+    /// both cases, because it must also forget the task's failures. Does nothing if the run is
+    /// already stopping.
     fn stop(&mut self, now: Instant, key: &K) {
         let Some(entry) = self.entries.get_mut(key) else { return };
         let deadline = now.saturating_add(self.drain_timeout);

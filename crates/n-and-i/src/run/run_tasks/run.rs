@@ -20,7 +20,7 @@ use crate::run::outcome::{WorkOutcome, cancel};
 
 /// Runs `work` on `task` until it returns, panics or misses the deadline of the task's lease. Each
 /// poll is charged to the budget. Returns the task's key and value with the outcome, after the work
-/// was dropped.
+/// was dropped. `receipt` is that of the list which is being applied when the run starts, if any.
 ///
 /// This is no `async fn`, because its future would store each argument twice, and there is one such
 /// future for every task.

@@ -43,7 +43,8 @@ pub(super) struct RunnerContext<E> {
     pub(super) budget: Budget,
     /// Queues the runners for each start of a task. `None` without a rate limit.
     pacer: Option<Mutex<Pacer<Waker>>>,
-    /// The first error of a task during shutdown, which `run_tasks` returns.
+    /// The first error of a task whose partition had ended while the worker was stopping.
+    /// `run_tasks` returns it.
     shutdown_error: Mutex<Option<E>>,
 }
 
@@ -53,7 +54,7 @@ impl<E> RunnerContext<E> {
         Self { hub, budget: Budget::default(), pacer, shutdown_error: Mutex::new(None) }
     }
 
-    /// Takes the first error of a task during shutdown, for `run_tasks` to return.
+    /// Takes `shutdown_error`, for `run_tasks` to return.
     pub(super) fn take_error(&self) -> Option<E> {
         self.error().take()
     }
@@ -173,7 +174,8 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
     }
 
     /// Applies the results that the loader has sent. Returns what to charge to the budget for that:
-    /// for each list, one poll per run.
+    /// for each list, one poll per run, because the roster compares the list with every task that
+    /// it has.
     fn poll_deliveries(&mut self, cx: &mut Context<'_>) -> usize {
         let mut effort = 0;
         while let Some(subscription) = &mut self.subscription
@@ -191,7 +193,8 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
                 }
                 Err(error) => self.record_failed_load(&error),
             }
-            // Tell the loader that the partition was still owned when its result arrived.
+            // Tell the loader that the partition was still owned when its result arrived. Otherwise
+            // `close` would have dropped the subscription.
             receipt.unbounded_send(self.partition.number()).ok();
             self.receipt = Some(receipt);
         }
@@ -287,8 +290,9 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
         }
     }
 
-    /// Passes the end of a run to the roster, and reports a failure or a missed deadline. Keeps an
-    /// error during shutdown for `run_tasks` to return.
+    /// Passes the end of a run to the roster, and reports a failure or a missed deadline. If the
+    /// worker is stopping and the partition is no longer live, keeps the run's error for
+    /// `run_tasks` to return.
     fn handle_end(&mut self, (key, _): &(K, V), outcome: WorkOutcome<E>) {
         let hub = &self.shared.hub;
         let group = hub.group.name();
@@ -350,6 +354,7 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
     }
 
     /// Reports a failed load, marked with whether load balancing should move the partition for it.
+    /// However it is marked, the partition may move if most of its tasks fail too.
     fn record_failed_load(&mut self, error: &str) {
         let streak = self.failing_load.take();
         let streak = self.record_failure(streak, None, format!("loading tasks failed: {error}"));
@@ -358,14 +363,14 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
             // better. An unmarked streak is a reason to move the partition.
             streak
         } else if self.leases.is_empty() {
-            // No task runs at present, usually because the last list was empty. Mark the failure as
-            // no reason to move: if all such partitions counted as failing, the whole worker would
-            // look broken. Under this mark or the next, the partition may still move if most of its
-            // tasks fail too.
+            // No task runs at present, usually because the last list was empty. `for_bad_input`
+            // marks the failure as no reason to move: if all such partitions counted as failing,
+            // the whole worker would look broken.
             streak.for_bad_input()
         } else {
             // The tasks from the last list keep running here. The next owner would need a
-            // successful load to start them, so moving the partition could stop them for good.
+            // successful load to start them, so moving the partition could stop them for good. This
+            // mark is a reason to leave it here.
             streak.beside_running_work()
         };
         self.failing_load = Some(streak);

@@ -15,8 +15,8 @@
 //! | as the probe | the round ends, and is retried with backoff |
 //! | after a success | its halves become *suspects*, which are loaded separately until they succeed |
 //!
-//! A *request* asks for a load now, because of a `Reloader` or a new partition. Requested loads run
-//! between the calls of a round.
+//! A partition that is in no suspect is *healthy*. A *request* asks for a load now, because of a
+//! `Reloader` or a new partition. Requested loads run between the calls of a round.
 
 #[cfg(test)]
 mod tests;
@@ -28,8 +28,9 @@ use n_and_i_core::Instant;
 
 use crate::run::backoff::Backoff;
 
-/// A round ends after this many failed calls. That is enough for the bisection to find one bad
-/// partition among 16,384.
+/// A round ends after this many failed calls. That is enough to find one bad partition among
+/// 16,384: the whole batch fails before the probe and again after it, and then 14 halvings lead to
+/// that partition.
 const MAX_FAILURES: u32 = 16;
 /// A round also ends once its failed calls have taken this long, so that timeouts do not add up.
 const MAX_FAILING_TIME: Duration = Duration::from_secs(5);
@@ -222,7 +223,8 @@ impl LoadSchedule {
     /// too, because they may have been repaired while all other partitions have gone bad.
     fn next_probe(&mut self) -> Option<Batch> {
         let round = self.round.as_ref()?;
-        // If the failed call had only one partition, probing that one again would show nothing.
+        // Only one call has failed in this round, so `reported` holds its partitions. If it had
+        // only one, probing that one again would show nothing.
         let has_failed_alone = round.reported.len() == 1;
         let candidates =
             if has_failed_alone { &(&round.pending - &round.reported) } else { &round.pending };
@@ -254,9 +256,9 @@ impl LoadSchedule {
         if follows_success {
             self.suspects.push(partitions);
         }
-        // If a round fell due during this call, postpone it by the backoff too, instead of retrying
-        // at once. Do that only if the previous call succeeded, or a stream of failing requests
-        // would postpone the round forever.
+        // If a round fell due during this call, it would retry at once. Clear its time, so that it
+        // waits for the backoff below too. Do that only if the previous call succeeded, or a stream
+        // of failing requests would postpone the round forever.
         if follows_success && self.due <= now {
             self.due = NEVER;
         }
@@ -296,7 +298,7 @@ impl LoadSchedule {
         self.due = self.due.min(now.saturating_add(delay.min(self.period)));
     }
 
-    /// Returns those of the partitions that are no suspects, if there are any.
+    /// Returns those of the partitions that are in no suspect, if there are any.
     fn healthy_among(&self, partitions: &Batch) -> Option<Batch> {
         let mut healthy = partitions.clone();
         for suspect in self.suspects.iter().flatten() {

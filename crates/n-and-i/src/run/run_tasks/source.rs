@@ -87,7 +87,7 @@ impl<K, V> TaskSource<K, V> {
     ///
     /// Use it if a start is expensive for something else, such as a server from which each task
     /// restores its state. The limit is per worker, so divide that server's capacity by the number
-    /// of workers. Up to a tenth of `per_second` can start together. Partitions take turns to start
+    /// of workers. About a tenth of `per_second` can start together. Partitions take turns to start
     /// a task. A task that still waits for its start does not delay its partition's move to another
     /// worker.
     ///
