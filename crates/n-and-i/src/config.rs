@@ -189,13 +189,13 @@ impl Config<Partitions> {
         self
     }
 
-    /// Sets the drain timeout: how long in-flight tasks may run after a rebalance or a shutdown
-    /// revokes their partition. The next owner waits for at most this long.
+    /// Sets the time to finish, or *drain timeout*: how long in-flight tasks may run after a
+    /// rebalance or a shutdown revokes their partition. The next owner waits for at most this long.
     ///
     /// The default is 20 seconds. A loop that calls [`next`](crate::Peers::next) itself has to
     /// report with [`finished`](crate::Peers::finished) that its tasks are done. If it never does,
-    /// every rebalance takes the whole timeout. So for such a loop, the default in a rebalance is
-    /// capped at one interval.
+    /// every rebalance takes the whole timeout. So unless you call this method, a rebalance waits
+    /// for such a loop for at most one interval.
     ///
     /// Work that exceeds the timeout is dropped and logged. Make the process's termination grace
     /// period a little longer than the timeout, or the process may be killed while it drains.

@@ -62,15 +62,17 @@ pub(crate) use random::random;
 ///    of the [group](Request::group).
 /// 2. It refuses with [`RegistrationError::TooLate`] if `at` is later than [`Request::not_after`].
 ///    It refuses with [`RegistrationError::Mismatch`] if the group is in use on other
-///    [terms](Group::terms). It is in use for three of its intervals, counted from the first
-///    registration in the last of them.
+///    [terms](Group::terms). A group stays in use for three of its own intervals after the first
+///    registration of its latest interval.
 /// 3. It returns the counter of `N` as `index` and increments it, so indices are unique within an
 ///    interval. (In the [legacy protocol](Registry::keeps_places) they are unique per *worker*.)
-/// 4. It returns the final count of `N - 1` as `replicas`, and the stamps of `N` and `N - 1`. A
-///    stamp identifies one incarnation of a counter. A counter takes [`Request::stamp`] when it is
-///    created, is missing, was rolled back, or when the clock steps back into its interval. The
-///    reply includes the stamp of `N - 1` only if the first registration of `N` directly followed
-///    the last of `N - 1`, and that counter cannot have lost writes.
+/// 4. It returns the final count of `N - 1` as `replicas`, and the stamps of `N` and `N - 1`.
+///
+/// A *stamp* is a nonce that names one incarnation of a counter, so that workers notice when
+/// indices may have been handed out twice. The registry makes [`Request::stamp`] the stamp of `N`
+/// if the counter is new, was lost or rolled back, or if the clock has stepped back into `N`. It
+/// leaves the stamp of `N - 1` out of the reply if that counter may have lost writes, or if the
+/// last registration before those of `N` was not in `N - 1`.
 ///
 /// Times are in microseconds since the Unix epoch. Do not cache replies, and disable retries in the
 /// transport. The worker retries when the [error](RegistrationError) allows it.
@@ -101,6 +103,10 @@ pub trait Registry: Send + Sync + 'static {
 
     /// Returns whether the registry supports the pairs protocol. If not, a worker with pairs stops
     /// at once, with the cause in the log and in [`last_error`](crate::Handle::last_error).
+    ///
+    /// Unlike the other flags, this defaults to `true`, so that implementing
+    /// [`register`](Registry::register) is enough to serve pairs. Return `false` if you do not
+    /// implement it. Otherwise the worker keeps retrying a registration that can never succeed.
     fn serves_pairs(&self) -> bool {
         true
     }
@@ -147,12 +153,13 @@ pub trait Registry: Send + Sync + 'static {
     /// worker owns which partitions. [`LeaseStore::execute`] has the contract.
     ///
     /// # Errors
-    /// The same as [`register`](Registry::register). [`RegistrationError::Configuration`] if the
-    /// request carries [another interval or partition count](partitions::Request::terms) than
-    /// `group`. An implementation may instead apply it with the request's values, as
-    /// `Table::answer` and `Call::lease` do. It must never use the group's: the worker times its
-    /// lease by the request's interval, so the table could give away partitions that the worker
-    /// still uses.
+    /// The same as [`register`](Registry::register).
+    ///
+    /// If the request carries [another interval or partition count](partitions::Request::terms)
+    /// than `group`, either return [`RegistrationError::Configuration`], or apply it with the
+    /// request's values, as `Table::answer` and `Call::lease` do. Never use the group's values: the
+    /// worker times its lease by the request's interval, so the table could give away partitions
+    /// that the worker still uses.
     fn lease(
         &self,
         _group: &Group,

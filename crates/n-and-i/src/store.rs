@@ -96,9 +96,9 @@ impl Store {
         // expired group with a longer interval still counts as present.
         let longer = stored.filter(|theirs| theirs.interval_millis() > own.interval_millis.into());
         if let Some(theirs) = self.counted_terms(at).or(longer) {
-            // Refuse the worker with a fingerprint of the group's state. The worker sends it back
-            // once it has stayed the same for longer than the group's leases last, and may then
-            // take over.
+            // Refuse the worker with `seen`, a fingerprint of the group's state. The worker sends
+            // it back as `silent` once it has stayed the same for longer than the group's leases
+            // last, and may then take over.
             let mut state = DefaultHasher::new();
             // Include the server's id, because a failover can restore a state that the worker saw
             // earlier, although the group was active in between.
@@ -246,8 +246,8 @@ impl Store {
     }
 
     /// Returns whether the whole store may be deleted: its counter-based data have expired, and so
-    /// has its table, if any. Unless all its workers have left, a table counts for a day longer,
-    /// because a step of the clock can expire it while leases are live.
+    /// has its table, if any. A table that may still have owners must have been expired for a day,
+    /// because a step of the clock can expire it while their leases are live.
     pub fn is_expired(&self, at: ServerTime) -> bool {
         if self.table.as_ref().is_some_and(|table| !table.is_abandoned(at)) {
             return false;

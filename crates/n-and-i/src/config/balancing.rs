@@ -24,7 +24,8 @@ pub(crate) struct Profile {
 
 impl Profile {
     /// Returns whether the user turned load balancing on. Only then does the worker log that it
-    /// cannot balance. A singleton balances by default, so its user would not expect such warnings.
+    /// cannot balance. A singleton (a group with one partition) has it on by default, so its user
+    /// would not expect such warnings.
     pub(crate) fn asks_for_balancing(&self) -> bool {
         self.balancing.is_some_and(|balancing| balancing.is_explicit)
     }

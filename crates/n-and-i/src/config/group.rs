@@ -32,8 +32,8 @@ pub struct Group {
     pub(super) worker: Arc<str>,
     /// The worker's clock, for a registry that has to measure time as the worker does.
     pub(crate) clock: WorkerClock,
-    /// A flag by which a [`Moved`](crate::Moved) tells the worker that the group is migrating from
-    /// another registry, where other workers may have owned its partitions.
+    /// A flag by which a [`Moved`](crate::Moved) tells the worker that the group is migrating.
+    /// Workers in the old registry may then have owned partitions without the new one's knowledge.
     pub(crate) migration: super::Migration,
     /// Whether the request that carries this group is an owner lookup.
     pub(crate) purpose: GroupPurpose,
@@ -41,7 +41,7 @@ pub struct Group {
 
 /// Marks a call of `Registry::view` as an owner lookup. While a group migrates, its owners may
 /// still be in the old registry. So a [`Moved`](crate::Moved) tries lookups there first, and sends
-/// all other calls straight to the new one.
+/// all other calls of `view` straight to the new registry.
 ///
 /// It is a field of the group, so that every wrapper around the registry passes it on without
 /// knowing of it. All values are equal, so that it does not affect comparisons of groups.
@@ -71,6 +71,7 @@ pub(super) fn default_worker_name() -> String {
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     #[cfg(not(unix))]
     let host = std::env::var("COMPUTERNAME").unwrap_or_default();
+    // Half the limit leaves ample room for the slash and the process id.
     let host: String =
         host.chars().filter(char::is_ascii_graphic).take(MAX_WORKER_NAME / 2).collect();
     format!("{host}/{}", std::process::id())
@@ -146,8 +147,9 @@ impl Group {
         self.prefix().contains('{')
     }
 
-    /// Returns whether the user set the drain timeout. If not, the worker may use a shorter one
-    /// than the default, for a loop that might never report its work as finished.
+    /// Returns whether the user set the drain timeout. If not, a rebalance waits for at most one
+    /// interval for a loop that reads `Peers` itself, and so might never report its work as
+    /// finished.
     pub(crate) fn has_time_to_finish(&self) -> bool {
         self.drain_timeout_millis.is_some()
     }

@@ -63,24 +63,24 @@ fn table(workers: u32, count: i32) -> Arc<FixedAssignment> {
     table
 }
 
-/// Computes the assignment. Worker 0 starts with all partitions. Each further worker repeatedly
-/// takes the most recently acquired partition of the most loaded worker; ties go to the lowest
-/// index.
+/// Computes the assignment. Worker 0 starts with all partitions. Each further worker takes
+/// partitions until it has `count / group_size`. It always takes the one that the worker with the
+/// most partitions has got last. Among equals, the worker with the lowest index gives.
 fn assign(workers: u32, count: i32) -> Vec<Vec<i32>> {
     let mut owned: Vec<Vec<i32>> = vec![(0..count).collect()];
     // Each worker's partition count and index. `Reverse` makes the lowest index win a tie.
     let mut most_loaded = BinaryHeap::from([(owned[0].len(), Reverse(0))]);
     // Workers beyond the partition count get nothing.
     for group_size in 2..=workers.min(count.unsigned_abs()) {
-        let share = to_usize(count.unsigned_abs() / group_size);
-        let mut taken = Vec::with_capacity(share);
-        for _ in 0..share {
+        let fair_count = to_usize(count.unsigned_abs() / group_size);
+        let mut taken = Vec::with_capacity(fair_count);
+        for _ in 0..fair_count {
             let Some(mut donor) = most_loaded.peek_mut() else { break };
             let (partition_count, Reverse(index)) = &mut *donor;
             *partition_count -= 1;
             taken.extend(owned[*index].pop());
         }
-        most_loaded.push((share, Reverse(owned.len())));
+        most_loaded.push((fair_count, Reverse(owned.len())));
         owned.push(taken);
     }
     for owned in &mut owned {

@@ -102,8 +102,9 @@ impl From<InvalidReply> for RegistrationError {
 
 impl RegistrationError {
     /// Returns whether a registry has answered, and refuses this worker only until other workers
-    /// are gone: those with other parameters, or the old workers of a migration. Such a worker
-    /// reports itself as ready, because a rolling update stops the others only then.
+    /// are gone: those with other parameters or the legacy protocol, or the old workers of a
+    /// migration. Such a worker reports itself as ready. Otherwise a rolling update, which stops an
+    /// old worker only once a new one is ready, would never proceed.
     pub(crate) fn waits_for_other_workers(&self) -> bool {
         match self {
             Self::Mismatch { .. } | Self::Older => true,

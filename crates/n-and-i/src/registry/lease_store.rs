@@ -117,9 +117,9 @@ impl<S: LeaseStore> Registry for S {
         group: &Group,
         request: Request,
     ) -> impl Future<Output = Result<Answer, RegistrationError>> + Send {
-        // Refuse a request with another interval or partition count than the group's. Otherwise
-        // call `execute` at once, as if it were this method: an `async fn` would put that off until
-        // the first poll.
+        // Refuse a request with another interval or partition count than the group's. This is no
+        // `async fn`, so that `execute` is called now, and not only when the future is first
+        // polled.
         let execution = wire::check_terms(group, &request).map(|()| self.execute(group, request));
         async { execution?.await }
     }

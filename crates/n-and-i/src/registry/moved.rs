@@ -1,11 +1,12 @@
 //! Migration of a group to another registry or name.
 //!
 //! During the rollout, old and new workers use different lease tables, so both could own the same
-//! tasks. To prevent that, each new worker also holds a *guard*: a membership under the old name in
-//! the old registry, with *terms* (interval and partition count) that no service uses. A registry
+//! tasks. To prevent that, each new worker also holds a *guard*: a lease under the old name in the
+//! old registry, with *terms* (interval and partition count) that no service uses. A registry
 //! refuses workers whose terms differ from those of the running group. So it refuses the guards
 //! while old workers run, and old workers while guards run. A worker renews its guard before each
-//! of its own requests, so the guard outlasts the lease.
+//! request to the new registry, and the guard's interval is a millisecond longer. So the guard
+//! outlasts the lease that the worker gets there.
 //!
 //! The sans-IO [`Guard`] decides which request goes to which registry. This module sends them.
 
@@ -24,8 +25,9 @@ use crate::log_target::TARGET;
 use crate::registry::{Registered, RegistrationError, Registry, Request, random, wire};
 use crate::runtime::{WorkerClock, boot_time};
 
-/// For how many intervals after its latest request a worker's state is kept, if the worker has no
-/// driver: the user's code calls the registry directly, so nothing shows when it has ended.
+/// How many intervals the state of a worker without a driver is kept after its latest request. The
+/// user's code then calls the registry directly, so nothing shows when the worker has ended. (The
+/// *driver* is the background future that usually makes a worker's requests.)
 const KEPT_INTERVALS: u32 = 10;
 
 /// A registry that migrates a group from another registry or name: see [`Registry::moved_from`].
@@ -52,7 +54,8 @@ pub struct Moved<R, O> {
 #[derive(Debug)]
 struct WorkerMigration {
     guard: Guard,
-    /// The worker's clock. It shows when the worker has ended, and which lookups are the worker's.
+    /// A weak reference to the worker's clock. It shows when the worker has ended. Lookups carry
+    /// the same clock, so it also shows which of them come from this worker.
     clock: WorkerClock,
     /// When to forget a worker that has no driver, unless it makes another request.
     keep_until: Instant,
@@ -226,8 +229,9 @@ impl<R: Registry, O: Registry> Moved<R, O> {
         if old.tag() != group.tag() || !self.is_same_store(group, worker).await? {
             return Ok(false);
         }
-        // The old registry is a `Moved` too. Without a guard, this one would send its lease
-        // requests only to the new registry, and so bypass the inner migration's guard.
+        // Only a migrating registry denies `may_own`, so the old one is a `Moved` too. Without a
+        // guard, this one would send its lease requests only to the new registry, and so bypass the
+        // inner migration's guard.
         if !self.old.may_own(worker) {
             let text = "moved_from names the group's own place, which is itself moving: \
                         remove the outer moved_from";
@@ -239,8 +243,9 @@ impl<R: Registry, O: Registry> Moved<R, O> {
         Ok(true)
     }
 
-    /// Returns whether both registries lead to one store. It creates a scratch group through the
-    /// new registry, and looks for it through the old one. The scratch group expires by itself.
+    /// Returns whether both registries lead to one store. It creates a *scratch group*, a throwaway
+    /// group with a random name, through the new registry, and looks for it through the old one.
+    /// The scratch group expires by itself.
     ///
     /// Comparing existing data would not do, because the new server may be a copy of the old one.
     async fn is_same_store(
@@ -279,9 +284,9 @@ impl<R: Registry, O: Registry> Moved<R, O> {
     }
 }
 
-/// Returns the era (epoch) of a scratch group's lease table, and creates the table if necessary.
-/// The request names no era, so the table answers with its own, and grants nothing. Returns `None`
-/// for any other answer.
+/// Returns the *era* of a scratch group's lease table, which says who created the table and when.
+/// Creates the table if necessary. The request names no era, so the table answers with its own, and
+/// grants nothing. Returns `None` for any other answer.
 async fn era_of(
     registry: &impl Registry,
     scratch: &Group,
@@ -301,11 +306,10 @@ impl<R: Registry, O: Registry> Registry for Moved<R, O> {
         let waiting = match self.check(group, worker, &migration, &mut Check::registration()).await
         {
             Ok(_) => None,
-            // The error says that the worker waits for the old group. That makes it report itself
-            // as ready, and the rollout then stops the old workers. So it must first show that the
-            // new registry works: register once, drop the reply, and only then return the error.
-            // That is safe, because to the other workers it looks like the registration of a worker
-            // that has crashed.
+            // A worker that gets this error reports itself as ready, and the rollout then stops the
+            // old workers. That must not happen if the new registry does not work. So register
+            // there once, drop the reply, and only then return the error. That is safe: to the
+            // other workers it looks like the registration of a worker that has crashed.
             Err(error) if error.waits_for_other_workers() && !lock(&migration).has_registered => {
                 Some(error)
             }

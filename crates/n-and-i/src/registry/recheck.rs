@@ -37,7 +37,7 @@ struct NextCheck {
 
 impl Recheck {
     /// Takes a reply from the current connection. Returns whether to repeat the request on a new
-    /// connection.
+    /// connection, and if so, schedules the next check.
     pub fn is_due(
         &self,
         now: Instant,
@@ -68,7 +68,8 @@ impl Recheck {
     /// for an interval.
     pub fn is_silent(reply: &ViewReply) -> bool {
         match reply {
-            // `Phase::Member` selects the limit of one interval.
+            // `is_overdue` is meant for one worker, and allows a member one interval without a
+            // request. Here it gets the latest request of any worker.
             ViewReply::View(view) => view.is_overdue(Phase::Member, view.last_request),
             ViewReply::NoGroup => true,
             _ => false,

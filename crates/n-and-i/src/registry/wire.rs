@@ -44,23 +44,25 @@ pub fn check_terms(group: &Group, request: &Request) -> Result<(), RegistrationE
 /// Returns whether a request only renews a lease, so that a store may serve it on its fast path.
 /// That path would ignore anything else that the request asks for.
 pub fn is_plain_renewal(request: &Request) -> bool {
-    // In this order: the worker stays in the group, and holds an assignment. It has no fencing
-    // token to restore after data loss, and is no standby that waits for an overdue worker. It
-    // releases no partitions, and asks for none back. It does not take over from a group with other
-    // terms, and lacks no partition of its plan.
+    // The worker stays in the group, and holds an assignment.
     request.says == Says::Stays
         && request.revision != 0
+        // It has no fencing token to restore after data loss.
         && request.token == 0
+        // It is no standby that waits to replace a worker that has stopped renewing.
         && request.overdue == 0
+        // It releases no partitions, and asks for none back that it had before.
         && request.returns.is_empty()
         && request.had.is_empty()
+        // It does not take the name over from a silent group with other terms.
         && request.silent.is_none()
+        // It lacks no partition that the plan gives it.
         && request.planned.as_ref().is_none_or(PartitionSet::is_empty)
 }
 
 /// Returns the view version that the PostgreSQL adapter puts into a renewal if the installed schema
-/// is too old to report one. It tells the worker that the store cannot hold views, plans or an
-/// operator's command to drain a worker.
+/// is too old to report one. No view has this version, so a worker that needs a view keeps asking
+/// for it. Those requests fail, which shows the operator the problem, until the schema is upgraded.
 pub fn outdated_schema() -> ViewVersion {
     ViewVersion::outdated_schema()
 }
@@ -93,7 +95,8 @@ pub fn parse_answer(answer: &str) -> Result<Answer, RegistrationError> {
     }
 }
 
-/// Parses the reply to any view request but a read of the whole view.
+/// Parses the reply to a view request. Returns `None` if it is malformed, or if it holds the view
+/// itself, which each store sends in a format of its own.
 pub fn parse_view_reply(reply: &str) -> Option<ViewReply> {
     Some(match reply.split_once(' ').unwrap_or((reply, "")) {
         ("none", "") => ViewReply::NoGroup,
@@ -182,10 +185,11 @@ fn parse_same<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer> {
 /// Parses a full renewal. It starts like an unchanged one, with `<number> <revision> <members>`.
 /// Then follow:
 ///
-/// - `<surplus>`: how many partitions the worker should release.
-/// - `<more> <standby> <recovering>`: 1 if more grants will follow, if the worker waits to replace
-///   a member, and if the store is recovering from data loss.
-/// - `<token> <partitions>`: the fencing token and the worker's assignment.
+/// - `<give>`: how many partitions the worker should release.
+/// - `<more> <waits> <is_filling>`: each is 1 or 0. They say whether more grants will follow,
+///   whether the worker waits to replace a member, and whether the store is recovering from data
+///   loss.
+/// - `<token> <partitions>`: the fencing token and the worker's assignment, which go into `has`.
 fn parse_renewed<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer> {
     let mut renewed = Renewed::default();
     renewed.number = next(words)?;
@@ -209,7 +213,7 @@ fn parse_renewed<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer
 }
 
 /// Parses a renewal's optional parts: `<count> <interval> <partitions>` if workers were refused for
-/// other terms, and `v <view version> <receipt>`.
+/// other terms, and `v <view version> <receipt>`, of which the last word is a [`Receipt`].
 fn parse_optional<'a>(
     words: &mut impl Iterator<Item = &'a str>,
     renewed: &mut Renewed,
@@ -231,7 +235,8 @@ fn parse_optional<'a>(
 }
 
 /// Parses the reply to a worker that does not know the current *era*, the lease table's lifetime
-/// between two data losses: `<era> <answer's number> <1 if the store detects data loss>`.
+/// between two data losses: `<era> <answer's number> <is_sure>`. The last word is 1 if the store
+/// detects its own data loss.
 fn parse_era<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer> {
     let era: Era = next(words)?;
     let number = next(words)?;
@@ -241,8 +246,8 @@ fn parse_era<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer> {
     Some(Answer::NewEra { era, number, is_sure: words.next()? == "1" })
 }
 
-/// Parses the refusal by a group with other terms: `<is legacy> <fingerprint> <terms>`. The first
-/// word is 1 if that group runs the deprecated protocol for partitions. The fingerprint changes
+/// Parses the refusal by a group with other terms: `<is_older> <seen> <terms>`. `is_older` is 1 if
+/// that group runs the deprecated protocol for partitions. `seen` is a fingerprint that changes
 /// with any activity in that group, so the worker can tell when it is idle and may be taken over.
 fn parse_other<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer> {
     let is_older = words.next()? == "1";

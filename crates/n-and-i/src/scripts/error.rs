@@ -62,8 +62,9 @@ fn strip_wrapper(message: &str) -> &str {
     raised.strip_prefix('-').unwrap_or(raised)
 }
 
-/// Whether the client should reconnect after this error: the server is not a writable primary, or
-/// rejects the credentials. After a failover, the same address may lead to another server.
+/// Returns whether this error suggests that the connection leads to the wrong server: one that is
+/// not a writable primary for the key, or rejects the credentials. The client should then
+/// reconnect, because after a failover the same address may lead to another server.
 #[doc(alias = "should_reconnect")]
 pub fn is_of_another_server(message: &str) -> bool {
     const CODES: [&str; 10] = [

@@ -72,8 +72,10 @@ impl Call {
         let place = left.place;
         let [from, to] = left.between;
         let [pair, previous] = place.share.pairs().map(|pair| format!("{} {}", pair.i(), pair.n()));
-        // The script accepts the place only if it has the worker's announcement with this time, and
-        // its own time is between `from` and `to`. It stores the last argument for the successor.
+        // The script accepts the place only if the worker announced its stop at `announced`, and
+        // the server's time is between `from` and `to`. It stores the last argument for the
+        // successor: the worker's latest registration, the two pairs `(i, n)` that decide which
+        // tasks it owned, and its fencing token (`stage`).
         call.arguments.extend([left.announced, from, to].map(|time| time.as_micros().to_string()));
         call.arguments.push(format!(
             "{} {} {} {} {pair} {previous} {}",

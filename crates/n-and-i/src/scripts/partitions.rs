@@ -36,8 +36,9 @@ impl Call {
     /// the call has the request's, because the worker times its lease by them. While other workers
     /// run the group with its own values, the script then refuses the sender.
     pub fn lease(group: &Group, request: &Request) -> Self {
-        // A plain renewal only extends the lease, and omits the optional arguments. `latest` is one
-        // of them, and is set only on a server that cannot detect its own data loss.
+        // A plain renewal only extends the lease, and omits the optional arguments. One of them is
+        // `latest`, the number of the answer that last renewed the lease. A worker sets it only for
+        // a server that cannot otherwise tell that it has lost writes.
         let is_plain = wire::is_plain_renewal(request) && request.latest == 0;
         let intent = match request.says {
             Says::StandsBy => "stands by",
@@ -55,7 +56,8 @@ impl Call {
             format!("{:015}", request.number),
             request.era.map_or_else(|| "-".to_owned(), |era| era.to_string()),
             format!("{:09}", request.revision),
-            // The expiry watermark: all leases from answers up to this number have expired.
+            // By the sender's clock, all leases from answers up to this number have expired. The
+            // script evicts the workers that have had no later answer.
             format!("{:016}", request.over),
             intent.to_owned(),
         ];

@@ -283,8 +283,8 @@ impl Reporter<'_> {
         );
     }
 
-    /// Logs that this worker has begun to wait for a leaving one, has replaced one, or was
-    /// replaced.
+    /// Logs this worker's part in a hand-off: it has begun to wait for a leaving worker, has
+    /// replaced one, or was replaced.
     pub(crate) fn handed_off(self, part: HandOffRole) {
         let group = self.0.name();
         let part = part.as_str();
@@ -372,8 +372,8 @@ impl Reporter<'_> {
     }
 
     /// Traces that the user's loop has taken a change of ownership from `Peers`. `lease` is `None`
-    /// if the worker now owns nothing. Only a worker with pairs logs that case, without `i` and
-    /// `n`.
+    /// if the worker now owns nothing. A worker with pairs logs a second event with its pair, and
+    /// logs that one even without a lease, omitting `i` and `n`.
     pub(crate) fn handed_to_loop(self, lease: Option<&Lease<()>>) {
         let group = self.0.name();
         if let Some(lease) = lease {
@@ -428,7 +428,9 @@ impl Reporter<'_> {
 
     /// Logs a diagnostic of the state machine that runs the pairs protocol. In each interval, a
     /// worker registers and learns a pair `(i, n)`, which must agree with the previous interval's.
-    /// The fields `pi` and `pn` are that previous pair.
+    /// The fields `pi` and `pn` are that previous pair. `replicas` is the group's size. `by` is the
+    /// size of a clock step, and `skew` is how far the server's clock has gained on the worker's
+    /// since the previous reply. Both are in microseconds.
     pub(crate) fn report(self, diagnostic: Diagnostic) {
         let group = self.0.name();
         match diagnostic {

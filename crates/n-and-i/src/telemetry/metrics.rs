@@ -252,8 +252,8 @@ impl Meter {
         self.0.answered = now;
     }
 
-    /// Records a successful request, its round trip, and the group's size, which is 0 if the reply
-    /// has none.
+    /// Records a successful request and its round trip. Sets the gauge of the group's size, to 0 if
+    /// the reply has none.
     pub(crate) fn succeeded(&mut self, group_size: Option<u32>) {
         let state = &mut *self.0;
         state.registrations.increment(COUNTED);
@@ -310,6 +310,7 @@ impl Meter {
     }
 
     /// Counts workers that the group refuses, because their interval or partition count differs.
+    /// The caller passes on only a report that differs from the previous one.
     pub(crate) fn refuses(&mut self, refused: &Refused) {
         self.0.refused.increment(refused.workers.into());
     }
@@ -346,8 +347,8 @@ impl Instruments {
     }
 }
 
-/// Rounds to a multiple of 2^-40, so that gauge increments and decrements cancel without
-/// floating-point error.
+/// Rounds to a multiple of 2^-40. Sums of such fractions are exact in an `f64`, so the gauge
+/// `owned` returns to exactly 0 when every worker has taken its part back.
 fn exact(fraction: f64) -> f64 {
     /// Two to the power of 40.
     const UNIT: f64 = 1_099_511_627_776.0;

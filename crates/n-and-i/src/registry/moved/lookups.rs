@@ -24,8 +24,8 @@ impl<R: Registry, O: Registry> Moved<R, O> {
         request: ViewRequest,
     ) -> Result<ViewReply, RegistrationError> {
         let old = self.old_group(group)?;
-        // A worker needs the old registry for its own lease, so it waits for the reply. Any other
-        // reader gives up early.
+        // A worker cannot run without the old registry, where it holds a lease that keeps the old
+        // workers out. So it waits for the reply. Any other reader gives up early.
         let reply = match self.may_reader_own(group) {
             Some(_) => self.old.view(&old, request.clone()).await,
             None => self.ask_old_as_gateway(&old, &request).await,
@@ -70,6 +70,9 @@ impl<R: Registry, O: Registry> Moved<R, O> {
         request: &ViewRequest,
     ) -> Result<ViewReply, RegistrationError> {
         let timeout = async {
+            // The whole request may take half an interval, and at least `MAX_WAIT`. This leaves
+            // half of that or more for the new registry. A reader without a clock has no timer, and
+            // so no timeout.
             match old.clock.time() {
                 Some(time) => time.sleep_for((old.interval() / 8).max(MAX_WAIT / 2)).await,
                 None => pending().await,

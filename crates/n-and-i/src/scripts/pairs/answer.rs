@@ -57,9 +57,10 @@ fn parse_news<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<HandOffRe
     let at = parse_time(words)?;
     let news = match kind {
         "none" => {
-            // No place is free for this worker. The counts of this interval and the one before
-            // follow. They are dashes if waiting for a place is pointless, so that the worker joins
-            // at once. The last word is 1 if a place is free for others.
+            // No place is free for this worker. The registration counts of this interval and the
+            // one before follow. They are dashes if waiting for a place is pointless, so that the
+            // worker joins at once. The last word is 1 if there is an unclaimed place that this
+            // worker does not get.
             let count = words.next()?.parse().ok();
             let previous_count = words.next()?.parse().ok();
             let counts = count.zip(previous_count).map(|(now, before)| [now, before]);
@@ -76,7 +77,9 @@ fn parse_news<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<HandOffRe
     Some(HandOffReply { at, news })
 }
 
-/// Parses the place that a leaving worker has released, as `Call::release` wrote it.
+/// Parses the place that a leaving worker has released, as `Call::release` wrote it: its latest
+/// registration, the two pairs `(i, n)` that decide which tasks it owned (its `share`), and its
+/// fencing token (`stage`).
 fn parse_place<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Place> {
     let interval = parse_number(words)?;
     let stamp = parse_stamp(words.next()?)?;
@@ -113,8 +116,8 @@ fn parse_registered<'a>(
 ) -> Option<Registered> {
     let mut registered = Registered::from(parse_reply(words)?);
     // Only the legacy protocol registers a group with partitions. There a worker keeps its index,
-    // or gets one that no worker had in the interval before. Either way, the index is valid for
-    // that interval too.
+    // or gets one that gave no worker any tasks in the interval before. Either way, it may use the
+    // index for that interval too, which `is_kept` says.
     registered.reply.is_kept = group.partitions().is_some();
     while let Some(note) = words.next() {
         match note {

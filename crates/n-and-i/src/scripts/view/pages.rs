@@ -24,10 +24,10 @@ const STABLE_REQUEST_RATE: u64 = 5;
 /// The assumed maximum of requests per interval from any other worker, such as one that waits for
 /// partitions. It usually polls 16 times per interval, and the rest is a margin.
 const WAITING_REQUEST_RATE: u64 = 18;
-/// The same for a member with an address, which polls faster while it waits for partitions: up to
-/// 64 times between two renewals of a healthy member. With a lower figure, that member would look
-/// silent, and load balancing would pass it over. A whole interval's polls would be too high a
-/// figure, because the polls soon slow down, and a crash would then never show.
+/// The same for a member with an address, which polls up to 256 times per interval when it starts
+/// to wait for partitions. That is 64 polls between two renewals of a healthy member, and the rest
+/// is a margin. With a lower figure, the healthy member would look silent, and load balancing would
+/// pass it over. With 256, a crash would never show, because the polls soon slow down.
 const EAGER_REQUEST_RATE: u64 = 96;
 
 /// A partly read view. Its parsers return `None` for a malformed page.
@@ -109,7 +109,8 @@ impl Pages {
             record.worker.is_silent = self.is_silent(&record, group_rate - own_rate);
             self.view.workers.push(record.worker);
         }
-        // The lists of unowned partitions come last, because they are from the first page.
+        // The lists of partitions without a known owner come last, because they are from the first
+        // page. (Those in `unknown` may still be leased from before a data loss.)
         let View { workers, free, unknown, .. } = &mut self.view;
         make_disjoint(
             workers.iter_mut().map(|worker| &mut worker.partitions).chain([free, unknown]),
@@ -165,8 +166,8 @@ impl WorkerLine {
         Some(Self { worker, answer, last_request })
     }
 
-    /// Returns the assumed maximum of this worker's requests per interval. It is higher unless the
-    /// worker is a member with as many partitions as it should own.
+    /// Returns the assumed maximum of this worker's requests per interval. It is lowest for a
+    /// member with as many partitions as it should own, because that member only renews.
     fn request_rate(&self, view: &View) -> u64 {
         if may_poll_eagerly(view, &self.worker) {
             return EAGER_REQUEST_RATE;
@@ -223,6 +224,7 @@ fn parse_lists(text: &str) -> Option<PartitionSet> {
 /// Keeps each partition only in the first set that has it, so that one that moved between two pages
 /// is not listed twice.
 fn make_disjoint<'a>(sets: impl Iterator<Item = &'a mut PartitionSet>) {
+    // One entry for each possible partition number.
     let mut is_taken = vec![false; 1 << u16::BITS];
     for set in sets {
         let is_first =

@@ -35,9 +35,10 @@ struct OpenInterval {
     terms: Terms,
     /// The interval's number, counted from the Unix epoch.
     interval: u64,
-    /// A sequence number that advances by one for a consecutive interval, and by two otherwise. So
-    /// a registration with the position just before is from the interval just before. Unlike the
-    /// interval's number, it never repeats when the clock steps back.
+    /// A sequence number for the intervals. Unlike the interval's number, it never repeats when the
+    /// clock steps back. It advances by one if this interval directly follows the previous one, and
+    /// by two otherwise. So a worker whose position is one less registered in the interval just
+    /// before.
     position: u64,
     /// The number of workers that have registered in this interval.
     count: u32,
@@ -104,8 +105,8 @@ impl Places {
         let mut reply = Reply::new(group.interval, index, at, group.stamp);
         reply.replicas = group.closing;
         reply.previous_stamp = group.previous;
-        // The worker may use the index for the interval before too: either it had the index then,
-        // or no other worker can have a valid pair with it there.
+        // The worker may use the index for the interval before too. Either it had the index then,
+        // or the index gave nobody tasks: it had no holder, or was not below that interval's count.
         reply.is_kept = true;
         reply
     }
@@ -187,8 +188,9 @@ impl Places {
         self.workers.insert(worker, HeldIndex { position: group.position, index });
     }
 
-    /// Forgets the highest indices and their holders if no worker can keep them, so that the data
-    /// shrink with the group. Removing at most two bounds the cost of a request.
+    /// Forgets the highest indices and their holders, so that the data shrink with the group. It
+    /// spares those that are taken in this interval or may still be kept from the one before.
+    /// Removing at most two bounds the cost of a request.
     fn prune_indices(&mut self, group: &OpenInterval) {
         let lowest = to_usize(group.top.max(group.closing.unwrap_or(0)));
         for _ in 0..2 {

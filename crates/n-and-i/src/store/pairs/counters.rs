@@ -87,9 +87,10 @@ impl Counters {
             None => self.opened(guard, interval, at, server, terms),
         };
         let value = self.increment(at, terms, false);
-        // A new interval needs a new stamp, and so does one whose guard was lost. So does a counter
-        // that has not risen above the guard's copy: it has lost writes, and hands out indices for
-        // the second time. The receipts go too, because another worker may now get their indices.
+        // The counter needs a new stamp if the interval is new or the guard was lost. It also needs
+        // one if it has not risen above the guard's copy: it has then lost writes, and hands out
+        // indices for the second time. Forget the receipts too, because another worker may now get
+        // their indices.
         if current.is_none_or(|guard| value <= guard.count) {
             next.stamp = stamp;
             self.receipts.clear();

@@ -44,6 +44,7 @@ impl LatestIntervals {
     /// is no steady group to stand by for: it is new, has lost writes or has stopped registering,
     /// or the clock has stepped back.
     fn counts(&self, interval: u64) -> Option<[u32; 2]> {
+        // The previous stamp is missing if the group is new or may have lost writes.
         self.previous?;
         match interval.checked_sub(self.interval) {
             Some(0) => Some(self.counts),
@@ -101,7 +102,8 @@ fn age(at: ServerTime, since: ServerTime) -> u64 {
 }
 
 /// Returns whether a worker that was rejected at `asked` may still be retrying, and so is worth
-/// reporting. `terms` are the group's and the worker's, and it counts for two intervals of each.
+/// reporting. That lasts for two of the group's intervals plus two of the worker's, which `terms`
+/// gives.
 fn is_recent(at: ServerTime, asked: ServerTime, terms: [Terms; 2]) -> bool {
     let window_millis = 2 * terms.iter().map(|terms| terms.interval_millis()).sum::<u64>();
     at.as_micros().saturating_sub(asked.as_micros()) < window_millis * 1_000
@@ -157,10 +159,11 @@ impl HandOffs {
             DepartureStep::Left { place, .. } => snapshot.is_valid(place),
         });
         let interval = own.interval_at(at);
-        // Whether some place is unclaimed, which the reply tells a standby that does not get it.
-        // That place's worker has already stopped watching for steps of the server's clock. So if
-        // the standby gets a place at its next poll, it may have missed a step, and must not start
-        // at once.
+        // Whether some place is unclaimed. A standby that does not get it is told so, because a
+        // step of the server's clock must not go unnoticed. A worker watches for steps until it
+        // leaves, and a standby notices one between two of its polls. If a place was free at the
+        // poll before the one that gets it, nobody may have watched for a while. The standby then
+        // waits like a new worker before it starts on the tasks.
         let mut is_for_others = false;
         let mut offers = Vec::new();
         for (&worker, entry) in &self.places {
@@ -170,7 +173,8 @@ impl HandOffs {
             // Only a worker with the same interval and gap can continue a place.
             let is_unclaimed = claimant.is_none() && timing == own;
             is_for_others |= is_unclaimed;
-            // A successor has to register in time for the interval after the place's.
+            // The successor must register in the interval after the place's, so the place is
+            // useless once that interval is over.
             let is_free = is_unclaimed && interval <= place.interval + 1;
             if is_free || claimant == Some(successor) {
                 offers.push(Offer { is_free, since: entry.at, worker, place });
@@ -186,8 +190,8 @@ impl HandOffs {
         let best = offers.into_iter().min_by_key(|offer| (offer.is_free, offer.since));
         let granted = best.filter(|offer| !offer.is_free || free_places > position);
         let Some(Offer { worker, place, .. }) = granted else {
-            // Allow at most one standby per member. A reply without counts tells the worker not to
-            // stand by.
+            // Allow at most one standby per member, of which the previous interval counted
+            // `before`. A reply without counts tells the worker not to stand by.
             let counts = snapshot.counts(interval).filter(|[_, before]| {
                 usize::try_from(*before).is_ok_and(|workers| position < workers)
             });
@@ -229,7 +233,8 @@ impl HandOffs {
         self.refused.insert(worker, (at, terms));
     }
 
-    /// Stores a released place, so that a standby can get it. Ignores late and duplicate releases.
+    /// Stores a released place, so that a standby can get it. Ignores a duplicate release, and one
+    /// that comes more than three intervals after its announcement or outside `left.between`.
     pub(crate) fn keep(&mut self, at: ServerTime, timing: Timing, worker: WorkerId, left: Left) {
         // The worker expects its release to arrive between these times. Any other time suggests
         // that the server's clock has stepped, and neither the worker nor its successor would know.

@@ -44,7 +44,9 @@ pub(crate) struct PlacementMeter {
     too_hot: Contribution,
     planned: Contribution,
     slow: Contribution,
-    /// The gauges for the partition's number and for its load, for each rank.
+    /// The gauges for the partition's number and for its load, for each rank. They cannot be
+    /// summed, so if a process has several workers of the group, they show the one that set them
+    /// last.
     hottest: [(Gauge, Gauge); RANKS.len()],
     moves: [(Cause, Counter); CAUSES.len()],
 }
