@@ -1,2 +1,2 @@
-//! Every client on every runtime, held to the same faults on real Redis servers: in
-//! `tests/conformance`.
+//! An empty library. The tests in `tests/conformance` run every Redis client on every runtime
+//! against the same faults, on real servers.

@@ -1,4 +1,5 @@
-//! Random values for every input of a table, including requests that no correct worker sends.
+//! Sends a store lease requests with random values in every field, including requests that no
+//! correct worker sends. Meanwhile the server's clock jumps, and its data is lost or rolled back.
 
 use std::time::Duration;
 
@@ -7,7 +8,9 @@ use n_and_i_core::{ServerTime, WorkerId};
 
 use crate::world::{Random, Store, seeds};
 
-/// Sends random requests to a store that compares its own answers with the reference table's.
+/// Sends random requests to a store that compares its own answers with the reference table's. With
+/// `may_hide_server`, some requests come without a server id, so that the store cannot detect a
+/// failover.
 pub fn requests<S: Store>(runs: u64, may_hide_server: bool) {
     for seed in seeds(runs) {
         let (mut random, mut store) = (Random(seed), S::default());

@@ -7,13 +7,15 @@ use crate::world::{INTERVAL, Store, World};
 const SECOND: Duration = Duration::from_secs(1);
 const STEP: Duration = Duration::from_millis(50);
 
-/// Returns settled groups with 24 partitions, at different phases of their renewals and sweeps.
+/// Returns settled groups with 24 partitions. Each has run a little longer than the one before, so
+/// that a test's event hits different phases of the renewals and eviction sweeps.
 fn groups<S: Store>(workers: usize) -> impl Iterator<Item = World<S>> {
     let bare_percent = 0;
     groups_with(workers, bare_percent)
 }
 
-/// Like `groups`, with this percentage of bare machines.
+/// Like `groups`, but this percentage of the workers run a bare `Machine` instead of a `Worker`. A
+/// test can give a plan directly only to a bare `Machine`.
 fn groups_with<S: Store>(workers: usize, bare_percent: u64) -> impl Iterator<Item = World<S>> {
     (0..S::PHASES).map(move |phase| {
         println!("phase {phase}");
@@ -65,7 +67,7 @@ pub fn a_restart_after_a_crash_leaves_the_others_alone<S: Store>() {
 pub fn a_standby_joins_a_healthy_group_at_its_timeout<S: Store>() {
     for mut world in groups::<S>(3) {
         world.start();
-        // The timeout, the standby's next poll, and the members' next renewal.
+        // Wait for the standby timeout, the standby's next poll, and the members' next renewal.
         world.run(INTERVAL * 3 / 2 + INTERVAL / 16 + INTERVAL / 4);
         assert_eq!(world.owned()[..3], [6; 3]);
     }
@@ -74,10 +76,10 @@ pub fn a_standby_joins_a_healthy_group_at_its_timeout<S: Store>() {
 pub fn a_cold_start_overloads_nobody<S: Store>() {
     for mut world in groups::<S>(6) {
         let mut workers = 1..;
-        // The time between two stops, and before the first start. The last pause lets the table
-        // expire.
+        // Each case has the seconds between two stops, and the seconds before the first restart.
+        // The last case's pause lets the table expire.
         let cases = [(0, 4), (0, 2), (1, 4), (0, 20)];
-        // Real stores are slow, so they run only the first.
+        // Real stores are slow and have `PHASES` = 1, so they run only the first case.
         for (stagger, pause) in cases.into_iter().take(S::PHASES as usize) {
             for worker in workers.by_ref().take(6) {
                 world.run(SECOND * stagger);
@@ -129,7 +131,8 @@ pub fn a_group_follows_a_plan_through_data_loss_and_returns_to_counts<S: Store>(
 pub fn a_drained_worker_owns_nothing_until_it_resumes<S: Store>() {
     for mut world in groups::<S>(3) {
         world.drain(1);
-        // The notice period, and then the others' next poll.
+        // The worker goes on for its notice period. The others get its partitions at their next
+        // poll.
         world.run(INTERVAL / 4 + STEP);
         world.finish(1);
         world.run(INTERVAL / 16 + STEP);

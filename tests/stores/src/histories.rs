@@ -1,4 +1,5 @@
-//! Histories in which a store is compared with the reference table.
+//! Sequences of lease requests, random and scripted, for a store that compares each of its answers
+//! with that of the reference table: the core's in-memory `Table`.
 
 use n_and_i_core::partitions::{Answer, Era, PartitionSet, Request, Says, Table};
 use n_and_i_core::{ServerTime, WorkerId};
@@ -23,8 +24,8 @@ pub fn misbehave<S: Store>(runs: u64, intervals: u32, is_sure: impl Fn(u64) -> b
     }
 }
 
-/// A conflicting worker is refused until the group has been inactive for long enough, or all
-/// members have left.
+/// Checks that a worker with other terms (here the partition count) is refused until the group has
+/// been inactive for long enough, or all members have left.
 pub fn change_terms<S: Store>() {
     let mut both = S::default();
     let terms = [12, 7].map(terms);
@@ -47,7 +48,7 @@ pub fn change_terms<S: Store>() {
         assert_eq!(theirs, terms[0]);
         stranger.silent = Some(seen);
         stranger.number += 1;
-        // The group is still active.
+        // The member renews, so the fingerprint that the stranger reports next is outdated.
         (member.number, member.revision) = (3 + round, renewed.revision);
         let Answer::Renewed(renewed) = ask(terms[0], &member) else { panic!("a member") };
         assert_eq!(renewed.refused, Some((1, terms[1])));
@@ -58,7 +59,7 @@ pub fn change_terms<S: Store>() {
     (stranger.number, stranger.era, stranger.silent) = (9, Some(era), None);
     let Answer::Renewed(renewed) = ask(terms[1], &stranger) else { panic!("a member") };
     assert_eq!(renewed.has.map(|has| has.partitions), Some(PartitionSet::all(7)));
-    // All have left.
+    // Once the only member has left, a worker with other terms takes over at once.
     (stranger.number, stranger.revision) = (10, renewed.revision);
     (stranger.says, stranger.returns) = (Says::Leaves, PartitionSet::all(7));
     let Answer::Renewed(_) = ask(terms[1], &stranger) else { panic!("it leaves") };
@@ -101,7 +102,8 @@ pub fn lose_scattered<S: Store>() {
     }
     for dead in [1, 3, 2] {
         let late = workers.drain(..dead).next_back();
-        // The crashed workers' partitions are free once every survivor has renewed again.
+        // Advance the expiry watermark to just before the survivors' latest renewals. The registry
+        // then evicts the crashed workers, and frees their partitions.
         let renewed = workers.iter_mut().map(|(request, has)| ask(request, has));
         let over = renewed.min().flatten().expect("an answer") - 1;
         for (request, _) in &mut workers {
@@ -187,8 +189,8 @@ pub fn owner_above_target(store: &mut impl Store, at: ServerTime) -> Request {
     requests[0].clone()
 }
 
-/// Assigns versions in the order in which workers first ask: three released ones, three current
-/// ones, and so on.
+/// Simulates a rolling update and its rollback. Assigns versions to workers in the order of their
+/// first requests: three run the released version, the next three the current one, and so on.
 #[derive(Default)]
 pub struct Rollout(Vec<WorkerId>);
 
@@ -202,8 +204,8 @@ impl Rollout {
     }
 }
 
-/// A [`Rollout`] and its rollback idle and move exactly as many partitions as two rolling updates
-/// within one version.
+/// Checks that an upgrade and its rollback (see [`Rollout`]) lose as much work, and move as many
+/// partitions, as two rolling updates within one version.
 pub fn upgrade_and_roll_back<S: Store>() {
     fn cost<S: Store>() -> (std::time::Duration, u32) {
         let mut world: World<S> = World::settled(Size { workers: 3, partitions: 12 });
@@ -230,7 +232,7 @@ pub fn drain_during_a_rollout<S: Store>() {
     };
     step(|world| world.drain(4), &[12, 12, 12, 0, 12, 12]);
     step(|world| world.crash(1), &[15, 15, 0, 15, 15]);
-    // On PostgreSQL, this worker brings the released functions back.
+    // This worker runs the released version. On PostgreSQL, it reinstalls that release's functions.
     step(World::start, &[12, 12, 0, 12, 12, 12]);
     step(|world| world.resume(4), &[10; 6]);
     step(|world| (4..=6).for_each(|worker| world.drain(worker)), &[20, 20, 0, 0, 0, 20]);

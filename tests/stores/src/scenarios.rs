@@ -38,7 +38,8 @@ impl<S: Store> Scene<S> {
         (scene, owner)
     }
 
-    /// Sends one request. A refused worker reports silence in its next one.
+    /// Sends the worker's next request, and applies the answer. A worker that is refused reports in
+    /// its next request that the group has been silent, which asks for a takeover.
     fn ask(&mut self, Worker { terms, request }: &mut Worker) -> Answer {
         self.millis += 1;
         request.number += 1;
@@ -139,8 +140,8 @@ pub fn a_rollback_does_not_prove_that_all_workers_left<S: Store>() {
     }
 }
 
-/// Returns a standby that was unreachable from before the only member left until after the vacancy
-/// closed.
+/// Returns a standby that missed its promotion: it sent no request from before the only member left
+/// until that member's vacancy had expired.
 fn skipped_standby<S: Store>() -> (Scene<S>, Worker) {
     let (mut scene, mut owner) = Scene::<S>::with_owner(seconds(5));
     let mut standby = worker(2, seconds(5), Says::StandsBy);

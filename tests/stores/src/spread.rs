@@ -1,10 +1,11 @@
-//! Consecutive ids are spread over the workers.
+//! Checks that consecutive task ids are spread over the workers. An id belongs to the partition
+//! `id % partitions`, so a worker with a long run of partitions would get most of a small table.
 
 use n_and_i_core::partitions::PartitionSet;
 
 use crate::world::{INTERVAL, Size, Store, World};
 
-/// How many consecutive ids a young table has.
+/// The number of consecutive ids that are checked together, like the rows of a small table.
 const IDS: u32 = 60;
 const SEED: u64 = 1;
 

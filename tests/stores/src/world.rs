@@ -1,4 +1,12 @@
 //! Simulates faulty workers, networks, clocks and registries, and checks exclusive ownership.
+//!
+//! A `World` is a discrete-event simulation of one group that shares by partitions. It runs the
+//! core's state machines in virtual time against a `Store`, which plays the registry. All
+//! randomness comes from one seed.
+//!
+//! A group's *terms* are its interval and partition count. An *era* is an epoch of the registry's
+//! data: a new one begins when data may have been lost. A *hold* keeps a partition with its worker
+//! while a job runs on it.
 
 mod checks;
 mod embedder;
@@ -28,7 +36,7 @@ use program::Program;
 pub use random::{Random, seeds};
 pub use sabotage::Broken;
 
-/// The interval of all groups, unless they mix their terms.
+/// The interval of every group, except in `mix_terms`.
 pub const INTERVAL: Duration = Duration::from_secs(5);
 const MICRO: u64 = 1_000;
 const LENGTH: u64 = 5_000_000 * MICRO;
@@ -66,7 +74,8 @@ pub trait Store: Default {
         *self = Self::default();
     }
 
-    /// False for a worker of a release without plans and drains.
+    /// Returns whether random faults may give this worker plans and drains. False if a release that
+    /// lacks them serves the worker.
     fn can_steer(&mut self, _: WorkerId) -> bool {
         true
     }
@@ -104,7 +113,7 @@ impl Store for Option<Table> {
 
 enum Event {
     Wake(usize, u64),
-    /// The worker's jobs take a turn.
+    /// The worker ends the jobs that are done, and tries to begin another one.
     Work(usize),
     Arrive(usize, Message, bool),
     Reply(usize, Reply),
@@ -147,17 +156,18 @@ pub struct World<S: Store = Option<Table>> {
     faults: Option<Faults>,
     /// Whether the registry notices when it has lost data.
     pub is_sure: bool,
-    /// The rule that is disabled.
+    /// The protocol rule that this run disables, to show that the checks notice.
     pub broken: Option<Broken>,
     partitions: u32,
-    /// Whether workers start on random terms. The registry then never loses a change of terms,
-    /// which no rule could survive.
+    /// Whether workers start on random terms. The registry then never loses or rolls back a change
+    /// of terms, because the protocol cannot keep ownership exclusive through that.
     mixes_terms: bool,
     /// Whether the faults include random plans, pins, drains and resumes.
     pub steers: bool,
     /// The percentage of new processes that run a bare `Machine` instead of a `Worker`.
     pub bare_percent: u64,
-    /// Each new worker takes one of these weights. With zero, it shares by count.
+    /// Each new worker picks one of these weights for load balancing. A worker with weight 0 does
+    /// not balance load, and shares by partition count.
     pub weights: &'static [u32],
     /// Whether workers run jobs under holds.
     has_jobs: bool,
@@ -169,14 +179,14 @@ pub struct World<S: Store = Option<Table>> {
     era_terms: Option<Terms>,
 
     registry: S,
-    /// Rises when the registry may have lost writes.
+    /// The id of the registry's server. It rises with each failover, which may lose writes.
     server: u128,
     clock: u64,
-    /// When the latest request came, by that clock.
+    /// The server's time at the latest lease request.
     asked: ServerTime,
     snapshots: Vec<(u64, S::State)>,
     away_until: u64,
-    /// Whether requests vanish while the registry is away, instead of being refused.
+    /// Whether requests get no reply during an outage of the registry, instead of failing at once.
     pub hangs: bool,
 
     processes: BTreeMap<usize, Process>,
@@ -321,7 +331,7 @@ impl<S: Store> World<S> {
         self.go_on(self.started);
     }
 
-    /// Returns a new program with random settings.
+    /// Returns the state machine of a new process, with random settings.
     fn program(&mut self, id: WorkerId, terms: Terms, start: Instant) -> Program {
         let stands_by = self.faults.is_none() || self.random.one_in(2);
         let standby = INTERVAL * u32::from(stands_by) * 3 / 2;
@@ -381,12 +391,12 @@ impl<S: Store> World<S> {
         self.input(worker, Program::leave);
     }
 
-    /// Drains a worker by a call, even if it is the last one.
+    /// Drains a worker through its own API instead of a stored command, even if it is the last one.
     pub fn drain(&mut self, worker: usize) {
         self.input(worker, |program, now| program.drain(now, true));
     }
 
-    /// Ends a worker's drain by a call.
+    /// Resumes a drained worker through its own API instead of a stored command.
     pub fn resume(&mut self, worker: usize) {
         self.input(worker, Program::resume);
     }

@@ -1,4 +1,4 @@
-//! Where a server is and how to talk to it, and the clients' words for that.
+//! Describes how to reach a server, and translates that into the settings of redis-rs and fred.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,12 +8,12 @@ use fred::types::config::{Config as FredConfig, ServerConfig, TlsConfig};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
-/// An address with all that a client needs to know.
+/// A server's address, with the credentials and the protocol to use.
 #[derive(Clone, Debug)]
 pub(crate) struct Endpoint {
-    /// Where.
+    /// Where the server listens.
     pub(crate) address: Address,
-    /// Name and password.
+    /// The user name and password, if clients must log in.
     pub(crate) user: Option<(&'static str, &'static str)>,
     /// Whether to speak RESP3.
     pub(crate) resp3: bool,
@@ -24,13 +24,13 @@ pub(crate) struct Endpoint {
 pub(crate) enum Address {
     /// A port of 127.0.0.1.
     Tcp(u16),
-    /// The same with TLS, with a certificate of this authority, in PEM.
+    /// A TLS port of 127.0.0.1, and the PEM certificate of the authority to trust.
     Tls(u16, String),
     /// A socket in the file system.
     Unix(PathBuf),
     /// The nodes of a cluster: ports of 127.0.0.1.
     Cluster(Vec<u16>),
-    /// URLs of sentinels, and what they call the primary.
+    /// The URLs of the sentinels, and the name under which they monitor the primary.
     Sentinels(Vec<String>, &'static str),
 }
 
@@ -69,7 +69,7 @@ impl Endpoint {
         opened.expect("a well-formed address")
     }
 
-    /// What clients of fred are made with.
+    /// Returns the configuration of a fred client for this endpoint.
     pub(crate) fn fred(&self) -> FredConfig {
         let server = match &self.address {
             Address::Tcp(port) | Address::Tls(port, _) => {

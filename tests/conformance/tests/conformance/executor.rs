@@ -1,4 +1,5 @@
-//! The runtimes, as values.
+//! Wraps Tokio, smol and async-std in one type, so that a blocking test can run futures on any of
+//! them.
 
 use std::pin::Pin;
 use std::sync::mpsc;
@@ -11,10 +12,10 @@ use tokio::sync::oneshot;
 
 use crate::registry::AnyRegistry;
 
-/// So long that only a real failure reaches it.
+/// How long a test waits for a future. Only a hang takes this long.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Which runtime.
+/// The async runtime that a test runs its workers on.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Runtime {
     /// Tokio, with threads of the test's own.
@@ -42,15 +43,16 @@ impl Runtime {
     }
 }
 
-/// A runtime at work on threads other than the test's.
+/// A runtime that runs on background threads, so that the test's own thread can block.
 pub(crate) struct Executor {
     runtime: Runtime,
-    /// What is on Tokio ends with this; the others are global.
+    /// The Tokio runtime, which shuts down when the token is dropped. `None` for smol and
+    /// async-std, whose executors are global.
     tokio: Option<(Handle, Token)>,
 }
 
 impl Executor {
-    /// Starts it.
+    /// Starts a Tokio runtime, or uses the global executor of smol or async-std.
     pub(crate) fn start(runtime: Runtime) -> Self {
         let builder = match runtime {
             Runtime::Tokio => Some(Builder::new_multi_thread()),
@@ -62,7 +64,7 @@ impl Executor {
             let handle = tokio.handle().clone();
             let (token, dropped) = oneshot::channel();
             thread::spawn(move || {
-                // An error is what dropping the token gives.
+                // Run until the token is dropped, which the channel reports as an error.
                 drop(tokio.block_on(dropped));
                 tokio.shutdown_background();
             });
@@ -71,7 +73,7 @@ impl Executor {
         Self { runtime, tokio }
     }
 
-    /// Which it is.
+    /// Returns the kind of runtime.
     pub(crate) fn runtime(&self) -> Runtime {
         self.runtime
     }
@@ -93,7 +95,7 @@ impl Executor {
         }
     }
 
-    /// Runs the future and waits for what it gives.
+    /// Runs the future, and blocks until it returns its output.
     pub(crate) fn run<T: Send + 'static>(
         &self,
         future: impl Future<Output = T> + Send + 'static,
@@ -101,18 +103,18 @@ impl Executor {
         self.begin(future).wait()
     }
 
-    /// Begins to run the future.
+    /// Spawns the future, and returns a handle to wait for its output.
     pub(crate) fn begin<T: Send + 'static>(
         &self,
         future: impl Future<Output = T> + Send + 'static,
     ) -> Begun<T> {
         let (sender, receiver) = mpsc::channel();
-        // Nobody listens any more after the limit.
+        // Sending fails if the test has stopped waiting after `LIMIT`.
         self.detach(async move { drop(sender.send(future.await)) });
         Begun(receiver)
     }
 
-    /// A worker joins, as the runtime's adapter has it.
+    /// Starts a worker through the `discover` function of this runtime's adapter.
     pub(crate) fn discover<S>(&self, registry: AnyRegistry, config: Config<S>) -> Peers<S> {
         match (self.runtime, &self.tokio) {
             (_, Some((tokio, _))) => {
@@ -125,18 +127,18 @@ impl Executor {
     }
 }
 
-/// What will be the result of a future.
+/// A handle to the output of a spawned future.
 #[derive(Debug)]
 pub(crate) struct Begun<T>(mpsc::Receiver<T>);
 
 impl<T> Begun<T> {
-    /// Waits for it.
+    /// Blocks until the future completes. Panics after `LIMIT`.
     pub(crate) fn wait(self) -> T {
         self.0.recv_timeout(LIMIT).expect("the future completes")
     }
 }
 
-/// What was spawned is dropped with this.
+/// Keeps a spawned future or a Tokio runtime alive. Dropping the token cancels it.
 #[derive(Debug)]
 pub(crate) struct Token {
     _token: oneshot::Sender<()>,

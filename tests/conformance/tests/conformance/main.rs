@@ -1,9 +1,9 @@
-//! Every client on every runtime, held to the same faults on real Redis servers.
+//! Runs every Redis client on every runtime against the same faults, on real servers.
 //!
-//! A [`Subject`] is a client on a runtime, a [`Row`] a fault with what is expected of whoever meets
-//! it. Each row is run by a subject of each column, once with [single calls](probe) and once with a
-//! [group of workers](workers), and each such run is a test of its own, named after both.
-//! `README.md` is made from the same expectations.
+//! The tests form a table. A [`Row`] is a fault with its expected effects. A column is a set of
+//! [`Subject`]s, each a client on a runtime, that must behave alike. One subject of each column
+//! runs each row, once with [single calls](probe) and once with a [group of workers](workers). Each
+//! such run is a test of its own. `README.md` is generated from the same expectations.
 
 mod endpoint;
 mod executor;
@@ -36,7 +36,8 @@ use crate::subject::{
     Client, Column, OF_A_CLUSTER, OF_ONE_SERVER, OF_SENTINELS, PARTITIONS, Subject, each_once,
 };
 
-/// How many tests run at once, unless the caller says so: they wait most of the time.
+/// How many tests run at once by default. They mostly sleep, so this may exceed the number of
+/// cores.
 const THREADS: usize = 16;
 /// The interval of groups whose workers come and go.
 const MEMBERSHIP_INTERVAL: Duration = Duration::from_millis(400);
@@ -78,7 +79,8 @@ fn restart_without_system_certificates() {
     panic!("cannot restart: {error}");
 }
 
-/// One half of a row. A machine that stands still may cause an error, but never a panic.
+/// One of a row's two tests: single calls, or a group of workers. It returns an error for a failure
+/// that a stall of the machine can cause, which is then retried. A panic is never retried.
 type Part<S> = fn(&Row<S>, &Subject) -> Result<(), String>;
 
 fn of_rows<S: Site + 'static>(

@@ -1,4 +1,4 @@
-//! What needs no fault: workers that come and go.
+//! Tests of membership changes on a healthy server: workers join, are replaced, leave and crash.
 
 use std::thread;
 
@@ -11,8 +11,8 @@ use crate::registry::AnyRegistry;
 use crate::subject::{Client, Subject};
 use crate::workers::join_one;
 
-/// What happens, one after the other: its name, and what it is. After each, those who are there own
-/// everything.
+/// The name and description of each change, in the order in which they happen. After each, the
+/// running workers must own all tasks.
 pub(crate) const CHANGES: [(&str, &str); 5] = [
     ("settle", "three workers start"),
     ("join", "a fourth starts"),
@@ -21,7 +21,7 @@ pub(crate) const CHANGES: [(&str, &str); 5] = [
     ("crash", "one vanishes without a word"),
 ];
 
-/// Workers of a subject, or of several.
+/// A group of workers, which use one subject (a client on a runtime) or several.
 struct Group<S: Sharing> {
     members: Members<S>,
     config: Config<S>,
@@ -30,7 +30,7 @@ struct Group<S: Sharing> {
 }
 
 impl<S: Sharing> Group<S> {
-    /// Without workers. Those that join take the subjects in turn.
+    /// Returns an empty group. Workers that join use the subjects in turn.
     fn new(config: &Config<S>, subjects: &[Subject], site: Option<&OneServer>) -> Self {
         let start = |subject: &Subject| {
             let executor = Executor::start(subject.runtime);
@@ -48,12 +48,12 @@ impl<S: Sharing> Group<S> {
         }
     }
 
-    /// The first three join.
+    /// Starts the first three workers.
     fn start(&mut self) {
         (0..3).for_each(|_| self.join());
     }
 
-    /// One more joins.
+    /// Starts one more worker.
     fn join(&mut self) {
         let (_, registry, executor) = &self.subjects[self.tokens.len() % self.subjects.len()];
         self.tokens.push(join_one(&mut self.members, registry, &self.config, executor));
@@ -71,7 +71,8 @@ impl<S: Sharing> Group<S> {
         self.members.settled();
         let before = changes(&self.members);
         self.join();
-        // A standby is invisible to its consumer. It waits for one and a half intervals.
+        // The consumer cannot see that its worker has become a standby, so sleep instead. A standby
+        // waits for one and a half intervals, which is much longer.
         thread::sleep(self.config.group().interval() / 4);
         self.members.leave(leaver);
         self.members.settled();
@@ -82,7 +83,7 @@ impl<S: Sharing> Group<S> {
         Ok(())
     }
 
-    /// The first leaves in order.
+    /// Shuts the first worker down gracefully.
     fn leave(&mut self) {
         let seen = self.members.leave(0);
         assert!(
@@ -91,20 +92,20 @@ impl<S: Sharing> Group<S> {
         );
     }
 
-    /// The last vanishes.
+    /// Drops the newest worker without a shutdown.
     fn crash(&mut self) {
         drop(self.tokens.pop());
         self.members.lose(self.tokens.len());
     }
 
-    /// The group settles on what it has, and nobody ever owned what another did.
+    /// Waits until the workers own all tasks, and asserts that no task ever had two owners.
     fn settles(&mut self) {
         self.members.settled();
         self.members.check();
     }
 }
 
-/// Workers of this subject come and go.
+/// Runs a group in which all workers use this subject through each of the `CHANGES`.
 pub(crate) fn alone<S: Sharing>(config: &Config<S>, subject: &Subject) -> Result<(), String> {
     let site = (subject.client != Client::Memory).then(|| OneServer::new(&[]));
     let mut group = Group::new(config, &[*subject], site.as_ref());
@@ -120,8 +121,8 @@ pub(crate) fn alone<S: Sharing>(config: &Config<S>, subject: &Subject) -> Result
     Ok(())
 }
 
-/// Workers of all these subjects are one group: it settles and stays exclusive through a join, a
-/// crash and a restart of the server.
+/// Mixes all these subjects in one group. Checks that it settles and keeps ownership exclusive
+/// through a join, a crash and a restart of the server.
 pub(crate) fn together<S: Sharing>(config: &Config<S>, subjects: &[Subject]) {
     let mut site = OneServer::new(&[]);
     let mut group = Group::new(config, subjects, Some(&site));

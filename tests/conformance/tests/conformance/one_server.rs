@@ -1,4 +1,4 @@
-//! A single server of a row's own, with what stands in front of it.
+//! A single Redis server that one test has to itself, optionally behind a fault proxy or TLS.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,25 +13,26 @@ use crate::endpoint::Endpoint;
 use crate::site::{Site, counted};
 use crate::tls::TlsProxy;
 
-/// What a row breaks and repairs.
+/// The server that a row breaks and repairs, with its proxies.
 pub(crate) struct OneServer {
     /// The server. Besides the workers' user it has one for the test, `admin`.
     pub(crate) server: RedisServer,
-    /// Where clients find it.
+    /// The address that clients connect to: the server's own, or a proxy's.
     pub(crate) endpoint: Endpoint,
-    /// A proxy that clients go through.
+    /// The proxy that injects network faults, if the row needs one.
     pub(crate) proxy: Option<FaultProxy>,
-    /// TLS that clients go through.
+    /// The proxy that terminates TLS, if the row needs one.
     pub(crate) tls: Option<TlsProxy>,
-    /// The group that is being looked at.
+    /// The group whose keys the test breaks and inspects.
     pub(crate) group: Group,
-    /// A connection of the test's that is kept.
+    /// The `admin` connection that `keep_admin` opened. Without it, each command opens a new one.
     pub(crate) kept: Option<redis::Connection>,
-    /// What goes on meanwhile.
+    /// The thread that `meanwhile` started. Dropping it stops the thread.
     pub(crate) background: Option<Background>,
 }
 
-/// The user whose commands the test runs, whatever becomes of the others.
+/// Server options that create the user `admin`, so that the test can still run commands after a row
+/// has locked the workers' user out.
 const ADMIN: [&str; 6] = ["--user", "admin", "on", ">admin", "~*", "+@all"];
 
 impl OneServer {
@@ -58,17 +59,17 @@ impl OneServer {
         Self { server, endpoint, proxy, tls, group, kept, background }
     }
 
-    /// The proxy.
+    /// Returns the fault proxy. Panics if there is none.
     pub(crate) fn proxy(&self) -> &FaultProxy {
         self.proxy.as_ref().expect("a site with a proxy")
     }
 
-    /// The end of TLS.
+    /// Returns the TLS proxy. Panics if there is none.
     pub(crate) fn tls(&self) -> &TlsProxy {
         self.tls.as_ref().expect("a site with TLS")
     }
 
-    /// Runs a command as `admin`.
+    /// Runs a command as `admin`, and panics if it fails.
     pub(crate) fn admin<T: FromRedisValue>(&mut self, words: &[&str]) -> T {
         self.try_admin(words).unwrap_or_else(|error| panic!("{words:?}: {error}"))
     }
@@ -83,12 +84,13 @@ impl OneServer {
         }
     }
 
-    /// Keeps the connection that commands are run on, from now on.
+    /// Opens one `admin` connection for all later commands, for faults that prevent new
+    /// connections.
     pub(crate) fn keep_admin(&mut self) {
         self.kept = Some(admin(self.server.port()).expect("a connection"));
     }
 
-    /// Resets every connection of others.
+    /// Closes every client connection except the one that sends this command.
     pub(crate) fn kill_clients(&mut self) {
         self.admin::<u64>(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
     }
@@ -98,7 +100,8 @@ impl OneServer {
         self.admin::<String>(&["CONFIG", "SET", setting, value]);
     }
 
-    /// Repeats `act` until [`OneServer::background`] is taken.
+    /// Calls `act` with the server's port again and again on another thread, until
+    /// [`OneServer::background`] is dropped.
     pub(crate) fn meanwhile(&mut self, pause: Duration, mut act: impl FnMut(u16) + Send + 'static) {
         let port = self.server.port();
         let stop = Arc::new(AtomicBool::new(false));
@@ -145,7 +148,7 @@ pub(crate) fn admin(port: u16) -> RedisResult<redis::Connection> {
     Ok(connection)
 }
 
-/// Something that goes on until this is dropped.
+/// A thread that repeats an action until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Background {
     stop: Arc<AtomicBool>,
@@ -153,7 +156,7 @@ pub(crate) struct Background {
 }
 
 impl Background {
-    /// Begins nothing new, and calls `interrupt` until what goes on has ended.
+    /// Stops the repetition, and calls `interrupt` until the action in progress has returned.
     pub(crate) fn end(self, mut interrupt: impl FnMut()) {
         self.stop.store(true, Ordering::SeqCst);
         while self.thread.as_ref().is_some_and(|thread| !thread.is_finished()) {
@@ -167,7 +170,7 @@ impl Drop for Background {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::SeqCst);
         if let Some(thread) = self.thread.take() {
-            // If it panicked it has said so.
+            // A panic of the thread has already been printed.
             drop(thread.join());
         }
     }

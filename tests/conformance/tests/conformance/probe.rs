@@ -1,4 +1,5 @@
-//! What becomes of single registrations.
+//! Tests a fault with single requests to the registry. Checks how the client reports each request,
+//! and how many of them the server has executed.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -15,14 +16,15 @@ use crate::row::{Class, Row, USUAL};
 use crate::site::Site;
 use crate::subject::{PARTITIONS, Subject};
 
-/// How long a call is waited for, as by a worker of a group with this interval. The server keeps
-/// counters three times as long.
+/// The interval of the probed group, which is also the timeout of each call, as for a worker. The
+/// server keeps counters three times as long.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// How often the client is tried after the repair.
+/// How many attempts a client gets to make a successful call, such as after the repair.
 const TRIES: u32 = 60;
 
-/// Makes the row's calls and holds what becomes of them against what is expected.
+/// Makes the row's calls while the server is broken, and compares the results with the row's
+/// expectation.
 pub(crate) fn probe<S: Site>(row: &Row<S>, subject: &Subject) -> Result<(), String> {
     let (expected, _) = row.expected_of(subject);
     let executor = Executor::start(subject.runtime);
@@ -55,7 +57,8 @@ pub(crate) fn probe<S: Site>(row: &Row<S>, subject: &Subject) -> Result<(), Stri
     if let Some(time) = &time
         && seen.iter().any(|seen| matches!(seen.class, Class::GivenUp | Class::Unknown))
     {
-        // What was given up by its worker must be refused by the server, not before.
+        // A call that timed out may still reach the server after the repair. Wait until its
+        // deadline has passed, so that the server must refuse it.
         let limit = time.limit();
         while time.now() <= limit {
             thread::sleep(Duration::from_millis(20));
@@ -68,13 +71,14 @@ pub(crate) fn probe<S: Site>(row: &Row<S>, subject: &Subject) -> Result<(), Stri
     (row.repair)(&mut site);
     let mut counters = BTreeMap::new();
     site.read_counters(&mut counters);
-    // What the client still sends is executed before what it is told to do only now.
+    // A call that the client still has queued is executed before this new one. So once the new call
+    // succeeds, the counters include every late execution.
     let again = first_success(&registry, &group("after"), TRIES, &executor);
     site.read_counters(&mut counters);
 
     let executions: u32 = counters.values().sum();
     let most = expected.outcomes.iter().map(|(_, executions)| *executions).max().unwrap_or(0);
-    // On a busy machine, all may be well again before a call is made.
+    // On a busy machine, the fault may be over before a call is made, so allow for its success.
     let succeeded = seen.iter().filter(|seen| seen.class == Class::Succeeds).count();
     assert!(
         executions as usize <= succeeded.max(most as usize),
@@ -121,15 +125,16 @@ impl Seen {
     }
 }
 
-/// The server's clock, as a worker knows it after a reply.
+/// An estimate of the server's clock: the time in a reply, and when that reply arrived.
 struct Time {
     at: ServerTime,
     received: Instant,
 }
 
 impl Time {
-    /// None if leases do not tell it. How long the answer took is missing in every limit, so a
-    /// machine that is busy is asked again.
+    /// Reads the server's time from a reply. Returns `None` for a partitioned group, whose calls
+    /// yield no time here. The estimate lags by the reply's delay, which shortens every deadline,
+    /// so a slow reply is discarded and the call repeated.
     fn read(
         registry: &AnyRegistry,
         group: &Group,
@@ -149,12 +154,12 @@ impl Time {
         Err("answers take too long".to_owned())
     }
 
-    /// When a call made now will be given up.
+    /// Returns the server time at which a call made now will time out.
     fn limit(&self) -> ServerTime {
         self.after(INTERVAL)
     }
 
-    /// At the earliest.
+    /// Returns a lower bound of the server's current time.
     fn now(&self) -> ServerTime {
         self.after(Duration::ZERO)
     }
@@ -166,10 +171,11 @@ impl Time {
     }
 }
 
-/// What a call came to. Leases are answered without a reply.
+/// The result of a call. A successful lease request yields `None`, because only registrations have
+/// a `Reply`.
 type Answer = Result<Option<Reply>, RegistrationError>;
 
-/// One call of this worker, given up after the interval.
+/// Starts one call as this worker. Its output is `None` if it times out after the interval.
 fn call(
     registry: &AnyRegistry,
     group: &Group,

@@ -1,4 +1,4 @@
-//! Any registry, as a value.
+//! A type-erased `Registry`, so that one test function serves all clients.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -8,12 +8,12 @@ use n_and_i::{
     partitions,
 };
 
-/// What a registration came to.
+/// The result of a registration.
 pub(crate) type Outcome = Result<Registered, RegistrationError>;
 
 type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// A registry whose kind is known only when the test runs, so that a fault is written down once.
+/// Wraps a registry whose type is chosen at run time, so that the rows need not be generic.
 #[derive(Clone)]
 pub(crate) struct AnyRegistry(Arc<dyn Erased>);
 
@@ -81,7 +81,7 @@ impl<R: Registry> Erased for R {
 }
 
 impl AnyRegistry {
-    /// This one.
+    /// Erases the type of `registry`.
     pub(crate) fn new<R: Registry>(registry: R) -> Self {
         Self(Arc::new(registry))
     }

@@ -1,4 +1,4 @@
-//! A fault, and what is expected of whoever meets it.
+//! A row of the conformance table: a fault, and how clients and workers must behave under it.
 
 use std::time::Duration;
 
@@ -6,86 +6,86 @@ use n_and_i::Config;
 
 use crate::subject::{Client, Subject};
 
-/// A fault.
+/// A fault, with the steps to inject and repair it on a site `S`, and its expected effects.
 #[derive(Debug)]
 pub(crate) struct Row<S> {
-    /// What it is called, in the table and in the names of tests.
+    /// The row's name in `README.md` and in the names of its tests.
     pub(crate) name: &'static str,
-    /// What is done to the server.
+    /// The description of the fault in `README.md`.
     pub(crate) fault: &'static str,
     /// Starts a server.
     pub(crate) set_up: fn() -> S,
-    /// Breaks it.
+    /// Injects the fault.
     pub(crate) break_it: fn(&mut S),
-    /// Repairs it.
+    /// Ends the fault.
     pub(crate) repair: fn(&mut S),
-    /// Whether the clients are made only once it is broken.
+    /// Whether the clients are created after the fault was injected, instead of before.
     pub(crate) made_while_broken: bool,
     /// The interval of the group of workers.
     pub(crate) interval: Duration,
-    /// The gap of that group, if it is not the usual one.
+    /// The gap of that group as a fraction of the interval, or `None` for the default.
     pub(crate) gap: Option<f64>,
-    /// How many intervals it stays broken, at least.
+    /// The minimum duration of the fault, in intervals.
     pub(crate) lasts: u32,
-    /// How many calls are made while it is broken, all at once.
+    /// How many concurrent calls are made during the fault.
     pub(crate) calls: u32,
-    /// Whether the calls tell the server when they will be given up.
+    /// Whether the calls carry a deadline, after which the server refuses them.
     pub(crate) limited: bool,
-    /// The norm.
+    /// What is expected of every client that `deviations` does not list.
     pub(crate) expected: Expected,
-    /// What is expected of partitioned groups, if that differs from what is expected of the client.
+    /// Turns a client's expectation for pairs into that for a partitioned group.
     pub(crate) with_partitions: fn(Expected) -> Expected,
-    /// Where the norm is not met.
+    /// The clients that are known to behave differently from `expected`.
     pub(crate) deviations: Vec<Deviation>,
 }
 
-/// What is expected.
+/// The expected effects of a fault on single calls and on leases.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Expected {
-    /// What becomes of the first call that is made while the server is broken, and how many
-    /// registrations all calls together come to by the server's own count. Any of these.
+    /// The acceptable outcomes. Each is the result of the first call during the fault, and the
+    /// number of registrations that the server has counted for all calls together.
     pub(crate) outcomes: &'static [(Class, u32)],
-    /// Whether it may be fewer: the server may notice that a client is gone before it executes what
-    /// that has sent.
+    /// Whether the server may count fewer registrations than `outcomes` says. It may notice that a
+    /// client is gone before it executes that client's requests.
     pub(crate) at_most: bool,
-    /// What becomes of the leases of a settled group.
+    /// The effect on the leases of a settled group.
     pub(crate) leases: Leases,
 }
 
-/// What a call came to.
+/// How a call ended, as the client reports it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Class {
-    /// It was counted, and the worker knows.
+    /// The server counted the call, and the reply arrived.
     Succeeds,
-    /// An error that says that it was not counted.
+    /// An error that says that the server did not execute the call.
     NotExecuted,
-    /// An error that says that it may have been counted.
+    /// An error that says that the server may have executed the call.
     Unknown,
-    /// An error that says that somebody must change something, and that it was not counted.
+    /// A configuration error, which an operator must fix. The call was not executed.
     Configuration,
-    /// No answer within the interval.
+    /// The call timed out: no reply came within the interval.
     GivenUp,
 }
 
-/// What becomes of leases.
+/// The effect of a fault on the workers' leases.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Leases {
-    /// Nobody loses one.
+    /// No worker loses its lease.
     Kept,
-    /// Some may end.
+    /// Workers may lose their leases, but need not.
     MayEnd,
-    /// All end.
+    /// Every worker loses its lease.
     End,
 }
 
-/// Clients that do otherwise.
+/// A known difference between some clients and a row's general expectation.
 #[derive(Debug)]
 pub(crate) struct Deviation {
-    /// Which.
+    /// The clients that differ.
     pub(crate) clients: &'static [Client],
-    /// What they do instead.
+    /// What is expected of these clients instead.
     pub(crate) expected: Expected,
-    /// Why.
+    /// The explanation that `README.md` gives.
     pub(crate) reason: &'static str,
 }
 
@@ -99,7 +99,8 @@ pub(crate) const KEPT_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) const USUAL: u32 = 6;
 
 impl<S> Row<S> {
-    /// A fault that clients meet after they were used before, with one call.
+    /// Returns a row with the defaults: the clients have connected before the fault, and make one
+    /// call during it.
     pub(crate) fn new(
         name: &'static str,
         fault: &'static str,
@@ -126,43 +127,42 @@ impl<S> Row<S> {
         }
     }
 
-    /// With more calls.
+    /// Sets the number of concurrent calls during the fault.
     pub(crate) fn calls(self, calls: u32) -> Self {
         Self { calls, ..self }
     }
 
-    /// With calls that do not tell when they will be given up, as of a worker that does not know
-    /// the server's time yet.
+    /// Sends the calls without a deadline, like a worker that does not know the server's time yet.
     pub(crate) fn unlimited(self) -> Self {
         Self { limited: false, ..self }
     }
 
-    /// With a group of another interval.
+    /// Sets the interval of the group of workers.
     pub(crate) fn interval(self, interval: Duration) -> Self {
         Self { interval, ..self }
     }
 
-    /// With a group of another gap.
+    /// Sets the gap of the group of workers.
     pub(crate) fn gap(self, gap: f64) -> Self {
         Self { gap: Some(gap), ..self }
     }
 
-    /// With something else to be expected of partitioned groups.
+    /// Sets how the expectation changes for partitioned groups.
     pub(crate) fn with_partitions(self, expected: fn(Expected) -> Expected) -> Self {
         Self { with_partitions: expected, ..self }
     }
 
-    /// With a fault that lasts for more intervals.
+    /// Sets the minimum duration of the fault.
     pub(crate) fn lasts_intervals(self, lasts: u32) -> Self {
         Self { lasts, ..self }
     }
 
-    /// With clients that never saw the server whole.
+    /// Creates the clients only after the fault was injected.
     pub(crate) fn made_while_broken(self) -> Self {
         Self { made_while_broken: true, ..self }
     }
 
-    /// With clients that do otherwise.
+    /// Adds a deviation: these clients have another expectation, for this reason.
     pub(crate) fn but(
         mut self,
         clients: &'static [Client],
@@ -173,7 +173,7 @@ impl<S> Row<S> {
         self
     }
 
-    /// The group of workers.
+    /// Returns the configuration of the group of workers.
     pub(crate) fn config(&self) -> Config {
         let config = Config::new("workers", self.interval).expect("a good name");
         match self.gap {
@@ -182,7 +182,7 @@ impl<S> Row<S> {
         }
     }
 
-    /// What is expected of this subject, and why if that is not the norm.
+    /// Returns what is expected of this subject, and the reason if its client deviates.
     pub(crate) fn expected_of(&self, subject: &Subject) -> (Expected, Option<&'static str>) {
         let of = |deviation: &&Deviation| deviation.clients.contains(&subject.client);
         let (expected, reason) = match self.deviations.iter().find(of) {
@@ -195,7 +195,8 @@ impl<S> Row<S> {
         ((self.with_partitions)(expected), reason)
     }
 
-    /// Returns the interval of this subject's first attempt.
+    /// Returns the interval for this subject's first attempt. A retry after a stall uses a longer
+    /// one.
     pub(crate) fn interval_of(&self, subject: &Subject) -> Duration {
         match self.expected_of(subject).0.leases {
             Leases::Kept => self.interval.max(KEPT_INTERVAL),
@@ -205,18 +206,18 @@ impl<S> Row<S> {
 }
 
 impl Expected {
-    /// What is expected, the same as usual but for the first call.
+    /// Returns this expectation with other outcomes of the calls.
     pub(crate) const fn outcomes(self, outcomes: &'static [(Class, u32)]) -> Self {
         Self { outcomes, ..self }
     }
 
-    /// Whether this is one of the outcomes.
+    /// Returns whether this result of the first call and this number of executions are acceptable.
     pub(crate) fn has(&self, class: Class, executions: u32) -> bool {
         let is_enough = |count: u32| executions == count || self.at_most && executions < count;
         self.outcomes.iter().any(|&(expected, count)| expected == class && is_enough(count))
     }
 
-    /// The same but for the leases.
+    /// Returns this expectation with another effect on the leases.
     pub(crate) const fn leases(self, leases: Leases) -> Self {
         Self { leases, ..self }
     }

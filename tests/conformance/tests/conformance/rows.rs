@@ -1,4 +1,4 @@
-//! All faults, by what they strike.
+//! The list of all faults, grouped by the part that fails, and the expectations that rows share.
 
 mod access;
 mod network;
@@ -13,14 +13,14 @@ use crate::row::{Class, Expected, Leases, Row};
 use crate::several::{Cluster, Watched};
 use crate::subject::Client;
 
-/// The server refuses, and the worker knows it.
+/// The call fails, the client knows that it was not executed, and all leases end.
 pub(crate) const REFUSED: Expected =
     Expected { outcomes: &[(Class::NotExecuted, 0)], at_most: false, leases: Leases::End };
-/// Somebody must do something.
+/// The call fails with a configuration error, which an operator must fix.
 pub(crate) const MISCONFIGURED: Expected = REFUSED.outcomes(&[(Class::Configuration, 0)]);
-/// There is no answer, and what was sent is not executed late.
+/// The call times out, and the server does not execute it later.
 pub(crate) const UNANSWERED: Expected = REFUSED.outcomes(&[(Class::GivenUp, 0)]);
-/// It costs nothing.
+/// The call succeeds, and all leases are kept.
 pub(crate) const UNHARMED: Expected =
     REFUSED.outcomes(&[(Class::Succeeds, 1)]).leases(Leases::Kept);
 
@@ -31,16 +31,17 @@ const FRED_WAITS: &str = "While it connects again fred holds calls back. One tha
 const FRED_LIMIT: &str = "fred is given seven eighths of the interval for a call, and then says that it may have \
     been sent.";
 
-/// Connections that are closed once.
+/// What is expected of fred when its connections are closed once: a call may fail until it has
+/// reconnected.
 const FRED_CLOSED: Expected =
     UNHARMED.leases(Leases::MayEnd).outcomes(&[(Class::Succeeds, 1), (Class::NotExecuted, 0)]);
 const FRED_CLOSED_REASON: &str = "Until fred is connected again calls fail at once.";
 
-/// As [`REFUSED`], where the client cannot tell.
+/// Like [`REFUSED`], but the client cannot tell whether the call was executed.
 const UNKNOWN: Expected = REFUSED.outcomes(&[(Class::Unknown, 0)]);
-/// As [`REFUSED`], where fred can sometimes tell.
+/// Like [`REFUSED`], but fred only sometimes knows that the call was not executed.
 const FRED_REFUSED: Expected = REFUSED.outcomes(&[(Class::NotExecuted, 0), (Class::Unknown, 0)]);
-/// As [`MISCONFIGURED`], where fred can sometimes tell.
+/// Like [`MISCONFIGURED`], but fred only sometimes reports the configuration error.
 const FRED_MISCONFIGURED: Expected =
     REFUSED.outcomes(&[(Class::Configuration, 0), (Class::NotExecuted, 0), (Class::Unknown, 0)]);
 
@@ -63,12 +64,13 @@ pub(crate) fn of_sentinels() -> Vec<Row<Watched>> {
     several::of_sentinels()
 }
 
-/// Leases on partitions outlast it.
+/// For `Row::with_partitions`: leases on partitions survive the fault.
 const fn kept(expected: Expected) -> Expected {
     expected.leases(Leases::Kept)
 }
 
-/// Requests for leases have no time limit, since a late one does no harm.
+/// For `Row::with_partitions`: the server may execute all three calls after the repair. Lease
+/// requests carry no deadline, because a late one does no harm.
 const fn executed_late(expected: Expected) -> Expected {
     let expected = match expected.outcomes {
         [(Class::GivenUp, _)] => expected.outcomes(&[(Class::GivenUp, 3)]),
@@ -77,33 +79,37 @@ const fn executed_late(expected: Expected) -> Expected {
     Expected { at_most: true, ..expected }
 }
 
-/// The connection is lost with the fault, and refused until the repair.
+/// Adds fred's deviation for a fault that closes the connection, and refuses new ones until the
+/// repair.
 fn disconnects(row: Row<OneServer>) -> Row<OneServer> {
     row.but(FRED, FRED_REFUSED, FRED_WAITS)
 }
 
-/// The connection is lost with the fault, and refused until somebody changes something.
+/// Adds fred's deviation for a fault that closes the connection, and refuses new ones because of a
+/// wrong configuration.
 fn locks_out(row: Row<OneServer>) -> Row<OneServer> {
     row.but(FRED, FRED_MISCONFIGURED, FRED_WAITS)
 }
 
-/// The connection stays and carries no answer.
+/// Adds fred's deviation for a fault in which the connection stays open but no reply comes.
 fn hangs(row: Row<OneServer>) -> Row<OneServer> {
     row.but(FRED, UNKNOWN, FRED_LIMIT)
 }
 
-/// The connection is lost once.
+/// Adds fred's deviation for a fault that closes the connection once. Leases on partitions must
+/// survive it.
 fn closes_once(row: Row<OneServer>) -> Row<OneServer> {
     row.but(FRED, FRED_CLOSED, FRED_CLOSED_REASON).with_partitions(kept)
 }
 
-/// Connections with TLS cost so much that shorter ones would measure only that.
+/// The interval of the TLS rows. TLS connections are so expensive that a shorter interval would
+/// measure only their cost.
 const TLS_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A server that is as it should be.
+/// Starts a server with the default options.
 fn plain() -> OneServer {
     OneServer::new(&[])
 }
 
-/// Nothing is to be repaired.
+/// The repair of a fault that needs none.
 fn nothing(_: &mut OneServer) {}

@@ -1,4 +1,4 @@
-//! Several servers that are one to their clients: a cluster, or a primary that sentinels watch.
+//! Sites with several servers: a Redis Cluster, and a primary that sentinels monitor.
 
 use std::time::Duration;
 
@@ -16,9 +16,9 @@ const PRIMARIES: usize = 3;
 pub(crate) struct Cluster {
     /// The nodes.
     pub(crate) servers: RedisCluster,
-    /// What clients go through, a proxy for each node, if at all.
+    /// A fault proxy in front of each node, or none if clients connect directly.
     pub(crate) proxies: Vec<FaultProxy>,
-    /// The node that served the group when it was broken.
+    /// The node that served the group when `strike` was called.
     pub(crate) broken: usize,
     nodes: usize,
     endpoint: Endpoint,
@@ -26,17 +26,17 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Primaries alone.
+    /// Starts a cluster without replicas.
     pub(crate) fn new() -> Self {
         Self::of(RedisCluster::start(), PRIMARIES)
     }
 
-    /// With a replica for each.
+    /// Starts a cluster with a replica for each primary.
     pub(crate) fn with_replicas() -> Self {
         Self::of(RedisCluster::with_replicas(PRIMARIES), 2 * PRIMARIES)
     }
 
-    /// Primaries behind proxies.
+    /// Starts a cluster whose primaries announce the ports of their fault proxies.
     pub(crate) fn behind_proxies() -> Self {
         let mut site = Self::new();
         for node in 0..PRIMARIES {
@@ -61,18 +61,18 @@ impl Cluster {
         }
     }
 
-    /// The slot of the group.
+    /// Returns the hash slot of the group's keys.
     pub(crate) fn slot(&self) -> usize {
         self.servers.slot(self.group.name())
     }
 
-    /// Remembers who serves the group, and returns it.
+    /// Picks the node that serves the group as the one to break, and returns its index.
     pub(crate) fn strike(&mut self) -> usize {
         self.broken = self.servers.primary(self.slot()).expect("somebody serves the group");
         self.broken
     }
 
-    /// Another primary than the one that serves the group.
+    /// Returns a primary other than the one that `strike` picked.
     pub(crate) fn other(&self) -> usize {
         (self.broken + 1) % PRIMARIES
     }
@@ -106,14 +106,14 @@ impl Site for Cluster {
 pub(crate) struct Watched {
     /// The servers.
     pub(crate) setup: SentinelSetup,
-    /// The server that was the primary when it was broken.
+    /// The server that was the primary when `strike` was called.
     broken: usize,
     endpoint: Endpoint,
     group: Group,
 }
 
 impl Watched {
-    /// Starts them.
+    /// Starts the servers and the sentinels.
     pub(crate) fn new() -> Self {
         let setup = SentinelSetup::start();
         let endpoint = Endpoint::at(Address::Sentinels(setup.urls(), setup.name()));
@@ -121,13 +121,13 @@ impl Watched {
         Self { setup, broken: 0, endpoint, group: config.group().clone() }
     }
 
-    /// Remembers which server is the primary, and returns it.
+    /// Picks the current primary as the server to break, and returns it.
     pub(crate) fn strike(&mut self) -> &mut RedisServer {
         self.broken = eventually("the sentinels agree on a primary", || self.setup.primary());
         self.broken()
     }
 
-    /// The server that was broken.
+    /// Returns the server that `strike` picked.
     pub(crate) fn broken(&mut self) -> &mut RedisServer {
         self.setup.server_mut(self.broken)
     }
@@ -162,7 +162,8 @@ impl Site for Watched {
     }
 }
 
-/// By the first that answers; all run on one machine.
+/// Returns the `TIME` of the first server that answers. All run on one machine, so they share a
+/// clock.
 fn time<'a>(mut servers: impl Iterator<Item = &'a RedisServer>) -> (u64, u64) {
     servers.find_map(|server| server.try_command(&["TIME"]).ok()).expect("one of them answers")
 }

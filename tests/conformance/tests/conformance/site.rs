@@ -1,4 +1,5 @@
-//! Where a group's registrations are counted.
+//! The interface through which a test inspects its Redis deployment: the address, the clock and the
+//! registration counters.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -9,24 +10,24 @@ use redis::{FromRedisValue, Value};
 
 use crate::endpoint::Endpoint;
 
-/// What a row breaks and repairs: one server, or several that are one to their clients. All are
-/// stopped when it is dropped.
+/// The Redis deployment that a row breaks and repairs: one server, a cluster, or a primary with
+/// sentinels. Dropping it stops all of its servers.
 pub(crate) trait Site {
-    /// Where clients find it.
+    /// Returns the address that clients connect to.
     fn endpoint(&self) -> &Endpoint;
 
-    /// The group that is being looked at.
+    /// Returns the group whose keys the test breaks and inspects.
     fn group(&self) -> &Group;
 
-    /// Looks at another group from now on.
+    /// Sets the group whose keys the test breaks and inspects.
     fn look_at(&mut self, group: Group);
 
     /// The servers' clock: seconds and microseconds, as TIME gives them.
     fn time(&mut self) -> (u64, u64);
 
-    /// How many registrations of the group its intervals have, as far as those who count them
-    /// remember. None if they do not answer. Requests for leases are not counted by interval, so
-    /// all are in interval 0.
+    /// Returns each interval whose counter still exists, with the group's number of registrations
+    /// in it. Empty if the servers do not answer. Lease requests are not counted by interval, so
+    /// they all appear under interval 0.
     fn counters(&mut self) -> Vec<(u64, u32)>;
 
     /// The number of the group's present interval.
@@ -43,7 +44,8 @@ pub(crate) trait Site {
         }
     }
 
-    /// Adds the present counters, by interval, to those that were read before.
+    /// Merges the current counters into `known`, which keeps the highest value of each interval
+    /// even after its key has expired.
     fn read_counters(&mut self, known: &mut BTreeMap<u64, u32>) {
         for (interval, value) in self.counters() {
             let counter = known.entry(interval).or_default();
@@ -52,7 +54,7 @@ pub(crate) trait Site {
     }
 }
 
-/// What the server that `ask` asks has counted for the group.
+/// Reads the group's counters from one server, as for `Site::counters`. `ask` runs a command there.
 pub(crate) fn counted(
     group: &Group,
     mut ask: impl FnMut(&[&str]) -> Option<Value>,
@@ -67,7 +69,7 @@ pub(crate) fn counted(
     let keys: Vec<String> = keys.and_then(read).unwrap_or_default();
     let value = |key: String| {
         let interval = key[group.tag().len()..].parse().expect("the number of an interval");
-        // None if it has expired meanwhile or is no counter.
+        // Skip a key that has expired meanwhile, or that holds no number.
         Some((interval, ask(&["GET", &key]).and_then(read::<Option<u32>>)??))
     };
     keys.into_iter().filter_map(value).collect()

@@ -1,4 +1,5 @@
-//! What is held to the rows: a client on a runtime.
+//! The subjects under test, each a Redis client on an async runtime, and the table columns that
+//! they form.
 
 use std::env;
 use std::sync::Arc;
@@ -20,13 +21,13 @@ use crate::endpoint::{Address, Endpoint};
 use crate::executor::{Executor, Runtime};
 use crate::registry::AnyRegistry;
 
-/// How many partitions groups have, if any.
+/// The partition count of the partitioned groups.
 pub(crate) const PARTITIONS: i32 = 12;
 
 /// A client on a runtime.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Subject {
-    /// As in the table.
+    /// The subject's name in `README.md` and in the names of tests.
     pub(crate) name: &'static str,
     /// The client.
     pub(crate) client: Client,
@@ -36,7 +37,7 @@ pub(crate) struct Subject {
     pub(crate) partitioned: bool,
 }
 
-/// How a registry is made.
+/// The client library and constructor of a registry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Client {
     /// `RedisRegistry::from_client`.
@@ -65,17 +66,19 @@ const fn partitioned(runtime: Runtime, client: Client, name: &'static str) -> Su
     Subject { name, client, runtime, partitioned: true }
 }
 
-/// A column of a table: subjects of which the same is expected. They take turns, from row to row.
+/// A column of the table: subjects that must behave alike. Each row runs only one of them, and they
+/// take turns from row to row.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Column {
-    /// As in the table.
+    /// The column's heading in `README.md`.
     pub(crate) name: &'static str,
-    /// Those that take turns.
+    /// The subjects that take turns.
     pub(crate) subjects: &'static [Subject],
 }
 
 impl Column {
-    /// Whose turn it is in this row. `TURN=1` moves all on by one, and so on.
+    /// Returns the subject that runs this row. `TURN=n` shifts the rotation by `n`, to cover other
+    /// combinations.
     pub(crate) fn subject(&self, row: usize) -> Subject {
         let turn = env::var("TURN").map_or(0, |turn| turn.parse().expect("TURN is a number"));
         self.subjects[(row + turn) % self.subjects.len()]
@@ -86,8 +89,8 @@ const fn column(name: &'static str, subjects: &'static [Subject]) -> Column {
     Column { name, subjects }
 }
 
-/// Those that talk to a single server. What a client and a runtime make of a fault does not depend
-/// on how the group shares, so one of each client stands for all with partitions.
+/// The columns for a single server. How a client and a runtime handle a fault does not depend on
+/// the way of sharing, so partitions are tested with only one subject per client library.
 pub(crate) const OF_ONE_SERVER: [Column; 4] = [
     column(
         "redis-rs",
@@ -115,7 +118,7 @@ pub(crate) const OF_ONE_SERVER: [Column; 4] = [
     ),
 ];
 
-/// Those that talk to a cluster.
+/// The columns for a cluster.
 pub(crate) const OF_A_CLUSTER: [Column; 3] = [
     column(
         "redis-rs",
@@ -131,7 +134,7 @@ pub(crate) const OF_A_CLUSTER: [Column; 3] = [
     ),
 ];
 
-/// Those that ask sentinels.
+/// The columns for a primary that clients find through sentinels.
 pub(crate) const OF_SENTINELS: [Column; 3] = [
     column(
         "redis-rs",
@@ -151,7 +154,7 @@ pub(crate) const OF_SENTINELS: [Column; 3] = [
     ),
 ];
 
-/// Those that need no server.
+/// The subjects that use `MemoryRegistry`, one for each runtime.
 pub(crate) const WITHOUT_SERVER: [Subject; 4] = [
     on(Runtime::Tokio, Client::Memory, "memory, Tokio"),
     on(Runtime::TokioCurrentThread, Client::Memory, "memory, Tokio with one thread"),
@@ -159,14 +162,15 @@ pub(crate) const WITHOUT_SERVER: [Subject; 4] = [
     on(Runtime::AsyncStd, Client::Memory, "memory, async-std"),
 ];
 
-/// All clients and runtimes, whether or not they need a server, each once.
+/// Returns the subjects for a single server that share by pairs, and those that need no server.
 pub(crate) fn each_once() -> impl Iterator<Item = Subject> {
     let subjects = OF_ONE_SERVER.into_iter().flat_map(|column| column.subjects).copied();
     subjects.filter(|subject| !subject.partitioned).chain(WITHOUT_SERVER)
 }
 
 impl Subject {
-    /// A registry at this endpoint, whether or not anybody is there.
+    /// Returns a registry for this endpoint. Does not wait for a connection, so the server may be
+    /// down.
     pub(crate) fn connect(&self, endpoint: &Endpoint, executor: &Executor) -> AnyRegistry {
         let client = self.client;
         let endpoint = endpoint.clone();
@@ -175,7 +179,7 @@ impl Subject {
 }
 
 impl Client {
-    /// To be called where the runtime is current.
+    /// Creates the registry. Must be called inside the runtime, because fred spawns a task.
     fn connect(self, endpoint: &Endpoint) -> AnyRegistry {
         match self {
             Self::RedisOne => AnyRegistry::new(RedisRegistry::from_client(endpoint.redis())),
@@ -238,20 +242,20 @@ fn sentinel(endpoint: &Endpoint) -> RedisRegistry {
 }
 
 fn connected(client: FredClient) -> FredRegistry {
-    // The task goes on by itself.
+    // Dropping the handle detaches the connection task, which keeps running.
     drop(client.connect());
     FredRegistry::new(client).expect("a suitable configuration")
 }
 
 /// How long fred's clients wait before they connect again.
 pub(crate) const FRED_DELAY: Duration = Duration::from_millis(100);
-/// After how much silence fred takes a cluster's node for gone.
+/// How long a cluster node may be silent before fred considers it unresponsive.
 pub(crate) const FRED_SILENCE: Duration = Duration::from_millis(600);
-/// How long fred's clients take for opening a connection, and for a command of their own on it.
+/// The timeout for fred to open a connection, and for each of its internal commands.
 pub(crate) const FRED_LIMIT: Duration = Duration::from_secs(1);
 
 fn fred(endpoint: &Endpoint) -> Builder {
-    // Without `fail_fast` a client that finds nobody when it is made goes on trying.
+    // Without `fail_fast`, a client keeps retrying if the server is down when it is created.
     let config = FredConfig { fail_fast: false, ..endpoint.fred() };
     let mut builder = Builder::from_config(config);
     let delay = u32::try_from(FRED_DELAY.as_millis()).unwrap_or(u32::MAX);

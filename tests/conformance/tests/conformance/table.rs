@@ -1,4 +1,4 @@
-//! `README.md`, made from what the tests assert.
+//! Generates `README.md` from the expectations that the tests assert.
 
 use std::fmt::{self, Write};
 
@@ -58,7 +58,7 @@ A primary that refuses to write without a replica, two replicas, three sentinels
 sentinels agree and the new primary has a replica.
 ";
 
-/// The page.
+/// Returns the text of `README.md`.
 pub(crate) fn page() -> String {
     let mut page = HEAD.to_owned();
     write(&mut page).expect("a string takes everything");

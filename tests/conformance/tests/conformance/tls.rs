@@ -1,4 +1,4 @@
-//! TLS in front of a server that need not know of it.
+//! A proxy that terminates TLS in front of a plain Redis server.
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
-/// Ends TLS and forwards to a server on the loopback interface. Its thread ends with the process.
+/// Terminates TLS and forwards to a server on the loopback interface. Its thread ends with the
+/// process.
 #[derive(Debug)]
 pub(crate) struct TlsProxy {
     port: u16,
@@ -38,7 +39,7 @@ impl TlsProxy {
                     let identity = if is_foreign.load(Ordering::SeqCst) { &other } else { &own };
                     let acceptor = TlsAcceptor::from(Arc::clone(identity));
                     tokio::spawn(async move {
-                        // An error is an end of the connection: both ends see that.
+                        // An error only closes the connection, which both peers notice.
                         drop(forward(acceptor, client, server).await);
                     });
                 }
@@ -57,7 +58,7 @@ impl TlsProxy {
         &self.authority
     }
 
-    /// Whether new connections are shown a certificate of another authority.
+    /// Sets whether new connections get a certificate from an authority that clients do not trust.
     pub(crate) fn be_foreign(&self, foreign: bool) {
         self.foreign.store(foreign, Ordering::SeqCst);
     }
@@ -70,7 +71,8 @@ async fn forward(acceptor: TlsAcceptor, client: TcpStream, server: u16) -> io::R
     Ok(())
 }
 
-/// An authority and a server with a certificate of it.
+/// Generates a certificate authority. Returns its PEM certificate, and a server configuration with
+/// a certificate that it has signed.
 fn identity() -> (String, Arc<ServerConfig>) {
     let key = || KeyPair::generate().expect("a key");
     let mut parameters = CertificateParams::new([]).expect("no names");

@@ -1,4 +1,5 @@
-//! What becomes of a group of workers.
+//! Tests a fault with a running group of workers. Checks the effect on their leases, that ownership
+//! stays exclusive, and that the group recovers after the repair.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -20,7 +21,8 @@ pub(crate) const WORKERS: usize = 2;
 /// time.
 pub(crate) const RECOVERY_LIMIT: u64 = 20;
 
-/// Breaks and repairs the server of a group and holds what becomes of it against what is expected.
+/// Breaks and repairs the server under a group, and compares the effects with the row's
+/// expectation.
 pub(crate) fn workers<S: Site>(row: &Row<S>, subject: &Subject) -> Result<(), String> {
     let config = row.config();
     if subject.partitioned {
@@ -87,7 +89,7 @@ fn sharing<S: Site, W: Sharing>(
     Ok(())
 }
 
-/// A worker joins, for as long as the token is kept.
+/// Starts a worker. Dropping the token ends it without a graceful shutdown.
 pub(crate) fn join_one<S: Sharing>(
     members: &mut Members<S>,
     registry: &AnyRegistry,

@@ -1,4 +1,5 @@
-//! What must always be true, and what must be true once the faults are over.
+//! The safety checks that run after every input, and the checks that a group has recovered once the
+//! faults are over.
 
 use std::time::Duration;
 
@@ -15,12 +16,12 @@ impl<S: Store> World<S> {
     pub(super) fn check(&mut self, worker: usize, holds: &[(u16, i64)]) {
         let process = &self.processes[&worker];
         let token = process.machine().lease().map(|lease| lease.token);
-        // If the registry may have lost the latest token without notice, only its clock makes the
-        // next one greater.
+        // A registry that cannot detect data loss may forget its latest token. Then only its clock
+        // makes the next token greater, so tokens are not checked.
         let is_sure = self.is_sure;
         for partition in process.works_on(self.now).iter() {
             let (before, last) = self.owners[usize::from(partition)];
-            // A grant that is revoked at once never shows in the lease.
+            // A grant that is revoked at once never shows in the lease. Take its token from a hold.
             let held = || holds.iter().find(|hold| hold.0 == partition).map(|hold| hold.1);
             let token = token.or_else(held).unwrap_or(last);
             self.owners[usize::from(partition)] = (worker, token);
@@ -53,7 +54,7 @@ impl<S: Store> World<S> {
         }
     }
 
-    /// How many partitions each worker may begin tasks of.
+    /// Returns, for each running worker, the number of partitions on which it may begin tasks.
     pub fn owned(&self) -> Vec<u32> {
         let owned = |process: &Process| {
             let lease = process.machine().lease();
@@ -76,12 +77,13 @@ impl<S: Store> World<S> {
         self.at(self.now + step, Event::Look);
     }
 
-    /// How much of the whole group's work was not done.
+    /// Returns the work lost since `settle`, as the length of an equivalent pause of the whole
+    /// group.
     pub fn lost(&self) -> Duration {
         Duration::from_nanos(self.idle)
     }
 
-    /// Every partition has an owner, and assignment sizes differ by at most one.
+    /// Asserts that every partition has an owner, and that assignment sizes differ by at most one.
     pub fn is_settled(&self) {
         let owned = self.owned();
         let sum: u32 = owned.iter().sum();
@@ -90,8 +92,8 @@ impl<S: Store> World<S> {
         assert!(most - least <= 1, "{owned:?}");
     }
 
-    /// Returns whether the group follows a plan, or `None` unless each worker owns its part or an
-    /// even share.
+    /// Returns `Some(true)` if each worker owns its part of a plan, and `Some(false)` if there is
+    /// no plan and the shares are even. Returns `None` if the group has not converged.
     pub fn follows_plan(&mut self) -> Option<bool> {
         let summary = Summary::of(&self.view()?);
         let mut counts = Vec::new();

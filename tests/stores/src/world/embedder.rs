@@ -1,5 +1,8 @@
 //! Runs random jobs on a `Worker`, and checks what one worker promises by itself: its deadlines,
 //! holds and tokens.
+//!
+//! An embedder is the event loop around a sans-IO `Worker`. Each job runs under a *hold*, which
+//! keeps its partition with the worker. A hold is *void* once its job may no longer finish.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -23,7 +26,8 @@ pub(super) struct Embedder {
     pub(super) messages: Vec<Message>,
     id: WorkerId,
     jobs: Vec<Job>,
-    /// The holds of `Output::Revoke`. Those that outlast their drain end with a later one.
+    /// The holds that came with `Output::Revoke`. Those that outlast their drain deadline are ended
+    /// together with those of a later drain.
     revoked: Vec<Hold>,
     /// The partition on which every job fails while the faults last.
     failing: Option<u16>,
@@ -32,7 +36,8 @@ pub(super) struct Embedder {
     is_leaving: bool,
     worked_at: Instant,
 
-    /// The token of each partition that the worker has kept since its first hold.
+    /// For each partition that the worker has owned without interruption, the fencing token of its
+    /// first hold. Later holds must have the same token.
     tenures: BTreeMap<u16, i64>,
     /// The partitions and tokens of the holds that the world has yet to check.
     new_tokens: Vec<(u16, i64)>,
@@ -41,17 +46,18 @@ pub(super) struct Embedder {
     /// The latest `Output::ScheduleAt`, until the timer fires.
     timer: Option<Instant>,
     announced: Option<Instant>,
-    /// When the worker was told to drain, or announced its stop.
+    /// When the machine entered the drained state, by a drain or by announcing its stop.
     drained_at: Option<Instant>,
 }
 
 struct Job {
     partition: u16,
-    /// `None` if a disabled rule has ended it early.
+    /// `None` if `Broken::Hold` has ended the hold before the job.
     hold: Option<Hold>,
-    /// `None` if the hold is never ended.
+    /// When the job ends. `None` for a job that leaks its hold.
     ends_at: Option<Instant>,
-    /// The latest `Worker::deadline`. A side effect runs until then without asking again.
+    /// The latest `Worker::deadline` of the hold. The job counts as working until then, like a side
+    /// effect that does not check its hold again.
     promised: Instant,
     is_void: bool,
 }
@@ -94,7 +100,8 @@ impl Embedder {
         }
     }
 
-    /// Returns the partitions under a hold that may finish, or under a promised deadline.
+    /// Returns the partitions that may still be worked on: those with a valid hold, and those whose
+    /// job was given a deadline that has not passed yet.
     pub(super) fn held(&self, now: Instant) -> PartitionSet {
         let holds = self.jobs.iter().filter_map(|job| job.hold.as_ref()).chain(&self.revoked);
         let valid = holds.filter(|hold| self.worker.may_finish(now, hold)).map(Hold::partition);
@@ -296,8 +303,8 @@ impl Embedder {
 
     // ---- checks ----
 
-    /// Asserts that a new hold has the token of the valid holds on its partition, and keeps that
-    /// for the world's check.
+    /// Asserts that a new hold has the same token as the valid holds on its partition. Queues the
+    /// token for `World::check_tokens`, which compares it with those of other workers.
     fn note_token(&mut self, now: Instant, new: &Hold) {
         let holds = self.jobs.iter().filter_map(|job| job.hold.as_ref());
         for hold in holds.filter(|hold| hold.partition() == new.partition()) {

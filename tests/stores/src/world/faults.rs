@@ -7,16 +7,15 @@ use n_and_i_core::partitions::PartitionSet;
 use super::program::Program;
 use super::{Event, LENGTH, MICRO, Order, Store, World};
 
-/// Fault rates.
-/// How often things go wrong.
+/// How often the simulation injects faults.
 #[derive(Clone, Copy)]
 pub struct Faults {
     /// One in this many messages is lost, delayed or duplicated.
     pub messages: u64,
-    /// The time between other faults.
+    /// The mean time between faults of workers and of the server.
     pub every: Duration,
-    /// Whether the registry notices when it has lost data. If not, it loses a tenth of an interval
-    /// at most.
+    /// Whether the registry detects data loss. If not, a failover rolls back at most a tenth of an
+    /// interval.
     pub is_sure: bool,
 }
 
@@ -110,7 +109,8 @@ impl<S: Store> World<S> {
         self.registry.lose_data();
     }
 
-    /// No faults from now on.
+    /// Ends all faults: wakes frozen workers, undoes random plans, pins and drains, and starts one
+    /// more worker.
     pub fn recover(&mut self) {
         (self.faults, self.away_until) = (None, 0);
         let workers: Vec<_> = self.processes.keys().copied().collect();

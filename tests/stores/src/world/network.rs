@@ -68,8 +68,8 @@ impl<S: Store> World<S> {
             delay = if self.random.one_in(messages) {
                 self.random.below(6 * LENGTH)
             } else if self.broken == Some(Broken::LeaseStart) {
-                // That rule matters only for answers that are slow, and yet arrive before the
-                // request's timeout.
+                // `Broken::LeaseStart` does harm only with answers that are slow, and yet arrive
+                // before the request's timeout.
                 self.random.below(LENGTH / 2)
             } else {
                 self.random.below(20_000 * MICRO)
@@ -99,8 +99,8 @@ impl<S: Store> World<S> {
         if let Answer::Renewed(renewed) = &mut answer
             && !S::HAS_VIEW
         {
-            // Such a store may hold random commands for its own comparisons, which the world could
-            // not take back.
+            // A store without views may write random commands and plans, to compare them with the
+            // reference table. The world could not undo those, so hide them from the worker.
             renewed.advice = Advice::default();
         }
         answer

@@ -42,11 +42,12 @@ pub(super) struct Process {
     /// When the consumer finishes with revoked partitions.
     done_at: Option<u64>,
 
-    /// The time of the last request, and this era's answers with their arrival times.
+    /// When the latest lease request was sent. `heard` lists the number and arrival time of each
+    /// renewal in this era. Both serve to disable rules.
     pub(super) sent: u64,
     pub(super) heard: Vec<(u64, u64)>,
-    /// With a disabled rule: the lease's excess length, and the released partitions that are still
-    /// in use.
+    /// The nanoseconds by which `Broken::LeaseStart` extends the lease. `unfinished` is for
+    /// `Broken::Finished`: until which time which released partitions are still in use.
     stretch: u64,
     pub(super) unfinished: (u64, PartitionSet),
 }
@@ -120,12 +121,13 @@ impl<S: Store> World<S> {
         let clock = process.clock(now);
         match event {
             Event::Wake(_, wakes) if wakes == process.wakes => {
-                // Only the reported deadline fires the timer, so that a lost deadline shows.
+                // Call `handle_timeout` only at a deadline that the program has reported. Extra
+                // calls would hide a deadline that it forgets to report.
                 if process.program.poll_timeout().is_some_and(|deadline| deadline <= clock) {
                     process.program.handle_timeout(clock);
                 }
                 if process.done_at.take_if(|done| *done <= now).is_some() {
-                    // The work on each partition may be finished at another time.
+                    // Partitions need not drain together: sometimes only the lower half finishes.
                     let giving = process.machine().giving();
                     let is_all = self.drains_at_once || process.wakes % 2 == 0;
                     let count = if is_all { giving.len() } else { giving.len().div_ceil(2) };

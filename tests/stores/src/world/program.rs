@@ -1,4 +1,5 @@
-//! What a process runs: a whole `Worker`, or a bare `Machine`, which alone takes arbitrary plans.
+//! The state machine that a simulated process runs: a whole `Worker`, or the bare `Machine` inside
+//! it. A `Worker` reads its plan from the store, so only a `Machine` can be given arbitrary plans.
 
 use n_and_i_core::Instant;
 use n_and_i_core::partitions::{Machine, Output, PartitionSet};
@@ -70,7 +71,7 @@ impl Program {
     pub(super) fn drain(&mut self, now: Instant, is_forced: bool) {
         match self {
             Self::Bare(machine, _) => machine.handle_drain(now),
-            // The last worker and a stopping one refuse.
+            // Ignore a refusal, which is normal for the last worker and for one that is stopping.
             Self::Whole(embedder) => _ = embedder.worker.handle_drain(now, is_forced),
         }
     }

@@ -1,7 +1,7 @@
 //! Seeds and random numbers.
 
 /// Returns the seeds to run, and prints each. `SEED=n` selects one, `SCALE=n` multiplies their
-/// number.
+/// number, and `QUICK=1` runs only the last quarter.
 pub fn seeds(count: u64) -> impl Iterator<Item = u64> {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect(name));
     let last = count * number("SCALE").unwrap_or(1);

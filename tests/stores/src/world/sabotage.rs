@@ -1,4 +1,5 @@
-//! Disables one rule at a time.
+//! Disables one rule of the partitions protocol at a time. Each variant of `Broken` describes the
+//! misbehaviour that its rule prevents.
 
 use n_and_i_core::ServerTime;
 use n_and_i_core::partitions::{Answer, PartitionSet, Request, Says, Terms};
@@ -9,9 +10,9 @@ use super::{LENGTH, MICRO, Store, World};
 /// and outputs, never with the worker or the table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Broken {
-    /// A lease counts from when the answer came.
+    /// A lease is timed from the answer's arrival, instead of from when the request was sent.
     LeaseStart,
-    /// A late request counts as the latest.
+    /// The registry takes a delayed or duplicated request for the worker's latest one.
     LatestRequest,
     /// A worker releases partitions before they have drained.
     Finished,
@@ -27,7 +28,7 @@ pub enum Broken {
     SecondAnswer,
     /// A worker does not report its previous assignment.
     Had,
-    /// The registry does not notice that no worker could reach it.
+    /// The registry does not notice an outage in which no worker could reach it.
     CutOff,
     /// A worker releases all of its partitions when some are revoked.
     Need,
@@ -35,7 +36,7 @@ pub enum Broken {
     StandBy,
     /// A worker on other terms takes over at once.
     Refusal,
-    /// The registry does not count fencing tokens.
+    /// Fencing tokens do not rise: every grant has token 1.
     Token,
 }
 
@@ -110,7 +111,7 @@ impl<S: Store> World<S> {
         if self.broken == Some(Broken::Finished) && process.machine().finish_by().is_some() {
             let revoked = process.machine().giving().clone();
             let clock = process.clock(self.now);
-            // A worker announces the holds to end with its outputs.
+            // A `Worker` hands out the revoked holds with its outputs, so poll before ending them.
             process.program.poll(clock);
             process.program.finish(clock, &revoked);
             process.unfinished = (self.now + self.random.below(LENGTH), revoked);

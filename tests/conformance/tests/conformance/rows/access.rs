@@ -1,4 +1,4 @@
-//! Users and what they may do.
+//! Faults of authentication and permissions.
 
 use super::network::{kill_clients, let_it_be_noticed};
 use super::{FRED, FRED_MISCONFIGURED, FRED_WAITS, MISCONFIGURED, locks_out, plain};

@@ -1,4 +1,4 @@
-//! Connections and processes that end, or seem to.
+//! Faults in which a connection or the server's process ends or hangs.
 
 use std::thread;
 use std::time::Duration;
@@ -147,8 +147,8 @@ pub(super) fn kill_clients(site: &mut OneServer) {
     let_it_be_noticed();
 }
 
-/// The clients' ends learn of it by themselves, a moment later. What is sent before that may have
-/// arrived, for all that the client knows.
+/// Gives the clients time to notice that their connections are closed. For a call that is sent
+/// before that, a client cannot tell whether it arrived.
 pub(super) fn let_it_be_noticed() {
     thread::sleep(Duration::from_millis(100));
 }

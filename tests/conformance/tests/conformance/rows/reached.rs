@@ -1,4 +1,5 @@
-//! Ways to reach a server, each with a fault of its connections.
+//! The other ways to connect to a server, such as TLS or a Unix socket, each with a connection
+//! fault.
 
 use super::network::{kill, kill_clients, restart};
 use super::{REFUSED, TLS_INTERVAL, UNHARMED, closes_once, disconnects, nothing, plain};
@@ -37,7 +38,7 @@ pub(super) fn rows() -> Vec<Row<OneServer>> {
             nothing,
             UNHARMED.leases(Leases::MayEnd),
         )),
-        // Last, since they cost so much that what is timed beside them may be late.
+        // The TLS rows come last, because their CPU load could delay tests that run beside them.
         closes_once(
             Row::new(
                 "TLS",
@@ -76,7 +77,7 @@ fn over_tls() -> OneServer {
 }
 
 fn on_a_socket() -> OneServer {
-    // The server is started in its own directory, which is what the name is relative to.
+    // The socket's name is relative to the server's working directory.
     let mut site = OneServer::new(&["--unixsocket", "redis.sock"]);
     let path = site.server.directory().join("redis.sock");
     site.endpoint = Endpoint { address: Address::Unix(path), ..site.endpoint };

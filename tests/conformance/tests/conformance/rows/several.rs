@@ -1,4 +1,4 @@
-//! Clusters, and primaries that sentinels watch.
+//! Faults of a Redis Cluster, and of a primary that sentinels monitor.
 
 use super::network::let_it_be_noticed;
 use super::{REFUSED, UNANSWERED, kept};
@@ -6,7 +6,8 @@ use crate::row::{Class, Expected, Leases, Row};
 use crate::several::{Cluster, Watched};
 use crate::subject::Client;
 
-/// It was closed, or there was nobody to send it to.
+/// The node is gone. The client may know that it could not send the call, or only that the
+/// connection was closed.
 const CLOSED_THERE: Expected = REFUSED.outcomes(&[(Class::NotExecuted, 0), (Class::Unknown, 0)]);
 
 const FRED: &[Client] = &[Client::FredCluster];

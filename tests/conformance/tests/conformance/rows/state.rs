@@ -1,4 +1,4 @@
-//! Servers that run and refuse.
+//! Faults in which the server is running, but its state makes it refuse commands.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub(super) fn rows() -> Vec<Row<OneServer>> {
             |site| {
                 site.admin::<String>(&["SCRIPT", "FLUSH"]);
                 site.meanwhile(Duration::from_millis(3), |port| {
-                    // Tried again at once if it fails.
+                    // Ignore a failure, because this runs again in a moment.
                     let flush = |mut server| redis::cmd("SCRIPT").arg("FLUSH").exec(&mut server);
                     drop(admin(port).and_then(flush));
                 });
@@ -60,7 +60,7 @@ pub(super) fn rows() -> Vec<Row<OneServer>> {
             occupy,
             |site| {
                 let script = site.background.take().expect("a script that runs");
-                // An error if it has ended.
+                // `SCRIPT KILL` fails if the script has already ended, which is fine.
                 script.end(|| drop(site.try_admin::<String>(&["SCRIPT", "KILL"])));
             },
             REFUSED,
@@ -99,7 +99,8 @@ pub(super) fn rows() -> Vec<Row<OneServer>> {
             "the next intervals' counters, or the key of a partitioned group, are lists; deleted",
             plain,
             |site| {
-                // In one step, or a worker would write the key between them.
+                // Replace the key atomically, or a worker could recreate it between the two
+                // commands.
                 let replace = "redis.call('DEL', KEYS[1]) return redis.call('RPUSH', KEYS[1], 'x')";
                 for key in next_keys(site) {
                     site.admin::<u64>(&["EVAL", replace, "1", &key]);
@@ -125,7 +126,8 @@ fn next_keys(site: &mut OneServer) -> Vec<String> {
     (present..present + 40).map(|n| scripts::counter_key(&site.group, n)).collect()
 }
 
-/// Commands in the file. The server answers after every 1024 of them.
+/// The number of commands in the append-only file that keeps the server loading. While it loads,
+/// the server answers clients after every 1024 commands.
 const COMMANDS: usize = 50_000;
 
 fn load(site: &mut OneServer) {
@@ -149,7 +151,7 @@ fn occupy(site: &mut OneServer) {
     site.meanwhile(Duration::from_millis(1), |port| {
         let mut script = redis::cmd("EVAL");
         script.arg("while true do end").arg(0);
-        // Ends with an error when it is killed.
+        // The script runs until `SCRIPT KILL` ends it with an error.
         drop(admin(port).and_then(|mut server| {
             server.set_read_timeout(None)?;
             script.exec(&mut server)
