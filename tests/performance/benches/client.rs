@@ -1,5 +1,5 @@
-//! What a worker costs the process that it is in, beside a task that only sends an `INCR` in each
-//! interval.
+//! Measures a worker's memory and CPU time in its own process. The baseline is a task that only
+//! sends an `INCR` in each interval.
 //!
 //! `cargo bench -p n-and-i-performance --bench client` takes about four minutes. Each row is
 //! measured in a process of its own, with one thread and one connection. The memory of 100 workers
@@ -93,13 +93,15 @@ async fn workers<R: Registry + Clone>(size: u32, interval: Duration, registry: R
     let mut peers = Vec::new();
     for _ in 0..size {
         peers.push(n_and_i_tokio::discover(registry.clone(), config.clone()).expect("a runtime"));
-        // Or all would wait for their first answers at once, each with a buffer.
+        // Without yielding, all workers would wait for their first replies at once, and their
+        // buffers would inflate the memory figure.
         tokio::task::yield_now().await;
     }
     peers
 }
 
-/// The timers are spread over the interval, as those of workers are.
+/// Spawns the baseline tasks, which call `increment` once per interval. Their timers are spread
+/// over the interval, like those of workers.
 fn tasks<F>(
     size: u32,
     interval: Duration,

@@ -1,12 +1,13 @@
-//! What each event costs a group of ten workers, in seconds of the whole group's work that are
-//! lost.
+//! Measures how much work a group of ten workers loses in each event, in seconds of an equivalent
+//! pause of the whole group.
 //!
 //! `cargo bench -p n-and-i-performance --bench events` takes about six minutes. The workers are
-//! processes of their own, and share 256 tasks, in three groups: by pairs, by partition count and
-//! by load. All meet the same events. All runs five times as fast as with an interval of 5 seconds,
-//! and the figures are scaled to that. Only the work on a task, which takes 50 ms, and the start of
-//! a process take as long as ever. So on a busy machine Redis is away for longer than it should be:
-//! from 7.5 seconds on, leases end.
+//! separate processes that share 256 tasks. Three groups go through the same events: one shares by
+//! pairs, one by partition count, and one by load.
+//!
+//! The interval is 1 second, and all figures are scaled to an interval of 5 seconds. The work on a
+//! task (50 ms) and the start of a process cannot be sped up. So on a busy machine a restart of
+//! Redis takes longer than intended, and from a scaled 7.5 seconds on, leases expire.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
@@ -22,7 +23,7 @@ use n_and_i_tokio::{discover, shutdown_signal};
 use rustix::process::Signal;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// What the figures are scaled to.
+/// The interval to which the figures are scaled.
 const SCALED_TO: Duration = Duration::from_secs(5);
 const WORK: Duration = Duration::from_millis(50);
 const WORKERS: usize = 10;
@@ -31,7 +32,7 @@ const ROUNDS: u32 = 3;
 
 struct Event {
     name: &'static str,
-    /// The most that it may cost with partitions.
+    /// The most work that a partitioned group may lose in this event, in seconds.
     limit: f64,
     happen: fn(&mut Scene),
 }
@@ -40,7 +41,7 @@ const fn event(name: &'static str, limit: f64, happen: fn(&mut Scene)) -> Event 
     Event { name, limit, happen }
 }
 
-/// After all of them, there are as many workers as before.
+/// One round of events. It leaves the group with as many workers as before.
 const EVENTS: [Event; 12] = [
     event("nothing", 0.0, |_| {}),
     event("Redis is silent for 6 s", 0.1, |scene| {
@@ -60,7 +61,8 @@ const EVENTS: [Event; 12] = [
         scene.server.restart();
     }),
     event("Redis fails over after 6 s, and the last second is lost", 0.1, |scene| {
-        // The server that comes back has another id, and knows what a replica would know.
+        // Imitate a promoted replica: the server restarts with another id, from slightly older
+        // data.
         let replica = tempfile::tempdir().expect("a temporary directory");
         copy(&scene.data(), replica.path());
         pause(1);
@@ -117,7 +119,7 @@ fn main() {
         }
     }
 
-    // Work that is begun in the last window ends after it.
+    // Let the jobs that began in the last measurement window finish.
     pause(5);
     println!("| | took up to | pairs | partitions | limit | by load, at most 0.05 more |");
     println!("|---|---|---|---|---|---|");
@@ -148,7 +150,7 @@ fn main() {
     );
 }
 
-/// So many seconds at an interval of 5 s.
+/// Sleeps for the equivalent of `seconds` at an interval of 5 s.
 fn pause(seconds: u32) {
     thread::sleep(INTERVAL.mul_f64(f64::from(seconds) / SCALED_TO.as_secs_f64()));
 }
@@ -172,7 +174,7 @@ struct Scene {
 #[derive(Default)]
 struct Group {
     sharing: &'static str,
-    /// The oldest first.
+    /// The running workers, oldest first.
     present: VecDeque<Process>,
     gone: Vec<Process>,
 }
@@ -190,7 +192,7 @@ impl Scene {
         }
     }
 
-    /// The oldest worker gets this signal.
+    /// Sends this signal to the oldest worker of each group.
     fn end(&mut self, signal: Signal) {
         for group in &mut self.groups {
             let worker = group.present.pop_front().expect("there are some");
@@ -206,9 +208,9 @@ impl Scene {
     }
 }
 
-/// From, until.
+/// The start and end of a measurement, in nanoseconds.
 type Window = (u64, u64);
-/// From, until, and the worker.
+/// The start and end of a job in nanoseconds, and the index of its worker.
 type Job = (u64, u64, usize);
 
 impl Group {
@@ -219,7 +221,7 @@ impl Group {
         })
     }
 
-    /// Of each task, in the order of time. Panics if one had two owners.
+    /// Returns the jobs of each task, sorted by time. Panics if a task had two owners at once.
     fn work(&self) -> Vec<Vec<Job>> {
         let mut work = vec![Vec::new(); usize::try_from(TASKS).expect("not negative")];
         for (worker, lines) in self.processes().enumerate() {
@@ -238,8 +240,8 @@ impl Group {
         work
     }
 
-    /// How long the workers that started in these windows had no task after they stood by for one
-    /// and a half intervals, in seconds.
+    /// Returns, for each worker that started in these windows, the seconds from the end of its
+    /// standby period (one and a half intervals) until its first job.
     fn delays(&self, windows: &[Window]) -> Vec<f64> {
         let standby = 3 * u64::try_from(INTERVAL.as_nanos()).expect("it is short") / 2;
         let first = self.processes().filter_map(|lines| {
@@ -255,7 +257,8 @@ fn scaled(nanos: u64) -> f64 {
     Duration::from_nanos(nanos).as_secs_f64() * SCALED_TO.div_duration_f64(INTERVAL)
 }
 
-/// For how long no worker worked on a task, on average over all tasks, in seconds.
+/// Returns how long a task went without a worker in the window, in seconds, averaged over all
+/// tasks.
 fn lost(work: &[Vec<Job>], (from, until): Window) -> f64 {
     let mut idle = 0;
     for jobs in work {
@@ -275,8 +278,8 @@ fn moves(work: &[Vec<Job>], (from, until): Window) -> usize {
     successive.filter(|two| two[0].2 != two[1].2 && (from..until).contains(&two[1].0)).count()
 }
 
-/// A worker. It prints when it started, and then for each job from when to when it took, and the
-/// tasks.
+/// Runs a worker process. It prints its start time, and then a line for each job with its start,
+/// its end and its tasks.
 async fn run(url: &str, sharing: &str) {
     let client = redis::Client::open(url).expect("a well-formed address");
     let registry = RedisRegistry::from_client(client);

@@ -1,5 +1,5 @@
-//! What asking a lease or looking up an owner costs, and how late a consumer learns that its lease
-//! is over.
+//! Measures the cost of checking a lease and of looking up an owner, and how late a consumer learns
+//! that its lease has expired.
 //!
 //! `cargo bench -p n-and-i-performance --bench latency` takes about a minute.
 
@@ -58,7 +58,8 @@ fn owner_of(bencher: Bencher<'_, '_>, kind: &str) {
     });
 }
 
-/// In each round the group settles, the server stops answering, and every lease runs out.
+/// Measures how late consumers learn of an expiry. In each round the group settles, the server
+/// stops answering, and every lease expires.
 fn ends() {
     let server = RedisServer::start();
     let registry = RedisRegistry::from_client(server.client());

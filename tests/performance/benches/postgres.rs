@@ -1,8 +1,8 @@
-//! What requests cost PostgreSQL, beside an `UPDATE` of one row.
+//! Measures what requests cost PostgreSQL, compared with an `UPDATE` of one row.
 //!
-//! `cargo bench -p n-and-i-performance --bench postgres` takes about five minutes. With `--
-//! requests`, `-- workers` or `-- growth` it measures only that. `HOURS=168` lets a group of 100
-//! workers ask as often as in a week, instead of as in an hour.
+//! `cargo bench -p n-and-i-performance --bench postgres` takes about five minutes. With
+//! `-- requests`, `-- workers` or `-- growth` it measures only that part. With `HOURS=168`, the
+//! growth part sends a week's requests of 100 workers, instead of an hour's.
 
 use std::env;
 use std::fs;
@@ -38,7 +38,7 @@ async fn main() {
     }
 }
 
-/// Single requests, one after the other and eight at a time.
+/// Measures the cost of single requests, sent one at a time and eight at a time.
 async fn requests(server: &PostgresServer, pool: &PgPool, registry: &PostgresRegistry) {
     create_plain(pool, 8).await;
     // Groups idle while others are measured. A long interval keeps that from counting as an outage.
@@ -106,7 +106,8 @@ async fn measure<F: Future<Output = ()>>(
     micros
 }
 
-/// Whole groups at their usual pace, and as many plain updates.
+/// Measures the server's CPU use for whole groups at their normal pace, and for plain updates at
+/// the same rate.
 async fn workers(server: &PostgresServer, pool: &PgPool, registry: &PostgresRegistry) {
     create_plain(pool, 1_000).await;
     println!("| workers | settled after | of a core | as many updates |\n|---|---|---|---|");
@@ -129,7 +130,7 @@ async fn workers(server: &PostgresServer, pool: &PgPool, registry: &PostgresRegi
         for row in 0..count {
             let pool = pool.clone();
             updates.spawn(async move {
-                // As often as a worker asks, on average.
+                // This is a worker's average request rate.
                 let mut turns = tokio::time::interval(INTERVAL * 4 / 17);
                 loop {
                     turns.tick().await;
@@ -143,14 +144,14 @@ async fn workers(server: &PostgresServer, pool: &PgPool, registry: &PostgresRegi
     }
 }
 
-/// The share of a core that the server takes.
+/// Returns the fraction of a core that the server uses over the next six intervals.
 async fn share(server: &PostgresServer) -> f64 {
     let (before, start) = (used(server), Instant::now());
     sleep(6 * INTERVAL).await;
     (used(server) - before) / start.elapsed().as_secs_f64()
 }
 
-/// A table to compare with.
+/// Creates the table for the baseline updates.
 async fn create_plain(pool: &PgPool, rows: i32) {
     let create = format!(
         "DROP TABLE IF EXISTS plain;
@@ -165,7 +166,8 @@ async fn update(executor: impl PgExecutor<'_>, row: i32) {
     sqlx::raw_sql(AssertSqlSafe(sql)).execute(executor).await.expect("an update");
 }
 
-/// A group that asks as often as in hours, with a worker replaced after every thousand requests.
+/// Measures the growth of tables and indexes over `HOURS` hours' worth of requests. A worker is
+/// replaced after every thousand requests.
 async fn growth(pool: &PgPool, registry: &PostgresRegistry) {
     let hours: u32 = env::var("HOURS").map_or(1, |hours| hours.parse().expect("HOURS is a number"));
     let mut crowd = Crowd::new(registry, "growth", 100, INTERVAL).await;
@@ -201,7 +203,7 @@ fn used(server: &PostgresServer) -> f64 {
             fields.iter().filter_map(|field| field.parse::<f64>().ok()).sum::<f64>()
         };
         if start.split_whitespace().next()? == root {
-            // With those that have ended.
+            // For the main process, include the time of its children that have exited.
             return Some(sum(&fields[11..15]));
         }
         (fields[1] == root).then(|| sum(&fields[11..13]))
@@ -209,7 +211,7 @@ fn used(server: &PostgresServer) -> f64 {
     ticks.sum::<f64>() / 100.0
 }
 
-/// Workers of one group without clocks: each asks when it is told to.
+/// The workers of one group, without timers: each sends a request only when the benchmark says so.
 struct Crowd {
     registry: PostgresRegistry,
     group: Group,
@@ -230,14 +232,16 @@ impl Crowd {
         let mut crowd = Self { registry: registry.clone(), group, workers, answers: 0 };
         for round in 0..6 {
             for worker in 0..crowd.workers.len() {
-                // The partitions are free once an answer is over.
+                // From the second round on, advance the expiry watermark. A new group grants no
+                // partition before that.
                 crowd.ask(worker, |request| request.over = request.over.max(round.min(1))).await;
             }
         }
         crowd
     }
 
-    /// Groups of some workers each, which are still one group for the registry.
+    /// Splits the workers into `parts` crowds that can send concurrently. They remain one group in
+    /// the registry.
     fn split(&mut self, parts: usize) -> Vec<Self> {
         let size = self.workers.len().div_ceil(parts);
         let mut shares = Vec::new();
@@ -251,12 +255,12 @@ impl Crowd {
     }
 
     async fn renew(&mut self, worker: usize) {
-        // In two intervals, a hundred workers get so many.
+        // The expiry watermark trails by 800 answers, which a hundred workers get in two intervals.
         let over = self.answers.saturating_sub(800);
         self.ask(worker, |request| request.over = request.over.max(over)).await;
     }
 
-    /// The worker leaves, and another one comes.
+    /// Lets the worker leave gracefully, and a new one join in its place.
     async fn replace(&mut self, worker: usize) {
         let has = self.workers[worker].1.clone();
         self.ask(worker, |request| (request.says, request.returns) = (Says::Leaves, has)).await;

@@ -100,9 +100,10 @@ let median = waits[count / 2];
 struct Group {
     url: String,
     sharing: &'static str,
-    /// Has a file for each process that takes requests, named as its address.
+    /// Holds one file for each process that takes requests. The file's name is the process's
+    /// address.
     directory: TempDir,
-    /// The oldest first.
+    /// The running workers, oldest first.
     present: VecDeque<Process>,
     gone: Vec<Process>,
 }

@@ -1,4 +1,4 @@
-//! What the benchmarks in `benches` share. There is one for each part of
+//! Code that the benchmarks in `benches` share. There is one benchmark for each part of
 //! `docs/reference/performance.md`.
 #![allow(clippy::missing_panics_doc, reason = "a benchmark wants to fail")]
 
@@ -7,8 +7,8 @@ use n_and_i::scripts::{Call, parse_lease};
 use n_and_i::{Group, WorkerId};
 use redis::{Cmd, Connection};
 
-/// The requests of workers that share by partitions, without a clock and a driver: each is made
-/// when you say so.
+/// Builds the lease requests of a partitioned group's workers. There is no clock and no driver: the
+/// caller decides when each request is made.
 #[derive(Debug)]
 pub struct Requests {
     group: Group,
@@ -23,13 +23,13 @@ struct Worker {
 }
 
 impl Requests {
-    /// So many workers that have joined. Each has as many partitions as it should.
+    /// Returns a group of `workers` members, each with its fair share of the partitions.
     pub fn of(group: &Group, workers: usize, connection: &mut Connection) -> Self {
         Self::claiming(group, workers, connection, |_| PartitionSet::new())
     }
 
-    /// So many workers that have joined after the server has lost its data, and claimed what they
-    /// had.
+    /// Returns a group whose workers have rejoined after a data loss. Each has claimed the
+    /// partitions that `had` returns for it.
     pub fn claiming(
         group: &Group,
         workers: usize,
@@ -41,8 +41,8 @@ impl Requests {
             let request = Request::new(WorkerId::from_u128((number as u128) << 64), Says::Stays);
             requests.workers.push(Worker { latest: request, has: PartitionSet::new() });
         }
-        // The first hears of the era. All join before the partitions are free, so that none is
-        // moved.
+        // The first request learns the era (the group's epoch). All workers then join before the
+        // expiry watermark frees the partitions, so that no partition has to move.
         requests.ask(0, connection, |_| {});
         let era = requests.workers[0].latest.era;
         for over in 0..2 {
@@ -72,17 +72,17 @@ impl Requests {
         self.workers.len()
     }
 
-    /// What this worker has.
+    /// Returns the partitions that are assigned to this worker.
     pub fn has(&self, worker: usize) -> &PartitionSet {
         &self.workers[worker].has
     }
 
-    /// The next request of this worker, by which it only renews its lease.
+    /// Returns the command for this worker's next request, a plain renewal.
     pub fn renew(&mut self, worker: usize) -> Cmd {
         self.make(worker, |_| {})
     }
 
-    /// Makes the next request of this worker, with a change.
+    /// Sends this worker's next request after `change` has modified it, and applies the answer.
     pub fn ask(
         &mut self,
         worker: usize,
@@ -124,7 +124,7 @@ impl Requests {
     }
 }
 
-/// Runs the commands, so many at a time.
+/// Runs the commands in pipelines of `at_a_time`, and returns their replies.
 pub fn run_in_batches_of(
     at_a_time: usize,
     commands: &[Cmd],

@@ -1,5 +1,5 @@
-//! What groups that share by partitions may cost Redis, as far as that does not depend on the
-//! machine.
+//! Asserts limits on what a partitioned group costs Redis, in figures that do not depend on the
+//! machine's speed, such as memory and command counts.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ const WORKERS: usize = 10_000;
 fn the_largest_group_is_small_and_renews_by_three_commands() {
     let server = RedisServer::start();
     let mut connection = server.client().get_connection().unwrap();
-    // So long that every worker asks in time, however slow the machine is.
+    // The interval is so long that no lease expires, however slow the machine is.
     let config = Config::new("largest", Duration::from_hours(1)).unwrap();
     let config = config.with_partitions(Config::MAX_PARTITIONS).unwrap();
     let group = config.with_worker_name("feed-reader-6d5f8c9b4-x7k2p/1").unwrap().group().clone();

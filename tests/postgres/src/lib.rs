@@ -1,1 +1,1 @@
-//! Tests only: see `tests/`.
+//! An empty library: the tests are in `tests/`.

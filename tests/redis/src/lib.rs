@@ -1,1 +1,1 @@
-//! Tests only: see `tests/`. The programs in `src/bin` are what some of them run.
+//! An empty library: the tests are in `tests/`. Some of them run the programs in `src/bin`.

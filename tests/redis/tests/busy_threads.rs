@@ -1,4 +1,5 @@
-//! A computer that is busy with something else. By itself, as it would disturb other tests.
+//! Tests the registry while other threads saturate the CPU. This is a test binary of its own,
+//! because the load would disturb other tests.
 
 use std::time::Duration;
 
@@ -6,7 +7,7 @@ use n_and_i::{Config, RegistrationError, Registry, Request, Stamp};
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{FaultProxy, RedisServer};
 
-/// A thread may be stopped between sending a request and looking for its answer.
+/// Under load, a thread can be preempted between sending a request and polling for its reply.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_lost_reply_is_never_taken_for_a_request_that_was_not_sent() {
     let server = RedisServer::start();
@@ -16,7 +17,7 @@ async fn a_lost_reply_is_never_taken_for_a_request_that_was_not_sent() {
     let config = Config::new("busy", Duration::from_secs(600)).unwrap();
     let register = || registry.register(Request::new(config.group(), Stamp::from_u128(1), None));
     for _ in 0..4 {
-        // Ends with the program, which has no other test.
+        // The thread spins until the process exits. No other test shares this process.
         std::thread::spawn(|| {
             loop {
                 std::hint::spin_loop();

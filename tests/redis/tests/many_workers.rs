@@ -10,9 +10,9 @@ use n_and_i_test_support::{
     Group, RedisServer, Sharing, eventually_async, retry_after_stall_async,
 };
 
-/// Two milliseconds for each worker make an interval, but not less than four seconds.
+/// The shortest interval, in milliseconds. Larger groups get two milliseconds per worker.
 const SHORTEST: usize = 4_000;
-/// No more memory of the server than this is taken for a worker, in bytes.
+/// The most server memory that one worker may use, in bytes.
 const BYTES_PER_WORKER: usize = 600;
 
 fn workers() -> usize {
@@ -34,7 +34,7 @@ fn joined<S: Sharing>(server: &RedisServer, config: &Config<S>) -> Group<S> {
     group
 }
 
-/// All workers registered through one connection, and no task had two owners.
+/// Asserts that all workers registered through one connection, and that no task had two owners.
 fn check<S: Sharing>(server: &RedisServer, group: &Group<S>) {
     group.check();
     let clients: String = server.command(&["CLIENT", "LIST", "TYPE", "NORMAL"]);
@@ -43,8 +43,8 @@ fn check<S: Sharing>(server: &RedisServer, group: &Group<S>) {
     assert!(server.calls("evalsha") >= 3 * workers() as u64);
 }
 
-/// Not all own at a time: on a busy computer neighbours, two milliseconds apart, change places,
-/// which costs both their leases.
+/// Requires only half of the workers to have owned a pair. Their turns are two milliseconds apart,
+/// so on a busy machine neighbours swap indices, which costs both their leases.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn workers_with_pairs_are_counted_once_and_come_to_own() {
     let server = RedisServer::start();
@@ -83,7 +83,7 @@ async fn workers_of_a_partitioned_group_all_own_and_keep_what_they_own() {
     println!("{} workers own after {:?}, {config:?}", leases.len(), start.elapsed());
 
     let (began, busy) = (Instant::now(), used(&server));
-    // An interval in which nobody is told anything: the leases are the same.
+    // Measure one interval of the stable group, in which no lease should change.
     tokio::time::sleep(config.group().interval()).await;
     let share = (used(&server) - busy) / began.elapsed().as_secs_f64();
     let bytes: usize = server.command(&["MEMORY", "USAGE", "{many}:guard", "SAMPLES", "0"]);
@@ -91,18 +91,18 @@ async fn workers_of_a_partitioned_group_all_own_and_keep_what_they_own() {
     assert!(bytes <= BYTES_PER_WORKER * workers(), "{bytes} bytes");
     let kept = leases.iter().filter(|lease| lease.is_live()).count();
     println!("{kept} leases were kept throughout");
-    // A machine that stands still for a while makes some late.
+    // A stall of the machine can delay some renewals, so require only half of the leases.
     assert!(kept >= workers() / 2, "only {kept} leases were kept");
     check(&server, &group);
 }
 
-/// Workers that start at once leave those alone that have tasks, and Redis has time for others.
+/// A thousand workers that start at once must not interrupt the members, nor saturate Redis.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_crowd_that_starts_takes_no_lease_away() {
     let first_interval = Duration::from_secs(10);
     retry_after_stall_async("nobody loses a lease to a crowd", first_interval, async |interval| {
         let server = RedisServer::start();
-        // With a gap that leaves a busy machine time.
+        // The wide gap tolerates delays on a busy machine.
         let config = Config::new("crowd", interval).unwrap().with_gap(0.4).unwrap();
         let config = config.with_partitions(2_048).unwrap();
         let registry = RedisRegistry::from_client(server.client());

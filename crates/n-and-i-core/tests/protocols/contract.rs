@@ -1,5 +1,5 @@
-//! What holds for every sequence of inputs, however odd: property tests of the contract between
-//! the machine and its embedder.
+//! Property tests of the contract between the pairs machine and its embedder, the event loop that
+//! drives it. The contract must hold for every sequence of inputs, however odd.
 //!
 //! A test that fails shows its seed and the smallest sequence of inputs that fails.
 //! `PROPTEST_RNG_SEED=<seed>` repeats the run exactly, `PROPTEST_CASES=<number>` runs longer.
@@ -79,8 +79,8 @@ proptest! {
         }
     }
 
-    /// Silence, and one late wake-up: what happens is what would have happened at the deadlines,
-    /// except that fewer registrations were tried.
+    /// When no reply comes, one late wake-up has the same effect as a wake-up at each deadline,
+    /// except that fewer registrations are attempted.
     #[test]
     fn no_deadline_is_missed_by_sleeping_through_it(
         timing in any_timing(),
@@ -107,8 +107,8 @@ proptest! {
         );
     }
 
-    /// An answer that is the first thing an embedder sees after a deadline finds the machine
-    /// as if the deadline had been handled before.
+    /// If an answer arrives after a deadline that was not handled yet, the machine behaves as if it
+    /// had handled the deadline first.
     #[test]
     fn an_answer_does_not_overtake_a_deadline(
         timing in any_timing(),
@@ -135,7 +135,8 @@ proptest! {
         prop_assert_eq!(after.poll_timeout(), before.poll_timeout());
     }
 
-    /// With a server's clock that runs as the worker's does: rules 4, 6 and 7 by server time.
+    /// Checks rules 4, 6 and 7 of `docs/internals/pairs-protocol.md` in server time, with a server
+    /// clock that runs exactly like the worker's.
     #[test]
     fn by_server_time_no_registration_is_early_and_no_request_outlives_its_attempt(
         timing in any_timing(),
@@ -193,7 +194,8 @@ proptest! {
     }
 }
 
-/// Readings must not decrease; one that does is taken for the time of the request.
+/// The embedder's clock must not go back. If it does, the machine treats the reply as if it had
+/// arrived when the request was sent.
 #[test]
 fn a_reply_cannot_be_older_than_its_request() {
     let timing = Timing::new(Duration::from_secs(1), Timing::DEFAULT_GAP).expect("in bounds");

@@ -1,6 +1,6 @@
-//! Random groups that share by partitions, in which everything goes wrong: no partition ever has
-//! two owners, and all have one when the faults are over. `SEED=n` repeats a run, `SCALE=n` makes
-//! so many times as many, and `QUICK=1` a quarter.
+//! Tests of the partitions protocol. This file runs random groups under every kind of fault: no
+//! partition may ever have two owners, and each must have one when the faults are over. `SEED=n`
+//! repeats a run, `SCALE=n` multiplies the number of runs, and `QUICK=1` runs a quarter of them.
 
 mod answers;
 mod balancing;
@@ -25,7 +25,8 @@ type Subject = Option<n_and_i_core::partitions::Table>;
 
 n_and_i_store_tests::store_tests!(Subject);
 
-/// Runs groups under these faults, then without.
+/// Runs random groups under faults, and checks that they recover. `is_sure` says whether the
+/// registry detects data loss.
 fn survives(is_sure: bool) {
     let mut requests = 0;
     for seed in seeds(120) {
@@ -65,7 +66,7 @@ fn nor_if_workers_start_on_different_terms() {
     seeds(60).for_each(|seed| World::<Subject>::mix_terms(seed, 400));
 }
 
-/// Seconds at an interval of five, as the documentation has them.
+/// The outages are in seconds at an interval of 5 s, the unit that the documentation uses.
 #[test]
 fn a_registry_that_is_gone_for_a_while_costs_nothing() {
     for seconds in [1, 3, 6] {

@@ -1,4 +1,5 @@
-//! The rules of the protocol, a module for each: replies and times in, outputs out.
+//! Tests of the pairs protocol, with a module for each rule. Each test feeds replies and times to
+//! the machine, and checks its outputs.
 //!
 //! The rules are stated and argued for in `docs/internals/pairs-protocol.md`. The worker under test
 //! and the way in which these tests speak of time are described in `support.rs`.

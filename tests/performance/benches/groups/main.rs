@@ -1,4 +1,5 @@
-//! How large a group can be for every worker to own, by interval and delay, in the simulator.
+//! Finds, in the simulator, the largest group that keeps its tasks owned, for each interval and
+//! network delay.
 //!
 //! `cargo bench -p n-and-i-performance --bench groups` takes up to an hour, most of it for
 //! partitions. It also draws `docs/images/group-size.svg`.
@@ -27,9 +28,9 @@ struct Cell {
     sharing: &'static str,
     interval: Duration,
     delay: Duration,
-    /// At least 99 % of the tasks have an owner, on average.
+    /// The largest group in which at least 99 % of the tasks have an owner, on average.
     mostly: u16,
-    /// All have, at every moment.
+    /// The largest group in which every task has an owner at every moment.
     always: u16,
 }
 
@@ -41,7 +42,7 @@ fn main() {
         for interval in INTERVALS {
             for delay in DELAYS {
                 let largest = |enough| largest(sharing, interval, delay, enough);
-                // Sums of shares are not exact.
+                // Allow for rounding errors in the sum of the shares.
                 let always = largest(|outcome| outcome.served_min > 1.0 - 1e-9);
                 let mostly = match always {
                     LARGEST => LARGEST,
@@ -56,8 +57,8 @@ fn main() {
     plot::draw(path, &cells).expect("the file can be written");
 }
 
-/// The largest group for which that is enough, to some 2 %: the size is doubled, and what lies
-/// between is halved.
+/// Returns the largest group size whose outcome satisfies `enough`, to within about 2 %. Doubles
+/// the size until that fails, and then bisects.
 fn largest(
     sharing: &str,
     interval: Duration,

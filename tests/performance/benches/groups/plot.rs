@@ -1,4 +1,4 @@
-//! The largest groups as a picture: both axes logarithmic.
+//! Plots the largest group sizes, with both axes logarithmic.
 
 use plotters::prelude::*;
 

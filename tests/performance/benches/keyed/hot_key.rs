@@ -61,7 +61,7 @@ pub(crate) async fn run() {
     let server = PostgresServer::start_with(&["fsync=on", "min_wal_size=256MB"]);
     let url = server.url("postgres");
     let [leases, small, large] = [2, SMALL_POOL, CLIENTS].map(|connections| {
-        // The test would cost each statement a further round trip.
+        // The pool's connection check would cost each statement another round trip.
         let options = PgPoolOptions::new().max_connections(connections).test_before_acquire(false);
         options.connect_lazy(&url).expect("a valid URL")
     });
@@ -117,7 +117,7 @@ async fn compare(counters: &KeyedState<Counters>, small: &PgPool, large: &PgPool
     let (stored, saves): (i64, i64) = load.await.expect("a row");
     assert_eq!(stored, i64::from(acknowledged), "each acknowledged update is stored once");
 
-    // The first round opens the connections.
+    // Discard the first round, which opens the connections.
     let rounds = &rounds[1..];
     let sides = [
         "`KeyedState::update`".to_owned(),

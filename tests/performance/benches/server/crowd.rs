@@ -1,4 +1,4 @@
-//! A thousand workers that start at once, and what others notice of it.
+//! Starts a thousand workers at once, and measures the effect on other clients of Redis.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -15,12 +15,12 @@ const PARTITIONS: i32 = 4_096;
 const INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) fn measure() {
-    // In a group that begins, the partitions are without an owner for a little more than two
-    // intervals.
+    // A new group gets a higher limit, because its partitions have no owner for a little more than
+    // two intervals.
     for (present, limit) in [(10, 2.0), (0, 2.6)] {
         let server = RedisServer::start();
         let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-        // How many partitions each has.
+        // The number of partitions that each worker owns.
         let shares: Arc<Vec<AtomicUsize>> = Arc::new((0..WORKERS).map(|_| 0.into()).collect());
         let start = |workers: Range<usize>| {
             let registry = RedisRegistry::from_client(server.client());

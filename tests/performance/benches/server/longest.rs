@@ -1,4 +1,4 @@
-//! The requests that take the script longest.
+//! Measures the requests for which the lease script runs longest.
 
 use std::time::Duration;
 
@@ -8,7 +8,8 @@ use n_and_i_performance::{Requests, load, run_in_batches_of};
 use n_and_i_test_support::RedisServer;
 use redis::Connection;
 
-/// Others use the machine too. So each request counts as long as it took when it took least.
+/// How often each scenario runs. Each request counts with its shortest time, to filter out other
+/// load on the machine.
 const TIMES: usize = 5;
 
 type Scene = fn(&Group, &mut Connection);
@@ -66,15 +67,15 @@ pub(crate) fn measure() {
     }
 }
 
-/// So many workers, and no partition is beside another of its worker. After hundreds of changes,
-/// many are like that.
+/// Returns a group with the most fragmented assignments: no worker owns two adjacent partitions.
+/// Hundreds of membership changes fragment a real group in a similar way.
 fn scattered(group: &Group, workers: usize, connection: &mut Connection) -> Requests {
     Requests::claiming(group, workers, connection, |worker| {
         (0..=u16::MAX).filter(|partition| usize::from(*partition) % workers == worker).collect()
     })
 }
 
-/// One in so many workers asks no more, and all leases that it had are over.
+/// Crashes one in `every` workers, and lets the survivors evict them and take their partitions.
 fn lose(mut requests: Requests, every: usize, connection: &mut Connection) {
     let all = requests.workers();
     let left = || (0..all).filter(|worker| worker % every != 5);
@@ -83,7 +84,7 @@ fn lose(mut requests: Requests, every: usize, connection: &mut Connection) {
     let renewals: Vec<_> = left().map(|worker| requests.renew(worker)).collect();
     run_in_batches_of(100, &renewals, connection);
     redis::cmd("SLOWLOG").arg("RESET").exec(connection).expect("it is done");
-    // After fifty requests, all workers were looked at.
+    // The eviction sweep has checked all workers after fifty requests, so 200 are enough.
     let successors = || left().rev().take(200);
     let count = |requests: &Requests| -> u32 {
         successors().map(|successor| requests.has(successor).len()).sum()

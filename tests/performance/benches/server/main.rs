@@ -1,4 +1,4 @@
-//! What requests cost Redis, beside an `INCR`.
+//! Measures what requests cost Redis, compared with an `INCR`.
 //!
 //! `cargo bench -p n-and-i-performance --bench server` takes about seven minutes. With
 //! `-- renewals`, `-- released`, `-- longest`, `-- crowd` or `-- rollout` it measures only that.

@@ -1,4 +1,4 @@
-//! The usual requests.
+//! Measures the server's cost of routine requests: lease renewals and registrations.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -30,9 +30,10 @@ pub(crate) fn measure() {
         });
         leases.push(groups.collect::<Vec<_>>());
     }
-    // The least that each took, since others use the machine too.
+    // Keep the lowest cost of each kind of request, to filter out other load on the machine.
     let mut least: BTreeMap<(usize, String), [f64; 3]> = BTreeMap::new();
-    // Workers that are counted register once in each interval. The groups settle in the first two.
+    // Each round is one interval, in which every worker registers once. The first two rounds let
+    // the groups settle, and are not measured.
     for round in 0..2 + ROUNDS {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock that is set");
         let length = INTERVAL.as_secs_f64();
@@ -55,7 +56,8 @@ pub(crate) fn measure() {
         for ((size, count), leases) in GROUPS.into_iter().zip(&mut leases) {
             for sharing in ["pairs", "partitions"] {
                 if sharing == "pairs" && size > 10 {
-                    // Each only counts.
+                    // With pairs, a registration only increments a counter, whatever the group's
+                    // size.
                     continue;
                 }
                 let groups: Vec<_> =
@@ -104,13 +106,13 @@ fn group(sharing: &str, size: u16, number: u16, interval: Duration) -> Group {
 
 fn register(group: &Group, worker: u16, round: u128) -> Cmd {
     let stamp = Stamp::from_u128(round << 64 | u128::from(worker));
-    // Workers give a limit too. This one passes in 2096.
+    // Real workers send a deadline too. This one is in the year 2096.
     let not_after = ServerTime::from_micros(4_000_000_000_000_000);
     let request = Request::new(group, stamp, Some(not_after))
         .with_worker(WorkerId::from_u128(u128::from(worker) + 1))
         .with_idempotency_key(IdempotencyKey::from_u128(u128::from(worker)));
     let Call { script, key, arguments, .. } = Call::register(&request);
-    // The server keeps the text that it is sent first.
+    // The first round sends the script's text, which the server caches for `EVALSHA`.
     let (name, script) = if round == 0 { ("EVAL", script.text) } else { ("EVALSHA", script.sha1) };
     redis::cmd(name).arg(script).arg(1).arg(key).arg(arguments).clone()
 }

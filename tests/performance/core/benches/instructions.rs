@@ -1,5 +1,6 @@
-//! How many instructions the core takes for what a worker goes through, counted by Valgrind's
-//! Callgrind: the same on any machine, however busy. `.ci/run instructions` checks the limits.
+//! Counts the instructions that the core executes for each typical event of a worker, with
+//! Valgrind's Callgrind. The counts do not depend on the machine's load. `.ci/run instructions`
+//! checks the limits.
 
 #![expect(missing_docs, reason = "of what gungraun's macros make")]
 
@@ -18,7 +19,7 @@ fn at_most(instructions: u64) -> LibraryBenchmarkConfig {
     LibraryBenchmarkConfig::default().tool(callgrind).clone()
 }
 
-// Boxed, so that nothing is measured of moving it in and out.
+// The cycle is boxed, so that moving it in and out adds nothing to the count.
 #[library_benchmark(setup = Box::new)]
 #[bench::registration(args = (Cycle::registration()), config = at_most(1_150))]
 #[bench::pair_changes(args = (Cycle::pair_changes()), config = at_most(1_300))]

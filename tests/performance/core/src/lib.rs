@@ -1,12 +1,12 @@
-//! What one worker goes through between two registrations, as inputs that are worked out
-//! beforehand: only the machine is left to measure.
+//! Typical events of a pairs worker, as recorded sequences of inputs. A benchmark replays them, so
+//! that it measures only the machine, and not the making of its inputs.
 
 use std::hint::black_box;
 use std::time::Duration;
 
 use n_and_i_core::{Failure, Instant, Machine, Output, Reply, ServerTime, Stamp, Timing};
 
-/// Inputs for a machine in the state in which the first of them comes.
+/// A sequence of inputs, and a machine in the state just before the first of them.
 #[derive(Clone, Debug)]
 pub struct Cycle {
     machine: Machine,
@@ -21,24 +21,24 @@ enum Input {
 }
 
 impl Cycle {
-    /// A worker that has long been 1 of 3 registers, and stays that.
+    /// A settled worker with the pair 1 of 3 registers, and keeps its pair.
     pub fn registration() -> Self {
         Worker::settled().cycle(|worker| worker.register(3))
     }
 
-    /// It registers and is 1 of 4: it keeps what belongs to both pairs.
+    /// The worker registers and becomes 1 of 4. It keeps only the tasks that belong to both pairs.
     pub fn pair_changes() -> Self {
         Worker::settled().cycle(|worker| worker.register(4))
     }
 
-    /// It registers, and is 1 of 4 for the second time: it owns all of that pair.
+    /// The worker is 1 of 4 for the second time, and now owns all tasks of that pair.
     pub fn pair_agrees() -> Self {
         let mut worker = Worker::settled();
         worker.register(4);
         worker.cycle(|worker| worker.register(4))
     }
 
-    /// Its registration was refused: it is made again after a back-off, and succeeds.
+    /// A registration fails without being executed, and its retry succeeds.
     pub fn failure_and_retry() -> Self {
         Worker::settled().cycle(|worker| {
             worker.await_deadline();
@@ -47,14 +47,14 @@ impl Cycle {
         })
     }
 
-    /// Its registration hangs, until what it holds expires.
+    /// A registration hangs until the lease expires.
     pub fn expiry() -> Self {
         let mut worker = Worker::settled();
         worker.await_deadline();
         worker.cycle(Worker::await_deadline)
     }
 
-    /// It is woken up with nothing to do.
+    /// The machine is woken when no deadline is due.
     pub fn idle_wake_up() -> Self {
         Worker::settled().cycle(|worker| {
             let now = worker.now.saturating_add(DELAY);
@@ -62,8 +62,8 @@ impl Cycle {
         })
     }
 
-    /// All inputs, the outputs of each drained and the lease and the deadline read after it, as
-    /// a driver does.
+    /// Replays all inputs. After each, it drains the outputs and reads the lease and the deadline,
+    /// as a driver does.
     #[inline]
     pub fn run(&mut self, mut take: impl FnMut(Output)) {
         for &(now, input) in &self.inputs {
@@ -92,7 +92,7 @@ impl Input {
 }
 
 const INTERVAL: Duration = Duration::from_secs(30);
-/// The way to the server, and that back.
+/// The network delay in each direction.
 const DELAY: Duration = Duration::from_millis(5);
 /// The server's time at the origin of the worker's clock, in microseconds since the epoch.
 const SERVER: u64 = 1_700_000_000_000_000;
@@ -105,7 +105,7 @@ struct Worker {
 }
 
 impl Worker {
-    /// It is 1 of 3, and its next deadline is that of a registration.
+    /// Returns a worker that is 1 of 3, and whose next deadline is a registration.
     fn settled() -> Self {
         let timing = Timing::new(INTERVAL, Timing::DEFAULT_GAP).expect("within the bounds");
         let machine = Machine::new(timing, Instant::ORIGIN);
@@ -116,7 +116,8 @@ impl Worker {
         worker
     }
 
-    /// The cycle in which it is told this.
+    /// Records the inputs that `tell` gives the worker, as a cycle that starts from its current
+    /// state.
     fn cycle(mut self, tell: impl FnOnce(&mut Self)) -> Cycle {
         self.inputs.clear();
         let machine = self.machine.clone();
@@ -124,8 +125,8 @@ impl Worker {
         Cycle { machine, inputs: self.inputs }
     }
 
-    /// Waits for the next registration, which is counted at index 1 after an interval with
-    /// this many.
+    /// Waits for the next registration, and replies with index 1 and a previous count of
+    /// `replicas`.
     fn register(&mut self, replicas: u32) {
         if self.machine.in_flight().is_none() {
             self.await_deadline();

@@ -85,7 +85,7 @@ async fn one_unanswered_request_replaces_all_silent_connections() {
     let mut client = Client::connect(&pool).await;
     let renew = |mut client: Client| async move { client.renew().await.unwrap() };
     (0..100).map(|_| renew(client.clone())).collect::<JoinSet<_>>().join_all().await;
-    // Eight, and a few more tries for each handshake that is slow.
+    // The registry keeps at most eight connections. A slow handshake causes a few more attempts.
     assert!((2..30).contains(&proxy.connections()), "{proxy:?}");
     proxy.silence();
     timeout(Duration::from_millis(50), client.renew()).await.unwrap_err();

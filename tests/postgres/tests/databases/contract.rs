@@ -1,4 +1,4 @@
-//! The registry keeps the contract, on both runtimes of the client.
+//! Runs the registry contract checks against PostgreSQL, on both runtimes that the client supports.
 
 use futures_lite::future::block_on;
 use n_and_i_contract::{Contract, Report, Threads};
@@ -7,7 +7,7 @@ use n_and_i_tokio::Tokio;
 
 use super::Database;
 
-/// All checks of groups that share by partitions.
+/// The number of contract checks for partitioned groups.
 const ALL: usize = 16;
 
 fn complete(report: &Report) {

@@ -1,4 +1,4 @@
-//! A database of the test's own.
+//! Gives each test its own database, and has shorthands for running SQL.
 
 use std::sync::Arc;
 
@@ -6,7 +6,8 @@ use n_and_i_test_support::{PostgresServer, unique_name};
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{AssertSqlSafe, PgPool, Row};
 
-/// A new database on the server that tests share. The server is gone with the last of them.
+/// A new database on the server that tests share. The server stops when its last `Database` is
+/// dropped.
 pub(crate) struct Database {
     pub(crate) server: Arc<PostgresServer>,
     pub(crate) name: String,
@@ -39,7 +40,7 @@ impl Database {
     }
 }
 
-/// Connects when it is needed.
+/// Returns a pool that connects on first use.
 pub(crate) fn pool(url: &str, connections: u32) -> PgPool {
     PgPoolOptions::new().max_connections(connections).connect_lazy(url).unwrap()
 }
@@ -49,7 +50,7 @@ pub(crate) async fn execute(pool: &PgPool, sql: &str) {
     done.unwrap_or_else(|error| panic!("{sql}: {error}"));
 }
 
-/// The first column of the only row, as text.
+/// Runs a query, and returns the first column of its first row, which must be text.
 pub(crate) async fn ask(pool: &PgPool, sql: &str) -> String {
     try_to_ask(pool, sql).await.unwrap_or_else(|error| panic!("{sql}: {error}"))
 }

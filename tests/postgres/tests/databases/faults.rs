@@ -1,4 +1,4 @@
-//! What may go wrong between workers and the database, and no worker pauses.
+//! Faults of the database and of the connections to it, which workers must survive without a pause.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -16,14 +16,14 @@ use super::{ask, execute, pool, try_to_ask};
 /// Long enough for a server that restarts on a busy machine.
 const INTERVAL: Duration = Duration::from_secs(4);
 
-/// Workers of one group, each as in a process of its own.
+/// A server and a group of workers, which share no connection, as if each ran in its own process.
 struct Service {
     server: PostgresServer,
     group: Group<Partitions>,
     config: Config<Partitions>,
-    /// For the test itself.
+    /// The pool for the test's own queries.
     pool: PgPool,
-    /// When this has answered.
+    /// The times at which the database answered a background probe, to measure its outages.
     answers: Arc<Mutex<Vec<Instant>>>,
     _watch: JoinSet<()>,
 }
@@ -55,8 +55,8 @@ impl Service {
         self.group.join(registry, &self.config);
     }
 
-    /// Waits until all workers have asked again since now, and the partitions of each are known to
-    /// be its own.
+    /// Waits for half an interval, in which every worker sends a request, and then until the
+    /// database marks the group as stable.
     async fn recovers(&self) {
         let reached =
             "SELECT (count(*) = 1 AND bool_and(calm IS NOT NULL))::text FROM n_and_i.groups_1";
@@ -64,7 +64,7 @@ impl Service {
         self.comes_true(reached).await;
     }
 
-    /// Waits until this answers "true".
+    /// Polls the query until it returns "true".
     async fn comes_true(&self, query: &str) {
         for _ in 0..600 {
             if try_to_ask(&self.pool, query).await.is_ok_and(|answer| answer == "true") {
@@ -75,15 +75,15 @@ impl Service {
         panic!("in vain: {query}");
     }
 
-    /// For how long the database has not answered at most.
+    /// Returns the longest time for which the database has not answered.
     fn silence(&self) -> Duration {
         let mut answers = self.answers.lock().unwrap().clone();
         answers.push(Instant::now());
         answers.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap()
     }
 
-    /// Fails if a worker has paused. Panics if the database was never away for long enough to
-    /// explain that.
+    /// Returns an error if a worker has paused. Panics instead if no outage was long enough to
+    /// explain the pause.
     fn went_on(&self) -> Result<(), String> {
         let silence = self.silence();
         println!("the database was away for {silence:?} at most");
@@ -134,8 +134,8 @@ async fn the_server_restarts_in_order() {
         service.server.restart();
         service.recovers().await;
         service.went_on()?;
-        // The tables are still there, but the server cannot be sure of that: the next change begins
-        // a new era.
+        // The rows are still there, but the server cannot rule out data loss. So the next change of
+        // membership begins a new era (epoch).
         let era = "SELECT era FROM n_and_i.groups_1";
         let before = ask(&service.pool, era).await;
         service.join().await;
@@ -168,9 +168,10 @@ async fn a_replica_takes_over() {
         let replica = server.start_replica();
         let replicas = pool(&replica.url("postgres"), 1);
         let mut service = Service::start_on(server, 3, interval).await;
-        // It has the schema sooner or later. The tables cannot be read there.
+        // Give the schema time to reach the replica. The tables are unlogged, so they cannot be
+        // read there.
         sleep(INTERVAL / 2).await;
-        // It may be promoted, so a new worker waits for that.
+        // The replica may be promoted, so `connect` waits instead of failing.
         let log = Log::default();
         tokio::select! {
             _ = PostgresRegistry::connect(&replicas).with_subscriber(log.clone()) => panic!("a replica"),
@@ -201,12 +202,13 @@ async fn connections_are_cut() {
     .await;
 }
 
-/// Longer than a request waits, and shorter than a lease lasts, also on a busy machine.
+/// Returns the length of an outage: longer than a request's timeout, but shorter than a lease, even
+/// on a busy machine.
 fn outage(interval: Duration) -> Duration {
     interval * 3 / 4
 }
 
-/// The requests wait, and end by a time-out. None is left behind.
+/// Requests block on the lock until they time out. None may still be waiting afterwards.
 #[tokio::test]
 async fn a_table_is_locked() {
     no_worker_pauses(async |interval| {
@@ -238,6 +240,6 @@ async fn workers_come_go_and_crash() {
     service.group.crash(1).await;
     service.group.settled().await;
     service.group.check();
-    // Only those that are there have a row.
+    // Only the running workers still have a row.
     assert_eq!(ask(&service.pool, "SELECT count(*)::text FROM n_and_i.workers_1").await, "2");
 }

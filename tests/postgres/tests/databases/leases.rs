@@ -1,5 +1,5 @@
-//! The function in the database and the table in plain Rust: the same answers to the same requests
-//! at the same times, while workers, messages and the server misbehave.
+//! Checks that the SQL lease function and the core's reference table give the same answers to the
+//! same requests at the same times, under faults of workers, network and server.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -19,8 +19,9 @@ use sqlx::PgPool;
 use super::upgrade::RELEASED_SCHEMA;
 use super::{Database, ask, execute};
 
-/// The table, and a database that is told what the time is and which server it is.
-/// If `MIXED`, release 601fc46 serves some workers, and answers are not compared.
+/// A store that sends each request to both the reference table and PostgreSQL, and compares the
+/// answers. The test dictates the server's time and id. If `MIXED`, release 601fc46 serves some
+/// workers, and answers are not compared.
 struct Both<const MIXED: bool = false> {
     rollout: Rollout,
     table: Option<Table>,
@@ -35,7 +36,7 @@ struct Both<const MIXED: bool = false> {
     _database: Database,
 }
 
-/// How the functions read the clock.
+/// The expression with which the functions read the clock. `install` replaces it.
 const CLOCK: &str = "date_part('epoch', clock_timestamp()) * 1000000";
 const SERVER: &str = "
     CREATE OR REPLACE FUNCTION n_and_i.server_1() RETURNS text LANGUAGE sql AS $$
@@ -84,7 +85,8 @@ fn group(terms: Terms) -> Group {
     config.with_worker_name("w").unwrap().group().clone()
 }
 
-/// Versions differ between stores, but must correspond one to one.
+/// Maps the view versions of the SQL and of the reference to each other. Their values differ, but
+/// must correspond one to one.
 #[derive(Default)]
 struct Versions {
     in_sql: HashMap<ViewVersion, ViewVersion>,

@@ -1,4 +1,4 @@
-//! Workers, the registry and real PostgreSQL servers together.
+//! Tests of workers and the registry on real PostgreSQL servers.
 
 mod balancing;
 mod connections;

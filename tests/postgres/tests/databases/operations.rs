@@ -88,7 +88,7 @@ async fn workers_leave_a_replica_when_the_name_moves() {
         proxy.redirect(replica.port());
         proxy.silence();
         is_refused(&group, "replica").await;
-        // A promoted server has empty tables.
+        // Imitate a promotion, after which the unlogged tables are empty.
         let empty = "TRUNCATE n_and_i.groups_1, n_and_i.workers_1";
         execute(&pool(&primary.url("postgres"), 1), empty).await;
         proxy.redirect(primary.port());

@@ -1,4 +1,4 @@
-//! PgBouncer, where each request may run on another connection of the server.
+//! Tests behind PgBouncer, where each request may run on a different server connection.
 
 use std::fs;
 use std::os::unix::process::CommandExt;
@@ -44,7 +44,7 @@ fn start(database: &Database, mode: &str) -> Pooler {
     fs::write(&settings, text).unwrap();
     let mut command = Command::new("pgbouncer");
     if rustix::process::getuid().is_root() {
-        // It refuses to run as root.
+        // PgBouncer refuses to run as root, so run it as `nobody`.
         std::os::unix::fs::chown(directory.path(), Some(65_534), None).unwrap();
         command.uid(65_534);
     }

@@ -1,4 +1,4 @@
-//! What is refused, and that the error says what to do.
+//! Checks which databases and users `connect` refuses, and that each error names the remedy.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ async fn a_user_who_may_not_create_tables() {
     assert!(matches!(error, ConnectError::NotCreated { .. }), "{error}");
     assert!(error.to_string().contains("CREATE UNLOGGED TABLE"), "{error}");
 
-    // As the message says.
+    // Follow the error's advice: let an administrator install the schema.
     execute(&admin, PostgresRegistry::SCHEMA).await;
     let error = PostgresRegistry::connect(&workers).await.unwrap_err();
     assert!(matches!(error, ConnectError::Refused { .. }), "{error}");
@@ -68,7 +68,7 @@ async fn another_version() {
     let config = Config::new("old", INTERVAL).unwrap().with_partitions(5).unwrap();
     let mut peers = n_and_i_tokio::discover(registry, config).unwrap();
     while peers.next().await.unwrap().lease().is_none() {}
-    // As a later version would do.
+    // Imitate a later version that has replaced the schema.
     execute(&pool, "CREATE TABLE n_and_i.groups_2 ()").await;
     execute(
         &pool,
@@ -131,7 +131,7 @@ async fn defaults_for_transactions_do_not_matter() {
     }
     group.settled().await;
     for worker in group.workers() {
-        // On a busy machine, a request may take too long.
+        // Look only for errors from these defaults. On a busy machine, a request may also time out.
         let error = group.handle(worker).last_error().map(|error| error.to_string());
         let is_refused =
             |error: &String| ["serialize", "read-only"].iter().any(|word| error.contains(word));

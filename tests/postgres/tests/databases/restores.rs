@@ -1,4 +1,5 @@
-//! Restored rows never count: `pg_dump` and `pg_restore` while a group is live.
+//! Runs `pg_dump` and `pg_restore` under a live group. Restored rows are outdated, so the registry
+//! must never grant a lease based on them.
 
 use std::process::Output;
 use std::time::Duration;
@@ -136,7 +137,8 @@ async fn restore_under_live_workers(dump: Dump, options: &[&str]) {
     } else {
         site.restore(options).await;
     }
-    // Evicting the restored workers would free their partitions for the newcomer.
+    // Wait until the restored workers could be evicted. If the registry trusted their rows, it
+    // would then grant partitions that are still in use to the newcomer.
     sleep(4 * INTERVAL).await;
     group.join(registry, &config);
     group.settled().await;
@@ -224,7 +226,7 @@ async fn a_group_row_from_the_past_or_future_never_replaces_the_live_terms() {
             SELECT name, {seconds}, {seconds}000000, 100, 1, era, '1', '0' FROM n_and_i.groups_1"
         );
         execute(&site.pool, &insert).await;
-        // A new group collects abandoned ones.
+        // Creating a group triggers the cleanup of abandoned groups.
         let collect = "SELECT n_and_i.renew_1('new', 100, 1, gen_random_uuid(), 1, '', 0, 0);
             DELETE FROM n_and_i.groups_1 WHERE name = 'new'";
         execute(&site.pool, collect).await;

@@ -143,7 +143,8 @@ async fn the_owner_of_a_prepared_schema_installs_and_keeps_what_an_administrator
     assert_eq!(functions(&admin, "proowner").await, owners);
 }
 
-/// Fails if the functions have changed without a new revision.
+/// Asserts that `connect` upgrades the released functions to the current ones. This fails if they
+/// were changed without raising the schema revision.
 async fn check_upgrade_on_connect(released: &str) {
     let (_fresh, current) = database_with(PostgresRegistry::SCHEMA).await;
     let (_database, pool) = database_with(released).await;

@@ -1,5 +1,5 @@
-//! Views and notes in operation: upgrades, rights, restores and connections. `leases` compares
-//! their content with the reference.
+//! Tests views and notes across upgrades, missing privileges, restores and connection problems. The
+//! module `leases` compares their content with the reference table.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ fn group(prefix: &str, name: &str) -> Group {
     config.with_partitions(5).unwrap().group().clone()
 }
 
-/// The owner of all partitions of the group x.
+/// A hand-driven worker that owns all partitions of the group `x`.
 #[derive(Clone)]
 struct Owner {
     registry: PostgresRegistry,
@@ -183,7 +183,7 @@ async fn an_upgrade_during_a_dump_is_completed_afterwards() {
     owner.assert_outdated().await;
     dump.commit().await.unwrap();
     owner.assert_publishes(1, "a").await;
-    // The slow path has cached the old row types too.
+    // Release a partition to take the slow path, which has cached the old row types too.
     owner.request.returns = "0".parse().unwrap();
     assert_eq!(owner.renew().await.note, 1);
 }

@@ -1,9 +1,9 @@
-//! A thread that asks its lease all the time whether it is live, to be suspended from outside.
+//! A worker that checks its lease continuously, so that a test can suspend the process and see what
+//! the lease says afterwards.
 //!
-//! `lease-witness URL NAME`: prints `owned TOKEN` when handed a lease, and `NANOS live` or
-//! `NANOS dead` about every millisecond: what the lease said after the clock read `NANOS`. Runs
-//! until it gets SIGTERM or SIGINT. `lease-witness URL NAME stubborn` then prints `draining` and
-//! goes on.
+//! `lease-witness URL NAME` prints `owned TOKEN` when it gets a lease. About every millisecond it
+//! reads the clock, checks the lease, and prints `NANOS live` or `NANOS dead`. It exits on SIGTERM
+//! or SIGINT. With the further argument `stubborn`, it prints `draining` instead and keeps running.
 
 use std::error::Error;
 use std::sync::mpsc;

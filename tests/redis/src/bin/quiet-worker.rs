@@ -1,6 +1,6 @@
-//! A worker without a log subscriber: it must not write anything by itself.
+//! A worker without a log subscriber, to show that the library prints nothing by itself.
 //!
-//! `quiet-worker URL NAME`: waits for a pair, stops in order and ends with 0.
+//! `quiet-worker URL NAME` waits for a pair, shuts down gracefully, and exits with status 0.
 
 use std::error::Error;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A worker that works on every task it owns, all the time, and says when.
+//! A worker that works on all of its tasks continuously, and prints when each job ran.
 //!
 //! `task-worker URL NAME MILLIS PARTITIONS`: prints `worked BEGIN END TOKEN TASK...` for each job
 //! that it has finished, in nanoseconds of the clock that all processes share. There are 60 tasks,

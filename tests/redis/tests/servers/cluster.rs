@@ -1,5 +1,5 @@
-//! Groups in a real cluster: nobody is counted twice, whatever happens to the group's slot, and
-//! the workers own again soon after.
+//! Groups on a real Redis Cluster. Whatever happens to the group's hash slot, no worker is counted
+//! twice, and the workers soon have leases again.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,7 @@ fn registry(cluster: &RedisCluster, protocol: ProtocolVersion) -> RedisRegistry 
     RedisRegistry::from_cluster(builder).unwrap()
 }
 
-/// A group that has settled, its slot on the first node, its workers on either protocol.
+/// Returns a settled group whose slot is on the first node. One worker uses RESP2, the other RESP3.
 async fn settled(cluster: &RedisCluster) -> Scene {
     let name = cluster.name_served_by(FIRST, "cluster");
     let mut protocols = [RESP2, RESP3].into_iter();
@@ -90,7 +90,7 @@ async fn a_silent_primary_is_replaced_and_comes_back_without_ghosts() {
 async fn a_cluster_that_is_down_is_not_registered_in() {
     let mut cluster = RedisCluster::start();
     let scene = settled(&cluster).await;
-    // Its slots are served by nobody, so the others refuse too.
+    // The killed node's slots are uncovered, so the other nodes refuse requests too.
     let killed = scene.present_interval(cluster.node(FIRST));
     cluster.kill(SECOND);
     scene.fails_with("CLUSTERDOWN").await;
@@ -103,7 +103,8 @@ async fn a_cluster_that_is_down_is_not_registered_in() {
     scene.owns_again(killed).await;
 }
 
-/// Registers by hand, always in the same interval.
+/// Sends single registrations without a worker. The interval is so long that all fall into the same
+/// one.
 struct Hand<'a> {
     cluster: &'a RedisCluster,
     registry: RedisRegistry,
@@ -117,7 +118,7 @@ impl<'a> Hand<'a> {
         Self { cluster, registry: registry(cluster, RESP2), group }
     }
 
-    /// The result of one call, and how often it was executed.
+    /// Registers once. Returns the result, and how often the cluster executed the registration.
     async fn register(&self) -> (Result<u32, RegistrationError>, u64) {
         let before = self.cluster.calls("incr");
         let request = Request::new(&self.group, Stamp::from_u128(1), None);
@@ -155,7 +156,7 @@ async fn at_each_step_of_a_migration_a_call_is_executed_once_or_not_at_all() {
     hand.is_not_executed("ASK").await;
     hand.is_not_executed("ASK").await;
     migration.finish();
-    // Otherwise a node may be asked that has not heard of it.
+    // Wait until all nodes know of the migration, or the next call could reach an outdated one.
     cluster.settled();
     hand.is_counted_as(2).await;
     hand.is_counted_as(3).await;
@@ -176,7 +177,7 @@ async fn a_connection_that_was_closed_while_idle_costs_one_call_or_with_resp3_no
             cluster.node(node).command::<u64>(&["CLIENT", "KILL", "TYPE", "normal"]);
         }
         if executed > 0 {
-            // Besides the connection that asks.
+            // The list includes the connection that runs `CLIENT LIST`.
             let connected = || {
                 let list = ["CLIENT", "LIST", "TYPE", "normal"];
                 let list: String = cluster.node(FIRST).command(&list);

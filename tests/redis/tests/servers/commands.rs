@@ -1,5 +1,5 @@
-//! Which commands a registration makes the server run: as few as can be, whatever the size of the
-//! group.
+//! Counts the Redis commands that a registration runs. Their number must be small, and must not
+//! depend on the size of the group.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,8 +13,8 @@ use super::group;
 
 const WORKERS: u32 = 400;
 
-/// Registers all workers once, in the order of their indices, within one interval. None if they did
-/// not make it.
+/// Registers all workers once, in the order of their indices. Returns `None` if the registrations
+/// did not all fall into one interval.
 fn all_register(connection: &mut Connection, group: &Group, round: u32) -> Option<()> {
     let mut pipeline = redis::pipe();
     for worker in 0..u128::from(WORKERS) {
@@ -45,7 +45,8 @@ fn calls(server: &RedisServer) -> BTreeMap<String, u32> {
     statistics.lines().filter_map(count).collect()
 }
 
-/// Two rounds to settle in, one that is measured, all in intervals that follow each other.
+/// Registers all workers in three consecutive intervals, and returns the command counts of the
+/// third. The first two let the group settle.
 fn measured(partitions: Option<i32>) -> BTreeMap<String, u32> {
     retry_after_stall("three rounds in three intervals", Duration::from_secs(3), |interval| {
         let group = group("commands", interval, partitions);
@@ -63,7 +64,7 @@ fn measured(partitions: Option<i32>) -> BTreeMap<String, u32> {
             }
         }
         let mut calls = calls(&server);
-        // What the test and its client ask besides.
+        // Ignore the commands of the test itself and of the client's handshake.
         calls.retain(|name, _| !name.starts_with("config") && !name.starts_with("client"));
         Ok(calls)
     })
@@ -79,8 +80,8 @@ fn expected(each: &[&str], first: &[&str]) -> BTreeMap<String, u32> {
     calls
 }
 
-/// By which the first registration of an interval looks at the server, and whether workers are
-/// refused.
+/// The commands with which the first registration of an interval checks the server, and checks
+/// whether workers are being refused.
 const SERVER: &[&str] = &["info", "info", "hget", "hset", "pexpire", "hgetall"];
 
 #[test]
@@ -88,10 +89,12 @@ fn a_worker_of_a_group_with_pairs_costs_six_commands() {
     let mut expected = expected(
         // The second GET and the second SETRANGE are for the worker's receipt.
         &["eval", "time", "get", "get", "incr", "setrange", "setrange"],
-        // The first of an interval opens it: it looks at the closed counter and makes the new one.
+        // The first registration opens the interval: it reads the closed counter and creates the
+        // new one.
         &[&["setrange", "get", "set", "set", "set"], SERVER].concat(),
     );
-    // It writes the whole guard instead of a new count, and a whole receipt without reading it.
+    // That registration writes the whole guard key instead of updating its count, and a whole
+    // receipt without reading it. So it saves one GET and both SETRANGEs.
     *expected.get_mut("get").unwrap() -= 1;
     *expected.get_mut("setrange").unwrap() -= 2;
     let partitions = None;

@@ -16,7 +16,7 @@ use tracing::Level;
 
 use super::register;
 
-/// A group settles through this registry.
+/// Asserts that a group of two workers settles on this registry.
 async fn works(registry: RedisRegistry) {
     // Long enough for a TLS handshake on a busy machine.
     let config = Config::new("reached", Duration::from_secs(1)).unwrap();
@@ -27,7 +27,7 @@ async fn works(registry: RedisRegistry) {
     group.check();
 }
 
-/// A group settles through the server at this address.
+/// Asserts that a group settles on a registry that connects to this URL.
 async fn connects(url: &str) {
     works(RedisRegistry::connect(url).await.unwrap()).await;
 }
@@ -71,7 +71,8 @@ async fn any_node_of_a_cluster_accepts_the_user() {
     }
 }
 
-/// A stand-in for a service, which answers this to commands. Its thread ends with the process.
+/// Starts a fake Redis service that replies to each command with `answer`, and returns its port.
+/// Its thread ends with the process.
 fn service(answer: impl Fn(&[&str]) -> &'static str + Send + 'static) -> u16 {
     let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -139,7 +140,7 @@ async fn over_tls_with_an_authority_of_its_own() {
     let authority_file = write("authority.pem", authority.pem());
     let certificate_file = write("server.pem", certificate.pem());
     let key_file = write("server.key", key.serialize_pem());
-    // For TLS, beside the plain one.
+    // The server listens for TLS on this port, in addition to its plain port.
     let port = Port::claim();
     let _server = RedisServer::start_with(&[
         "--tls-port",
@@ -169,7 +170,7 @@ async fn over_tls_with_an_authority_of_its_own() {
     assert!(format!("{error:?}").to_lowercase().contains("certificate"), "{error:?}");
 }
 
-/// What connecting fails with, checked for the password.
+/// Returns the error of `connect`, and asserts that it does not reveal the password.
 async fn refused(url: &str) -> ConnectError {
     let error = RedisRegistry::connect(url).await.expect_err(url);
     let all = format!("{error} {error:?}");
@@ -199,7 +200,7 @@ async fn a_server_that_refuses_the_user_is_an_error_at_once() {
     refuses("", "NOAUTH").await;
 }
 
-/// Waits for the warning that Redis at this port is away for this reason.
+/// Waits for the warning that Redis at this port is unreachable for this reason.
 async fn warned(log: &Log, port: u16, reason: &str) {
     let is_it = |event: &Event| {
         event.message == "waiting for Redis"
@@ -222,7 +223,8 @@ async fn a_redis_that_is_away_is_waited_for() {
     let connecting = tokio::spawn(RedisRegistry::connect(url.clone()));
     warned(&log, port, "refused").await;
 
-    // It answers after every 1024 commands of these.
+    // A long append-only file keeps the server loading. Meanwhile it answers clients after every
+    // 1024 commands.
     let commands = "*3\r\n$3\r\nSET\r\n$7\r\nballast\r\n$1\r\nx\r\n".repeat(50_000);
     fs::write(server.directory().join("appendonly.aof"), commands).unwrap();
     server.restart_loading(&["--appendonly", "yes", "--key-load-delay", "50"]);
@@ -235,7 +237,7 @@ async fn a_redis_that_is_away_is_waited_for() {
     server.resume();
     works(connecting.await.unwrap().unwrap()).await;
 
-    // What it answers when it is back can be a refusal.
+    // If the server comes back and rejects the password, `connect` stops waiting and fails.
     server.kill();
     let before = log.count("waiting for Redis");
     let connecting = tokio::spawn(RedisRegistry::connect(url.replace("sesame", "open-sesame")));
@@ -264,7 +266,8 @@ fn workers_that_start_before_redis_work_when_it_is_there() {
     let witness = || Command::new(env!("CARGO_BIN_EXE_lease-witness"));
     let start = |_| Process::start(witness().args([&server.url(), "early"]));
     let workers: Vec<_> = (0..WORKERS).map(start).collect();
-    // Each has one connection at a time.
+    // Each worker opens one connection at a time, so this many connections mean that all have
+    // tried.
     let mut tried = Vec::new();
     eventually("all try in vain", || {
         tried.extend(away.accept().ok());
@@ -303,7 +306,7 @@ fn a_password_is_not_shown() {
     assert!(!format!("{:?}", RedisRegistry::from_client(client)).contains("secret"));
 }
 
-/// The server's numbers of the connections other than the one that asks.
+/// Returns the client ids of all connections except the one that runs `CLIENT LIST`.
 fn connections(server: &RedisServer) -> Vec<String> {
     let list: String = server.command(&["CLIENT", "LIST", "TYPE", "normal"]);
     let others = list.lines().filter(|line| !line.contains("cmd=client"));

@@ -1,5 +1,5 @@
-//! Groups of real processes that are replaced, in every order and while other things go wrong: no
-//! task is ever worked on by two of them at a time. `SEED=n` repeats the choices of one run.
+//! Replaces the processes of a group in every order, and during other faults. Checks that two
+//! processes never work on a task at the same time. `SEED=n` repeats the random choices of one run.
 
 use std::process::Command;
 use std::time::Duration;
@@ -52,7 +52,8 @@ impl Group {
         }
     }
 
-    /// Waits until every task is worked on, by all who are present.
+    /// Waits until every running worker has a recent job, and those jobs cover each task exactly
+    /// once.
     fn settle(&self) {
         eventually("all tasks have an owner", || {
             let latest = self.workers.latest_jobs()?;
@@ -67,8 +68,8 @@ impl Group {
         });
     }
 
-    /// Checks all that was ever done. Returns the share of the time since `from` in which the tasks
-    /// were worked on, on average.
+    /// Asserts that no two jobs on a task overlapped. Returns the fraction of the time since `from`
+    /// in which the tasks were worked on, averaged over the tasks.
     fn check(&self, from: u64) -> f64 {
         let mut jobs = self.workers.checked_jobs();
         jobs.sort_unstable_by_key(|(task, job)| (*task, job.from));
@@ -77,7 +78,7 @@ impl Group {
         for jobs in jobs.chunk_by(|a, b| a.0 == b.0) {
             let (mut before, mut since) = (None, from);
             for (_, job) in jobs {
-                // Pauses between two jobs of one worker are its own.
+                // Count only gaps at a change of owner, not pauses between two jobs of one worker.
                 if before.replace(job.worker) != Some(job.worker) {
                     idle += job.from.saturating_sub(since);
                 }
@@ -90,15 +91,15 @@ impl Group {
     }
 }
 
-/// Whether a new worker stands by, or has joined already. It does that at once if a place is free,
-/// or if the group is changing.
+/// Returns whether a new worker is a standby, or has joined already. It joins at once if a place is
+/// free, or if the group is changing.
 fn is_ready(worker: &Process) -> bool {
     ["standing-by", "took-over", "granted"].iter().any(|word| worker.says(word))
 }
 
-/// As a Kubernetes Deployment does it: when a new worker runs and is ready, an old one is told to
-/// stop, and the next new one starts at once. To measure what that costs, say after how many
-/// intervals a worker is `READY`, with `--nocapture`.
+/// Rolls like a Kubernetes Deployment: once a new worker is ready, an old one is told to stop, and
+/// the next new one starts at once. To measure the cost, run with `--nocapture`, and set `READY` to
+/// the number of intervals after which a worker counts as ready.
 #[test]
 fn a_rolling_update_hands_places_over() {
     let ready = env::var("READY").map_or(1.0, |ready| ready.parse().expect("READY is a number"));
@@ -128,7 +129,7 @@ fn a_rolling_update_hands_places_over() {
     }
 }
 
-/// What befalls a group. It need not have settled since the last time.
+/// A deployment step or a fault. The next event may come before the group has settled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Event {
     NewFirst,
@@ -136,7 +137,7 @@ enum Event {
     /// A second update begins during the first.
     TwoAtOnce,
     AllAtOnce,
-    /// It never owned anything, and is told to stop.
+    /// A new worker is told to stop before it has owned anything.
     ComeAndGo,
     SuccessorDies,
     LeaverDies,
@@ -144,9 +145,9 @@ enum Event {
     SuccessorPauses,
     Flush,
     Restart,
-    /// Another server takes over.
+    /// A failover to another server.
     Promotion,
-    /// Nobody comes for those that leave.
+    /// Workers leave without successors.
     Shrink,
     Grow,
 }

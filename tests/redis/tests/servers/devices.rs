@@ -46,7 +46,8 @@ fn no_device_is_polled_twice_at_once_and_all_are_polled_in_the_end() {
     let [socket, link] = ["socket", "link"].map(|name| directory.path().join(name));
     let first = RedisServer::start_with(&["--unixsocket", socket.to_str().unwrap()]);
     let second = RedisServer::start();
-    // One worker connects through a link. Without the link, only the others can reconnect.
+    // One worker connects through a symlink to the socket. Removing the symlink and closing all
+    // connections cuts off only that worker, because the others can reconnect.
     let connect = || symlink(&socket, &link).unwrap();
     let cut_off = || {
         remove_file(&link).unwrap();

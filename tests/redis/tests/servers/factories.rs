@@ -1,4 +1,5 @@
-//! Connections that the application opens: what it can write, and what it recovers from.
+//! Tests `RedisRegistry::from_factory`, where the application opens the connections: which
+//! factories compile, and which faults the registry recovers from.
 
 use std::io;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -12,7 +13,7 @@ use super::register;
 
 #[tokio::test]
 async fn a_factory_is_any_function_that_gives_a_future() {
-    /// For closures that capture nothing.
+    /// A static, so that the factories below need not capture the client.
     static CLIENT: OnceLock<redis::Client> = OnceLock::new();
 
     fn client() -> redis::Client {
@@ -55,7 +56,7 @@ async fn errors_of_any_type_are_reported() {
         let RegistrationError::NotExecuted(cause) = error else { panic!("{error:?}") };
         assert_eq!(cause.to_string(), "no password today");
     }
-    // The client's own are told apart, in a box too.
+    // An error of redis-rs is still classified when the factory has boxed it.
     let server = RedisServer::start();
     let url = format!("redis://:wrong@127.0.0.1:{}", server.port());
     let wrong = move || {

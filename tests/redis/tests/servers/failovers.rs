@@ -33,7 +33,7 @@ async fn refused(url: &str) -> ConnectError {
 /// Closes the clients' connections, so that a registry looks for its server again.
 async fn disconnect(registry: &RedisRegistry, server: &RedisServer) {
     server.command::<u64>(&["CLIENT", "KILL", "TYPE", "normal"]);
-    // This request may be the one that notices.
+    // Ignore the result: this request may fail, if it is the first to find the connection closed.
     let _ = register_in(registry, "notices").await;
 }
 
@@ -115,7 +115,7 @@ async fn workers_follow_sentinels_away_from_a_frozen_primary() {
     let second = setup.failed_over(first);
     scene.owns_again(suspended).await;
 
-    // It wakes up as a primary.
+    // The old primary wakes up, and still believes that it is the primary.
     setup.server(first).resume();
     let resumed = scene.present_interval(setup.server(second));
     scene.no_ghosts(setup.server(second), resumed).await;

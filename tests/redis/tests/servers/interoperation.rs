@@ -1,4 +1,5 @@
-//! Workers that know nothing but the counters, and what is left of a group.
+//! Tests a group that includes a worker of another implementation, which uses only the plain
+//! counters. Also checks which keys a group leaves behind.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -52,7 +53,8 @@ impl Drop for Foreign {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
-            // A panic there shows as registrations that never come.
+            // Ignore a panic of the thread: the test already fails because its registrations are
+            // missing.
             let _ = thread.join();
         }
     }
@@ -87,7 +89,7 @@ async fn counts_a_foreign_worker(every_time: bool) {
     for key in keys.iter().filter(is_counter) {
         let value: Option<u64> = server.command(&["GET", key]);
         let left: i64 = server.command(&["PTTL", key]);
-        // Gone meanwhile, or with a limited time to live.
+        // Each counter has expired meanwhile, or holds a plausible count and has a time to live.
         assert!(value.is_none() || (1..=3).contains(&value.unwrap()), "{key}: {value:?}");
         assert!(left == -2 || (1..=3 * 400).contains(&left), "{key}: {left} ms");
         let encoding: Option<String> = server.command(&["OBJECT", "ENCODING", key]);

@@ -1,5 +1,5 @@
-//! The script for leases and the table in plain Rust: the same answers to the same requests at the
-//! same times, while workers, messages and the server misbehave.
+//! Checks that the Lua lease script and the core's reference table give the same answers to the
+//! same requests at the same times, under faults of workers, network and server.
 
 mod staged;
 mod views;
@@ -19,12 +19,13 @@ use self::staged::Staged;
 use self::views::Views;
 
 thread_local! {
-    /// For the groups of one test, one after the other. It ends with the test's thread.
+    /// The server that all groups of one test use in turn. It stops when the test's thread ends.
     static SERVER: RedisServer = RedisServer::start();
 }
 
-/// The table, and a server that is told what the time is and which server it is.
-/// If `MIXED`, release 601fc46 serves some workers, and answers are not compared.
+/// A store that sends each request to both the reference table and Redis, and compares the answers.
+/// The test dictates the server's time and id. If `MIXED`, release 601fc46 serves some workers, and
+/// answers are not compared.
 struct Both<const MIXED: bool = false> {
     rollout: Rollout,
     table: Option<Table>,

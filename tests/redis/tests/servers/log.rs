@@ -1,4 +1,5 @@
-//! What is logged on a real server. Every message is in the tests of n-and-i.
+//! Checks what workers log on a real server. The tests of the crate `n-and-i` cover each single
+//! message.
 
 use std::process::Command;
 use std::thread;
@@ -22,7 +23,7 @@ async fn a_healthy_group_says_nothing_above_info() {
     .await;
 }
 
-/// What a group logs in which one worker comes and goes.
+/// Returns the log of a healthy group in which a second worker joins and leaves.
 async fn logged(interval: Duration) -> Log {
     let server = RedisServer::start();
     let log = Log::default();
@@ -71,7 +72,7 @@ fn nothing_is_written_without_a_subscriber() {
         assert!(output.stdout.is_empty() && output.stderr.is_empty(), "{output:?}");
     };
     quiet();
-    // Nor while there is something to complain about.
+    // The worker must print nothing during an outage either.
     server.kill();
     thread::scope(|scope| {
         scope.spawn(quiet);

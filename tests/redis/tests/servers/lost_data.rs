@@ -1,4 +1,5 @@
-//! Data that get lost or go back in time: no worker may rest on them, however its group shares.
+//! Tests data loss and rollbacks in Redis, with pairs and with partitions. No lease may be based on
+//! data that was lost.
 
 use std::time::Duration;
 
@@ -47,7 +48,7 @@ async fn survive_losses(lose: impl Fn(&RedisServer, u64)) {
     let groups = Groups::join(&server, interval).await;
     for round in 0..30_u32 {
         lose(&server, server.present_interval(interval));
-        // Another phase of the interval every time.
+        // Vary the pause, so that the losses hit different phases of the interval.
         tokio::time::sleep(interval.mul_f64(1.0 + 0.07 * f64::from(round % 5) - 0.14)).await;
         groups.check();
     }
@@ -82,7 +83,8 @@ async fn restarts_from_old_snapshots() {
     let groups = Groups::join(&server, interval).await;
     for round in 0..10_u32 {
         server.command::<String>(&["SAVE"]);
-        // What is lost is a part of an interval or one and a part.
+        // The restart loses the writes since `SAVE`: from a fraction of an interval to more than
+        // one.
         tokio::time::sleep(interval.mul_f64(0.1 + 0.13 * f64::from(round))).await;
         server.restart();
         tokio::time::sleep(interval.mul_f64(f64::from(round % 4))).await;
@@ -91,7 +93,8 @@ async fn restarts_from_old_snapshots() {
     groups.settle().await;
 }
 
-/// Registers by hand with the script, one stamp after the other, every time as another worker.
+/// Sends single registrations without a running worker. Each has a new stamp, and counts as another
+/// worker.
 struct Hand {
     registry: RedisRegistry,
     group: n_and_i::Group,
@@ -110,13 +113,14 @@ impl Hand {
         self.registry.register(request).await.unwrap().reply
     }
 
-    /// The first registration of an interval that has just begun.
+    /// Registers until the next interval begins, and returns the first reply from it.
     async fn in_a_new_interval(&mut self) -> Option<Reply> {
         let first = self.register().await.interval;
         self.in_interval(first + 1).await
     }
 
-    /// None if it came too late.
+    /// Registers until `interval` begins, and returns the first reply from it. Returns `None` if
+    /// that interval was missed.
     async fn in_interval(&mut self, interval: u64) -> Option<Reply> {
         loop {
             let reply = self.register().await;
@@ -142,8 +146,8 @@ async fn a_counter_that_another_made_gets_an_end() {
     assert!(left > 0, "the counter never expires");
 }
 
-/// Tries a group that shares by pairs and one that shares by partitions. The attempt gives nothing
-/// if steps that belong into one interval took longer.
+/// Runs `attempt` with pairs and with partitions. It returns `None` if steps that must fall into
+/// one interval took longer, and is then retried if the machine has stalled.
 async fn try_both(attempt: impl AsyncFn(&n_and_i::Group) -> Option<()>) {
     for partitions in [None, Some(12)] {
         let attempt = async |interval| {
@@ -155,7 +159,7 @@ async fn try_both(attempt: impl AsyncFn(&n_and_i::Group) -> Option<()>) {
     }
 }
 
-/// A promoted replica lost registrations that workers hold, and gives their indices out again.
+/// A promoted replica lacks the latest registrations, so it hands out their indices a second time.
 #[tokio::test]
 async fn an_interval_that_a_failover_rolled_back_is_not_paired() {
     try_both(async |group| {
@@ -174,7 +178,7 @@ async fn an_interval_that_a_failover_rolled_back_is_not_paired() {
         let stamps_from = 0;
         let mut before = Hand::new(&primary, group, stamps_from);
         let kept = before.in_a_new_interval().await?;
-        // A later write has arrived only if the registration has.
+        // Replication is ordered: once this later write is on the replica, so is the registration.
         primary.command::<String>(&["SET", "later", "1"]);
         let replicated = || replica.command::<Option<u32>>(&["GET", "later"]);
         eventually("the first registration is on the replica", replicated);
@@ -197,7 +201,8 @@ async fn an_interval_that_a_failover_rolled_back_is_not_paired() {
     .await;
 }
 
-/// A server that comes back from an old snapshot lost what came after it.
+/// A server that restarts from an old snapshot lacks the later registrations, and hands out their
+/// indices a second time.
 #[tokio::test]
 async fn an_interval_that_a_restart_rolled_back_is_not_paired() {
     try_both(async |group| {

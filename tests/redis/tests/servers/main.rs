@@ -1,4 +1,4 @@
-//! Groups on real Redis servers, whatever happens to the servers and to the workers.
+//! Tests of groups on real Redis servers, under faults of the servers and of the workers.
 
 mod cluster;
 mod commands;
@@ -33,7 +33,7 @@ use std::time::Duration;
 use n_and_i::{Config, RegistrationError, Registry, Request, Stamp, Timing};
 use n_and_i_redis::RedisRegistry;
 
-/// A group that shares by pairs, or by so many partitions.
+/// Returns a group with this partition count, or one that shares by pairs for `None`.
 fn group(name: &str, interval: Duration, partitions: Option<i32>) -> n_and_i::Group {
     let config = Config::new(name, interval).unwrap();
     match partitions {
@@ -42,7 +42,8 @@ fn group(name: &str, interval: Duration, partitions: Option<i32>) -> n_and_i::Gr
     }
 }
 
-/// Registers by hand, always in the same interval.
+/// Sends one registration without a worker, and returns its index. The interval is so long that all
+/// calls fall into the same one.
 async fn register(registry: &RedisRegistry) -> Result<u32, RegistrationError> {
     let group = group("by-hand", Timing::MAX_INTERVAL, None);
     let request = Request::new(&group, Stamp::from_u128(1), None);

@@ -1,4 +1,4 @@
-//! Workers join, leave and vanish.
+//! Tests that a group rebalances when workers join, leave and crash.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use n_and_i::{Change, Config, Reason};
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{Group, RedisServer, Sharing, eventually_async};
 
-/// With a gap that leaves a busy machine time.
+/// Returns a configuration with a wide gap, which tolerates delays on a busy machine.
 fn config_with_interval_ms(milliseconds: u64) -> Config {
     let config = Config::new("membership", Duration::from_millis(milliseconds)).unwrap();
     config.with_gap(0.4).unwrap()
@@ -19,7 +19,7 @@ async fn a_group_with_pairs_settles_and_follows_every_change() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_partitioned_group_settles_and_follows_every_change() {
-    // Each change of the group changes the part of every worker.
+    // With 60 partitions, each change of membership below changes every worker's assignment.
     follows_every_change(config_with_interval_ms(250).with_partitions(60).unwrap()).await;
 }
 
@@ -36,14 +36,14 @@ async fn follows_every_change<S: Sharing>(config: Config<S>) {
     assert_eq!(group.settled().await.len(), 6);
 
     let seen = group.leave(2).await;
-    // Stopped, or on a busy machine something else that came first.
+    // The reason is usually `Stopped`, but on a busy machine the lease may have ended before.
     assert!(seen.last().is_some_and(|last| last.reason().is_some()), "{seen:?}");
     assert_eq!(group.settled().await.len(), 5);
 
     group.crash(0).await;
     assert_eq!(group.settled().await.len(), 4);
 
-    // Nobody is told the same twice in a row, and everybody began idle.
+    // Every worker starts idle, and never sees the same change twice in a row.
     for worker in group.workers() {
         let seen = group.seen(worker);
         assert_eq!(seen[0].reason(), Some(Reason::Starting), "{seen:?}");
@@ -56,8 +56,8 @@ async fn follows_every_change<S: Sharing>(config: Config<S>) {
     group.check();
     assert!(group.spans().len() >= 5 + 6 + 5 + 4);
 
-    // All of them share one connection: the other is this test's own. A third is on its way out if
-    // who crashed was registering.
+    // The workers share one connection, and the other is this test's own. If the crashed worker had
+    // a request in flight, a third may still be closing.
     eventually_async("one connection is left", || {
         let clients: String = server.command(&["CLIENT", "LIST", "TYPE", "normal"]);
         (clients.lines().count() == 2).then_some(())

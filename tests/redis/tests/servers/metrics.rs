@@ -11,7 +11,8 @@ use n_and_i_test_support::{Group, RedisServer, eventually_async};
 
 const INTERVAL: Duration = Duration::from_millis(300);
 
-/// With buckets, so that histograms are rendered as such; under either convention of the exporter.
+/// Returns an exporter with buckets, so that it renders histograms as such. `recommended_naming`
+/// selects between its two naming conventions.
 fn exporter(recommended_naming: bool) -> PrometheusBuilder {
     let seconds = Matcher::Suffix("_seconds".to_owned());
     PrometheusBuilder::new()
@@ -41,7 +42,8 @@ impl Page {
         Self(series.collect())
     }
 
-    /// The numbers of this name by the label beside the group; by nothing if there is none.
+    /// Returns the values of this metric, keyed by its one label other than `group`. The key is
+    /// empty if there is no such label.
     fn values(&self, name: &str) -> BTreeMap<String, f64> {
         let mut values = BTreeMap::new();
         for series @ (_, labels, value) in self.0.iter().filter(|series| series.0 == name) {
@@ -63,7 +65,7 @@ impl Page {
         *values.get(label).unwrap_or_else(|| panic!("no {name} of {label:?}: {values:?}"))
     }
 
-    /// How many samples a histogram has, which must be what its last bucket says.
+    /// Returns a histogram's sample count, and asserts that its buckets are consistent with it.
     fn samples(&self, name: &str) -> f64 {
         let buckets = self.values(&format!("{name}_bucket")).into_iter();
         let mut buckets: Vec<(f64, f64)> = buckets
@@ -79,7 +81,7 @@ impl Page {
     }
 }
 
-/// A number of few digits.
+/// Compares two floats exactly, which is safe for the short numbers in these tests.
 fn is(found: f64, expected: f64) -> bool {
     found.total_cmp(&expected).is_eq()
 }
@@ -179,7 +181,7 @@ async fn names_are_such_as_prometheus_expects() {
         assert!(!reserved.iter().any(|suffix| name.ends_with(suffix)), "{name}");
     }
     assert_eq!(types.values().filter(|kind| *kind == "histogram").count(), 2, "{types:?}");
-    // The exporter would add units and `_total` where they are missing.
+    // Recommended naming adds missing units and `_total`. Equal pages show that none is missing.
     let sorted = |page: &str| {
         let mut lines: Vec<_> = page.lines().map(ToOwned::to_owned).collect();
         lines.sort();

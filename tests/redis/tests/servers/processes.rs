@@ -1,4 +1,4 @@
-//! Processes that are suspended or asked to end.
+//! Tests worker processes that are suspended, or that receive a termination signal.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -9,11 +9,11 @@ use n_and_i::boot_time;
 use n_and_i_test_support::{Process, RedisServer, eventually};
 use rustix::process::Signal;
 
-/// The interval of the program, and the longest that a lease of it can last.
+/// The interval of `lease-witness`. `LONGEST_LEASE` adds the gap to it.
 const INTERVAL: Duration = Duration::from_millis(400);
 const LONGEST_LEASE: Duration = Duration::from_millis(460);
 
-/// A process that has a lease.
+/// Starts `lease-witness`, and waits until it has a live lease.
 fn witness(arguments: &[&str]) -> Process {
     let witness = Process::start(Command::new(env!("CARGO_BIN_EXE_lease-witness")).args(arguments));
     eventually("it owns", || witness.says(" live").then_some(()));
@@ -26,9 +26,9 @@ fn a_process_that_is_asked_to_end_leaves_in_order() {
     for signal in [Signal::TERM, Signal::INT] {
         let mut witness = witness(&[&server.url(), "witness"]);
         witness.signal(signal);
-        // As GNU `timeout` does.
+        // Send the signal twice in quick succession, as GNU `timeout` does.
         witness.signal(signal);
-        // Not by the signal itself.
+        // The process exits normally, instead of being killed by the signal.
         assert!(witness.end().success());
     }
 }
@@ -39,13 +39,13 @@ fn a_second_signal_ends_a_process_that_does_not_come_to_its_end() {
     let mut witness = witness(&[&server.url(), "stubborn", "stubborn"]);
     witness.signal(Signal::TERM);
     eventually("it drains", || witness.says("draining").then_some(()));
-    // Sooner, it would be taken for the first one.
+    // Without this pause, the second signal would count as a duplicate of the first.
     thread::sleep(Duration::from_millis(100));
     witness.signal(Signal::TERM);
     assert_eq!(witness.end().code(), Some(130));
 }
 
-/// No thread may take the lease for live.
+/// A process that wakes up after its lease has expired must never see that lease as live.
 #[test]
 fn after_a_suspend_the_lease_is_dead_from_the_first_moment_on() {
     let server = RedisServer::start();
@@ -61,8 +61,8 @@ fn after_a_suspend_the_lease_is_dead_from_the_first_moment_on() {
         let mut later = lines.iter().skip_while(|line| !line.starts_with("owned"));
         later.any(|line| line.ends_with(" live")).then_some(lines)
     });
-    // Until it was handed another lease, it took new registrations, and all it could say is that it
-    // is dead.
+    // A new lease takes several registrations. Until it came, every check after the old lease's end
+    // must have said `dead`.
     let before_that = lines.iter().take_while(|line| !line.starts_with("owned"));
     let said: BTreeSet<&str> = before_that
         .map(|line| line.split_once(' ').unwrap())

@@ -1,4 +1,5 @@
-//! Keys of others, users who may not, and servers without room.
+//! Tests requests that Redis refuses: because of foreign data under the group's keys, missing
+//! permissions, or a lack of memory.
 
 use std::time::Duration;
 
@@ -9,23 +10,24 @@ use n_and_i_test_support::{Event, Group, Log, RedisServer, Sharing, eventually_a
 
 use super::group;
 
-/// The commands that a group needs that shares by pairs, as in an ACL. Besides them HGET tells it
-/// what another has in its place, and PEXPIRE is for counters that another implementation made.
+/// The ACL rules that a group with pairs needs in normal operation. It also uses HGET to identify
+/// another kind of group under its name, and PEXPIRE for counters of another implementation.
 const PAIRS: [&str; 8] =
     ["+eval", "+evalsha", "+time", "+get", "+set", "+setrange", "+incr", "+info"];
-/// Those of a partitioned group.
+/// The ACL rules that a partitioned group needs.
 pub(crate) const PARTITIONS: [&str; 10] = [
     "+eval", "+evalsha", "+time", "+hmget", "+hget", "+hset", "+hdel", "+pexpire", "+get", "+info",
 ];
 
-/// What a worker asks for first: to be counted, or a lease.
+/// The kind of a worker's first request: a registration or a lease request.
 #[derive(Clone, Copy, Debug)]
 enum First {
     Counted,
     Leased,
 }
 
-/// One group of each kind of this name, and what it needs.
+/// Returns each kind of group under this name, with its first request and the ACL rules that it
+/// needs.
 fn all(name: &str) -> [(n_and_i::Group, First, &'static [&'static str]); 3] {
     let group = |partitions| group(name, Duration::from_secs(60), partitions);
     [
@@ -35,7 +37,7 @@ fn all(name: &str) -> [(n_and_i::Group, First, &'static [&'static str]); 3] {
     ]
 }
 
-/// Asks once, as a worker that is new.
+/// Sends the first request of a new worker.
 async fn ask(
     registry: &RedisRegistry,
     group: &n_and_i::Group,
@@ -123,7 +125,8 @@ async fn are_enough<S: Sharing>(config: Config<S>, commands: &[&str]) -> RedisSe
         group.join(registry.clone(), &config);
     }
     group.settled().await;
-    // So that places are given back, taken over and forgotten.
+    // Let workers leave, join and crash, so that the scripts also run the commands that release,
+    // take over and evict.
     for worker in 0..5 {
         group.leave(worker).await;
     }
@@ -134,13 +137,13 @@ async fn are_enough<S: Sharing>(config: Config<S>, commands: &[&str]) -> RedisSe
     }
     group.settled().await;
     if config.group().partitions().is_some() {
-        // Two fields for each, and six for the group.
+        // The hash has two fields for each worker, and six for the group.
         let forgotten =
             || (server.command::<usize>(&["HLEN", "{least}:guard"]) <= 10).then_some(());
         eventually_async("all but two workers are forgotten", forgotten).await;
     }
     assert!(log.count("registration completed") > 0);
-    // On a busy machine some come too late.
+    // Look only for permission errors. On a busy machine, some registrations also time out.
     let refused = |event: &Event| {
         event.message == "registration failed" && event.fields["error"].contains("configured")
     };
@@ -164,7 +167,7 @@ async fn the_least_permissions_are_enough() {
 async fn a_permission_that_is_missing_is_said_and_leaves_nothing() {
     let server = RedisServer::start();
     for (group, first, commands) in all("missing") {
-        // These two are needed only later.
+        // A first request does not need these two commands.
         let needed = commands.iter().filter(|command| !["+hget", "+hdel"].contains(command));
         for missing in needed {
             let less = missing.replace('+', "-");
@@ -172,7 +175,7 @@ async fn a_permission_that_is_missing_is_said_and_leaves_nothing() {
             let error = ask(&registry, &group, first).await.expect_err(missing);
             assert!(matches!(error, RegistrationError::Configuration(_)), "{missing}: {error:?}");
             let mut left: Vec<String> = server.command(&["KEYS", "*"]);
-            // An empty counter ends by itself.
+            // An empty counter may remain, if it has an expiry.
             left.retain(|key| {
                 key.ends_with("guard") || server.command::<i64>(&["PTTL", key]) == -1
             });

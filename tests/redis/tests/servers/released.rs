@@ -1,4 +1,5 @@
-//! Workers of the released version and of this one in one group, as while a service is deployed.
+//! Mixes workers of the released version and of the current one in one group, as during a rolling
+//! update.
 
 mod frozen_scripts;
 
@@ -13,7 +14,7 @@ use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{Group, RedisServer, eventually_async, retry_after_stall_async};
 use redis::aio::MultiplexedConnection;
 
-/// Makes the requests that workers of the released version make, by its scripts.
+/// A client that runs the scripts of the released version.
 #[derive(Clone)]
 struct Released(MultiplexedConnection);
 
@@ -76,7 +77,7 @@ impl Registry for Released {
 }
 
 fn config(interval: Duration) -> Config<Partitions> {
-    // With a gap that leaves a busy machine time.
+    // The wide gap tolerates delays on a busy machine.
     let config = Config::new("versions", interval).unwrap();
     config.with_gap(0.4).unwrap().with_partitions(12).unwrap()
 }
@@ -88,8 +89,8 @@ enum Data {
     Lost,
 }
 
-/// Three workers of one version are replaced by three of the other, one after the other. Returns
-/// how many intervals it took from when the last one had left.
+/// Replaces three workers of one version by three of the other, one at a time. Returns how many
+/// intervals the group took to settle after the last old worker had left.
 async fn replace(
     server: &RedisServer,
     before: impl Registry + Clone,
@@ -105,7 +106,8 @@ async fn replace(
         .await
 }
 
-/// Nothing if those before were interrupted.
+/// One attempt of `replace`. Returns `None` if an old worker lost its lease while a new one was
+/// being refused.
 async fn replace_in(
     server: &RedisServer,
     config: &Config<Partitions>,
@@ -121,7 +123,8 @@ async fn replace_in(
     for old in 0..3 {
         let new = group.join(after.clone(), config);
         if data == Data::Lost {
-            // Either may be the first now.
+            // After the data loss, either version may be the first to register, and so exclude the
+            // other.
             server.command::<String>(&["FLUSHALL"]);
             tokio::time::sleep(config.group().interval()).await;
         } else {
@@ -159,7 +162,7 @@ async fn released_workers_take_over_from_those_of_this_version() {
     replace(&server, new, old, Data::Lost).await;
 }
 
-/// By pairs they work together.
+/// With pairs, both versions work side by side, and neither is refused.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn workers_of_both_versions_share_by_pairs() {
     let server = RedisServer::start();

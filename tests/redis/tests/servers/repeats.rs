@@ -93,7 +93,7 @@ fn a_repeat_gets_the_first_answer_with_the_current_time_whoever_counts_in_betwee
     for script in RELEASED_SCRIPTS {
         open.register_released(script);
     }
-    // Another implementation.
+    // A worker of another implementation counts itself with a plain `INCR`.
     open.server.command::<u32>(&["INCR", &open.counter_key(&firsts[0])]);
 
     for (key, mut first) in (1..).zip(firsts) {

@@ -1,4 +1,5 @@
-//! `Peers::run` through a rolling restart, by a log of every task that ran.
+//! Tests `Peers::run` during a rolling restart. Every run of a task is logged, and the log is
+//! checked for overlaps and for work past a deadline.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -22,12 +23,12 @@ struct Run {
     worker: usize,
     token: i64,
     start: Instant,
-    /// When it finished, or was polled last.
+    /// When the task finished, or when it was last polled before it was cancelled.
     end: Instant,
     finished: bool,
-    /// Whether the lease was over when it ended.
+    /// Whether the lease had already ended when the run ended.
     drained: bool,
-    /// Until when its lease let it run.
+    /// The latest time until which the lease allowed the run to continue.
     deadline: Instant,
 }
 
@@ -55,7 +56,8 @@ impl TaskLog {
     }
 }
 
-/// One task in ten takes longer than any time to drain. Some of the workers have none of these.
+/// Returns how long a task takes. One task in ten outlasts any drain, so it gets cancelled. Some
+/// workers own none of those.
 fn length(task: u64) -> Duration {
     if task.is_multiple_of(10) { 3 * INTERVAL } else { INTERVAL / 40 }
 }
@@ -144,8 +146,8 @@ async fn rolling_restart<S: Sharing>(config: &Config<S>, owns: Owns<S>) {
     let mut workers: VecDeque<Worker> = (0..WORKERS).map(start).collect();
     all_finish(&log, boot_time()).await;
 
-    // Each is replaced, and more if need be: until some work was finished in a drain and some was
-    // dropped.
+    // Replace every worker. Then keep replacing until some task has finished during a drain, and
+    // some task was cancelled.
     let seen = |which: fn(&Run) -> bool| log.runs().iter().any(which);
     let seen_all = || seen(|run| run.finished && run.drained) && seen(|run| !run.finished);
     for new in WORKERS.. {
@@ -163,7 +165,7 @@ async fn rolling_restart<S: Sharing>(config: &Config<S>, owns: Owns<S>) {
         let runs = || log.runs().iter().any(|run| run.worker == new).then_some(());
         eventually_async("the new worker runs tasks", runs).await;
     }
-    // None is lost for good.
+    // Every task must still complete after the restarts, even one that was cancelled.
     all_finish(&log, boot_time()).await;
     for worker in workers {
         worker.stop().await;
@@ -189,7 +191,8 @@ fn check(runs: &[Run]) {
         (run.task, Tenure { worker: run.worker, token: Some(run.token), from, until })
     };
     Ledger::of_jobs(runs.iter().map(job)).check();
-    // A thread may be held up between asking for the time and doing what it had time for.
+    // Allow some slack: a thread may be preempted between checking the deadline and polling the
+    // task.
     let grace = INTERVAL.mul_f64(0.15);
     for run in runs {
         assert!(run.end <= run.deadline.saturating_add(grace), "ran on after its window: {run:?}");

@@ -1,5 +1,5 @@
-//! The scripts answer as the store in memory does. `SEED=n` repeats one run, as far as a clock can
-//! be repeated.
+//! Checks that the registration and hand-off scripts give the same answers as the in-memory store.
+//! `SEED=n` repeats the random choices of one run, but not its timing, which uses the real clock.
 
 mod both;
 
@@ -15,7 +15,8 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use self::both::{Both, INTERVAL};
 use super::group;
 
-/// Workers that come and go in a hurry for so many intervals.
+/// Compares the answers while random workers join, leave and crash, for at least `intervals`
+/// intervals.
 fn same_answers(server: &RedisServer, seed: u64, partitions: Option<i32>, intervals: u32) {
     let random = &mut Xoshiro256PlusPlus::seed_from_u64(seed);
     let mut both = Both::new(server, group("random", INTERVAL, partitions));
@@ -25,7 +26,8 @@ fn same_answers(server: &RedisServer, seed: u64, partitions: Option<i32>, interv
     let size = random.random_range(3..63);
     let (mut waiting, mut taken) = (Vec::new(), 0);
     let mut passed = 0;
-    // On a busy machine it starts over now and then, and places are lost.
+    // Continue until enough hand-offs were compared. On a busy machine, `Both` sometimes resets the
+    // group, which loses the places that were left.
     while passed < intervals || taken <= 5 {
         passed += 1;
         assert!(passed < 20 * intervals, "SEED={seed}: {taken} places were taken");
@@ -33,13 +35,13 @@ fn same_answers(server: &RedisServer, seed: u64, partitions: Option<i32>, interv
             present.push(both.newcomer());
         }
         if present.len() > size || random.random_bool(0.03) {
-            // Some vanish without a word.
+            // Some workers crash.
             present.truncate(random.random_range(0..size));
         }
-        // In another order every time.
+        // The workers register in another order in each interval.
         present.shuffle(random);
         for worker in present.clone() {
-            // Some are late for the whole interval.
+            // Some workers skip an interval.
             if random.random_bool(0.04) {
                 continue;
             }
@@ -52,7 +54,7 @@ fn same_answers(server: &RedisServer, seed: u64, partitions: Option<i32>, interv
                 && let Some(reply) = both.register(worker, None)
                 && let Some(announced) = both.hand_off(worker, HandOff::Announce)
             {
-                // Some name another time.
+                // Some workers report a wrong time for their announcement.
                 let wrong = u64::from(random.random_bool(0.1));
                 let announced = ServerTime::from_micros(announced.at.as_micros() + wrong);
                 both.leave(worker, &reply, announced);
@@ -68,7 +70,8 @@ fn same_answers(server: &RedisServer, seed: u64, partitions: Option<i32>, interv
                 return true;
             };
             taken += 1;
-            // Or else it asks again, and gets the same place.
+            // The successor joins, or else polls again as if the reply was lost, and gets the same
+            // place.
             let goes_on = random.random_bool(0.7);
             present.extend(goes_on.then_some(worker));
             !goes_on
@@ -111,8 +114,8 @@ fn registrations_and_hand_offs_come_to_the_same() {
     }
 }
 
-/// A worker may still come that had a place above the closing count. It does not keep the place
-/// from others, even if so much else is to be forgotten that its fields are there.
+/// A worker whose place (its index) is above the closing count may return. That place must be free
+/// for others, even if the script has so much to clean up that the worker's fields still exist.
 #[test]
 fn a_place_above_the_closing_count_is_free() {
     let server = RedisServer::start();
@@ -143,8 +146,8 @@ fn a_place_above_the_closing_count_is_free() {
     assert_eq!(indices, [(1, Some(2)), (2, Some(2)), (3, Some(2))]);
 }
 
-/// An answer may be lost. Then its worker asks again, and hears the same, however many others stand
-/// by.
+/// A standby whose reply was lost polls again. It must get the same place, however many other
+/// standbys there are.
 #[test]
 fn a_worker_that_asks_again_has_the_same_place() {
     let server = RedisServer::start();
@@ -170,11 +173,12 @@ fn a_worker_that_asks_again_has_the_same_place() {
                 News::Place { place, .. } => Some(place),
                 _ => None,
             };
-            // Mostly the first, but on a busy machine another may have asked later than it.
+            // Usually the first standby gets the place, but on a busy machine it may be another
+            // one.
             let successor = waiting.iter().find_map(|&newcomer| Some((newcomer, ask(newcomer)?)));
             let again = successor.and_then(|(newcomer, _)| ask(newcomer));
             let now = both.now();
-            // Nobody takes a place over after its interval.
+            // A place expires with its interval, so the attempt counts only if that is still open.
             (both.interval_at(now) == replies[0].interval).then_some((successor, again))
         });
         let (_, place) = first.expect("one of them takes the place");
@@ -203,8 +207,8 @@ fn a_server_that_takes_another_identity_is_noticed() {
     }
 }
 
-/// However many workers stand by, each question costs the server the same, and no more wait than
-/// there are places.
+/// A standby's poll costs the server the same, however many standbys there are. At most one standby
+/// per member may wait.
 #[test]
 fn a_crowd_that_stands_by_costs_no_more_for_each() {
     const MEMBERS: usize = 100;

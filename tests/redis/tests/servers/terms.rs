@@ -1,4 +1,4 @@
-//! Workers that do not agree with their group.
+//! Tests workers whose terms (interval or partition count) differ from those of their group.
 
 use std::time::Duration;
 
@@ -7,14 +7,14 @@ use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{Group, Members, RedisServer, eventually_async};
 use n_and_i_tokio::discover;
 
-/// With a gap that leaves a busy machine time.
+/// Returns a configuration with a wide gap, which tolerates delays on a busy machine.
 fn config(milliseconds: u64) -> Config {
     let config = Config::new("terms", Duration::from_millis(milliseconds)).unwrap();
     config.with_gap(0.4).unwrap()
 }
 
-/// After Redis has lost its data, the first worker decides on the terms. One that was refused is
-/// not the first.
+/// After Redis has lost its data, the first worker to register sets the group's terms. A worker
+/// that was refused before must not win that race.
 #[tokio::test]
 async fn a_worker_that_was_refused_does_not_take_over_an_emptied_server() {
     let server = RedisServer::start();

@@ -1,4 +1,4 @@
-//! Servers that are not what workers need: the scripts notice it, and say so.
+//! Checks that the scripts detect and report a server that is unsuitable for workers.
 
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ fn both() -> [Group; 2] {
     [None, Some(12)].map(|partitions| group("unfit", INTERVAL, partitions))
 }
 
-/// Registers on a server that answers this to one of the script's questions.
+/// Registers with a modified script, in which the expression `question` is replaced by `answer`.
+/// This imitates a server that would give that answer.
 fn register_if(
     server: &RedisServer,
     group: &Group,
@@ -69,7 +70,8 @@ async fn a_server_that_cannot_tell_whether_it_lost_writes_is_refused() {
     }
 }
 
-/// Its id changes then, as it does when a replica is promoted or the server restarts.
+/// A server's replication id changes when its first replica attaches, just as in a failover or a
+/// restart. The scripts must not take that for data loss.
 #[tokio::test]
 async fn the_first_replica_costs_nothing() {
     for partitions in [None, Some(12)] {

@@ -70,7 +70,7 @@ async fn publish(registry: &RedisRegistry, worker: u128, text: &str) {
 }
 
 async fn read(registry: &RedisRegistry) -> View {
-    // A reader does not know the group's terms.
+    // A reader does not know the group's interval or partition count, so only the name matches.
     let named = super::group("viewed", Duration::from_secs(30), None);
     let reply = registry.view(&named, ViewRequest::Read).await;
     let Ok(ViewReply::View(view)) = reply else { panic!("{reply:?}") };
@@ -205,7 +205,7 @@ async fn the_eager_polls_of_a_worker_with_an_address_make_no_healthy_member_sile
     let mut workers = Workers::start(&server);
     workers.send(1, Says::Stays);
     publish(&registry, 1, "address=10.0.0.7:8080").await;
-    // A healthy member renews after at most 64 such polls.
+    // A healthy member renews before another worker has polled 64 times, so it is not silent yet.
     for _ in 0..64 {
         workers.send(1, Says::Stays);
     }

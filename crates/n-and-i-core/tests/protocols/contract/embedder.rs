@@ -1,4 +1,5 @@
-//! An embedder that runs a machine against random inputs and watches it.
+//! An embedder (the event loop around the pairs machine) that feeds it random inputs, and asserts
+//! the machine's contract after each.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use super::inputs::{Answer, Input, Nonsense, PreviousStamp, Step, Wait};
 /// The server's time, in microseconds, at the origin of the worker's clock.
 const SERVER_ORIGIN: u64 = 1_700_000_000_000_000;
 
-/// When outputs are drained, and with it what can be checked.
+/// When the embedder polls the machine's outputs. Most checks need them polled after each input.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(crate) enum Draining {
     /// After each input.
@@ -20,8 +21,8 @@ pub(crate) enum Draining {
     /// When the test says so.
     Sometimes,
     Never,
-    /// After each input, but where deadlines saturate nothing more than the absence of panics
-    /// is promised.
+    /// After each input, but without the checks of deadlines. For extreme times, where deadlines
+    /// saturate and the machine only promises not to panic.
     Unchecked,
 }
 
@@ -32,7 +33,7 @@ pub(crate) struct Embedder {
     /// When the latest registration was asked for.
     pub(crate) sent: Instant,
     pub(crate) not_after: Option<ServerTime>,
-    /// What was yielded, and why it expired.
+    /// Each lease that the machine yielded, and the reason of each expiry, in order.
     pub(crate) changes: Vec<Result<Lease, Reason>>,
     /// Every reply that was accepted.
     pub(crate) answered: Vec<Reply>,
@@ -176,14 +177,14 @@ impl Embedder {
         }
     }
 
-    // ---- what came of it ----
+    // ---- results ----
 
-    /// Whether the consumer, going by the changes it was handed, owns something.
+    /// Returns whether the latest change gave the consumer a lease.
     pub(crate) fn owns(&self) -> bool {
         self.changes.last().is_some_and(Result::is_ok)
     }
 
-    /// When the embedder, going by what it was told, wakes the machine again.
+    /// Returns the time of the latest `Output::ScheduleAt`, unless the machine has stopped.
     pub(crate) fn scheduled(&self) -> Option<Instant> {
         self.scheduled.filter(|_| !self.machine.is_stopped())
     }
@@ -269,7 +270,8 @@ impl Embedder {
         }
     }
 
-    /// After an input that was accepted.
+    /// Advances the clock after an accepted input, and asserts that the deadline and the lease are
+    /// consistent with the outputs.
     fn handled(&mut self, now: Instant) {
         self.now = now;
         self.settle();
@@ -286,7 +288,8 @@ impl Embedder {
         }
     }
 
-    /// Notes the registration that was asked for, and drains.
+    /// Records a new registration attempt and the current lease, and polls the outputs if
+    /// `draining` says so.
     fn settle(&mut self) {
         if let Some(attempt) = self.machine.in_flight()
             && self.attempts.last() != Some(&attempt)
@@ -322,7 +325,8 @@ impl Embedder {
         }
     }
 
-    /// Rule 3, after a reply.
+    /// Asserts that a lease that a reply has granted or renewed ends at most an interval and a gap
+    /// after the request was sent (rule 3), and no later than its drain deadline.
     fn check_lease(&self, before: Option<Lease>) {
         let Some(lease) = self.machine.lease() else { return };
         if before.is_none_or(|before| before.ends != lease.ends) {
@@ -333,7 +337,7 @@ impl Embedder {
         }
     }
 
-    /// Wake-ups before the deadline change nothing and say nothing.
+    /// Asserts that a wake-up before the deadline changes no state and produces no output.
     fn check_spurious_timeouts(&self, now: Instant) {
         let mut machine = self.machine.clone();
         for early in [self.now, now] {
@@ -346,7 +350,8 @@ impl Embedder {
     }
 }
 
-/// One change, registration and deadline, and at most six reports.
+/// The most outputs that can be pending: one ownership change, one registration, one deadline and
+/// six reports.
 const MOST_OUTPUTS: usize = 9;
 
 const REPORT: u8 = 1;

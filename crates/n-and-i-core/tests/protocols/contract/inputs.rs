@@ -12,7 +12,7 @@ use proptest::prelude::*;
 pub(crate) struct Step {
     pub(crate) wait: Wait,
     pub(crate) input: Input,
-    /// In thousandths of an interval.
+    /// How far the server's clock jumps, in thousandths of an interval.
     pub(crate) server_jump: i64,
 }
 
@@ -22,12 +22,12 @@ pub(crate) enum Wait {
     Nanos(u64),
     /// The clock goes back, which the embedder must not let happen.
     Back(u64),
-    /// Of an interval.
+    /// This many thousandths of an interval.
     Thousandths(u32),
     /// Until the machine's deadline, and this many nanoseconds more or less.
     Deadline(i64),
-    /// Until a registration is in flight, every deadline handled in time, and then this many
-    /// thousandths of an interval and nanoseconds without handling any.
+    /// Handles each deadline on time until a registration is in flight. Then waits this many
+    /// thousandths of an interval plus nanoseconds from its sending, without handling deadlines.
     Request(u32, u64),
 }
 
@@ -39,10 +39,10 @@ pub(crate) enum Input {
     Stop,
 }
 
-/// A reply, relative to what the server would answer.
+/// Describes a reply by how it differs from that of a correct server.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(crate) struct Answer {
-    /// Whether it is to the latest attempt, or to one that many before.
+    /// Which attempt the reply is for: 0 for the latest, 1 for the one before, and so on.
     pub(crate) attempts_ago: usize,
     pub(crate) index: u32,
     pub(crate) replicas: Option<u32>,
@@ -66,12 +66,12 @@ pub(crate) enum Nonsense {
     At(ServerTime),
 }
 
-/// Several steps, more in a row than a lease takes to be granted and lost.
+/// Generates up to 60 steps, which is enough for a lease to be granted and lost.
 pub(crate) fn sequence<S: Strategy>(step: S) -> impl Strategy<Value = Vec<S::Value>> {
     vec(step, 0..60)
 }
 
-/// A registration that ends somehow, in time or just too late.
+/// Generates a registration that gets a reply or fails, in time or just too late.
 pub(crate) fn cycle() -> impl Strategy<Value = Step> {
     let delay = prop_oneof![4 => 0_u32..=10, 2 => 0_u32..300, 1 => 0_u32..=1_000];
     let input =
@@ -83,14 +83,14 @@ pub(crate) fn cycle() -> impl Strategy<Value = Step> {
     })
 }
 
-/// Anything.
+/// Generates mostly ordinary registrations, and sometimes any input at any time.
 pub(crate) fn any_step() -> impl Strategy<Value = Step> {
     let odd = (any_wait(), any_input(), server_jump())
         .prop_map(|(wait, input, server_jump)| Step { wait, input, server_jump });
     prop_oneof![5 => cycle(), 1 => odd]
 }
 
-/// Anything, and a clock that goes back.
+/// Like `any_step`, but the worker's clock may also go back.
 pub(crate) fn even_worse_step() -> impl Strategy<Value = Step> {
     let back = (1_u64..u64::MAX, 0_u32..64, any_input()).prop_map(|(nanos, shift, input)| Step {
         wait: Wait::Back(nanos >> shift),
@@ -183,7 +183,7 @@ fn any_server_time() -> impl Strategy<Value = ServerTime> {
         .prop_map(ServerTime::from_micros)
 }
 
-/// An interval and a gap such as a group may have.
+/// Generates a realistic interval and gap.
 pub(crate) fn any_timing() -> impl Strategy<Value = Timing> {
     let interval = prop_oneof![Just(1_000_u64), 1_u64..100_000];
     let gap = prop_oneof![Just(Timing::DEFAULT_GAP), 0.01..0.49];

@@ -1,4 +1,5 @@
-//! A worker alone with a registry that answers wrongly, or that has other terms.
+//! One worker against a registry that answers wrongly, or that uses another interval or partition
+//! count.
 
 use std::time::Duration;
 
@@ -6,7 +7,8 @@ use n_and_i_core::partitions::{Answer, Diagnostic, Machine, Output, Request, Say
 use n_and_i_core::{Instant, ServerTime, WorkerId};
 use n_and_i_store_tests::world::{INTERVAL, terms};
 
-/// One worker, and a registry that gives each of its requests this answer.
+/// Runs the machine for `time`, and replies to each request with `answer`. Returns the number of
+/// requests and the machine's other outputs.
 fn answered(
     answer: impl Fn(&Request, ServerTime) -> Answer,
     time: Duration,

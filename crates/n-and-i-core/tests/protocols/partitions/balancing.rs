@@ -4,7 +4,8 @@ use n_and_i_core::ServerTime;
 use n_and_i_core::partitions::{Answer, Notes, Request, Table, Terms, ViewReply, ViewRequest};
 use n_and_i_store_tests::world::{Faults, INTERVAL, Order, Store, World, seeds};
 
-/// The reference table with its notes. They are lost and rolled back together.
+/// The reference table, together with the notes that workers publish, the plan and the commands. A
+/// fault loses or rolls back both.
 #[derive(Clone, Default)]
 pub(crate) struct WithNotes {
     table: Option<Table>,

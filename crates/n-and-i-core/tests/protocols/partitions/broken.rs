@@ -28,8 +28,8 @@ fn first_violation(world: &mut World, time: Duration) -> Option<Violation> {
 fn causes(broken: Broken, expected: Violation, is_sure: bool) -> bool {
     let caught_at = (1..=4_000).find(|&seed| {
         let messages = if seed % 2 == 0 { 4 } else { 60 };
-        // A failover loses few writes, so this needs frequent faults. Other broken rules show best
-        // with rare faults.
+        // A registry that cannot detect data loss loses few writes in a failover, so it needs
+        // frequent faults. Other broken rules show best with rare faults.
         let every =
             if is_sure { INTERVAL * if seed % 4 < 2 { 1 } else { 4 } } else { INTERVAL / 4 };
         let faults = Faults { messages, every, is_sure };
@@ -92,7 +92,7 @@ fn a_worker_gets_back_what_it_had() {
         world.lose_data();
         world.go_away(Duration::from_secs(12));
     });
-    // The first workers get extra partitions until the others arrive.
+    // Without the rule, the first workers get extra partitions until the others arrive.
     assert!(moved[0] < 26 && moved[1] > 128, "{moved:?}");
 }
 

@@ -1,4 +1,5 @@
-//! A store without a clock, to which each worker supplies its own.
+//! Tests a store that has no clock of its own, so that each worker supplies the time of its
+//! requests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

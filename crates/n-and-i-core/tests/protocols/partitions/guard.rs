@@ -1,4 +1,5 @@
-//! The guard of a move, between two tables.
+//! Tests the guard that keeps ownership exclusive while a group moves from one registry to another.
+//! Two in-memory tables play the registries.
 
 use std::time::Duration;
 

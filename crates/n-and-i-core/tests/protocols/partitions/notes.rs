@@ -1,4 +1,5 @@
-//! Notes: their bounds, their text, and when they are lost.
+//! Tests the notes that workers publish in the registry: their size limits, their text format, and
+//! when they are lost.
 
 use n_and_i_core::partitions::{
     Answer, InvalidNote, Note, Notes, Renewed, Request, Says, Table, ViewRequest,

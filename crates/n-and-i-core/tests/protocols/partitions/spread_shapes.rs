@@ -13,8 +13,8 @@ const SEED: u64 = 1;
 
 const PARTITIONS: [u32; 4] = [64, 251, 256, 1_024];
 
-/// Returns the limit after changes of membership. In larger groups, one more task is up to a sixth
-/// of a share.
+/// Returns how many times its fair share of ids a worker may have after changes of membership.
+/// Larger groups get more slack, because there one more task is up to a sixth of a share.
 fn limit(workers: usize) -> f64 {
     if workers <= 4 { 1.5 } else { 1.85 }
 }

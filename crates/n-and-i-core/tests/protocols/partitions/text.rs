@@ -1,4 +1,4 @@
-//! The table as text: as a database keeps it between two requests.
+//! Tests the table's text format, in which a database stores it between two requests.
 
 use std::time::Duration;
 
@@ -59,7 +59,8 @@ impl Store for Texts {
         assert_eq!(text.parse().as_ref(), Ok(table.as_ref().unwrap()), "{text}");
         let damaged = self.damaged(&text);
         assert!(damaged == text || damaged.parse::<Table>().is_err(), "{damaged}");
-        // Parsing must complete for any content.
+        // With a valid checksum, corrupted text gets past the first check. The parser must not
+        // panic, and whatever it accepts must survive a round trip.
         let (lines, _) = text.rsplit_once('\n').unwrap();
         let forged = signed(&self.damaged(lines));
         if let Ok(table) = forged.parse::<Table>() {
@@ -116,7 +117,7 @@ fn a_text_that_is_not_read_says_why() {
     }
 }
 
-/// Every request reads and writes all of it.
+/// The size matters, because every request reads and writes the whole text.
 #[test]
 fn the_text_of_a_large_group_is_short() {
     const WORKERS: usize = 2_000;

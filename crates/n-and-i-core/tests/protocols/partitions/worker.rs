@@ -321,7 +321,7 @@ fn a_void_hold_stays_void_and_releases_nothing() {
 
 #[test]
 fn a_hold_of_another_worker_counts_for_nothing() {
-    // In two groups, the holds differ only in their worker.
+    // The two workers are in separate groups, so that their holds differ only in the worker.
     let mut other = Scene::default();
     other.workers.push(Worker::new(WorkerId::from_u128(9 << 64), settings(), other.now));
     other.run(INTERVAL * 4);
@@ -487,15 +487,15 @@ fn end_holds(count: u32) -> ([usize; 2], Duration) {
 fn a_drain_is_linear_in_the_number_of_holds() {
     let [few, many] = [500, 50_000].map(|count| end_holds(count).0);
     assert_eq!((few, few[0]), (many, PARTITIONS.into()));
-    // A quadratic drain would take a hundred times as long per hold. Further attempts outlast a
-    // busy machine.
+    // A quadratic drain would take a hundred times as long per hold. Both sizes get several
+    // attempts, because a busy machine can slow any one of them.
     let fastest = (0..5).map(|_| end_holds(500).1).min().unwrap();
     assert!((0..20).any(|_| end_holds(50_000).1 < 10 * fastest), "{fastest:?}");
 }
 
 #[test]
 fn an_answer_with_the_time_of_its_request_waits_for_a_later_time() {
-    // The caller has read the clock before a request that took this long.
+    // The caller passes a stale time: it read the clock before a request that took this long.
     for (took, is_in_time) in [(INTERVAL / 4, true), (INTERVAL, false)] {
         let mut scene = Scene::with(1);
         let (request, answer) = scene.intercept_renewal();

@@ -1,3 +1,5 @@
+//! Checks which diagnostics the machine reports for each event, and in which order.
+
 use n_and_i_core::{
     Diagnostic::{
         self, ClockStepped, LeaseExpired, NoPairImplied, PairAgreed, PairDisagreed,
@@ -20,19 +22,21 @@ fn check(
     assert_eq!(worker.take_reports(), reports.as_ref(), "{name}");
 }
 
-/// Nothing answered yet.
+/// Returns a worker whose first registration has no reply yet.
 fn started() -> Worker {
     Worker::start_at(400)
 }
 
-/// An index is held, from interval 100; the next registration is due at 1,400.
+/// Returns a worker that holds an index from interval 100, but no pair yet. Its next registration
+/// is due at 1,400.
 fn holder() -> Worker {
     let mut worker = started();
     worker.register(counted(1, None));
     worker
 }
 
-/// The pair is implied once, in interval 101; the next registration is due at 2,500.
+/// Returns a worker that has computed its pair once, in interval 101, and needs a second interval
+/// to confirm it. Its next registration is due at 2,500.
 fn aspirant() -> Worker {
     let mut worker = holder();
     worker.register(counted(1, 3));
@@ -214,7 +218,7 @@ fn expiries() {
         "again, after another registration",
         Worker::settled(),
         |worker| {
-            // Timed out and retried.
+            // The registration of 3,500 times out, and is retried.
             worker.sleep_until(4_500);
             worker.register(counted(1, 3));
             worker.take();
@@ -290,7 +294,7 @@ fn steps_of_the_server_clock() {
             worker.register(counted(1, 3).inward(50));
         },
         [
-            // The round trip hides some of it.
+            // The round trip's delay hides a part of the step.
             ClockStepped { by: 4_950_000 },
             completed(108, 3, SkewMicros(4_950_000)),
             NoPairImplied { previous: None },

@@ -1,3 +1,7 @@
+//! Hand-offs: in a graceful shutdown, a worker leaves its *place* (its index, pairs and lease) in
+//! the registry. A standby polls for that place and takes it over, so that the other workers are
+//! not interrupted.
+
 use std::time::Duration;
 
 use n_and_i_core::{
@@ -7,7 +11,8 @@ use n_and_i_core::{
 
 use super::support::{Worker, at, counted, millis, pair, server, timing};
 
-/// Returns the hand-off requests since the last call.
+/// Takes the worker's outputs, and returns the attempt id of the latest hand-off request among
+/// them.
 fn question(worker: &mut Worker) -> Option<AttemptId> {
     worker.take().iter().rev().find_map(|output| match output {
         Output::HandOff { attempt, .. } => Some(*attempt),
@@ -48,14 +53,15 @@ fn a_worker_leaves_its_place_once_its_consumer_has_drained() {
     let mut worker = leaving_at(2_600, AWAITED);
     assert_eq!(worker.take_changes_in_words(), ["Stopped"]);
     assert_eq!((worker.machine.lease(), worker.machine.is_stopped()), (None, false));
-    // It keeps its place meanwhile.
+    // The worker keeps registering while it drains, which reserves its place.
     worker.register(counted(1, 3));
     assert_eq!(worker.take_changes_in_words(), Vec::<String>::new());
     let left = worker.drained_at(3_600).expect("it was settled");
     assert!(worker.machine.is_stopped());
     assert_eq!((left.place.interval, left.place.index, left.place.stage), (103, 1, 102));
     assert_eq!(left.place.share, Share::new(pair(1, 3), pair(1, 3)));
-    // A quarter of the gap early, half of it late.
+    // The registry accepts the place from a quarter of the gap before the expected server time
+    // until half of the gap after it.
     assert_eq!((left.announced, left.between), (server(2_600), [server(3_550), server(3_700)]));
 }
 
@@ -69,7 +75,7 @@ fn a_worker_that_nobody_awaits_goes_on_to_its_next_registration_if_that_is_near(
     worker.register(counted(1, 3));
     assert_eq!(worker.take_changes_in_words(), ["Stopped"]);
     assert_eq!(worker.drained_at(3_510).expect("a place").place.interval, 103);
-    // Or until that fails, and its immediate retry too.
+    // The worker also stops if that registration and its immediate retry fail.
     fails.fail_after(10, Failure::NotExecuted);
     fails.fail_after(10, Failure::NotExecuted);
     assert!(fails.machine.is_stopped());
@@ -153,14 +159,15 @@ fn a_successor_that_does_not_know_the_clock_waits_like_a_newcomer() {
     let (_, attempt) = ask_in_vain(&mut stepped, attempt, 2_510);
     stepped.step_server(-60);
     stepped.answer_at(2_580, attempt, place());
-    // At the last poll the place was already vacant, reserved for a standby that never took it.
+    // At its last poll, this standby saw the place vacant but reserved for another standby. The
+    // leaver had stopped watching the clock by then, so a step could have gone unnoticed.
     let (mut second, attempt) = standby_from(2_500);
     let (_, attempt) = ask_in_vain(&mut second, attempt, 2_510);
     second.answer_at(2_580, attempt, News::NoPlace { counts: Some([3, 3]), is_for_others: true });
     second.wake(second.machine.poll_timeout().expect("it asks again"));
     let attempt = question(&mut second).expect("another question");
     second.answer_at(2_650, attempt, place());
-    // After one and a half intervals, and after two.
+    // Each waits like a new worker: one and a half intervals, or two if it saw the clock step.
     let owned = ["1 of 3 since 104", "1 of 3 since 105", "1 of 3 since 104"];
     for (mut worker, owned) in [newly, stepped, second].into_iter().zip(owned) {
         assert_eq!(worker.machine.lease(), None);
@@ -174,7 +181,7 @@ fn the_token_of_a_successor_is_greater() {
     let (mut worker, attempt) = standby_from(2_500);
     let (_, attempt) = ask_in_vain(&mut worker, attempt, 2_510);
     let News::Place { worker: id, place } = place() else { unreachable!() };
-    // The lease before it was granted at this very stage.
+    // The predecessor's lease was granted at stage 102. Owning at once would repeat its token.
     worker.answer_at(
         2_580,
         attempt,
@@ -194,7 +201,7 @@ fn a_worker_that_need_not_stand_by_registers() {
         (2_010, News::NoPlace { counts: None, is_for_others: false }, true),
         (2_900, News::NoPlace { counts: Some([2, 3]), is_for_others: false }, true),
         (2_900, NO_PLACE, false),
-        // The others may be about to come.
+        // This early in the interval, a low count proves nothing: members may still register.
         (2_800, News::NoPlace { counts: Some([2, 3]), is_for_others: false }, false),
     ] {
         let (mut worker, attempt) = standby_from(now - 5);
@@ -218,7 +225,7 @@ fn a_question_that_is_not_answered_is_asked_again_until_patience_ends() {
     }) {
         worker.wake(worker.machine.poll_timeout().expect("it goes on"));
     }
-    // After a quarter of an interval each, and a sixteenth.
+    // Each poll times out after a quarter of an interval, and the next follows a sixteenth later.
     assert_eq!(questions, 5);
     assert!((at(4_000)..at(4_400)).contains(&worker.now), "{:?}", worker.now);
     let late = ServerTime::from_micros(0);

@@ -1,3 +1,5 @@
+//! Rule 1: both numbers of a pair come from the same closed interval.
+
 use super::support::{Counted, Worker, counted, implied, pair};
 
 struct Case {
@@ -39,15 +41,16 @@ fn a_pair_is_the_held_index_and_the_count_of_the_interval_it_is_from() {
         Case { name: "an index beyond the count", first: counted(u32::MAX - 1, None), ..normal },
         Case { name: "count unknown", first: counted(1, 3), second: counted(1, None), ..normal },
         Case { name: "count zero", second: counted(0, 0), ..normal },
-        // The last two name the stamp of the held index, so that only the interval speaks
-        // against it. This one is sent in interval 101, counted in 102.
+        // The last two cases report the stamp of the held index, so that only the interval's number
+        // rules the pair out. This request is sent in interval 101, and counted in 102.
         Case {
             name: "an interval skipped",
             start: 990,
             second: counted(1, 3).outward(20).previous_stamp(100),
             ..normal
         },
-        // Sent an interval later, but counted at phase 965 of the same one.
+        // Sent an interval after the first request, but the server's clock has drifted back. So it
+        // is counted in the same interval, at phase 965.
         Case {
             name: "the same interval twice",
             start: 5,

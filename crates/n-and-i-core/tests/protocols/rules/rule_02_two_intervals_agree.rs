@@ -1,3 +1,5 @@
+//! Rule 2: a worker owns the tasks that belong both to its latest pair and to the one before.
+
 use super::support::{Counted, Worker, counted};
 
 #[test]
@@ -67,7 +69,7 @@ fn a_lease_on_two_pairs_ends_like_any_other() {
     worker.register(counted(1, 4));
     assert_eq!(worker.lease_in_words(), "1 of 4 and 1 of 3 since 103 until 4625");
     worker.take();
-    // Nobody answers.
+    // The next registration gets no reply.
     worker.sleep_until(4_624);
     assert_eq!(worker.take_changes_in_words(), [""; 0]);
     worker.sleep_until(4_625);

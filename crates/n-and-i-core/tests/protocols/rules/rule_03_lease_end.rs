@@ -1,19 +1,23 @@
+//! Rule 3: a lease ends a gap after the worker's next turn. It is capped at an interval and a gap
+//! after the request was sent.
+
 use n_and_i_core::Failure;
 
 use super::support::{Counted, GAP, INTERVAL, Worker, at, counted};
 
-/// All are sent at 2,500, phase 500 of interval 102; the next interval starts at 3,000.
+/// Each request is sent at 2,500, which is phase 500 of interval 102. The next interval starts at
+/// 3,000.
 #[test]
 fn a_lease_ends_a_gap_after_the_next_slot_counted_from_the_request() {
     let cases = [
         ("at once", counted(1, 3), 2_500 + (500 + 500) + GAP),
-        // The worker counts from the request, though the server counted it later.
+        // The lease is timed from when the request was sent, although the server counted it later.
         ("slow there", counted(1, 3).outward(100), 2_500 + (400 + 500) + GAP),
         ("slow back", counted(1, 3).inward(100), 2_500 + (500 + 500) + GAP),
         ("slow both ways", counted(1, 3).outward(60).inward(40), 2_500 + (440 + 500) + GAP),
         ("an earlier turn", counted(0, 3), 2_500 + (500 + 300) + GAP),
         ("an index beyond the count", counted(3, 3), 2_500 + INTERVAL + GAP),
-        // However late the turn, no lease is longer than this.
+        // However late the next turn is, a lease lasts at most an interval and a gap.
         ("a later turn", counted(2, 3), 2_500 + INTERVAL + GAP),
         ("a later turn, slow back", counted(2, 3).inward(100), 2_500 + INTERVAL + GAP),
         ("a later turn, slow there", counted(2, 3).outward(190), 2_500 + INTERVAL + GAP),
@@ -26,8 +30,9 @@ fn a_lease_ends_a_gap_after_the_next_slot_counted_from_the_request() {
     }
 }
 
-/// A worker whose lease on 1 of 3 ends by the cap, at 3,700, before its turn's deadline, at
-/// 3,740: the server's clock drifted, so that it registered early for its turn.
+/// Returns a worker whose lease on 1 of 3 ends at the cap, at 3,700. Its index stays valid until a
+/// gap after its next turn, at 3,740. The two differ because the server's clock has drifted, so
+/// that the worker registered early.
 fn capped() -> Worker {
     let mut worker = Worker::start_at(400);
     worker.register_all([counted(1, None), counted(1, 3)]);
@@ -46,7 +51,7 @@ fn what_is_held_outlives_a_capped_lease_until_the_deadline_of_the_slot() {
         (
             "exactly at the end of the lease",
             counted(1, 3).inward(160),
-            // Nobody was told that the lease ended; the new stage tells.
+            // No expiry is reported. Only the new stage shows that the lease had ended.
             &["1 of 3 since 103"],
         ),
         (
@@ -63,11 +68,12 @@ fn what_is_held_outlives_a_capped_lease_until_the_deadline_of_the_slot() {
     }
 }
 
-/// The reason must not depend on when the machine was woken, or a stalled process would tell
-/// another story than a busy one.
+/// The reason for the expiry must not depend on when the machine is woken. Otherwise a stalled
+/// process would report another reason than one that wakes on time.
 #[test]
 fn a_capped_lease_ends_for_the_same_reason_however_late_that_is_noticed() {
-    // The next turn is at 3,750, after the lease, at 3,700, its end, or at 3,540, within it.
+    // The lease ends at 3,700. The next turn is after that (3,750), at that moment, or before it
+    // (3,540), depending on the case.
     let joined = |index| {
         let mut worker = Worker::start_at(400);
         worker.register_all([counted(1, None), counted(1, 3), counted(index, 3)]);
@@ -113,7 +119,8 @@ fn work_may_be_finished_until_nobody_can_have_been_handed_it() {
     let renewed = counted(1, 3);
     let cases: [(&str, &[Counted], u64); 7] = [
         ("at once", &[counted(1, 3)], 3_925),
-        // The server was ahead of what the request's time says.
+        // The request was counted 100 ms after it was sent. The worker times the window from the
+        // sending, so it closes that much earlier.
         ("slow there", &[counted(1, 3).outward(100)], 4_000 - 100),
         ("slow back", &[counted(1, 3).inward(100)], 3_925),
         ("on two pairs", &[counted(1, 4)], 3_925),

@@ -1,3 +1,5 @@
+//! Rule 4: workers register one after the other. Each has its turn in the interval, by its index.
+
 use n_and_i_core::Output;
 
 use super::support::{Counted, Worker, at, counted};
@@ -10,10 +12,10 @@ fn the_next_registration_is_at_the_slot_in_the_next_interval() {
         ("turn of 0 of 3", counted(0, 3), 1_000 + 300),
         ("turn of 2 of 3", counted(2, 3), 1_000 + 700),
         ("turn of 0 of 1", counted(0, 1), 1_000 + 500),
-        // Three came after two: the turn is that of 2 of 3.
+        // Index 2 is beyond the closing count of 2, so the worker assumes three slots.
         ("beyond the count", counted(2, 2), 1_000 + 700),
         ("slow there", counted(1, 3).outward(100), 1_000 + 500),
-        // The worker cannot tell that the reply was slow, only that it must not be early.
+        // The worker times its wait from the reply's arrival, so that it is never early.
         ("slow back", counted(1, 3).inward(100), 1_000 + 500 + 100),
         ("slow both ways", counted(1, 3).outward(30).inward(70), 1_000 + 500 + 70),
         ("counted in the next interval", counted(1, 3).outward(610), 2_000 + 500),

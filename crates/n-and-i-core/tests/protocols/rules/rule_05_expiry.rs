@@ -1,3 +1,5 @@
+//! Rule 5: the worker's own clock ends a lease that was not renewed in time.
+
 use std::time::Duration;
 
 use n_and_i_core::Failure;

@@ -1,3 +1,6 @@
+//! Rule 6: a registration times out after one interval. A late answer is rejected, and each request
+//! carries a deadline for the server.
+
 use n_and_i_core::{Diagnostic, Failure, Output, Rejected, ServerTime};
 
 use super::support::{Counted, INTERVAL, Worker, at, counted, just_before, millis, server};
@@ -57,7 +60,7 @@ fn answers_to_an_attempt_that_is_over_are_refused() {
     stopped.stop(at(410));
 
     let cases = [
-        // The answer is the first thing that the worker sees after its deadline.
+        // The answer arrives at the timeout, before the machine was woken for it.
         ("due to be given up", given_up.clone(), at(400 + INTERVAL)),
         ("given up", handled, at(401 + INTERVAL)),
         ("answered", answered, at(410)),

@@ -1,10 +1,12 @@
+//! Rule 7: a failed registration is retried with backoff, unless the retry could be counted twice.
+
 use n_and_i_core::{Failure, InvalidReply, Machine, Output, Rejected, Reply, ServerTime};
 
 use super::support::{Counted, INTERVAL, Worker, at, counted, millis, server, timing};
 
 const MISMATCH: Failure = Failure::Mismatch { interval: millis(2_000) };
 
-/// No machine accepts so late a time.
+/// A server time above the valid range.
 const BEYOND: ServerTime = ServerTime::from_micros(ServerTime::MAX.as_micros() + 1);
 
 type FailureNow = dyn Fn(&Worker) -> Failure;
@@ -20,7 +22,7 @@ fn what_certainly_did_not_run_is_retried_with_back_off() {
     ];
     for (name, failure) in cases {
         let mut worker = Worker::start_at(400);
-        // An eighth, a quarter, a half, one, and one from then on.
+        // The backoff doubles from an eighth of the interval up to a whole interval.
         for delay in [125, 250, 500, 1_000, 1_000, 1_000] {
             worker.await_request();
             worker.take();
@@ -125,8 +127,8 @@ fn after_an_unknown_outcome_the_next_is_at_the_slot_in_the_next_interval() {
         ("known in the next interval", at_once, 500, 3_500),
         ("known long after", at_once, 999, 3_500),
         ("turn of another index", counted(2, 3), 0, 2_700),
-        // The server may be at any time that the round trip leaves open: the worker takes the
-        // latest to find the interval and the earliest to be at the turn in it.
+        // The round trip leaves the server's time uncertain. The worker uses the latest possible
+        // time to choose the interval, and the earliest to time its turn there.
         ("slow there", counted(1, 3).outward(100), 0, 2_500),
         ("slow back", counted(1, 3).inward(100), 0, 2_500 + 100),
         ("slow there, known just before the next interval", counted(1, 3).outward(100), 399, 2_500),
@@ -155,7 +157,8 @@ fn after_an_unknown_outcome_an_interval_passes_while_slot_or_server_time_are_unk
     }
 }
 
-/// Sent at phase 900 of an interval, counted and failed in the next one.
+/// The request is sent at phase 900 of an interval. It fails in the next interval, where the server
+/// may have counted it.
 #[test]
 fn a_worker_is_not_counted_twice_in_one_interval_after_an_unknown_outcome() {
     let no_reply = Worker::start_at(900);
@@ -194,7 +197,7 @@ fn a_failure_takes_nothing_that_is_held() {
     assert_eq!(worker.lease_in_words(), "1 of 3 since 102 until 4700");
 }
 
-/// A registry that refuses each request after the server time that it carries.
+/// The loop plays a registry that refuses a request once its `not_after` deadline has passed.
 #[test]
 fn a_server_clock_that_jumped_ahead_refuses_once_not_for_ever() {
     let mut worker = Worker::settled();
@@ -256,7 +259,7 @@ fn a_reply_that_makes_no_sense_leaves_the_registration_in_flight() {
         assert_eq!(rejected, Rejected::InvalidReply(invalid));
         assert_eq!(invalid.to_string(), message);
 
-        // As the embedder is told to report it.
+        // The embedder must report an invalid reply as a failure with an unknown outcome.
         worker.fail_after(50, Failure::Unknown);
         assert!(!worker.take().iter().any(|output| matches!(output, Output::Register { .. })));
     }

@@ -1,3 +1,6 @@
+//! Rule 8: an index is valid only with the counter that issued it. The counter's stamp changes when
+//! it may have lost counts.
+
 use super::support::{Counted, Worker, counted, implied, pair};
 
 #[test]

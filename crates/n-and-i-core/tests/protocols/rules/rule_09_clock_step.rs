@@ -1,3 +1,5 @@
+//! Rule 9: after a step of the server's clock, a worker owns nothing for two intervals.
+
 use n_and_i_core::{Diagnostic, Failure, Output};
 
 use super::support::{Counted, Worker, at, changes_in_words, counted, in_millis};
@@ -71,10 +73,11 @@ fn a_step_costs_everything_and_two_intervals() {
         ("forwards", 5_000, prompt, 5_500),
         ("backwards", -3_000, prompt, 5_500),
         ("forwards within the interval", 400, prompt, 6_100),
-        // Below, two replies agree at 5,200 already.
+        // In the next two cases, two replies already agree at 5,200, before the wait is over.
         ("forwards and out of phase", 5_300, prompt, 6_200),
         ("backwards and out of phase", -2_700, prompt, 6_200),
-        // Two intervals count from the reply; two agree at 5,500, which is 100 ms too early.
+        // The wait of two intervals starts when the reply arrives, at 3,600. So the replies that
+        // agree at 5,500 are 100 ms too early.
         ("seen late", 5_000, slow_back, 6_500),
     ];
     for (name, by, reply, owned_from) in cases {
@@ -116,7 +119,7 @@ fn a_refusal_shows_a_step_as_well_as_a_reply_does() {
     assert!(!saw_step(&worker.take()), "a step is seen once");
 }
 
-/// When the worker, registering as 1 of 3 all the time, is granted its next lease.
+/// Keeps registering as 1 of 3, and returns the time at which the worker gets its next lease.
 fn owned_again(worker: &mut Worker) -> u64 {
     for _ in 0..10 {
         assert_eq!(worker.machine.lease(), None);
@@ -128,13 +131,14 @@ fn owned_again(worker: &mut Worker) -> u64 {
     panic!("never granted again");
 }
 
-/// A step just before the first reply cannot be seen in it. With the smallest of gaps, two more
-/// registrations follow within little more than an interval, and a worker with a wide gap may
-/// still own the same by a lease from before the step. Its clock may be fast, so 1,575 ms.
+/// A new worker cannot detect a clock step just before its first reply. With a small gap, it could
+/// get a lease little more than an interval later, while a worker with a wide gap still holds a
+/// lease on the same tasks from before the step. So it waits for one and a half intervals, plus an
+/// allowance for a fast clock: 1,575 ms.
 #[test]
 fn a_new_worker_owns_nothing_for_one_and_a_half_intervals() {
-    // The first of three, whose turn is at 300. Counted by a first registration at this phase,
-    // it registers again at 1,300, 2,300, 3,300.
+    // The worker is 0 of 3, whose turn is at phase 300. After its first registration at `phase`, it
+    // registers at 1,300, 2,300 and 3,300.
     for (phase, owned_from) in [(400, 2_300), (725, 2_300), (726, 3_300), (999, 3_300)] {
         let mut worker = Worker::start_at(phase);
         while worker.machine.lease().is_none() {

@@ -1,15 +1,19 @@
+//! Rule 10: a group agrees on its interval. A worker that was refused for using another one owns
+//! nothing for two of the group's intervals.
+
 use n_and_i_core::Failure;
 
 use super::support::{Worker, at, counted, in_millis, millis};
 
-/// The group runs at this interval length, in milliseconds.
+/// Returns the refusal of a registry whose group has this interval, in milliseconds.
 fn mismatch(group: u64) -> Failure {
     Failure::Mismatch { interval: millis(group) }
 }
 
 #[test]
 fn who_was_refused_owns_nothing_for_two_of_the_other_intervals() {
-    // Refused at 401, retried and counted at 526; without the wait, the reply at 2,500 grants.
+    // Refused at 401, retried and counted at 526. Without the wait, the reply at 2,500 would grant
+    // a lease.
     let cases: [(&str, &[u64], u64); 7] = [
         ("shorter than ours", &[500], 2_500),
         ("over exactly when two agree", &[940], 2_500),

@@ -1,3 +1,5 @@
+//! Checks what the machine outputs when it is stopped, and that it does nothing afterwards.
+
 use n_and_i_core::{Failure, Instant, Output};
 
 use super::support::{Worker, at, changes_in_words, counted};

@@ -1,12 +1,13 @@
-//! A worker under test: a [`Machine`], the server's clock beside its own, and its outputs.
+//! The fixture of the rule tests: a pairs [`Machine`], a simulated server clock, and the outputs.
 //!
-//! Tests speak of whole milliseconds of the worker's clock, its origin being the start of
-//! interval 100 on the server's. So local time 2,350 is phase 350 of interval 102, until
-//! a test steps the server's clock.
+//! Times are whole milliseconds on the worker's clock, whose origin is the start of interval 100 on
+//! the server's. A *phase* is an offset within an interval. So local time 2,350 is phase 350 of
+//! interval 102, until a test steps the server's clock. A *turn* is the phase at which a worker is
+//! due to register, and a *stage* is the interval in which it registered.
 //!
-//! [`Worker`] behaves as a good embedder does: it handles every deadline exactly when it is
-//! due and drains all outputs after every input. Registrations happen when the machine asks for
-//! them; a test only says how each one ends.
+//! [`Worker`] is a correct event loop: it handles every deadline exactly when it is due, and drains
+//! all outputs after every input. Registrations happen when the machine asks for them. A test only
+//! says how each one ends.
 
 use std::time::Duration;
 
@@ -15,9 +16,10 @@ use n_and_i_core::{
     ServerTime, Stamp, Timing,
 };
 
-/// `T`, in milliseconds.
+/// The length of an interval, in milliseconds.
 pub(crate) const INTERVAL: u64 = 1_000;
-/// `g · T`, in milliseconds. With it the turns of three workers are 300, 500 and 700.
+/// The gap, in milliseconds: the time at each end of an interval in which no worker has its turn.
+/// With this gap, three workers have their turns at the phases 300, 500 and 700.
 pub(crate) const GAP: u64 = 200;
 /// The number of the interval that begins at local time 0.
 const FIRST: u64 = 100;
@@ -26,7 +28,8 @@ const FIRST: u64 = 100;
 /// registration.
 const MOST_DEADLINES: usize = 3;
 
-/// One change, registration and deadline, and at most six reports.
+/// The most outputs that can be pending: one ownership change, one registration, one deadline and
+/// six reports.
 const MOST_OUTPUTS: usize = 9;
 
 pub(crate) fn timing() -> Timing {
@@ -60,7 +63,7 @@ const fn stamp(interval: u64) -> Stamp {
     Stamp::from_u128(interval as u128)
 }
 
-/// A registration that was counted, and the way of its reply.
+/// Describes a successful registration: the content of its reply, and the network delay each way.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Counted {
     index: u32,
@@ -74,7 +77,7 @@ pub(crate) struct Counted {
 /// What a reply says of an interval's stamp.
 #[derive(Clone, Copy, Debug)]
 enum Reported {
-    /// It never changed: [`stamp`].
+    /// The interval's original [`stamp`], because its counter was never lost.
     Unchanged,
     Other(Option<Stamp>),
 }
@@ -88,7 +91,8 @@ impl Reported {
     }
 }
 
-/// Counted as `index`, told of `replicas`, at once and with all stamps in order.
+/// Describes a registration that gets `index`, and learns that the previous interval counted
+/// `replicas` workers. It has no network delay, and no stamp has changed.
 pub(crate) fn counted(index: u32, replicas: impl Into<Option<u32>>) -> Counted {
     Counted {
         index,
@@ -101,12 +105,12 @@ pub(crate) fn counted(index: u32, replicas: impl Into<Option<u32>>) -> Counted {
 }
 
 impl Counted {
-    /// Counted this many milliseconds after it was sent.
+    /// Delays the request by this many milliseconds on its way to the server.
     pub(crate) fn outward(self, delay: u64) -> Self {
         Self { outward: millis(delay), ..self }
     }
 
-    /// The reply is handled this many milliseconds after it was counted.
+    /// Delays the reply by this many milliseconds on its way back.
     pub(crate) fn inward(self, delay: u64) -> Self {
         self.inward_exactly(millis(delay))
     }
@@ -115,18 +119,18 @@ impl Counted {
         Self { inward, ..self }
     }
 
-    /// In an incarnation of the counter with this stamp.
+    /// Sets the stamp of the open interval, as if its counter had been lost and recreated.
     pub(crate) fn stamp(self, stamp: u128) -> Self {
         Self { stamp: Reported::Other(Some(Stamp::from_u128(stamp))), ..self }
     }
 
-    /// Told that the interval before has this stamp.
+    /// Sets the stamp that the reply reports for the previous interval.
     pub(crate) fn previous_stamp(self, stamp: impl Into<Option<u128>>) -> Self {
         let previous_stamp = Reported::Other(stamp.into().map(Stamp::from_u128));
         Self { previous_stamp, ..self }
     }
 
-    /// The reply of a server that counts it `at` this time.
+    /// Returns the reply of a server that counts this registration at the time `at`.
     pub(crate) fn reply(self, at: ServerTime) -> Reply {
         let interval = timing().interval_at(at);
         let stamp_there = self.stamp.or(stamp(interval)).expect("an open interval has one");
@@ -162,7 +166,7 @@ impl Worker {
         Self::of(Machine::new(timing(), at(start)), start)
     }
 
-    /// This machine, which starts at this local time.
+    /// Wraps a machine that was created at this local time.
     pub(crate) fn of(machine: Machine, start: u64) -> Self {
         let attempt = machine.in_flight().expect("a worker registers at once");
         let request = Request { attempt, not_after: None, sent: at(start) };
@@ -184,13 +188,14 @@ impl Worker {
 
     // ---- inputs ----
 
-    /// Any input at this local time.
+    /// Gives the machine any input at this local time, and collects its outputs.
     pub(crate) fn input_at(&mut self, now: u64, input: impl FnOnce(&mut Machine, Instant)) {
         input(&mut self.machine, at(now));
         self.drain(at(now));
     }
 
-    /// The next registration goes like this. Deadlines meanwhile are handled in time.
+    /// Completes the next registration as `counted` describes. Handles each deadline on time
+    /// meanwhile.
     pub(crate) fn register(&mut self, counted: Counted) {
         let (arrival, reply) = self.counted(counted);
         self.sleep_until_just_before(arrival);
@@ -203,8 +208,8 @@ impl Worker {
         }
     }
 
-    /// The next registration goes like this, but the process is stopped until the reply is
-    /// there: no deadline is handled between sending and the reply.
+    /// Like `register`, but the process is frozen from sending the request until the reply arrives,
+    /// so it handles no deadline in between.
     pub(crate) fn register_frozen(&mut self, counted: Counted) {
         let (arrival, reply) = self.counted(counted);
         self.reply(arrival, reply);
@@ -219,7 +224,7 @@ impl Worker {
         self.drain(arrival);
     }
 
-    /// Hands over a reply to the last request now.
+    /// Delivers a reply to the latest request at the time `now`.
     pub(crate) fn reply(&mut self, now: Instant, reply: Reply) {
         self.machine.handle_reply(now, self.request.attempt, reply).expect("in flight and valid");
         self.drain(now);
@@ -237,13 +242,13 @@ impl Worker {
         rejected
     }
 
-    /// Handles every deadline up to this one, each in time.
+    /// Advances the clock to `until`, and handles each deadline on the way on time.
     pub(crate) fn sleep_until(&mut self, until: u64) {
         self.sleep_until_just_before(Instant::from_nanos(at(until).as_nanos() + 1));
         self.now = at(until);
     }
 
-    /// Wakes up once at this time, whatever was due before.
+    /// Wakes the machine once at `now`, without waking it at earlier deadlines.
     pub(crate) fn wake(&mut self, now: Instant) {
         self.machine.handle_timeout(now);
         self.drain(now);
@@ -275,7 +280,7 @@ impl Worker {
         panic!("does not register");
     }
 
-    // ---- what came of it ----
+    // ---- results ----
 
     /// The outputs since the last call.
     pub(crate) fn take(&mut self) -> Vec<Output> {
@@ -336,7 +341,7 @@ impl Worker {
             }
             self.outputs.push(output);
         }
-        // Or a loop that sleeps until the deadline would never end.
+        // A deadline in the past would make an event loop spin.
         let deadline = self.machine.poll_timeout();
         assert!(deadline.is_none_or(|deadline| deadline > now), "{deadline:?} is over at {now:?}");
     }

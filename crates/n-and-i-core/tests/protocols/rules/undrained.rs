@@ -5,7 +5,8 @@ use n_and_i_core::{Diagnostic, Output};
 
 use super::support::{Worker, at, counted, pair, report, server};
 
-/// A worker that agrees on 1 of 3 by this reply, at 2,500, but has not been drained since.
+/// Returns a worker that was granted 1 of 3 by a reply at 2,500. Its outputs have not been polled
+/// since.
 fn granted_undrained() -> Worker {
     let mut worker = Worker::start_at(400);
     worker.register_all([counted(1, None), counted(1, 3)]);
@@ -33,7 +34,7 @@ fn a_lease_lost_and_granted_again_is_told_of_by_its_new_stage() {
     let mut worker = Worker::settled();
     let attempt = worker.await_request().attempt;
     worker.take();
-    // Lost by a count that is not known.
+    // A reply without a closing count ends the lease.
     let reply = counted(1, None).reply(server(3_500));
     worker.machine.handle_reply(at(3_500), attempt, reply).expect("in flight");
     assert_eq!(worker.machine.lease(), None);
@@ -48,7 +49,7 @@ fn a_lease_lost_and_granted_again_is_told_of_by_its_new_stage() {
     assert_eq!(worker.take_changes_in_words(), ["1 of 3 since 105"]);
 }
 
-/// The consumer was told of 1 of 3, and is not told of what the worker owned only meanwhile.
+/// The consumer last saw 1 of 3. It is told only the final lease, and none of those in between.
 #[test]
 fn changes_that_were_not_drained_become_one() {
     let mut worker = Worker::settled();

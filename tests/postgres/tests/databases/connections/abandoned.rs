@@ -19,7 +19,7 @@ const STALL: &str = "CREATE TABLE overload AS SELECT 1;
     CREATE TRIGGER stall BEFORE INSERT OR UPDATE ON n_and_i.groups_1 EXECUTE FUNCTION stall()";
 const RESUME: &str = "DELETE FROM overload";
 const ATTEMPT: Duration = Duration::from_millis(100);
-/// Ends before the abandoned requests time out.
+/// A wait that ends before the abandoned requests time out.
 const BEFORE_EXPIRY: Duration = Duration::from_secs(8);
 
 async fn abandon_requests(client: &mut Client, requests: u32) {
@@ -43,7 +43,8 @@ async fn a_slow_server_causes_no_reconnect_storm() {
     assert!((1..=4).contains(&busy), "{busy} busy sessions");
 }
 
-/// The abandoned request may hold the server's last slot.
+/// The abandoned request may occupy the server's last connection slot, so a new connection may
+/// never succeed.
 #[tokio::test]
 async fn a_late_reply_ends_the_wait_for_a_new_connection() {
     let (database, proxy, pool) = proxied_pool_of(2).await;

@@ -1,4 +1,4 @@
-//! Runs scripts on a server that is told what the time is and which server it is.
+//! Runs the scripts with the server's time and id replaced by values that the test chooses.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -39,7 +39,7 @@ impl Staged<'_> {
         self.eval_version(call, is_released)
     }
 
-    /// Runs the call's script, or else the lease script of release 601fc46.
+    /// Runs the call's script, or the lease script of release 601fc46 if `is_released`.
     pub(super) fn eval_version(&mut self, call: &Call, is_released: bool) -> String {
         let hash = LOADED.with_borrow_mut(|loaded| {
             let load = || {
@@ -59,7 +59,8 @@ impl Staged<'_> {
             .arg(micros % 1_000_000)
             .arg(format!("{:040x}", self.server.unwrap_or(0)))
             .arg(&call.arguments)
-            // Keys expire in real time, which this test does not control.
+            // Remove the key's expiry, which runs in real time instead of the test's simulated
+            // time.
             .persist(&call.key)
             .ignore()
             .query::<(String,)>(self.connection);

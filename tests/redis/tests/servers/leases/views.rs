@@ -14,8 +14,9 @@ pub(super) struct Views {
 }
 
 impl Views {
-    /// Checks that the script's version changes when the model's does. The values differ, so this
-    /// then copies it.
+    /// Asserts that the script's view version changes exactly when the model's does. The values
+    /// themselves differ, so this copies the script's into `expected` for the comparison of
+    /// answers.
     pub(super) fn align_version(&mut self, found: &Answer, expected: &mut Answer) {
         let (Answer::Renewed(found), Answer::Renewed(expected)) = (found, expected) else { return };
         assert!(found.version.is_some());
@@ -65,7 +66,7 @@ pub(super) fn compare(answer: &Answer, found: &ViewReply, mut expected: ViewRepl
             assert_eq!(renewed.version, Some(found.version));
         }
         expected.version = found.version;
-        // Only Redis stores names, and it estimates who is silent.
+        // Only Redis stores names and estimates which workers are silent, so copy those fields.
         for (found, expected) in found.workers.iter().zip(&mut expected.workers) {
             // A plain renewal carries no name, and may readmit an evicted worker.
             assert!(matches!(found.name.as_deref(), Some("w" | "-")), "{found:?}");

@@ -147,7 +147,7 @@ fn config() -> Config {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_by_pairs_is_upgraded_and_rolled_back() {
-    // This gap leaves a busy machine time.
+    // The wide gap tolerates delays on a busy machine.
     upgrade_and_roll_back(LEASES_E2BE5B0, config().with_gap(0.4).unwrap()).await;
 }
 

@@ -1,4 +1,5 @@
-//! Redis and the model of it, which are asked the same.
+//! A fixture that sends each request to both Redis and the in-memory store, and asserts that they
+//! answer alike.
 
 use std::thread;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use n_and_i::{
 use n_and_i_test_support::{RedisServer, retry_after_stall};
 use redis::{Connection, InfoDict};
 
-/// The scripts of the released version, whose workers are in the group while a service is deployed.
+/// The scripts of the released version, whose workers share the group during a rolling update.
 mod released {
     pub(super) const PAIRS: &str = include_str!("../../../../released/scripts/pairs.lua");
     pub(super) const PARTITIONS: &str = include_str!("../../../../released/scripts/partitions.lua");
@@ -21,17 +22,17 @@ mod released {
 
 pub(super) const INTERVAL: Duration = Duration::from_millis(25);
 
-/// A group on a server, and the same in memory.
+/// A group on a Redis server, and its model in memory.
 pub(super) struct Both {
     connection: Connection,
     group: Group,
     store: Store,
-    /// Rises when the server takes another identity.
+    /// The server id that the model sees. A test raises it when Redis changes its replication id.
     pub(super) server: u64,
-    /// The latest worker and the latest stamp.
+    /// The counter from which worker ids and stamps are drawn.
     numbers: u128,
     pub(super) registered: u32,
-    /// How often what happened fell on the edge of an interval and was not compared.
+    /// How often the group was reset because a request's timing made the expected answer ambiguous.
     pub(super) blurred: u32,
 }
 
@@ -59,8 +60,8 @@ impl Both {
         self.numbers.is_multiple_of(3)
     }
 
-    /// Runs a script, or instead of it now and then the `released` one. Its answer, and the
-    /// server's time before and after.
+    /// Runs the call's script, or `released` if it is that script's turn. Returns the answer, and
+    /// the server's time before and after.
     fn run(&mut self, call: &Call, released: Option<&str>) -> (String, [u64; 2]) {
         let current = crate::text_arguments::enforce(call.script.text);
         let text = released.filter(|_| self.is_released_turn()).unwrap_or(&current);
@@ -77,8 +78,9 @@ impl Both {
         u64::try_from(self.group.interval().as_micros()).unwrap() / 5
     }
 
-    /// Whether the times are too close to the group's end to tell what the server made of it, or
-    /// too far apart to tell until when it keeps that.
+    /// Returns whether a request's timing is too uncertain for a comparison. Either it ran so close
+    /// to the expiry of the group's keys that they may or may not have existed, or it took so long
+    /// that their new expiry is unknown.
     fn is_blurred(&self, [before, after]: [u64; 2]) -> bool {
         let terms = |at| self.store.terms(ServerTime::from_micros(at));
         after - before > self.slack() || terms(before - self.slack()) != terms(after + self.slack())
@@ -110,7 +112,7 @@ impl Both {
         redis::cmd("FLUSHALL").exec(&mut self.connection).unwrap();
     }
 
-    /// Loses what the open interval has counted.
+    /// Deletes the counter of the open interval, in Redis and in the model.
     pub(super) fn lose_counter(&mut self) {
         let now = self.now();
         let open = self.interval_at(now);
@@ -127,7 +129,8 @@ impl Both {
         self.register_in(&self.group.clone(), worker, limit)
     }
 
-    /// The reply; none if it was refused.
+    /// Registers with the settings of `group`, and compares the answers. Returns `None` if the
+    /// registration was refused, or could not be compared.
     pub(super) fn register_in(
         &mut self,
         group: &Group,
@@ -137,7 +140,7 @@ impl Both {
         self.numbers += 1;
         let stamp = Stamp::from_u128(self.numbers);
         let mut request = Request::new(group, stamp, limit).with_worker(worker);
-        // The released script answers the others, and knows no keys.
+        // The released script knows no idempotency keys, so send one only to the current script.
         if !self.is_released_turn() {
             request = request.with_idempotency_key(IdempotencyKey::from_u128(worker.as_u128()));
         }
@@ -171,14 +174,15 @@ impl Both {
         (self.group.terms(), self.group.timing())
     }
 
-    /// A worker stands by, or will leave. None if the time was too close to an edge.
+    /// Sends a standby's poll or a leaver's announcement, and compares the answers. Returns `None`
+    /// if the request was refused, or could not be compared.
     pub(super) fn hand_off(&mut self, worker: WorkerId, message: HandOff) -> Option<HandOffReply> {
         let (answer, times) = self.run(&Call::hand_off(&self.group, worker, message), None);
         if self.is_blurred(times) {
             self.start_over();
             return None;
         }
-        // Others may have begun a group on other terms.
+        // This can be refused, if workers with other settings have taken the group's name.
         let reply = scripts::parse_hand_off(&self.group, &answer).map_err(refusal);
         let at = reply.as_ref().map_or(ServerTime::from_micros(times[0]), |reply| reply.at);
         let expected = self.store.hand_off(at, self.server, self.terms(), worker, message);
@@ -186,7 +190,7 @@ impl Both {
         reply.ok()
     }
 
-    /// A worker leaves what it was last told.
+    /// Releases the place that `reply` gave the worker, in Redis and in the model.
     pub(super) fn leave(&mut self, worker: WorkerId, reply: &Reply, announced: ServerTime) {
         let (Some(pair), now) = (Pair::new(reply.index, reply.index + 2), self.now()) else {
             return;
@@ -203,7 +207,8 @@ impl Both {
         let left = Left { place, announced, between };
         let (_, times) =
             self.run(&Call::release(&self.group, worker, left), Some(released::HAND_OFF));
-        // It may leave for so long.
+        // A place can be released for three intervals after the announcement. If the request
+        // straddled that limit or was slow, the model cannot know what Redis did.
         let limit =
             announced.as_micros() + u64::try_from(3 * self.group.interval().as_micros()).unwrap();
         if (times[0] > limit) != (times[1] > limit) || times[1] - times[0] > self.slack() {
@@ -214,7 +219,8 @@ impl Both {
         self.store.release(at, self.group.timing(), worker, left);
     }
 
-    /// Checks that as many workers and places are written down, unless the key has expired.
+    /// Asserts that the Redis hash has one field for each worker and each place of the model, plus
+    /// one for the group, unless the key has expired.
     fn has_fields(&mut self) {
         if let Counted::Places(places) = &self.store.counted {
             let (workers, places) = places.size();

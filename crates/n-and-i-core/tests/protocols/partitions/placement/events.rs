@@ -1,4 +1,4 @@
-//! What changes of membership and load cost.
+//! Measures the lost work and the partition moves that changes of membership and load cause.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -12,7 +12,7 @@ fn skewed(weight: u32, variant: u32) -> Group {
     static SETTLED: [OnceLock<Group>; 8] = [const { OnceLock::new() }; 8];
     let loads =
         (0..251).map(|partition| 1.0 / f64::from((partition + 9) * (37 + 20 * variant) % 251 + 5));
-    // The planner doubts a load until it has four full samples.
+    // The planner trusts a load only after four full samples, so a planned group runs longer.
     let seconds = if weight == BY_COUNT { 60.0 } else { 360.0 } + 0.3 * f64::from(variant);
     let settle = || Group::new(loads.collect()).settle_seconds(&[weight; 10], seconds);
     SETTLED[(2 * variant + weight) as usize].get_or_init(settle).clone()
@@ -32,8 +32,8 @@ fn compare(name: &str, event: impl Fn(&mut Group, u32)) -> f64 {
     let [by_count, planned] = [BY_COUNT, 1].map(|weight| {
         (0..4).fold((0.0, 0.0), |(lost, moves), variant| {
             let mut group = skewed(weight, variant);
-            // By count, the cost depends on the load of the worker that goes. So count partitions'
-            // worth of work.
+            // When sharing by count, the lost work would depend on which partitions the leaving
+            // worker happens to own. Equal loads remove that chance.
             if weight == BY_COUNT {
                 group.loads.fill(1.0);
             }
@@ -77,7 +77,9 @@ fn a_vacancy_keeps_its_share_for_the_successor() {
     assert!(moves <= 251.0);
 }
 
-/// A successor whose proposal loses owns partitions before it has a note or a part.
+/// A successor whose proposed plan loses against another planner's owns partitions before it has
+/// published a note or has a part in the plan. The others must not take it for a worker without
+/// load balancing.
 #[test]
 fn a_successor_that_races_a_planner_does_not_make_the_group_look_mixed() {
     for ticks in 0..100 {
@@ -200,7 +202,8 @@ fn a_resumed_worker_reports_only_the_partitions_that_it_gets() {
     assert_eq!(assigned.collect::<Vec<_>>(), [&group.workers[0].owned]);
 }
 
-/// If no plan has dropped the worker, its part stays valid, and no new one is written.
+/// As long as no plan has dropped the draining worker, its part of the plan stays valid, so no new
+/// plan is written.
 #[test]
 fn resuming_at_any_moment_of_a_drain_keeps_the_plan() {
     let settled = Group::new(vec![1.0; 60]).settle_seconds(&[2, 2, 1, 1], 100.0);

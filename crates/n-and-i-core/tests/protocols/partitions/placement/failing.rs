@@ -1,4 +1,4 @@
-//! Work that keeps failing.
+//! Tests how placement moves partitions away from a worker on which their work keeps failing.
 
 use std::collections::BTreeSet;
 
@@ -153,7 +153,7 @@ fn a_singleton_needs_no_plan_until_it_fails_and_then_moves_for_good() {
         group.run_seconds(seconds);
         assert_eq!((group.tally.moves, group.summary().failing), (1, vec![]));
     }
-    // A worker on probation is better than none.
+    // Once only the failing worker is left, it must get every partition.
     group.workers.retain(|worker| !worker.broken.is_empty());
     group.run_seconds(15.0);
     group.assert_all_owned();

@@ -1,4 +1,5 @@
-//! A group whose requests take 20 ms. It asserts that no partition ever has two owners.
+//! The fixture of the placement tests: a group in virtual time whose requests take 20 ms. It
+//! asserts that no partition ever has two owners.
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use n_and_i_core::placement::{Diagnostic, Failing, Placer, Summary, Unit};
 use n_and_i_core::{Instant, ServerTime, WorkerId};
 
 const TICK: Duration = Duration::from_millis(20);
-/// The weight of a worker that follows no plan.
+/// The weight that stands for a worker without load balancing, which shares by partition count.
 pub(super) const BY_COUNT: u32 = 0;
 
 #[derive(Clone)]
@@ -54,7 +55,7 @@ pub(super) struct Group {
 
 #[derive(Clone, Default, Debug)]
 pub(super) struct Tally {
-    /// Seconds of the whole group's work.
+    /// The lost work, in seconds of an equivalent pause of the whole group.
     pub(super) lost: f64,
     pub(super) moves: u32,
     pub(super) reads: u32,
@@ -161,7 +162,7 @@ impl Group {
 
     pub(super) fn run_seconds(&mut self, seconds: f64) {
         let end = self.now.saturating_add(Duration::from_secs_f64(seconds));
-        // The test may have changed any worker.
+        // Poll every worker in the first tick, because the test may have changed any of them.
         let mut is_first = true;
         while self.now < end {
             self.now = self.now.saturating_add(TICK);
@@ -253,7 +254,8 @@ impl Worker {
         }
     }
 
-    /// Returns whether the owned partitions have changed. Work drains at once.
+    /// Handles the worker's timers and outputs, and finishes any drain at once. Returns whether its
+    /// owned partitions have changed.
     fn poll(&mut self, now: Instant) -> bool {
         self.machine.handle_plan(now, self.placer.planned().cloned());
         self.machine.handle_timeout(now);

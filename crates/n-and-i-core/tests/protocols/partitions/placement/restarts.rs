@@ -15,7 +15,7 @@ struct Work(BTreeMap<(WorkerId, u16), Run>);
 #[derive(Default)]
 struct Run {
     streak: Streak,
-    /// Lies ahead during the backoff.
+    /// When the run starts. During a backoff, this is in the future.
     begins: Instant,
     attempts: u32,
 }

@@ -1,4 +1,5 @@
-//! Workers whose loads fall.
+//! Tests how placement treats a worker whose recorded load falls, which can mean a hang or less
+//! demand.
 
 use n_and_i_core::placement::{Diagnostic, Unit};
 
@@ -54,7 +55,7 @@ fn a_worker_whose_demand_has_ended_is_used_again_once_the_busy_workers_need_help
         group.loads[usize::from(partition)] = 0.0;
     }
     group.run_seconds(600.0);
-    // Nothing tells this from a hang, until the worker runs other partitions.
+    // The end of demand looks like a hang, until the worker runs other partitions.
     assert!(slow(&mut group)[0]);
     group.workers.pop();
     group.run_seconds(1_200.0);
@@ -102,7 +103,7 @@ fn a_worker_that_hangs_from_its_start_soon_has_no_more_than_by_count() {
         assert!(minutes_above.len() <= 5, "{case}");
         assert!(minutes_above.iter().all(|minute| *minute < 15), "{case}");
 
-        // Its first load shows that it works, so it can take more than that again.
+        // Once the repaired worker records a load, it can get more than its share by count again.
         let repaired = group.workers.last_mut().unwrap();
         repaired.speed = 1.0;
         repaired.unit = Unit::Recorded;

@@ -56,7 +56,8 @@ fn one_burst_moves_nothing() {
     }
 }
 
-/// Four samples leave a minute for reporting and moving.
+/// The planner may use four samples of one minute each, which leaves a fifth minute for reporting
+/// the loads and moving the partitions.
 #[test]
 fn a_lasting_hot_spot_is_evened_out_within_four_samples() {
     for seed in seeds(3) {

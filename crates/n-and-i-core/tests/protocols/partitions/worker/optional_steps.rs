@@ -1,4 +1,4 @@
-//! The steps that a simple loop leaves out, and that the async driver uses.
+//! Tests the optional methods of `Worker`, which the async driver uses and a simple loop can omit.
 
 use n_and_i_core::partitions::View;
 use n_and_i_core::partitions::worker::{FailedWork, Impact, Miss, TaskCount};
@@ -53,7 +53,8 @@ fn a_drain_window_closes_with_the_holds_of_its_revocation() {
     let holds = scene.hold_all(0);
     scene.drain(0);
     let deadline = scene.now.saturating_add(DRAIN_TIMEOUT);
-    // Opening it late, or asking for more than the drain timeout, gains nothing.
+    // A drain window never extends the drain deadline, even if it is opened late or is longer than
+    // the drain timeout.
     scene.run(INTERVAL);
     let long = scene.workers[0].open_drain_window(scene.now, &assignment, 2 * DRAIN_TIMEOUT);
     let short = scene.workers[0].open_drain_window(scene.now, &assignment, TICK);
