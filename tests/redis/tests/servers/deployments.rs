@@ -145,7 +145,7 @@ enum Event {
     SuccessorPauses,
     Flush,
     Restart,
-    /// A failover to another server.
+    /// The server is demoted and promoted again, which changes its id as a failover does.
     Promotion,
     /// Workers leave without successors.
     Shrink,
