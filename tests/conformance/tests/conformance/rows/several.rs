@@ -6,8 +6,8 @@ use crate::row::{Class, Expected, Leases, Row};
 use crate::several::{Cluster, Watched};
 use crate::subject::Client;
 
-/// The node is gone. The client may know that it could not send the call, or only that the
-/// connection was closed.
+/// The node is dead or silent. The client may know that it could not send the call, or may report
+/// an unknown outcome.
 const CLOSED_THERE: Expected = REFUSED.outcomes(&[(Class::NotExecuted, 0), (Class::Unknown, 0)]);
 
 const FRED: &[Client] = &[Client::FredCluster];
