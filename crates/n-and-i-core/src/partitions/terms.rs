@@ -40,7 +40,7 @@ impl Terms {
     }
 
     /// Returns the interval in microseconds, the unit of the registry's clock.
-    pub(crate) const fn micros(self) -> u64 {
+    pub(crate) const fn interval_micros(self) -> u64 {
         self.interval_millis as u64 * 1_000
     }
 }

@@ -169,7 +169,7 @@ impl View {
     /// Returns whether the group has sent no request for six intervals, after which its lease table
     /// expires. A lease lasts only two, so the listed workers then own nothing.
     pub const fn has_expired(&self) -> bool {
-        self.micros_since(self.last_request) > 6 * self.terms.micros()
+        self.micros_since(self.last_request) > 6 * self.terms.interval_micros()
     }
 
     /// Returns whether a worker's next request is overdue at the time of this view, if its latest
@@ -177,8 +177,10 @@ impl View {
     /// limit is one interval, or a quarter for a standby, which sends requests more often.
     pub const fn is_overdue(&self, phase: Phase, last_request: ServerTime) -> bool {
         match phase {
-            Phase::Standby => self.micros_since(last_request) >= self.terms.micros() / 4,
-            Phase::Member | Phase::Leaving => self.micros_since(last_request) > self.terms.micros(),
+            Phase::Standby => self.micros_since(last_request) >= self.terms.interval_micros() / 4,
+            Phase::Member | Phase::Leaving => {
+                self.micros_since(last_request) > self.terms.interval_micros()
+            }
         }
     }
 

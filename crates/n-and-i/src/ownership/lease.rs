@@ -270,7 +270,7 @@ impl<S> Lease<S> {
     /// deadline with its successor, whose renewals extend it without limit. So `run` fixes the
     /// deadline of such a lease when a rebalance ends it, or work that ignores the end would never
     /// be dropped.
-    pub(crate) fn has_renewable_drain(&self) -> bool {
+    pub(crate) fn has_bounded_drain(&self) -> bool {
         self.state.tasks.from_lease_table
     }
 

@@ -165,12 +165,12 @@ impl<S> Peers<S> {
                     // postpones that deadline. Work that ignores the end of its lease would never
                     // be dropped, and the new work would never start. So fix the deadline at its
                     // current value. Leave it alone in a shutdown, and in other groups with
-                    // partitions (`has_renewable_drain`): there the driver extends it on purpose,
+                    // partitions (`has_bounded_drain`): there the driver extends it on purpose,
                     // and only up to a limit.
                     let is_stopping = change
                         .as_ref()
                         .is_none_or(|change| change.reason() == Some(Reason::Stopped));
-                    if !is_stopping && !lease.has_renewable_drain() {
+                    if !is_stopping && !lease.has_bounded_drain() {
                         drain_by.get_or_insert_with(|| lease.drain_window().deadline());
                     }
                     *next = change.and_then(|change| change.owned.ok());

@@ -43,7 +43,7 @@ impl Table {
     pub fn has_expired(&self, at: ServerTime) -> bool {
         let intervals = if self.records.is_empty() { 3 } else { 6 };
         at.as_micros().saturating_sub(self.last_request.as_micros())
-            > intervals * self.terms.micros()
+            > intervals * self.terms.interval_micros()
     }
 
     /// Whether the table can be deleted. It must have expired at least a day ago. If it rules out
@@ -192,7 +192,7 @@ impl Table {
         // A lease lasts two intervals. Keep the entry for one lease on the caller's terms, which
         // outlasts its backoff of at most one interval. Add one lease on the group's terms, in
         // which every member renews and so sees the entry.
-        let ttl = 2 * (self.terms.micros() + terms.micros());
+        let ttl = 2 * (self.terms.interval_micros() + terms.interval_micros());
         self.refused.insert(0, (worker, terms, ServerTime::from_micros(at.as_micros() + ttl)));
     }
 

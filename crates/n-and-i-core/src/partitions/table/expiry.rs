@@ -24,7 +24,7 @@ const SWEEP_BATCH: usize = 200;
 /// or it would last as long as the step.
 pub(super) fn is_pending(deadline: ServerTime, at: ServerTime, terms: Terms) -> bool {
     let remaining = deadline.as_micros().saturating_sub(at.as_micros());
-    (1..=terms.micros() / 2).contains(&remaining)
+    (1..=terms.interval_micros() / 2).contains(&remaining)
 }
 
 impl Table {
@@ -38,7 +38,7 @@ impl Table {
     /// Otherwise the first worker to reconnect would evict all the others, just before they
     /// reconnect too. The grace period suspends evictions for another half interval.
     pub(super) fn update_grace_period(&mut self, at: ServerTime) {
-        let half = self.terms.micros() / 2;
+        let half = self.terms.interval_micros() / 2;
         if at.as_micros().abs_diff(self.last_request.as_micros()) > half {
             self.grace_until = ServerTime::from_micros(at.as_micros() + half);
         }
@@ -57,7 +57,8 @@ impl Table {
         let before = self.vacancies.len();
         if self.is_deserted() {
             for (deadline, _) in &mut self.vacancies {
-                *deadline = ServerTime::from_micros(at.as_micros() + self.terms.micros() / 2);
+                *deadline =
+                    ServerTime::from_micros(at.as_micros() + self.terms.interval_micros() / 2);
             }
         }
         self.vacancies.retain(|(deadline, _)| is_pending(*deadline, at, self.terms));
@@ -83,8 +84,8 @@ impl Table {
     /// All standbys together start at most eight sweeps per interval. `grace_until` stores when the
     /// latest began. It is free for that, because this runs only outside a grace period.
     pub(super) fn check_overdue(&mut self, request: &Request, at: ServerTime) {
-        let is_due =
-            at.as_micros().abs_diff(self.grace_until.as_micros()) >= self.terms.micros() / 8;
+        let is_due = at.as_micros().abs_diff(self.grace_until.as_micros())
+            >= self.terms.interval_micros() / 8;
         if is_due && self.may_be_overdue(request) && self.sweep.is_none() {
             self.grace_until = at;
             self.sweep = Some((self.slots.len(), self.answers));

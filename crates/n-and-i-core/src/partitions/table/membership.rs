@@ -132,7 +132,7 @@ impl Table {
         if request.is_drained {
             self.resize(-1);
         } else {
-            let deadline = caller.last_request.as_micros() + self.terms.micros() / 2;
+            let deadline = caller.last_request.as_micros() + self.terms.interval_micros() / 2;
             self.vacancies.push((ServerTime::from_micros(deadline), caller.target));
         }
     }
@@ -140,7 +140,7 @@ impl Table {
     /// Makes the first responsive standby a member with this target. A standby is responsive if its
     /// latest request is within a quarter of an interval of `at`. Returns false if there is none.
     pub(super) fn promote_standby(&mut self, target: MemberTarget, at: ServerTime) -> bool {
-        let quarter = self.terms.micros() / 4;
+        let quarter = self.terms.interval_micros() / 4;
         while let Some(successor) = self.standbys.pop_front() {
             if let Some(record) = self.records.get_mut(&successor)
                 && record.phase == Phase::Standby

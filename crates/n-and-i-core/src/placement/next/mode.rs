@@ -57,12 +57,11 @@ pub(super) fn decide(census: &Census<'_>, plan: &mut Plan) -> Option<Mode> {
         }
         plan.unannounced.insert(view.id, since);
     }
-    // The stamp of a part is also the time of its write, in microseconds. `terms.micros()` is the
-    // group's interval in that unit.
+    // The stamp of a part is also the time of its write, in microseconds.
     let is_stuck = |member: &DecodedWorker<'_>| {
         ignores_part(member)
             && now.saturating_sub(member.view.part.stamp)
-                > INTERVALS_TO_FOLLOW * census.view.terms.micros()
+                > INTERVALS_TO_FOLLOW * census.view.terms.interval_micros()
     };
     if census.mode == Some(Mode::Planned) && census.members.iter().any(is_stuck) {
         plan.suspended_at = Some(now);
