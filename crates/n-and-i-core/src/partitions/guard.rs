@@ -94,9 +94,10 @@ pub struct Guard {
     /// Whether the new registry has refused the latest request, because a group with other terms
     /// has the name there.
     is_refused: bool,
-    /// Whether the new registry's latest answer demanded no partitions back from the waiting
-    /// worker. If this is false, the next request releases all of its partitions. It cannot choose
-    /// some, because it is not told which it has while the old group runs.
+    /// Whether the waiting worker may keep all partitions that the new registry has assigned to it,
+    /// by that registry's latest answer. Otherwise the next request releases all of them. The
+    /// worker cannot pick just the surplus, because it is not told its partitions while the old
+    /// group runs.
     is_settled: bool,
     /// Whether the new registry's latest list of the worker's partitions was empty.
     is_unassigned: bool,

@@ -117,7 +117,8 @@ pub struct Machine {
     pins: Pins,
     /// Times the leases of the other workers, so that the registry can evict crashed ones.
     expiry: ExpiryTracker,
-    /// Pauses the renewals of a drained worker that keeps workers with other parameters out.
+    /// Decides when a drained worker pauses its renewals. As long as it renews, the group keeps its
+    /// interval and partition count, and workers with other values are refused.
     silence: Silence,
     /// The state of the faster polls while partitions move. `None` if the worker never polls
     /// faster.
@@ -132,7 +133,7 @@ enum MachinePhase {
     Standby { until: Instant },
     /// Takes its share of the partitions.
     Member,
-    /// Is out of service: gives up its share, but keeps renewing, and can resume.
+    /// Is out of service: gives up its share, but stays in the lease table, and can resume.
     Drained,
     /// Shuts down: drains and releases its partitions, and then stops.
     Leaving,

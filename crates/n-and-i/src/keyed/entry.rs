@@ -261,7 +261,8 @@ impl<Value: Clone, Version: Clone, Caller> KeyEntry<Value, Version, Caller> {
                 if activity.saving.is_none() {
                     effects.answer(mem::take(&mut activity.blocked), &Err(error.clone()));
                 }
-                // `for_dependent` turns "may be stored" into "not stored".
+                // The updates in a failed save may have been stored all the same. Later updates
+                // were never sent, so their callers get the definite error "not stored".
                 self.discard_values(&error, &error.for_dependent(), effects);
                 return Some(Job::Backoff(backoff.min(MAX_BACKOFF)));
             }

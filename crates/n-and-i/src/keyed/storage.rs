@@ -22,7 +22,8 @@ pub trait Storage: Send + Sync + 'static {
     type Key: Clone + Eq + Hash + Send + Sync + 'static;
     /// The state of one key. Every update clones it, so put large parts behind an `Arc`.
     type Value: Clone + Send + Sync + 'static;
-    /// Changes with every save, such as a counter or an `ETag`.
+    /// Changes with every save, such as a counter. An `ETag` will do only if the value contains a
+    /// counter, because equal contents may have equal tags.
     type Version: Clone + Send + Sync + 'static;
 
     /// Returns the stored value and its version. For a key that was never saved, return the initial

@@ -17,8 +17,9 @@ use n_and_i_core::{Pair, Share};
 /// Returns the partitions that the legacy protocol assigns to both pairs of a share, in ascending
 /// order.
 ///
-/// **Deprecated:** only registries that [keep places](crate::Registry::keeps_places) but no leases
-/// use this mapping. Read [`Lease::partitions`](crate::Lease::partitions) instead.
+/// **Deprecated:** only registries without a lease table, which [keep each worker's
+/// index](crate::Registry::keeps_places) instead, use this mapping. Read
+/// [`Lease::partitions`](crate::Lease::partitions) instead.
 ///
 /// The mapping must never change, because workers of different versions share a group.
 /// [Layouts][layouts] specifies it.

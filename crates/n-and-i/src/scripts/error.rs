@@ -47,7 +47,7 @@ pub fn server_error(message: String) -> RegistrationError {
 /// `ERR` may be missing.
 ///
 /// Before version 7 Redis adds a prefix, such as `ERR Error running script (call to f_…):
-/// @user_script:9: -`. Any other line is returned as it is.
+/// @user_script:9: -`. This removes those parts of it that are present.
 fn strip_wrapper(message: &str) -> &str {
     let wrapped = message.strip_prefix("ERR Error running script");
     let mut raised = match wrapped.and_then(|wrapped| wrapped.split_once(": ")) {

@@ -219,7 +219,7 @@ impl Hub {
         self.stopped.notify(usize::MAX);
     }
 
-    /// Records a failed request.
+    /// Records a failed request for the worker's status. A refusal can make the worker ready.
     pub(crate) fn set_error(&self, error: Arc<RegistrationError>) {
         // Some errors only mean that the registry refuses this worker until the old workers are
         // gone. A rolling update stops those only once this one is ready, so such a refusal must

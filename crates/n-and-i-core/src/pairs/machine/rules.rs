@@ -184,11 +184,13 @@ impl Machine {
     /// Acquires or renews the lease on `share`. Set `expire_at` first, because it limits the lease.
     ///
     /// `until_stage_ends` is the time from the server's reply to the start of interval `N + 2`,
-    /// where `N` counted the worker last. From then on another worker may own the tasks.
+    /// where `N` counted the worker last. From then on another worker may own the tasks. The field
+    /// `stage` is the interval in which the share was granted, and serves as its fencing token.
     pub(super) fn own(&mut self, share: Share, until_stage_ends: u64) {
         // A worker that already has a lease got or renewed it with the previous registration. Any
         // lease that ended before was last renewed at least two intervals ago. Its drain deadline
-        // has passed, so its tasks no longer run.
+        // has passed, so its tasks no longer run, and a report that a drain has ended can no longer
+        // be about them.
         if self.owned.is_some() {
             self.is_earlier_drain_open = false;
         }
@@ -197,7 +199,8 @@ impl Machine {
             self.stage = self.interval;
             self.outbox.push(OutputKind::Yield);
             // A leaving worker still drains the tasks of the old share. The new lease does not
-            // cover them, so it must not extend their deadline, which `until = 0` ensures.
+            // cover them, so its renewals must not extend their deadline. `until` limits such
+            // extensions, and 0 allows none: the deadline that the caller already has stays.
             if let HandOffPhase::Draining { until, .. } = &mut self.phase {
                 *until = 0;
             }

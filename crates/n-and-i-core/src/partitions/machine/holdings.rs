@@ -86,7 +86,8 @@ impl Holdings {
         !self.released.is_empty()
     }
 
-    /// Returns whether the worker has nothing left to drain or release.
+    /// Returns whether a departing worker has nothing left to drain or release. Such a worker has
+    /// no unconfirmed grants: it released them when it began to depart, and declines new ones.
     pub(super) fn is_handed_over(&self) -> bool {
         !self.is_in_use() && !self.has_pending_release()
     }

@@ -66,7 +66,7 @@ impl Table {
     ) -> Option<Answer> {
         let at = times.clock;
         // Adopt the caller's fencing token, in case the table has lost it. Later grants must exceed
-        // it.
+        // it. A request with a token that could overflow does not get this far.
         self.token = self.token.max(request.token);
         self.expire_refusals(times.table);
         if self.terms != terms {
@@ -121,6 +121,7 @@ impl Table {
             server,
             answers: 0,
             watermark: 0,
+            // Later grants count on from this token, so cap what a request can make of it.
             token: token.max(request.token.min(MAX_ADOPTED)),
             last_request: at,
             grace_until: ServerTime::default(),
@@ -152,9 +153,12 @@ impl Table {
         Answer::NewEra { era: self.era, number: self.answers, is_sure: self.server.is_some() }
     }
 
-    /// Returns whether the caller knows of a write that the table lacks. The request then names in
-    /// `over` an answer that the table has not given yet, or its `latest` renewal or its revision
-    /// is later than the caller's record has. A revision is the version of a worker's assignment.
+    /// Returns whether the caller knows of a write that the table lacks. There are three signs:
+    ///
+    /// - `over`, the number of an answer that the caller got over a lease ago, is not below that of
+    ///   the answer which the table is about to give.
+    /// - The caller's revision, the version of its assignment, is later than its record has.
+    /// - The caller's `latest` renewal is later than its record has.
     pub(super) fn is_rolled_back(&self, caller: Option<&WorkerRecord>, request: &Request) -> bool {
         // Only a registry that cannot detect data loss by its server's identity compares renewals.
         let confirmed = if self.server.is_some() { 0 } else { request.latest };

@@ -45,6 +45,7 @@ use crate::placement::load::square_root;
 pub(super) const STEADY: f64 = 0.08;
 /// If the imbalance is real, noise widens the tolerance only up to these fractions above and below
 /// the fair share. The lower side is wider, because too little load does less harm than too much.
+/// `MAX_ABOVE` also caps the improvement that a move must bring.
 const MAX_ABOVE: f64 = 0.1;
 const MAX_BELOW: f64 = 0.2;
 /// A distance of this many standard errors of a typical worker practically never occurs by chance.

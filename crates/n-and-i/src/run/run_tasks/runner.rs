@@ -76,7 +76,8 @@ impl<E> RunnerContext<E> {
     }
 }
 
-/// The work that `run_each` runs for one partition.
+/// Runs the tasks of one partition. `run_tasks` is built on `run_each`, and gives it one runner for
+/// each partition.
 pub(super) struct Runner<'a, K, V, E> {
     shared: &'a RunnerContext<E>,
     partition: Arc<Partition>,

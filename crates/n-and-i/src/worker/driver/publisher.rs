@@ -213,9 +213,10 @@ impl Publisher {
     pub(super) fn own_nothing(&mut self, reason: Reason) -> Option<Lease<()>> {
         let before = self.lease.take();
         // Always tell the consumer that it has lost a lease. If it is idle already, a different
-        // reason is worth a change only if it is one of these two, which can last long.
-        let is_persistent = matches!(reason, Reason::Starting | Reason::NoPartition);
-        if before.is_some() || (is_persistent && self.idle != Some(reason)) {
+        // reason is worth a change only in two cases: the worker has just started, or it is healthy
+        // but the group has no partition for it.
+        let is_notable = matches!(reason, Reason::Starting | Reason::NoPartition);
+        if before.is_some() || (is_notable && self.idle != Some(reason)) {
             self.idle = Some(reason);
             self.publish_change(Err(reason), before.clone().map(Ended::Lost).as_ref());
         } else {

@@ -153,9 +153,11 @@ impl Failover<'_> {
     /// trial. The member's backoff is then kept short.
     ///
     /// The member may then have got the work by a trial that only seemed to succeed, and the
-    /// previous owner may recover at any time. Trials fill no worker beyond twice its fair number
-    /// of partitions, but that can be all of them in a group with one partition, or with two
-    /// workers. Frequent trials cost nothing here, because no work runs.
+    /// previous owner may recover at any time. Frequent trials cost nothing here, because no work
+    /// runs.
+    ///
+    /// Trials fill no worker beyond twice its fair number of partitions. So they can give it all
+    /// partitions only in a group with one partition, or with two workers.
     fn is_stranded(&self, member: usize) -> bool {
         let health = &self.evidence.members[member];
         health.failing.len() == self.census.view.terms.partitions && health.onset > MIN_TRIAL / 2

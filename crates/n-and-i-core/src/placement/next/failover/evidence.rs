@@ -33,7 +33,8 @@ pub(super) struct Health {
     /// The union of `failing` and `running`.
     pub(super) unhealthy: PartitionSet,
     /// How long the member's work typically took from its first failure to the third, at which a
-    /// failure is reported. Moved work must be watched for longer than that.
+    /// failure is reported. The member publishes one median, which all of its failures carry. Moved
+    /// work must be watched for longer than that.
     pub(super) onset: Duration,
     /// The denominator of the member's proportion of failures: how many partitions it owns, but at
     /// least one, and no more than the failures that a note can list.
