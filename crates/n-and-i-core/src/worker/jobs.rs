@@ -58,7 +58,7 @@ impl Worker {
     ///
     /// Ask again for each side effect: renewals move the deadline, and a job that reads it only
     /// once can never outlast one lease. You can rely on each deadline that it returns, with one
-    /// exception: the lease ends at once if the store has lost its data and a group with other
+    /// exception: the lease is cut short if the store has lost its data and a group with other
     /// parameters has taken the name.
     #[must_use]
     pub fn deadline(&mut self, now: Instant, hold: &Hold) -> Instant {

@@ -43,6 +43,10 @@ impl<S: Storage> Visit<S> {
 
     /// Runs `change` on a copy of the newest value, and waits until the result is stored. The inner
     /// result is that of `change`, whose copy is discarded if it fails.
+    ///
+    /// A failed `change` waits too, for the save of the earlier updates that it has seen. If that
+    /// save fails, `change` has refused because of a value that may never have existed, so the
+    /// caller gets the save's error instead.
     pub(super) async fn update<T, E>(
         &self,
         change: impl FnOnce(&mut S::Value) -> Result<T, E>,

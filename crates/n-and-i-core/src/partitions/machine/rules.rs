@@ -320,9 +320,9 @@ impl Machine {
         number: u64,
         detects_data_loss: bool,
     ) {
-        // If the worker has recently had an answer in the known era (`next_advance` is then set),
-        // but never a renewal, the registry is announcing one era after another. Back off then, or
-        // the worker would retry in a tight loop.
+        // If the worker has recently had an answer in the known era, but never a renewal, the
+        // registry is announcing one era after another. Back off then, or the worker would retry in
+        // a tight loop. `expiry` times answers for one lease, and `next_advance` is set meanwhile.
         let is_repeated = !self.era.has_renewed() && self.expiry.next_advance().is_some();
         if self.era.id() != Some(era) {
             if self.era.id().is_some() {
@@ -354,8 +354,9 @@ impl Machine {
         self.era.forget_id();
         let takeover_at = self.expiry.record_conflict(now, fingerprint, theirs.lease);
         // The other group started after our latest renewal, and may not know of our lease. If it
-        // shares by pairs, its workers can own tasks after 1.5 of their intervals. So cut the lease
-        // to 1.5 intervals, theirs or ours, whichever is shorter.
+        // shares by pairs, its workers can own tasks after 1.5 of their intervals. So end the lease
+        // that long after its latest renewal. A slower group would allow more than 1.5 of our own
+        // intervals, but the name is lost either way, so the worker takes the safe side.
         let interval = self.durations.interval.min(theirs.interval).max(MIN_DELAY);
         self.lease.truncate(3 * interval / 2);
         self.outbox.report(Diagnostic::Refused { own: self.terms, group: terms });

@@ -188,7 +188,8 @@ impl RefreshSchedule {
         }
     }
 
-    /// Makes the next refresh read the view.
+    /// Makes the next refresh read the view. Call it to check on something that the version does
+    /// not reflect, such as whether an unreachable worker still renews.
     pub(super) fn forget_version(&mut self) {
         self.version = None;
     }

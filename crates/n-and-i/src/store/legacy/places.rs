@@ -106,7 +106,8 @@ impl Places {
         reply.replicas = group.closing;
         reply.previous_stamp = group.previous;
         // The worker may use the index for the interval before too. Either it had the index then,
-        // or the index gave nobody tasks: it had no holder, or was not below that interval's count.
+        // or the index gave nobody tasks then. An index gives no tasks if nobody holds it, or if it
+        // is at least the number of workers that the interval counted.
         reply.is_kept = true;
         reply
     }

@@ -39,9 +39,9 @@ impl Failover<'_> {
             if trial.is_probe {
                 self.retire_probes(suspect, &failed);
             }
-            // A trial that has lost all of its targets has no verdict. Counting it as failed would
-            // clear the suspect of blame, and the suspect would then get a share of the departed
-            // workers' partitions.
+            // A trial that has lost all of its targets has no verdict. Counting an evacuation as
+            // failed would mean that the work fails elsewhere too, which clears the suspect of
+            // blame. The suspect would then get a share of the departed workers' partitions.
             if trial.size == 0 {
                 continue;
             }
