@@ -49,7 +49,8 @@ impl Peers<Partitions> {
     /// - **A task that returns early, fails or panics is restarted** with exponential backoff, from
     ///   a second up to a minute. Errors are logged as `work failed`.
     /// - **If a registry outage outlasts the lease**, all tasks end, and restart after the outage.
-    ///   A shorter outage interrupts nothing.
+    ///   A shorter outage interrupts nothing. A task can sit out a longer one in
+    ///   [`Partition::live`].
     ///
     /// Each task gets a clone of `work`. Wrap state that cannot be cloned in an [`Arc`].
     ///

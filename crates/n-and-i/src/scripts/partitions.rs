@@ -68,12 +68,14 @@ impl Call {
             arguments.extend([
                 request.latest.to_string(),
                 request.token.to_string(),
+                // The partitions that the worker releases, and those that it owned before.
                 request.returns.to_string(),
                 request.had.to_string(),
                 silent,
                 group.worker_name().to_owned(),
                 request.planned.as_ref().map_or_else(|| "-".to_owned(), ToString::to_string),
                 u8::from(request.is_drained).to_string(),
+                // From a standby: a member whose latest answer is this old may have crashed.
                 request.overdue.to_string(),
             ]);
         }

@@ -2,7 +2,7 @@
 //!
 //! The registry does not know the limit, and grants each member an even share. So the worker
 //! enforces the limit itself: it releases the excess of a grant at once, and while it is full it
-//! asks for nothing more.
+//! asks for nothing that it would have to release again.
 //!
 //! A group *shares by count* if it follows no plan of load balancing, and takes the even shares.
 
@@ -58,8 +58,9 @@ impl Machine {
     /// for a share by count. With a plan, these are the planned partitions that the worker lacks,
     /// as far as it has room for them.
     ///
-    /// The registry knows nothing of limits. So a full worker that shares by count asks for an
-    /// empty set, or the registry would keep granting what the worker has just declined.
+    /// The registry knows nothing of limits. So a full worker whose share by count may exceed its
+    /// limit asks for an empty set, or the registry would keep granting what the worker has just
+    /// declined.
     pub(super) fn wanted(&self) -> Option<PartitionSet> {
         match self.plan.wanted() {
             Some(planned) => Some(self.holdings.missing(planned).lowest(self.room())),

@@ -322,7 +322,9 @@ impl Machine {
     ) {
         // If the worker has recently had an answer in the known era, but never a renewal, the
         // registry is announcing one era after another. Back off then, or the worker would retry in
-        // a tight loop. `expiry` times answers for one lease, and `next_advance` is set meanwhile.
+        // a tight loop. (`expiry` remembers an answer for the length of a lease. It has a
+        // `next_advance`, the time at which it will forget the oldest, only while it remembers
+        // any.)
         let is_repeated = !self.era.has_renewed() && self.expiry.next_advance().is_some();
         if self.era.id() != Some(era) {
             if self.era.id().is_some() {
@@ -354,9 +356,9 @@ impl Machine {
         self.era.forget_id();
         let takeover_at = self.expiry.record_conflict(now, fingerprint, theirs.lease);
         // The other group started after our latest renewal, and may not know of our lease. If it
-        // shares by pairs, its workers can own tasks after 1.5 of their intervals. So end the lease
-        // that long after its latest renewal. A slower group would allow more than 1.5 of our own
-        // intervals, but the name is lost either way, so the worker takes the safe side.
+        // shares by pairs, its workers can own tasks after 1.5 of their intervals. So end our lease
+        // that long after we last renewed it. If their interval is the longer one, use ours: an
+        // earlier end is always safe, and the lease cannot be renewed anyway.
         let interval = self.durations.interval.min(theirs.interval).max(MIN_DELAY);
         self.lease.truncate(3 * interval / 2);
         self.outbox.report(Diagnostic::Refused { own: self.terms, group: terms });

@@ -19,7 +19,7 @@ const BASE_COST: f64 = 0.02;
 /// A partition below this fraction of the mean load counts as idle, and balancing does not move it.
 const IDLE: f64 = 0.1;
 /// By how many standard errors a load must exceed zero to be more than a burst. A load that jumps
-/// to a new steady level takes three load reports to pass this test.
+/// from zero to a steady level takes three load reports to pass this test.
 pub(super) const LASTING: f64 = 2.5;
 
 /// The loads as the planner counts them.

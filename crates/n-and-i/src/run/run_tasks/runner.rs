@@ -84,8 +84,9 @@ pub(super) struct Runner<'a, K, V, E> {
     /// The channel on which the loader sends this partition's lists. `None` once the partition's
     /// lease has ended.
     subscription: Option<Subscription<K, V>>,
-    /// The receipt that came with the latest list. The loader treats the list as applied when this
-    /// is dropped, so it is held until the roster's commands for that list are carried out.
+    /// The receipt that came with the latest list. The loader treats the list as applied when all
+    /// clones of it are dropped, so it is held until the roster's commands for that list are
+    /// carried out.
     receipt: Option<Receipt>,
     roster: Roster<K, V>,
     /// This partition's place in the pacer's queue, while a task waits for the rate limit.

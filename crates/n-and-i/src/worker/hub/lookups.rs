@@ -170,7 +170,8 @@ impl Hub {
         self.refreshed.notify(usize::MAX);
     }
 
-    /// Returns the result of the ticket's refresh, or `None` while it is pending.
+    /// Returns `None` while the ticket's refresh is pending, and then the result of the latest
+    /// refresh. Fails at once if lookups have ended for good.
     fn outcome(&self, ticket: Ticket) -> Option<Result<(), LookupError>> {
         let state = self.lock();
         if let Some(error) = &state.lookups.closed {

@@ -196,8 +196,9 @@ impl Failover<'_> {
         if has_succeeded {
             suspect.batch = suspect.batch.max(1).saturating_mul(GROWTH);
             self.begin_probation(member, recovered);
-            // A probation is lifted if the other workers seem to fail under the extra work. This
-            // work has recovered on another worker, which speaks against that. So reset that timer.
+            // Probations are lifted once the other workers have seemed to fail under the extra work
+            // for some time. `harmful_since` measures that time, for the whole group. This work has
+            // recovered on another worker, which speaks against an overload, so start over.
             self.incidents.harmful_since = None;
         } else {
             // Work that crashes its program may take a healthy target down for the length of a

@@ -116,6 +116,8 @@ impl Leases {
             ends: lease.ends,
             drain_until: lease.drain_until,
         };
+        // Jobs may still run under the previous lease, whether the new one covers all of its tasks
+        // (`Extended`) or not (`Lost`).
         if let Some(Ended::Extended(lease) | Ended::Lost(lease)) = publisher.own(granted) {
             self.begin_draining(&publisher.hub, lease, publisher.hub.time_to_finish());
         }
