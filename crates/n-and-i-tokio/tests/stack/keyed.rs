@@ -7,9 +7,10 @@ mod moves;
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, resume_unwind};
+use std::sync::{Arc, Mutex};
 
-use futures_util::future::join_all;
-use futures_util::{FutureExt, StreamExt};
+use futures_util::future::{join_all, try_join};
+use futures_util::{FutureExt, StreamExt, TryFutureExt};
 use n_and_i_test_support::Server;
 use n_and_i_test_support::paused::{join, pairs, partitions, pass};
 use n_and_i_tokio::{KeyedState, ShardError, StateError};
@@ -190,4 +191,26 @@ async fn mistakes_in_the_set_up_are_named() {
         result = first => panic!("the first call ended: {result:?}"),
         result = add(&state, 0, 1) => assert_eq!(result.unwrap(), 1),
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_that_fails_beside_serve_restarts_with_backoff() {
+    let peers = join(Server::new().link(), partitions(1));
+    let state = KeyedState::new(peers.handle(), Database::default());
+    let served = state.clone();
+    let starts = Arc::new(Mutex::new(Vec::new()));
+    let recorded = Arc::clone(&starts);
+    tokio::spawn(peers.run_each(async move |partition| {
+        recorded.lock().unwrap().push(Instant::now());
+        let is_broken = recorded.lock().unwrap().len() <= 3;
+        let serve = served.serve(&partition).map_err(|_| "not served");
+        let other = async { if is_broken { Err("broken") } else { Ok(()) } };
+        try_join(serve, other).await.map(drop)
+    }));
+    pass(60.0).await;
+
+    let starts = starts.lock().unwrap().clone();
+    let delays: Vec<_> = starts.windows(2).map(|pair| (pair[1] - pair[0]).as_secs()).collect();
+    assert_eq!(delays, [1, 2, 4]);
+    assert_eq!(add(&state, 1, 1).await.unwrap(), 1);
 }

@@ -207,7 +207,7 @@ impl<S: Storage> Drop for Jobs<'_, S> {
     fn drop(&mut self) {
         // Make the partition count as revoked for this task. Watchers end on a revocation, and
         // would otherwise go on waiting if `serve` is cancelled while the partition is live.
-        self.tenure.partition.retire();
+        self.tenure.partition.abandon();
         let unfinished_saves = self.state.table.close(&self.tenure);
         for _ in 0..unfinished_saves {
             let error = StateError::lease_ended_during_save();

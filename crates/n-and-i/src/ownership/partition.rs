@@ -80,10 +80,17 @@ impl Partition {
     }
 
     /// Makes the task see a revocation, so that it returns. If the worker still owns the partition,
-    /// `run_each` starts a new task. `Shards` and `KeyedState` use this to have their state loaded
-    /// anew.
+    /// `run_each` starts a new task at once. `Shards` and `KeyedState` use this to have their state
+    /// loaded anew after a break in the lease. For a cause that the new task could meet again, use
+    /// [`abandon`](Self::abandon), or the restarts would spin.
     pub(crate) fn retire(&self) {
         self.holder.shared.update(life::Life::handle_revocation);
+    }
+
+    /// Makes the task see a revocation, so that it returns. If the partition was live until now,
+    /// `run_each` restarts the task with backoff, like any other that ends early.
+    pub(crate) fn abandon(&self) {
+        self.holder.shared.update(life::Life::handle_abandonment);
     }
 
     /// Returns a supervisor, which polls the work only until the drain deadline. A runtime adapter

@@ -197,8 +197,11 @@ where
         let outcome = run_once(partition, work.clone()).await;
 
         // Read the task's state first. Dropping the task ends its life, which would look like a
-        // loss.
-        let was_lost = !task.life.is_live();
+        // loss. A task that has cancelled `KeyedState::serve` is not live either, but has lost
+        // nothing while the worker owns the partition. Without a backoff, such a task that fails on
+        // its first poll would keep this loop from ever yielding.
+        let has_quit = task.life.is_abandoned() && hub.lease_on(number).is_some();
+        let was_lost = !task.life.is_live() && !has_quit;
         let token = task.life.token();
         let is_cancel_safe = task.life.is_cancel_safe();
         drop(task);
@@ -206,7 +209,8 @@ where
         let now = hub.time.now();
         backoff.ran_for(now.saturating_duration_since(began));
         // Work that ended because it lost its partition did as it was told, and needs no backoff.
-        // `Shards` and `KeyedState` also make a task count as lost, to have it restarted.
+        // After a break in the lease, `Shards` and `KeyedState` also make a task count as lost, to
+        // have it restarted.
         let delay = if was_lost { None } else { Some(backoff.next_delay()) };
         // `Shards::serve_without_save` marks its task as cancel safe: dropping it loses nothing,
         // and needs no warning.

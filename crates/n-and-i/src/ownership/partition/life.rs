@@ -74,6 +74,8 @@ pub(super) struct Life<G> {
     /// Whether the work stopped being live because its lease expired, rather than by a revocation.
     /// Only then may the partition come back, so that unsaved state is worth keeping.
     has_lapsed: bool,
+    /// Whether the work gave the partition up by itself, while it was live.
+    is_abandoned: bool,
     holders: Holders,
 }
 
@@ -86,6 +88,7 @@ impl<G: Grant> Life<G> {
             tenure: FIRST_TENURE,
             closed_at: Instant::ORIGIN,
             has_lapsed: false,
+            is_abandoned: false,
             holders: Holders::default(),
         }
     }
@@ -104,6 +107,10 @@ impl<G: Grant> Life<G> {
 
     pub(super) fn has_lapsed(&self) -> bool {
         self.has_lapsed
+    }
+
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.is_abandoned
     }
 
     /// Returns the answer of `live()`, or `None` if the caller must wait.
@@ -196,6 +203,14 @@ impl<G: Grant> Life<G> {
             LifeState::Suspended => LifeState::CleaningUp { until: now.saturating_add(CLEAN_UP) },
             state => state,
         };
+    }
+
+    /// The work has stopped serving the partition, and must return as after a revocation.
+    pub(super) fn handle_abandonment(&mut self, now: Instant) {
+        if self.state == LifeState::Live {
+            self.is_abandoned = true;
+        }
+        self.handle_revocation(now);
     }
 
     /// The work has returned or was dropped.

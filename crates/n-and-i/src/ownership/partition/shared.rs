@@ -74,6 +74,12 @@ impl SharedLife {
         self.update(|life, _| life.has_lapsed())
     }
 
+    /// Returns whether the work stopped being live by its own doing, rather than by an expiry or a
+    /// revocation.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.update(|life, _| life.is_abandoned())
+    }
+
     /// Returns whether dropping the work loses nothing, so that `run_each` need not log
     /// `work dropped`.
     pub(crate) fn is_cancel_safe(&self) -> bool {
