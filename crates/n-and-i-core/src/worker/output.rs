@@ -113,7 +113,8 @@ pub enum Diagnostic {
     },
     /// Several members have published one address, so requests reach the wrong worker. Only a
     /// worker that looks owners up notices this. A worker reports only its own address, and a
-    /// [gateway](super::Worker::gateway) any. The report is not repeated.
+    /// [gateway](super::Worker::gateway) all. The report is not repeated while the address stays
+    /// shared.
     AddressShared {
         /// The address.
         address: String,

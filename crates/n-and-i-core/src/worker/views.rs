@@ -110,7 +110,7 @@ impl Worker {
             } else {
                 worker.apply_placement_reply(now, reply);
             }
-            if let Some(diagnostic) = worker.directory.poll_diagnostic() {
+            while let Some(diagnostic) = worker.directory.poll_diagnostic() {
                 worker.report(diagnostic);
             }
             worker.report_reachability();

@@ -6,6 +6,7 @@
 //! address is reported only once a restart cannot explain it. Until then, a later read is
 //! scheduled.
 
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::string::String;
 use core::time::Duration;
 
@@ -20,37 +21,35 @@ use crate::worker_id::WorkerId;
 pub(super) struct AddressConflicts {
     /// When to read the view again, because a restart could still explain a shared address.
     recheck_at: Option<Instant>,
-    /// The address of the latest warning, which is not repeated.
-    reported: Option<String>,
-    /// The warning, until it is polled.
-    pending: Option<Diagnostic>,
+    /// The addresses that have had their warning, for as long as they stay shared.
+    reported: BTreeSet<String>,
+    /// The warnings, until they are polled.
+    pending: VecDeque<Diagnostic>,
 }
 
 impl AddressConflicts {
-    /// Looks for a shared address in a view, and queues a warning or schedules another read. A
-    /// worker reports only its own address. A gateway, which only looks owners up, has none, and
-    /// reports any.
+    /// Looks for shared addresses in a view. For each new one, queues a warning or schedules
+    /// another read. A worker reports only its own address. A gateway, which only looks owners up,
+    /// has none, and reports all.
     pub(super) fn handle_view(&mut self, now: Instant, view: &View, local: WorkerId) {
         let mut shared = SharedAddress::all_in(view);
         if local != GATEWAY_ID {
             shared.retain(|conflict| conflict.workers.iter().any(|worker| worker.id == local));
         }
         self.recheck_at = None;
-        // While the reported address is still shared, warn neither of it nor of another one.
-        if shared.iter().any(|conflict| Some(&conflict.address) == self.reported.as_ref()) {
-            return;
-        }
+        // Forget a conflict that has been repaired, so that it is reported again if it comes back.
+        self.reported.retain(|address| shared.iter().any(|conflict| conflict.address == *address));
+        shared.retain(|conflict| !self.reported.contains(&conflict.address));
         // A conflict is confirmed once two of its workers have run side by side for longer than a
         // crashed one could still look alive.
-        if let Some(SharedAddress { address, workers, .. }) =
-            shared.iter().find(|conflict| conflict.is_confirmed)
-        {
-            self.reported = Some(address.clone());
-            self.pending = Some(Diagnostic::AddressShared {
-                address: address.clone(),
-                workers: workers.len(),
+        for conflict in shared.iter().filter(|conflict| conflict.is_confirmed) {
+            self.reported.insert(conflict.address.clone());
+            self.pending.push_back(Diagnostic::AddressShared {
+                address: conflict.address.clone(),
+                workers: conflict.workers.len(),
             });
-        } else if !shared.is_empty() {
+        }
+        if shared.iter().any(|conflict| !conflict.is_confirmed) {
             let interval = Duration::from_millis(view.terms.interval_millis.into());
             // By then, a crashed predecessor is evicted or visibly overdue, and a real conflict is
             // confirmed.
@@ -65,6 +64,6 @@ impl AddressConflicts {
     }
 
     pub(super) fn poll_diagnostic(&mut self) -> Option<Diagnostic> {
-        self.pending.take()
+        self.pending.pop_front()
     }
 }

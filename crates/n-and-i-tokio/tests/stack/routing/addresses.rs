@@ -74,3 +74,30 @@ async fn a_restart_with_the_same_address_is_not_logged() {
     }
     assert_eq!(log.count("address is shared"), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_gateway_logs_each_shared_address_and_one_that_is_shared_again() {
+    let log = Log::default();
+    let _logging = set_default(log.clone());
+    let registry = Server::new().link().with_views();
+    // These workers look no owner up, so only the gateway warns.
+    let start = |address: &str| {
+        let config = partitions(8).with_address(address).unwrap().with_standby(Duration::ZERO);
+        run_each(join(registry.clone(), config))
+    };
+    let gateway = registry.gateway(8);
+    let warnings_after_a_minute = async || {
+        pass(60.0).await;
+        gateway.refresh_owners().await.unwrap();
+        log.count("address is shared")
+    };
+
+    let [first, ..] = ["a", "a", "b", "b"].map(start);
+    assert_eq!(warnings_after_a_minute().await, 2);
+    let _others = ["c", "c"].map(start);
+    assert_eq!(warnings_after_a_minute().await, 3);
+    first.stop();
+    assert_eq!(warnings_after_a_minute().await, 3);
+    start("a");
+    assert_eq!(warnings_after_a_minute().await, 4);
+}
