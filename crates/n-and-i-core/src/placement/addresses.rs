@@ -16,6 +16,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::IpAddr;
 
+use super::header::{Header, Mode};
 use super::note::Note;
 use super::part::Part;
 use crate::partitions::{Phase, View, WorkerView};
@@ -123,9 +124,12 @@ pub(crate) fn is_active_member(worker: &WorkerView) -> bool {
 /// one. That estimate must allow for the extra answers to such a member.
 #[doc(hidden)]
 pub fn may_poll_eagerly(view: &View, worker: &WorkerView) -> bool {
+    // A group that goes back to sharing by count keeps the parts of its last plan. Nobody waits for
+    // those, and counting them as a wait would hide every crash until the worker is evicted.
+    let is_planned = Header::decode(&view.plan.text).mode == Some(Mode::Planned);
     let lacks_partitions = match Part::decode(&worker.part.text, view.terms.partitions) {
-        Some(part) => !part.partitions.difference(&worker.partitions).is_empty(),
-        None => worker.target.is_none_or(|target| worker.partitions.len() < target),
+        Some(part) if is_planned => !part.partitions.difference(&worker.partitions).is_empty(),
+        _ => worker.target.is_none_or(|target| worker.partitions.len() < target),
     };
     // A wait ends with a grant of partitions, and the fencing token is the time of the latest
     // grant, in milliseconds.

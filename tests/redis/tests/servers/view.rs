@@ -224,6 +224,38 @@ async fn the_eager_polls_of_a_worker_with_an_address_make_no_healthy_member_sile
     }
 }
 
+/// A group that falls back to sharing by count keeps the parts of its last plan in the registry.
+#[tokio::test]
+async fn a_part_that_nobody_follows_does_not_hide_a_silent_member() {
+    let server = RedisServer::start();
+    let registry = RedisRegistry::from_client(server.client());
+    let mut workers = Workers::start(&server);
+    // With more members than partitions, the last one has its share by count, which is nothing.
+    for worker in 1..=12 {
+        workers.send(worker, Says::Stays);
+    }
+    publish(&registry, 12, "address=10.0.0.7:8080").await;
+    // This many answers are too many for the ordinary polls of the others, but not for eager ones.
+    for _ in 0..230 {
+        workers.send(12, Says::Stays);
+    }
+    // A token near the clock would count as a wait that has just ended, so get one far from it.
+    workers.request.token = 1 << 50;
+    workers.request.number += 1;
+    registry.lease(&group(), workers.request.clone()).await.unwrap();
+
+    let mut plan = 0;
+    for (header, is_silent) in [("mode=planned", false), ("mode=mixed_group", true)] {
+        let parts = vec![(WorkerId::from_u128(12), "set=0-3".into())];
+        let proposal = Proposal::new(plan, header.into(), None, parts).unwrap();
+        let reply = registry.view(&group(), ViewRequest::Propose(proposal)).await;
+        let Ok(ViewReply::Accepted { stamp }) = reply else { panic!("{reply:?}") };
+        plan = stamp;
+        let view = read(&registry).await;
+        assert_eq!(view.workers[0].is_silent, is_silent, "{header}");
+    }
+}
+
 #[tokio::test]
 async fn a_group_with_pairs_is_listed_but_has_no_view_and_a_scratch_group_is_hidden() {
     let server = RedisServer::start();
