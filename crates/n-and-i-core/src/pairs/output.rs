@@ -29,8 +29,8 @@ pub struct Lease {
     /// The lease was renewed last by the registration in some interval `K`. The deadline is the
     /// start of `K + 2` by the server's clock. In case that clock leaps ahead, it is capped at
     /// `1.5 · (1 - g / 4) · T` after the worker sent that registration. `T` is the interval and `g`
-    /// the [gap](crate::Timing::gap). A new worker waits `1.5 · T` before it owns anything, and
-    /// `g / 4` allows for clock drift.
+    /// the [gap](crate::Timing::gap) as a fraction of it. A new worker waits `1.5 · T` before it
+    /// owns anything, and `g / 4` is the clock drift that the protocol tolerates.
     pub drain_until: Instant,
 }
 

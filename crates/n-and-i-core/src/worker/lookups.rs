@@ -25,6 +25,10 @@ pub enum Owner {
     Remote(Peer),
     /// The cache is empty, or the partition is between two owners. Retry after
     /// [`Output::OwnersRefreshed`](super::Output::OwnersRefreshed).
+    ///
+    /// It is also the answer for a partition that the group does not have, and while the running
+    /// group has another partition count than this worker. [`Worker::cached_owner`] tells these
+    /// cases apart.
     Unknown,
 }
 

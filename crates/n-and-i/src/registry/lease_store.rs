@@ -118,8 +118,8 @@ impl<S: LeaseStore> Registry for S {
         request: Request,
     ) -> impl Future<Output = Result<Answer, RegistrationError>> + Send {
         // Refuse a request with another interval or partition count than the group's. This is no
-        // `async fn`, so that `execute` is called now, and not only when the future is first
-        // polled.
+        // `async fn`, so an `execute` that sends its request before it returns a future does that
+        // now, as it would without this wrapper.
         let execution = wire::check_terms(group, &request).map(|()| self.execute(group, request));
         async { execution?.await }
     }

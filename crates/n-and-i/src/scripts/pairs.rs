@@ -3,7 +3,7 @@
 //!
 //! A *registration* counts a worker in the current interval. In a *hand-off*, a leaving worker
 //! passes its *place*, which is its index and its tasks, to a *standby*: a new worker that waits
-//! for one.
+//! for one. Both scripts get the group's main key, the *guard key*.
 
 mod answer;
 

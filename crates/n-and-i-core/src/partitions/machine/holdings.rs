@@ -274,6 +274,8 @@ fn pick(candidates: &PartitionSet, count: u32, partition_count: u32) -> Partitio
     if partition_count > MAX_SPREAD_PARTITIONS {
         candidates.highest(count)
     } else {
-        spread::pick(candidates, count, candidates)
+        // What the worker owns only shifts the pattern, so that workers pick differently.
+        let owned = candidates;
+        spread::pick(candidates, count, owned)
     }
 }

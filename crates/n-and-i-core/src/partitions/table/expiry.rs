@@ -108,6 +108,7 @@ impl Table {
         for _ in 0..SWEEP_BATCH.min(remaining) {
             remaining -= 1;
             let worker = self.slots[remaining];
+            // The caller is alive, and is about to get the newest answer.
             if worker == caller {
                 continue;
             }

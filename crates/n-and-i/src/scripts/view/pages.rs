@@ -27,7 +27,8 @@ const WAITING_REQUEST_RATE: u64 = 18;
 /// The same for a member with an address, which polls up to 256 times per interval when it starts
 /// to wait for partitions. That is 64 polls between two renewals of a healthy member, and the rest
 /// is a margin. With a lower figure, the healthy member would look silent, and load balancing would
-/// pass it over. With 256, a crash would never show, because the polls soon slow down.
+/// pass it over. With the full 256, a crashed member would never look silent: the polls soon slow
+/// down, so the table would not give that many answers.
 const EAGER_REQUEST_RATE: u64 = 96;
 
 /// A partly read view. Its parsers return `None` for a malformed page.
