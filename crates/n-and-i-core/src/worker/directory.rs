@@ -266,9 +266,9 @@ impl Directory {
     /// Returns whether an unchanged version could wrongly confirm that the worker is alone. If it
     /// then stopped, it would fail requests instead of letting them wait for its successor.
     ///
-    /// Two kinds of successor do not change the version, so only a read shows them: a worker that
-    /// the group refuses for its other parameters, and a standby (which waits to replace a member)
-    /// without a note. A large view is too costly to read for that.
+    /// Two kinds of successor do not change the version, so only a read shows them. One is a worker
+    /// that the group refuses for its other parameters. The other is a standby (which waits to
+    /// replace a member) without a note. A large view is too costly to read for that.
     fn may_overlook_successor(&self) -> bool {
         let is_worker = self.local_id().is_some();
         is_worker && self.owners.is_alone() && self.owners.worker_count() <= SMALL_VIEW

@@ -46,8 +46,8 @@ impl FailedWork {
         Self { partition, task: None, streak, error, impact: Impact::Stopped }
     }
 
-    /// Returns whether the work is running in spite of its failures: it never stopped, or it was
-    /// restarted and has run for more than twice as long as its last failed run.
+    /// Returns whether the work is running in spite of its failures. Either the work never stopped,
+    /// or it was restarted and has run for more than twice as long as its last failed run.
     fn is_running(&self, now: Instant) -> bool {
         self.impact == Impact::KeepsRunning || self.streak.is_running(now)
     }

@@ -85,8 +85,9 @@ pub(super) struct Holds {
     /// Indexed by partition. Allocated with the first grant, so that a hold allocates nothing.
     by_partition: Vec<PartitionHolds>,
     /// A copy of the machine's state at the latest [`follow`](Self::follow), to find what has
-    /// changed: the owned partitions that are not revoked, those that are revoked but not yet
-    /// released, and the end of the lease. After a stop, `follow` may set that end earlier.
+    /// changed. `active` partitions are owned and not revoked, and `draining` ones are revoked but
+    /// not yet released. `leased_until` is the end of the lease. After a stop, `follow` may set
+    /// that end earlier.
     active: PartitionSet,
     draining: PartitionSet,
     leased_until: Instant,

@@ -100,8 +100,8 @@ impl Occupant {
 ///
 /// A move may change the interval, so the reader's need not be the new group's. Services are
 /// assumed to use round intervals. So a group with one partition also counts as guards if its
-/// interval is neither a multiple of 10 ms nor the reader's own, and none of its workers has
-/// published a note (such as its address), which guards never do.
+/// interval is neither a multiple of 10 ms nor the reader's own. The exception is a group in which
+/// a worker has published a note (such as its address), which guards never do.
 pub(crate) fn shows_guards(view: &View, own_interval_millis: u32) -> bool {
     let interval = view.terms.interval_millis;
     let is_unusual = interval != own_interval_millis && !interval.is_multiple_of(10);

@@ -1,8 +1,8 @@
 //! The most partitions that a worker holds at once (rule 15 in `rules/partitions.md`).
 //!
 //! The registry does not know the limit, and grants each member an even share. So the worker
-//! enforces the limit itself: it releases the excess of a grant at once, and while it is full it
-//! asks for nothing that it would have to release again.
+//! enforces the limit itself. It releases the excess of a grant at once. A full worker asks for
+//! nothing that it would have to release again.
 //!
 //! A group *shares by count* if it follows no plan of load balancing, and takes the even shares.
 

@@ -65,8 +65,8 @@ impl Notice {
         // So a group that has not shrunk has a successor.
         let has_successor = renewed.members >= before;
         // If no member is left, a shutdown has nobody to wait for. A worker that only goes out of
-        // service still waits: the `Worker` may cancel that departure when it learns that nobody
-        // else would do the work, and then no work is interrupted.
+        // service still waits. The `Worker` may cancel that departure when it learns that no other
+        // worker would do the work. Then no work is interrupted.
         let is_last = renewed.members == 0 && self.stops;
         let period = if is_last {
             Duration::ZERO

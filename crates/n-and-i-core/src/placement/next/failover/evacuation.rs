@@ -149,8 +149,8 @@ impl Failover<'_> {
     }
 
     /// Returns whether all of the group's work fails on the member, and so slowly that the shortest
-    /// trial could miss it: the *onset*, from the first failure to the third, is over half of that
-    /// trial. The member's backoff is then kept short.
+    /// trial could miss it. That is so if the *onset*, from the first failure to the third, is over
+    /// half of that trial. The member's backoff is then kept short.
     ///
     /// The member may then have got the work by a trial that only seemed to succeed, and the
     /// previous owner may recover at any time. Frequent trials cost nothing here, because no work
