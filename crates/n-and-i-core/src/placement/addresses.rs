@@ -124,6 +124,12 @@ pub(crate) fn is_active_member(worker: &WorkerView) -> bool {
 /// one. That estimate must allow for the extra answers to such a member.
 #[doc(hidden)]
 pub fn may_poll_eagerly(view: &View, worker: &WorkerView) -> bool {
+    // This runs for each worker in each view, so decode nothing for one that cannot have an
+    // address.
+    let Some(note) = &worker.note else { return false };
+    if worker.phase != Phase::Member {
+        return false;
+    }
     // A group that goes back to sharing by count keeps the parts of its last plan. Nobody waits for
     // those, and counting them as a wait would hide every crash until the worker is evicted.
     let is_planned = Header::decode(&view.plan.text).mode == Some(Mode::Planned);
@@ -135,9 +141,7 @@ pub fn may_poll_eagerly(view: &View, worker: &WorkerView) -> bool {
     // grant, in milliseconds.
     let since_grant = (view.at.as_micros() / 1_000).abs_diff(worker.token.unsigned_abs());
     let has_just_waited = since_grant < u64::from(view.terms.interval_millis) / 2;
-    let has_address =
-        || worker.note.as_ref().is_some_and(|note| Note::decode(note.text()).address.is_some());
-    worker.phase == Phase::Member && (lacks_partitions || has_just_waited) && has_address()
+    (lacks_partitions || has_just_waited) && Note::decode(note.text()).address.is_some()
 }
 
 /// Returns whether the worker has certainly run for [`SharedAddress::OVERLAP_INTERVALS`].
