@@ -19,6 +19,7 @@ pub(crate) const RELEASED_SCHEMA: &str = concat!(
     include_str!("../../../released/schema/functions.sql")
 );
 const SCHEMA_869F397: &str = include_str!("../../../released/schema/869f397.sql");
+/// `bbe39788` released the same schema, byte for byte.
 const SCHEMA_E2BE5B0: &str = include_str!("../../../released/schema/e2be5b0.sql");
 const WARNING: &str = "PostgreSQL schema is outdated";
 
