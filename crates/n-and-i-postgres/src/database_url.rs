@@ -6,7 +6,8 @@ use sqlx::postgres::PgConnectOptions;
 use sqlx::{Error, PgConnection};
 
 use crate::error::is_wrong_password;
-use crate::tls::open_connection;
+use crate::route::Route;
+use crate::tls;
 use crate::url::{ParsedUrl, Plus, UrlError, server_address};
 
 /// A checked URL of a database, which can open any number of connections.
@@ -15,6 +16,10 @@ use crate::url::{ParsedUrl, Plus, UrlError, server_address};
 /// reads the password file for each connection, and reports an unusable one if the login fails. A
 /// `+` in the parameter `password` is a plus sign, as in libpq. If the server rejects that
 /// password, a second login tries a space, as in sqlx.
+///
+/// With the feature `rustls`, this follows libpq where sqlx cannot. `require` and `verify-ca` need
+/// no host name in a certificate that your root vouches for, and a self-signed one may be marked as
+/// a CA. Such a connection is relayed over loopback, by a thread of its own.
 #[derive(Clone)]
 pub struct DatabaseUrl {
     parsed: ParsedUrl,
@@ -28,7 +33,7 @@ impl DatabaseUrl {
     /// As for [`parse_url`](crate::parse_url).
     pub fn parse(url: &str) -> Result<Self, UrlError> {
         let parsed = ParsedUrl::new(url)?;
-        let first_options = parsed.resolve(Plus::Literal)?.options;
+        let first_options = parsed.resolve(Plus::Literal)?.route.options;
         Ok(Self { parsed, first_options })
     }
 
@@ -45,13 +50,13 @@ impl DatabaseUrl {
     /// Opens one connection as the registry does, for tools that inspect a database.
     ///
     /// # Errors
-    /// As for [`open_connection`]. An unusable setting is an [`Error::Configuration`] that holds a
+    /// As for [`open_connection`](crate::open_connection). An unusable setting is an [`Error::Configuration`] that holds a
     /// [`UrlError`].
     pub async fn open_connection(&self) -> sqlx::Result<PgConnection> {
         let unusable = |error: UrlError| Error::Configuration(error.into());
         let connect = |plus| async move {
-            let options = self.current_options(plus).map_err(unusable)?;
-            open_connection(&options).await
+            let route = self.current_route(plus).map_err(unusable)?;
+            tls::open(route).await
         };
         self.log_in(connect, is_wrong_password).await.map_err(unusable)?
     }
@@ -60,11 +65,11 @@ impl DatabaseUrl {
         &self.first_options
     }
 
-    /// Returns the options for a new connection, from the files as they are now.
-    pub(crate) fn current_options(&self, plus: Plus) -> Result<PgConnectOptions, UrlError> {
-        let options = self.parsed.resolve(plus)?.into_options();
+    /// Returns the route for a new connection, from the files as they are now.
+    pub(crate) fn current_route(&self, plus: Plus) -> Result<Route, UrlError> {
+        let Route { options, tunnel } = self.parsed.resolve(plus)?.into_route();
         // Keep the host: sqlx's default depends on which sockets exist at the moment.
-        Ok(options.host(self.first_options.get_host()))
+        Ok(Route { options: options.host(self.first_options.get_host()), tunnel })
     }
 
     /// Calls `connect`, and deals with a password that the server rejects: it tries the other

@@ -33,11 +33,14 @@ mod limits;
 mod probe;
 mod registry;
 mod request;
+mod route;
 mod schema;
 mod template;
 mod timeout;
 mod tls;
 mod transaction;
+#[cfg(feature = "rustls")]
+mod tunnel;
 mod url;
 mod view;
 

@@ -110,7 +110,11 @@ impl PostgresRegistry {
         O: Future<Output = Result<PgConnectOptions, E>> + Send + 'static,
         E: Into<BoxError>,
     {
-        let template = Template::new(pool, prepare);
+        Self::from_template(Template::new(pool, prepare)).await
+    }
+
+    async fn from_template(template: Template) -> Result<Self, ConnectError> {
+        let pool = &template.pool;
         let shared = Shared {
             // At least two, so that one blocked request does not stall other groups.
             connections: Connections::like(

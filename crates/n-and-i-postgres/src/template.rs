@@ -8,7 +8,9 @@ use n_and_i::BoxError;
 use sqlx::PgPool;
 use sqlx::postgres::PgConnectOptions;
 
-type Prepare = dyn Fn(PgConnectOptions) -> Boxed<Result<PgConnectOptions, BoxError>> + Send + Sync;
+use crate::route::Route;
+
+type Prepare = dyn Fn(PgConnectOptions) -> Boxed<Result<Route, BoxError>> + Send + Sync;
 
 /// The service's pool, and the callback that updates its options for each connection.
 #[derive(Clone)]
@@ -18,29 +20,30 @@ pub(crate) struct Template {
 }
 
 impl Template {
-    pub(crate) fn new<F, O, E>(pool: &PgPool, prepare: F) -> Self
+    pub(crate) fn new<F, O, R, E>(pool: &PgPool, prepare: F) -> Self
     where
         F: Fn(PgConnectOptions) -> O + Send + Sync + 'static,
-        O: Future<Output = Result<PgConnectOptions, E>> + Send + 'static,
+        O: Future<Output = Result<R, E>> + Send + 'static,
+        R: Into<Route>,
         E: Into<BoxError>,
     {
         let prepare: Arc<Prepare> = Arc::new(move |options| {
             let prepared = prepare(options);
-            Box::pin(async move { prepared.await.map_err(Into::into) })
+            Box::pin(async move { prepared.await.map(Into::into).map_err(Into::into) })
         });
         Self { pool: pool.clone(), prepare }
     }
 
-    /// Returns the options for one new connection. A failed callback is a transient error.
-    pub(crate) async fn options(&self) -> sqlx::Result<PgConnectOptions> {
+    /// Returns the route for one new connection. A failed callback is a transient error.
+    pub(crate) async fn route(&self) -> sqlx::Result<Route> {
         let prepared = (self.prepare)((*self.pool.connect_options()).clone()).await;
-        let options = prepared.map_err(|error| {
+        let Route { options, tunnel } = prepared.map_err(|error| {
             io::Error::other(format!("the connect options could not be prepared: {error}"))
         })?;
         // sqlx caches certificates and keys until a TLS option is set. Set the mode to its current
         // value, so that rotated files are read again.
         let mode = options.get_ssl_mode();
-        Ok(options.ssl_mode(mode))
+        Ok(Route { options: options.ssl_mode(mode), tunnel })
     }
 
     pub(crate) fn address(&self) -> String {

@@ -1,20 +1,33 @@
-//! Explains refused certificates, and handles those of X.509 version 1, which rustls refuses even
-//! if it need not verify them.
+//! Handles a failed TLS handshake: tries the tunnel, goes without TLS where libpq would, or explains
+//! the failure.
 
 use std::env;
+use std::io::{self, ErrorKind};
 use std::sync::Once;
 
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 use sqlx::{ConnectOptions, Error, PgConnection};
 
 use crate::error::{code, text};
+use crate::route::Route;
 use crate::{TARGET, server_address};
 
 const CAUSE: &str = "a certificate has X.509 version 1, which rustls does not support";
 const REMEDY: &str = "issue the certificate again as version 3, by giving `openssl x509 -req` an -extfile with a subjectAltName";
-const HOST_REMEDY: &str = "With sslrootcert, even sslmode=require and verify-ca check the host name, because sqlx also \
-    trusts the system's roots: write a name from the certificate as the host, and the server's IP address as hostaddr. \
-    Or use verify-ca and trust only your file: set SSL_CERT_FILE to the same path as sslrootcert, and unset SSL_CERT_DIR";
+const HOST_REMEDY: &str = "To fix this, write a name from the certificate as the host, and the server's IP address \
+    as hostaddr. If the CA is your own, you can instead use sslmode=verify-ca and name the CA as sslrootcert";
+const CA_REMEDY: &str = "The server's certificate is marked as a CA: issue it again with basicConstraints=CA:FALSE. \
+    Or name that very certificate as sslrootcert, and connect with the command line or connect_url";
+const FILE_REMEDY: &str =
+    "If PGSSLCERT or PGSSLKEY is set but gives no client certificate, unset it";
+/// Completes a remedy that relies on the tunnel.
+const NEEDS: &str = if cfg!(feature = "rustls") {
+    ""
+} else {
+    ", which needs the feature rustls of n-and-i-postgres"
+};
+/// How rustls names the refusal of a CA's certificate as that of a server.
+pub(crate) const MARKED_AS_CA: &str = "CaUsedAsEndEntity";
 /// The SQLSTATE with which `pg_hba.conf` rejects a connection.
 const REJECTED: &str = "28000";
 
@@ -26,25 +39,38 @@ const REJECTED: &str = "28000";
 /// # Errors
 /// If connecting fails. The error for a version 1 certificate includes the remedy.
 pub async fn open_connection(options: &PgConnectOptions) -> sqlx::Result<PgConnection> {
-    with_fallback(options.clone(), |options| async move { options.connect().await }).await
+    open(options.clone().into()).await
 }
 
-/// Calls `connect`, and again without TLS if TLS is optional and cannot work. libpq does so after
-/// any failed handshake.
+/// Opens one connection without a pool.
+pub(crate) async fn open(route: Route) -> sqlx::Result<PgConnection> {
+    with_fallback(route, |options| async move { options.connect().await }).await
+}
+
+/// Calls `connect`, again through the route's tunnel if sqlx's TLS fails, and again without TLS if
+/// TLS is optional and the certificate has X.509 version 1. rustls refuses those even if it need
+/// not verify them, and libpq goes without TLS after any failed handshake.
 pub(crate) async fn with_fallback<F>(
-    options: PgConnectOptions,
+    route: Route,
     connect: impl Fn(PgConnectOptions) -> F,
 ) -> sqlx::Result<PgConnection>
 where
     F: Future<Output = sqlx::Result<PgConnection>>,
 {
     static WARNING: Once = Once::new();
-    let error = match connect(options.clone()).await {
-        Err(error) if is_version_1(&error) => error,
-        Err(error) if is_for_another_host(&error) => {
-            return Err(Error::Tls(format!("{}. {HOST_REMEDY}", text(&error)).into()));
+    let options = route.options;
+    let opened = connect(options.clone()).await;
+    // The tunnel does not rely on the first attempt: it enforces all the settings by itself.
+    #[cfg(feature = "rustls")]
+    let opened = match (opened, route.tunnel) {
+        (Err(error), Some(tunnel)) if is_about_tls(&error) && !crate::url::is_socket(&options) => {
+            tunnel.connect(options.clone(), &connect).await
         }
-        opened => return opened,
+        (opened, _) => opened,
+    };
+    let error = match opened {
+        Err(error) if is_version_1(&error) => error,
+        opened => return opened.map_err(with_remedy),
     };
     // Fall back only if TLS is optional and the server's certificate is at fault. That shows as an
     // I/O error in the handshake, whereas `Error::Tls` concerns the client's own files.
@@ -81,8 +107,35 @@ fn is_version_1(error: &Error) -> bool {
         && format!("{error:?}").contains("UnsupportedCertVersion")
 }
 
-/// Whether the certificate is trusted, but lacks the host name. Matches the text for the same
-/// reason.
-fn is_for_another_host(error: &Error) -> bool {
-    matches!(error, Error::Io(_)) && format!("{error:?}").contains("NotValidForName")
+/// Whether sqlx refused the server's certificate, or could not load the client's.
+#[cfg(feature = "rustls")]
+fn is_about_tls(error: &Error) -> bool {
+    match error {
+        Error::Io(cause) => cause.kind() == ErrorKind::InvalidData || is_missing_file(cause),
+        _ => matches!(error, Error::Tls(_) | Error::Configuration(_)),
+    }
+}
+
+fn is_missing_file(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
+}
+
+/// Adds the remedy to an error whose own text does not suggest one. Matches the text, as
+/// [`is_version_1`] does.
+fn with_remedy(error: Error) -> Error {
+    let details = format!("{error:?}");
+    let refusal = |remedy| Error::Tls(format!("{}. {remedy}{NEEDS}", text(&error)).into());
+    let has_variable = ["PGSSLCERT", "PGSSLKEY"].iter().any(|name| env::var_os(name).is_some());
+    match &error {
+        Error::Io(_) if details.contains("NotValidForName") => refusal(HOST_REMEDY),
+        Error::Io(_) if details.contains(MARKED_AS_CA) => refusal(CA_REMEDY),
+        // This stays a transient error, because the file may be in the middle of a rotation.
+        Error::Io(cause) if has_variable && is_missing_file(cause) => {
+            io::Error::new(cause.kind(), format!("{cause}. {FILE_REMEDY}")).into()
+        }
+        Error::Configuration(cause) if has_variable && details.contains("given together") => {
+            Error::Configuration(format!("{cause}. {FILE_REMEDY}").into())
+        }
+        _ => error,
+    }
 }

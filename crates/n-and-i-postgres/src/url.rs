@@ -25,6 +25,7 @@ pub use error::{SettingOrigin, UrlError};
 use settings::{Setting, Settings};
 
 use crate::TARGET;
+use crate::route::Route;
 
 /// Parses `postgres://user:password@host:5432/database?sslmode=verify-full` without connecting.
 ///
@@ -35,11 +36,26 @@ use crate::TARGET;
 ///
 /// A `+` in the parameter `password` is a space here, as in sqlx. Write `%2B` for a plus sign.
 ///
+/// sqlx's options cannot express all that libpq does, so prefer [`DatabaseUrl`](crate::DatabaseUrl)
+/// where you need no pool:
+///
+/// - `verify-ca`, and `require` with a root certificate, also trust the system's roots, so they
+///   accept a public certificate for any name. The first such URL in a process logs a warning.
+/// - sqlx cannot use TLS while `PGSSLCERT` or `PGSSLKEY` is set but gives no client certificate.
+///   That is an error here if TLS is required.
+///
 /// # Errors
 /// If the URL is malformed, or a setting names an unreadable file or asks for something that sqlx
 /// cannot provide.
 pub fn parse_url(url: &str) -> Result<PgConnectOptions, UrlError> {
-    Ok(ParsedUrl::new(url)?.resolve(Plus::Space)?.into_options())
+    let parsed = ParsedUrl::new(url)?;
+    let route = parsed.resolve(Plus::Space)?.into_route();
+    encryption::without_tunnel(route, &parsed.settings.with_environment())
+}
+
+/// Whether `options` lead to a Unix socket.
+pub(crate) fn is_socket(options: &PgConnectOptions) -> bool {
+    options.get_socket().is_some() || options.get_host().starts_with('/')
 }
 
 /// Returns where `options` lead, for messages: `host:port`, or the path of a Unix socket.
@@ -72,20 +88,20 @@ pub(crate) struct ParsedUrl {
     password_with_spaces: Option<String>,
 }
 
-/// The options for one connection.
+/// The settings for one connection.
 pub(crate) struct Resolved {
-    pub(crate) options: PgConnectOptions,
+    pub(crate) route: Route,
     /// Why the password file was not used. This is no error yet: the server may need no password.
     pub(crate) ignored_password_file: Option<UrlError>,
 }
 
 impl Resolved {
-    /// Returns the options, and logs a warning if the password file was not used.
-    pub(crate) fn into_options(self) -> PgConnectOptions {
+    /// Returns the route, and logs a warning if the password file was not used.
+    pub(crate) fn into_route(self) -> Route {
         if let Some(error) = self.ignored_password_file {
             tracing::warn!(target: TARGET, %error, "PostgreSQL password file is ignored");
         }
-        self.options
+        self.route
     }
 }
 
@@ -105,8 +121,8 @@ impl ParsedUrl {
     pub(crate) fn resolve(&self, plus: Plus) -> Result<Resolved, UrlError> {
         let settings = self.settings.with_environment();
         let options = with_server(session_options(&settings)?, &settings)?;
-        let is_socket = options.get_socket().is_some() || options.get_host().starts_with('/');
-        let options = encryption::configure(options, &settings, is_socket)?;
+        let is_socket = is_socket(&options);
+        let Route { options, tunnel } = encryption::configure(options, &settings, is_socket)?;
         let is_plain = matches!(options.get_ssl_mode(), PgSslMode::Disable | PgSslMode::Allow);
         settings.refuse_unsupported(is_socket, !is_socket && !is_plain)?;
 
@@ -117,13 +133,11 @@ impl ParsedUrl {
                 None => password_file::find(&options, &settings),
             },
         };
-        Ok(match password {
-            Ok(password) => Resolved {
-                options: options.password(&password.unwrap_or_default()),
-                ignored_password_file: None,
-            },
-            Err(ignored) => Resolved { options, ignored_password_file: Some(ignored) },
-        })
+        let (options, ignored_password_file) = match password {
+            Ok(password) => (options.password(&password.unwrap_or_default()), None),
+            Err(ignored) => (options, Some(ignored)),
+        };
+        Ok(Resolved { route: Route { options, tunnel }, ignored_password_file })
     }
 }
 

@@ -7,6 +7,7 @@ use sqlx::postgres::PgPoolOptions;
 use super::PostgresRegistry;
 use crate::database_url::DatabaseUrl;
 use crate::error::{ConnectError, is_wrong_password};
+use crate::template::Template;
 
 impl PostgresRegistry {
     /// Connects like [`connect`](Self::connect), for a service that has no pool of this sqlx
@@ -39,7 +40,8 @@ impl PostgresRegistry {
             let pool = PgPoolOptions::new().max_connections(max_connections.max(1));
             let pool = pool.connect_lazy_with(url.first_options().clone());
             let url = url.clone();
-            Self::connect_with(&pool, move |_| ready(url.current_options(plus))).await
+            let template = Template::new(&pool, move |_| ready(url.current_route(plus)));
+            Self::from_template(template).await
         };
         let is_rejected = |error: &ConnectError| matches!(error, ConnectError::Unreachable(cause) if is_wrong_password(cause));
         url.log_in(connect, is_rejected).await?

@@ -35,7 +35,7 @@ const NO_AUTHENTICATION: Treatment = Limited {
 const AT_MOST_PREFERRED: Treatment = Limited {
     scope: Scope::All,
     accepted: &["disable", "prefer"],
-    problem: "must be disable or prefer, because sqlx does not support it: authenticate the server with sslmode=verify-full",
+    problem: "must be disable or prefer, because sqlx does not support it: change it to prefer",
 };
 
 pub(super) const PARAMETERS: &[Parameter] = &[
@@ -54,7 +54,7 @@ pub(super) const PARAMETERS: &[Parameter] = &[
         Limited {
             scope: Scope::All,
             accepted: &["any", "read-write", "primary", "prefer-standby"],
-            problem: "must be any, read-write, primary or prefer-standby, because workers write",
+            problem: "must be any, read-write, primary or prefer-standby, because workers write: remove it",
         },
     ),
     with_variable(
@@ -63,7 +63,7 @@ pub(super) const PARAMETERS: &[Parameter] = &[
         Limited {
             scope: Scope::All,
             accepted: &["3.0"],
-            problem: "must be 3.0, the only version that sqlx speaks",
+            problem: "must be 3.0, the only version that sqlx speaks: remove it",
         },
     ),
     // Authentication.
@@ -104,7 +104,7 @@ pub(super) const PARAMETERS: &[Parameter] = &[
         Limited {
             scope: Scope::All,
             accepted: &["allow", "disable"],
-            problem: "must be allow or disable, because sqlx cannot tell whether the server asked for a certificate",
+            problem: "must be allow or disable, because sqlx cannot tell whether the server asked for a certificate: remove it",
         },
     ),
     plain(
@@ -121,7 +121,7 @@ pub(super) const PARAMETERS: &[Parameter] = &[
         Limited {
             scope: Scope::Tls,
             accepted: &["1"],
-            problem: "must be 1, because sqlx always sends the host name",
+            problem: "must be 1, because sqlx always sends the host name: remove it",
         },
     ),
     with_variable(
@@ -130,7 +130,7 @@ pub(super) const PARAMETERS: &[Parameter] = &[
         Limited {
             scope: Scope::Tls,
             accepted: &["TLSv1", "TLSv1.1", "TLSv1.2"],
-            problem: "must be TLSv1.2 or lower, because sqlx cannot rule out TLSv1.2: set the minimum on the server",
+            problem: "must be TLSv1.2 or lower, because sqlx cannot rule out TLSv1.2: remove it, and set the minimum on the server",
         },
     ),
     with_variable(

@@ -3,37 +3,87 @@
 //! sqlx differs from libpq in two ways that matter. In the mode `require` it verifies nothing, even
 //! if there is a root certificate. And it adds a root certificate to the system's roots, where
 //! libpq replaces them. So sqlx's `verify-ca` accepts anyone who holds a public certificate for any
-//! domain. Wherever libpq verifies the certificate, this module therefore has the host name
-//! verified too.
+//! domain. Wherever libpq verifies the certificate, this module therefore has sqlx verify the host
+//! name too. If sqlx then refuses the server, a tunnel verifies it by the root file alone.
 
+use std::io::ErrorKind;
+use std::sync::Once;
 use std::{env, fs};
 
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 
-use super::error::UrlError;
+use super::error::{SettingOrigin, UrlError};
+use super::server_address;
 use super::settings::{Setting, Settings};
+use crate::TARGET;
+use crate::route::{Identity, Route, Trust, Tunnel};
 
 /// Sets the TLS mode, the root certificate and the client's certificate.
 pub(super) fn configure(
     options: PgConnectOptions,
     settings: &Settings,
     is_socket: bool,
-) -> Result<PgConnectOptions, UrlError> {
+) -> Result<Route, UrlError> {
     let mode = requested_mode(settings)?;
     let is_optional = matches!(mode, PgSslMode::Prefer);
-    let mut options = options.ssl_mode(mode);
+    let options = options.ssl_mode(mode);
     if matches!(mode, PgSslMode::Disable | PgSslMode::Allow) || is_optional && is_socket {
         refuse_revocation_lists(settings, false)?;
-        return Ok(options);
+        return Ok(options.into());
     }
     // Without `require`, libpq answers a failed verification with an unencrypted connection. So a
     // root certificate demands nothing there.
-    if !is_optional {
-        options = with_verification(options, settings)?;
+    let (options, trust) =
+        if is_optional { (options, Trust::Anyone) } else { with_verification(options, settings)? };
+    refuse_revocation_lists(settings, !matches!(trust, Trust::Anyone))?;
+    let (options, identity) = with_client_certificate(options, settings)?;
+
+    let has_stray_variable = identity.is_none() && client_variable().is_some();
+    if !has_stray_variable && !matches!(trust, Trust::File { .. }) {
+        return Ok(options.into());
     }
-    let verifies = matches!(options.get_ssl_mode(), PgSslMode::VerifyCa | PgSslMode::VerifyFull);
-    refuse_revocation_lists(settings, verifies)?;
-    with_client_certificate(options, settings)
+    let address = settings.get("hostaddr").and_then(|address| address.value.parse().ok());
+    Ok(Route { options, tunnel: Some(Tunnel { trust, identity, address }) })
+}
+
+/// Returns the options that come closest to libpq for a caller who connects with sqlx alone.
+pub(super) fn without_tunnel(
+    route: Route,
+    settings: &Settings,
+) -> Result<PgConnectOptions, UrlError> {
+    const STRAY: &str =
+        "gives no client certificate, and sqlx cannot ignore it as libpq does: unset it";
+    const CAUSE: &str =
+        "sqlx also trusts the system's roots, so it accepts a public certificate for any name";
+    const REMEDY: &str = "use sslmode=verify-full, or connect with PostgresRegistry::connect_url";
+    static WARNING: Once = Once::new();
+
+    let Route { options, tunnel } = route;
+    // With `prefer`, sqlx still reaches a server that offers no TLS.
+    if let Some(variable) = client_variable()
+        && tunnel.is_some_and(|tunnel| tunnel.identity.is_none())
+        && !matches!(options.get_ssl_mode(), PgSslMode::Prefer)
+    {
+        return Err(variable.refuse(STRAY));
+    }
+    let asks_for_host = matches!(requested_mode(settings)?, PgSslMode::VerifyFull)
+        || settings.get("sslrootcert").is_some_and(|root| root.value == "system");
+    if asks_for_host || !matches!(options.get_ssl_mode(), PgSslMode::VerifyFull) {
+        return Ok(options);
+    }
+    WARNING.call_once(|| {
+        let address = server_address(&options);
+        tracing::warn!(target: TARGET, address, error = CAUSE, remedy = REMEDY, "PostgreSQL server is only weakly verified");
+    });
+    Ok(options.ssl_mode(PgSslMode::VerifyCa))
+}
+
+/// Returns `PGSSLCERT` or `PGSSLKEY` if one is set. sqlx takes even an empty value for a path, and
+/// offers no way to clear it.
+fn client_variable() -> Option<Setting> {
+    ["PGSSLCERT", "PGSSLKEY"].into_iter().find_map(|name| {
+        Some(Setting::new(name, &env::var(name).ok()?, SettingOrigin::Environment))
+    })
 }
 
 /// Returns `sslmode`, raised to `require` if another setting asks for TLS.
@@ -91,12 +141,12 @@ fn demand_for_tls(settings: &Settings) -> Result<Option<&Setting>, UrlError> {
 fn with_verification(
     mut options: PgConnectOptions,
     settings: &Settings,
-) -> Result<PgConnectOptions, UrlError> {
+) -> Result<(PgConnectOptions, Trust), UrlError> {
     let mode = options.get_ssl_mode();
     let default = default_file("sslrootcert", "root.crt");
     let root = settings.get("sslrootcert").or(default.as_ref());
     if root.is_none() && matches!(mode, PgSslMode::Require) {
-        return Ok(options);
+        return Ok((options, Trust::Anyone));
     }
     let Some(file) = root.filter(|root| root.value != "system") else {
         // sqlx has already taken `PGSSLROOTCERT` for a path, even if it is empty, `system` or
@@ -105,14 +155,16 @@ fn with_verification(
         if env::var_os("PGSSLROOTCERT").is_some() {
             options = options.ssl_root_cert_from_pem(Vec::new());
         }
-        return Ok(options.ssl_mode(PgSslMode::VerifyFull));
+        return Ok((options.ssl_mode(PgSslMode::VerifyFull), Trust::System));
     };
-    check_pem(file, "CERTIFICATE")?;
+    let pem = read_pem(file, "CERTIFICATE")?;
     if !is_inline(file) {
         options = options.ssl_root_cert(file.path());
     }
-    let checks_host = matches!(mode, PgSslMode::VerifyFull) || !replaces_system_roots(file);
-    Ok(options.ssl_mode(if checks_host { PgSslMode::VerifyFull } else { PgSslMode::VerifyCa }))
+    let checks_host = matches!(mode, PgSslMode::VerifyFull);
+    let may_skip_host = !checks_host && replaces_system_roots(file);
+    let mode = if may_skip_host { PgSslMode::VerifyCa } else { PgSslMode::VerifyFull };
+    Ok((options.ssl_mode(mode), Trust::File { pem, checks_host }))
 }
 
 /// Whether the file is all that rustls loads as the system's roots.
@@ -140,10 +192,16 @@ fn refuse_revocation_lists(settings: &Settings, verifies: bool) -> Result<(), Ur
 fn with_client_certificate(
     mut options: PgConnectOptions,
     settings: &Settings,
-) -> Result<PgConnectOptions, UrlError> {
+) -> Result<(PgConnectOptions, Option<Identity>), UrlError> {
     let Some(named) = settings.get("sslcert").or(settings.get("sslkey")) else {
-        return Ok(options);
+        return Ok((options, None));
     };
+    // libpq goes on without a certificate if its file does not exist. Images often set the
+    // variables whether or not a secret is mounted. A file in the URL is meant for this connection.
+    let in_url = |name| settings.get(name).is_some_and(Setting::is_in_url);
+    if !in_url("sslcert") && !in_url("sslkey") && lacks_client_certificate(settings) {
+        return Ok((options, None));
+    }
     let is_disabled = |mode: &Setting| mode.value.eq_ignore_ascii_case("disable");
     if settings.get("sslcertmode").is_some_and(is_disabled) {
         return Err(named.refuse("contradicts sslcertmode=disable: remove one"));
@@ -153,17 +211,26 @@ fn with_client_certificate(
         let file = file.ok_or_else(|| {
             named.refuse(&format!("needs {name} too, or the file ~/.postgresql/{default}"))
         })?;
-        check_pem(&file, label).map(|()| file)
+        read_pem(&file, label).map(|pem| (file, pem))
     };
-    let certificate = file("sslcert", "postgresql.crt", "CERTIFICATE")?;
-    let key = file("sslkey", "postgresql.key", "PRIVATE KEY")?;
+    let (certificate, chain_pem) = file("sslcert", "postgresql.crt", "CERTIFICATE")?;
+    let (key, key_pem) = file("sslkey", "postgresql.key", "PRIVATE KEY")?;
     if !is_inline(&certificate) {
         options = options.ssl_client_cert(certificate.path());
     }
     if !is_inline(&key) {
         options = options.ssl_client_key(key.path());
     }
-    Ok(options)
+    Ok((options, Some(Identity { chain: chain_pem, key: key_pem })))
+}
+
+/// Whether the client's certificate does not exist, as opposed to being unreadable.
+fn lacks_client_certificate(settings: &Settings) -> bool {
+    let Some(file) = settings.get("sslcert") else {
+        return default_file("sslcert", "postgresql.crt").is_none();
+    };
+    let is_absent = |kind| matches!(kind, ErrorKind::NotFound | ErrorKind::NotADirectory);
+    !is_inline(file) && fs::metadata(file.path()).is_err_and(|error| is_absent(error.kind()))
 }
 
 fn default_file(parameter: &str, name: &str) -> Option<Setting> {
@@ -176,16 +243,17 @@ fn is_inline(setting: &Setting) -> bool {
     setting.is_in_environment() && text.starts_with("-----BEGIN") && text.ends_with("-----")
 }
 
-/// Refuses a file that is unreadable or has no PEM block with this label. sqlx would report the
-/// first like a transient network failure, and would take the second for an empty list of roots.
-fn check_pem(file: &Setting, label: &str) -> Result<(), UrlError> {
+/// Returns the text, and refuses a file that is unreadable or has no PEM block with this label.
+/// sqlx would report the first like a transient network failure, and would take the second for an
+/// empty list of roots.
+fn read_pem(file: &Setting, label: &str) -> Result<Vec<u8>, UrlError> {
     if is_inline(file) {
-        return Ok(());
+        return Ok(file.value.clone().into_bytes());
     }
     let bytes = fs::read(file.path())
         .map_err(|error| file.refuse(&format!("must name a readable file: {error}")))?;
     if !String::from_utf8_lossy(&bytes).contains(&format!("{label}-----")) {
         return Err(file.refuse(&format!("must name a PEM file with a {}", label.to_lowercase())));
     }
-    Ok(())
+    Ok(bytes)
 }

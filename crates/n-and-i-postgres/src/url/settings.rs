@@ -82,13 +82,11 @@ impl Setting {
     }
 
     /// Whether an empty value counts as none. An empty `sslmode` is invalid in libpq too, and an
-    /// empty security parameter in a URL is most likely an unset variable in a template. sqlx takes
-    /// an empty `PGSSLCERT` or `PGSSLKEY` for a path, and offers no way to clear it.
+    /// empty security parameter in a URL is most likely an unset variable in a template.
     fn is_unset(&self) -> bool {
         let must_have_value = match self.parameter {
             Some("sslmode") => true,
             Some("service") => self.is_in_url(),
-            Some("sslcert" | "sslkey") if self.is_in_environment() => true,
             _ => self.is_in_url() && catalog::suggests_security(&self.name),
         };
         self.value.is_empty() && !must_have_value

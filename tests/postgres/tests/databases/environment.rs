@@ -1,4 +1,4 @@
-//! `connect_url` under libpq's variables and default files.
+//! `connect_url` and `parse_url` under libpq's variables and default files.
 //!
 //! The tests of the command line compare each setting with `psql`. These show that the library
 //! shares that behaviour, and that its errors are typed.
@@ -7,17 +7,20 @@ use std::path::Path;
 use std::process::Command;
 use std::{env, fs};
 
-use n_and_i_postgres::{ConnectError, SettingOrigin, UrlError};
+use n_and_i_postgres::{ConnectError, PostgresRegistry, SettingOrigin, UrlError, parse_url};
+use n_and_i_test_support::{Log, PostgresServer};
+use sqlx::PgPool;
 
 use crate::url::{connect, tls_only_server};
 
 const CHILD_URL: &str = "N_AND_I_TEST_URL";
-const TEST: &str = "environment::connect_url_follows_the_environment";
+const BY_URL: &str = "environment::connect_url_follows_the_environment";
+const BY_POOL: &str = "environment::parse_url_comes_as_close_to_libpq_as_sqlx_can";
 
-/// Runs this test again in a child process with only these variables, and returns its output.
-fn outcome(url: &str, home: &Path, variables: &[(&str, &str)]) -> String {
+/// Runs a test again in a child process with only these variables, and returns its output.
+fn outcome(test: &str, url: &str, home: &Path, variables: &[(&str, &str)]) -> String {
     let mut child = Command::new(env::current_exe().unwrap());
-    child.args(["--exact", TEST, "--nocapture"]).current_dir(home);
+    child.args(["--exact", test, "--nocapture"]).current_dir(home);
     child.env_clear().env("HOME", home).env(CHILD_URL, url).envs(variables.iter().copied());
     let output = child.output().unwrap();
     assert!(output.status.success(), "{output:?}");
@@ -45,7 +48,7 @@ async fn connect_url_follows_the_environment() {
     let (server, home) = tls_only_server();
     let home = home.path();
     let check = |url: &str, variables: &[(&str, &str)], expected: &str| {
-        let outcome = outcome(url, home, variables);
+        let outcome = outcome(BY_URL, url, home, variables);
         assert!(outcome.contains(expected), "{url} {variables:?}: {outcome}");
     };
     let url = server.url("postgres");
@@ -68,4 +71,50 @@ async fn connect_url_follows_the_environment() {
     fs::create_dir(home.join(".postgresql")).unwrap();
     fs::copy(home.join("other.pem"), home.join(".postgresql/root.crt")).unwrap();
     check(&require, &[], "invalid peer certificate");
+}
+
+/// Connects twice through a pool, and prints the outcome and the number of warnings.
+async fn print_outcome_by_pool(url: &str) {
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
+    for _ in 0..2 {
+        let pool = match parse_url(url) {
+            Ok(options) => PgPool::connect_lazy_with(options),
+            Err(error) => return println!("{error}"),
+        };
+        if let Err(error) = PostgresRegistry::connect(&pool).await {
+            return println!("{error}");
+        }
+    }
+    println!("connected, warnings: {}", log.count("PostgreSQL server is only weakly verified"));
+}
+
+#[tokio::test]
+async fn parse_url_comes_as_close_to_libpq_as_sqlx_can() {
+    if let Ok(url) = env::var(CHILD_URL) {
+        return print_outcome_by_pool(&url).await;
+    }
+    let (server, home) = tls_only_server();
+    let check = |url: &str, variables: &[(&str, &str)], expected: &str| {
+        let outcome = outcome(BY_POOL, url, home.path(), variables);
+        assert!(outcome.contains(expected), "{url} {variables:?}: {outcome}");
+    };
+    let url = server.url("postgres");
+    let alias = |query: &str| format!("{url}?host=alias.invalid&hostaddr=127.0.0.1&{query}");
+    let root = [("PGSSLROOTCERT", "server.pem")];
+    let system = [("SSL_CERT_FILE", "server.pem")];
+    check(&alias("sslmode=verify-ca"), &root, "connected, warnings: 1");
+    check(&alias("sslmode=require"), &root, "connected, warnings: 1");
+    check(&alias("sslmode=verify-ca"), &system, "connected, warnings: 1");
+    check(&alias("sslmode=verify-ca&sslrootcert=other.pem"), &[], "invalid peer certificate");
+    check(&alias("sslmode=verify-full"), &root, "not valid for name");
+    check(&alias("sslrootcert=system"), &system, "not valid for name");
+    check(&format!("{url}?sslmode=verify-full"), &root, "connected, warnings: 0");
+
+    let empty = [("PGSSLCERT", "")];
+    check(&alias("sslmode=require"), &empty, r#"PGSSLCERT="" from the environment gives no"#);
+    check(&url, &empty, "unset it");
+    let plain = PostgresServer::start_with(&[]);
+    check(&plain.url("postgres"), &empty, "connected");
+    check(&plain.url("postgres"), &[("PGSSLCERT", "absent")], "connected");
 }

@@ -3,12 +3,14 @@
 //! A case is one line: the URL's query, then variables, separated by spaces. `~` stands for the
 //! home directory of the case.
 
+mod private_roots;
+
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use n_and_i_test_support::{PostgresServer, unique_name};
-use rcgen::generate_simple_self_signed;
+use rcgen::{KeyPair, generate_simple_self_signed};
 use tempfile::TempDir;
 
 use super::execute;
@@ -38,18 +40,17 @@ struct Setup {
 
 impl Setup {
     fn new() -> Self {
-        Self::with_server_names(&["127.0.0.1"])
+        let own = generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+        Self::with_certificate(&own.cert.pem(), &own.signing_key, &own.cert.pem())
     }
 
-    fn with_server_names(names: &[&str]) -> Self {
-        let certify = |names: &[&str]| {
-            let names: Vec<_> = names.iter().map(ToString::to_string).collect();
-            generate_simple_self_signed(names).unwrap()
-        };
-        let [own, other, client] = [names, names, &["certified"]].map(certify);
+    /// Starts a server that presents `chain`. `root` becomes `right.pem`.
+    fn with_certificate(chain: &str, key: &KeyPair, root: &str) -> Self {
+        let certify = |name: &str| generate_simple_self_signed([name.to_owned()]).unwrap();
+        let [other, client] = ["127.0.0.1", "certified"].map(certify);
         let files = [
-            ("server.crt", &*own.cert.pem()),
-            ("server.key", &own.signing_key.serialize_pem()),
+            ("server.crt", chain),
+            ("server.key", &key.serialize_pem()),
             ("clients.crt", &client.cert.pem()),
             ("pg_hba.conf", RULES),
         ];
@@ -58,7 +59,7 @@ impl Setup {
         execute(&server, n_and_i_postgres::PostgresRegistry::SCHEMA);
         let setup = Self { server, home: tempfile::tempdir().unwrap() };
         fs::create_dir(setup.home.path().join(".postgresql")).unwrap();
-        setup.write("right.pem", &own.cert.pem());
+        setup.write("right.pem", root);
         setup.write("wrong.pem", &other.cert.pem());
         setup.write("client.pem", &client.cert.pem());
         setup.write("client.key", &client.signing_key.serialize_pem());
@@ -174,42 +175,6 @@ fn a_root_certificate_is_verified_wherever_it_is_set() {
 }
 
 #[test]
-fn a_public_certificate_for_another_host_does_not_pass_verify_ca() {
-    let setup = Setup::new();
-    let other_host = "host=db.invalid&hostaddr=127.0.0.1&sslmode=verify-ca";
-    // The server's certificate is among the system's roots, as if a public CA had issued it.
-    let public = format!("{other_host}&sslrootcert=~/wrong.pem SSL_CERT_FILE=~/right.pem");
-    setup.assert_both_refuse(&public, "write a name from the certificate as the host");
-    setup.assert_both_refuse(&format!("{other_host} SSL_CERT_FILE=~/right.pem"), "hostaddr");
-    setup.assert_both_connect(&format!(
-        "{other_host}&sslrootcert=~/right.pem SSL_CERT_FILE=~/right.pem"
-    ));
-    setup.assert_both_connect("sslmode=verify-ca&sslrootcert=~/right.pem");
-}
-
-/// Such certificates have only a common name, which rustls ignores.
-#[test]
-fn the_remedy_works_for_a_certificate_without_host_names() {
-    let setup = Setup::with_server_names(&[]);
-    let private = "sslmode=verify-ca&sslrootcert=~/right.pem";
-    assert!(setup.psql_connects(private));
-    setup.assert_refuses(private, "set SSL_CERT_FILE to the same path as sslrootcert");
-    setup.assert_both_work(&format!("{private} SSL_CERT_FILE=~/right.pem"));
-    setup.assert_refuses(&format!("{private} SSL_CERT_FILE=~/right.pem SSL_CERT_DIR=~"), "unset");
-    let wrong = "sslmode=verify-ca&sslrootcert=~/wrong.pem SSL_CERT_FILE=~/wrong.pem";
-    setup.assert_both_refuse(wrong, "certificate");
-    setup.assert_command_refuses(&["inspect"], wrong, "-> see that sslmode and the certificates");
-}
-
-#[test]
-fn the_remedy_works_for_a_certificate_with_another_host_name() {
-    let setup = Setup::with_server_names(&["db.invalid"]);
-    let private = "sslmode=verify-ca&sslrootcert=~/right.pem";
-    setup.assert_refuses(private, "write a name from the certificate as the host");
-    setup.assert_both_work(&format!("{private}&host=db.invalid&hostaddr=127.0.0.1"));
-}
-
-#[test]
 fn variables_that_cannot_be_honoured_are_refused_by_name() {
     let setup = Setup::new();
     let refusal = |variable: &str| {
@@ -247,6 +212,9 @@ fn variables_that_cannot_be_honoured_are_refused_by_name() {
     for command in [&LIST, &["drain", "a"], &["resume", "a"]] {
         setup.assert_command_refuses(command, " PGSSLMODE=verify_full", "PGSSLMODE=");
     }
+
+    setup.assert_refuses(" PGCHANNELBINDING=require", "change it to prefer");
+    setup.assert_both_connect("channel_binding=prefer PGCHANNELBINDING=require");
 
     // These demand nothing of this connection.
     setup.assert_both_connect("sslmode=require PGSSLMODE=verify_full PGREQUIREPEER=postgres");
@@ -331,8 +299,9 @@ fn a_client_certificate_is_sent_or_its_fault_is_named() {
     let case = |variables| format!("dbname=postgres&user=certified&sslmode=require {variables}");
     setup.assert_both_connect(&case("PGSSLCERT=~/client.pem PGSSLKEY=~/client.key"));
     setup.assert_both_refuse(&case("PGSSLCERT=~/client.pem"), "needs sslkey");
-    setup.assert_both_refuse(&case("PGSSLCERT=~/missing PGSSLKEY=~/client.key"), "PGSSLCERT=");
-    setup.assert_both_refuse(&case("PGSSLCERT= PGSSLKEY="), "PGSSLCERT=");
+    let missing = case("PGSSLCERT=~/missing PGSSLKEY=~/client.key");
+    setup.assert_both_refuse(&missing, "requires a valid client certificate");
+    setup.assert_refuses("sslcert=~/missing", "must name a readable file");
     setup.assert_both_refuse(&case("PGSSLCERT=~/client.pem PGSSLKEY=hunter2"), "PGSSLKEY=");
     setup.assert_refuses(&case("PGSSLCERT=~/client.pem PGSSLCERTMODE=disable"), "contradicts");
     setup.write(".postgresql/postgresql.key", &setup.read("client.key"));
@@ -345,4 +314,34 @@ fn a_client_certificate_is_sent_or_its_fault_is_named() {
     let output = list.env("PGSSLKEY", setup.read("client.key")).args(["--postgres", &url]).output();
     let output = output.unwrap();
     assert!(output.stdout.starts_with(b"no groups"), "{output:?}");
+}
+
+#[test]
+fn a_client_certificate_that_does_not_exist_is_ignored() {
+    let setup = Setup::new();
+    execute(&setup.server, "CREATE ROLE encrypted LOGIN SUPERUSER PASSWORD 'hunter2'");
+    // This role is refused without TLS.
+    let login = "dbname=postgres&user=encrypted&password=hunter2";
+    for variables in [
+        "PGSSLCERT=",
+        "PGSSLCERT= PGSSLKEY=",
+        "PGSSLCERT=~/missing",
+        "PGSSLCERT=~/missing PGSSLKEY=~/missing",
+        "PGSSLCERT=~/client.pem/missing PGSSLKEY=~/client.key",
+        "PGSSLKEY=~/client.key",
+    ] {
+        setup.assert_both_connect(&format!("{login} {variables}"));
+    }
+    setup.assert_both_work(&format!("{login}&sslmode=require PGSSLCERT="));
+
+    // The server is verified as strictly as without the variable.
+    let full = "sslmode=verify-full PGSSLCERT=";
+    setup.assert_both_connect(&format!("{full} PGSSLROOTCERT=~/right.pem"));
+    setup.assert_both_refuse(&format!("{full} PGSSLROOTCERT=~/wrong.pem"), "certificate");
+    setup.assert_connects(&format!("{full} SSL_CERT_FILE=~/right.pem"));
+    setup.assert_refuses(&format!("{full} SSL_CERT_FILE=~/wrong.pem"), "certificate");
+    for roots in ["PGSSLROOTCERT", "SSL_CERT_FILE"] {
+        let case = format!("host=db.invalid&hostaddr=127.0.0.1&{full} {roots}=~/right.pem");
+        setup.assert_both_refuse(&case, "not valid for name");
+    }
 }
