@@ -15,6 +15,9 @@ const RELEASED_SCRIPTS: [&str; 2] = [
     include_str!("../../../released/scripts/pairs-869f397.lua"),
 ];
 
+/// The first released script that writes receipts.
+const SCRIPT_BBE39788: &str = include_str!("../../../released/scripts/pairs-bbe39788.lua");
+
 /// The permissions that every release has documented for pairs.
 const ACL: &str = "ACL SETUSER worker on >password ~{repeats}:* -@all +eval +evalsha +time +info \
                    +get +hget +hset +hdel +pexpire +hgetall +set +setrange +incr";
@@ -104,6 +107,22 @@ fn a_repeat_gets_the_first_answer_with_the_current_time_whoever_counts_in_betwee
     }
     assert_eq!(open.count(&firsts[0]), 5);
     assert_eq!(open.register(3).index, 5);
+}
+
+#[test]
+fn the_released_script_and_the_current_one_read_each_others_receipts() {
+    let released: fn(&OpenInterval, u128) -> Reply = |open, key| {
+        let request = open.request(None).with_idempotency_key(IdempotencyKey::from_u128(key));
+        open.run(SCRIPT_BBE39788, &Call::register(&request)).unwrap()
+    };
+    for [first, repeat] in [[released, OpenInterval::register], [OpenInterval::register, released]]
+    {
+        let open = OpenInterval::new();
+        // The first opens the interval, and the second takes the fast path.
+        let firsts = [first(&open, 1), first(&open, 2)];
+        assert_eq!([repeat(&open, 1).index, repeat(&open, 2).index], [0, 1]);
+        assert_eq!(open.count(&firsts[0]), 2);
+    }
 }
 
 #[test]

@@ -16,17 +16,33 @@ use redis::Script;
 use redis::aio::MultiplexedConnection;
 
 const LEASES_869F397: &str = include_str!("../../../../released/scripts/leases-869f397.lua");
+// The lease script and the view script of `bbe39788` differ from the earlier ones only in comments.
 const LEASES_E2BE5B0: &str = include_str!("../../../../released/scripts/leases-e2be5b0.lua");
-// These three are the same in both releases.
 const VIEW: &str = include_str!("../../../../released/scripts/view-869f397.lua");
-const PAIRS: &str = include_str!("../../../../released/scripts/pairs-869f397.lua");
+// `e2be5b0` has this one too.
+const PAIRS_869F397: &str = include_str!("../../../../released/scripts/pairs-869f397.lua");
+const PAIRS_BBE39788: &str = include_str!("../../../../released/scripts/pairs-bbe39788.lua");
 const HAND_OFF: &str = include_str!("../../../../released/scripts/hand-off-869f397.lua");
+
+/// The scripts in which the releases differ.
+#[derive(Clone, Copy)]
+struct Release {
+    lease_script: &'static str,
+    pairs_script: &'static str,
+    writes_receipts: bool,
+}
+
+const OF_869F397: Release =
+    Release { lease_script: LEASES_869F397, pairs_script: PAIRS_869F397, writes_receipts: false };
+const OF_E2BE5B0: Release = Release { lease_script: LEASES_E2BE5B0, ..OF_869F397 };
+const OF_BBE39788: Release =
+    Release { pairs_script: PAIRS_BBE39788, writes_receipts: true, ..OF_E2BE5B0 };
 
 /// A registry that runs the released scripts.
 #[derive(Clone)]
 struct Released {
     connection: MultiplexedConnection,
-    lease_script: &'static str,
+    release: Release,
 }
 
 impl Released {
@@ -69,7 +85,7 @@ impl Registry for Released {
         group: &Named,
         request: partitions::Request,
     ) -> Result<partitions::Answer, RegistrationError> {
-        scripts::lease(&mut self.client(self.lease_script), group, &request).await
+        scripts::lease(&mut self.client(self.release.lease_script), group, &request).await
     }
 
     async fn view(
@@ -80,8 +96,12 @@ impl Registry for Released {
         scripts::view(&mut self.client(VIEW), group, &request).await
     }
 
+    fn recognizes_repeats(&self) -> bool {
+        self.release.writes_receipts
+    }
+
     async fn register(&self, request: Request<'_>) -> Result<Registered, RegistrationError> {
-        scripts::register(&mut self.client(PAIRS), &request).await
+        scripts::register(&mut self.client(self.release.pairs_script), &request).await
     }
 
     async fn hand_off(
@@ -98,10 +118,10 @@ impl Registry for Released {
     }
 }
 
-async fn start(lease_script: &'static str) -> (RedisServer, Released, RedisRegistry) {
+async fn start(release: Release) -> (RedisServer, Released, RedisRegistry) {
     let server = RedisServer::start();
     let connection = server.client().get_multiplexed_async_connection().await.unwrap();
-    let released = Released { connection, lease_script };
+    let released = Released { connection, release };
     let current = RedisRegistry::from_client(server.client());
     (server, released, current)
 }
@@ -113,7 +133,8 @@ fn the_frozen_scripts_are_those_of_the_release() {
         (LEASES_869F397, "748000fcac6c7cd4d6b75afac5365174b886b4ed"),
         (LEASES_E2BE5B0, "127b41f0f94a6460f67fd4021a1341d7af63e57b"),
         (VIEW, "3d4e32850f792d33e74c652c774437fb41c9794d"),
-        (PAIRS, "a18c4a42a9719f6705690c3ff48c86ece7040792"),
+        (PAIRS_869F397, "a18c4a42a9719f6705690c3ff48c86ece7040792"),
+        (PAIRS_BBE39788, "9a3caabf4f221e4d02bebb2930a64e2141b759fc"),
         (HAND_OFF, "cb82684d6862bc484a464e1d8dee9506798d0637"),
     ] {
         assert_eq!(Script::new(script).get_hash(), sha1);
@@ -122,8 +143,8 @@ fn the_frozen_scripts_are_those_of_the_release() {
 
 /// Replaces three released workers one by one, and then rolls back. The group settles after each
 /// step.
-async fn upgrade_and_roll_back<S: Sharing>(lease_script: &'static str, config: Config<S>) {
-    let (_server, released, current) = start(lease_script).await;
+async fn upgrade_and_roll_back<S: Sharing>(release: Release, config: Config<S>) {
+    let (_server, released, current) = start(release).await;
     let mut group = Group::of(&config);
     for _ in 0..3 {
         group.join(released.clone(), &config);
@@ -148,17 +169,22 @@ fn config() -> Config {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_by_pairs_is_upgraded_and_rolled_back() {
     // The wide gap tolerates delays on a busy machine.
-    upgrade_and_roll_back(LEASES_E2BE5B0, config().with_gap(0.4).unwrap()).await;
+    upgrade_and_roll_back(OF_E2BE5B0, config().with_gap(0.4).unwrap()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_by_pairs_with_receipts_is_upgraded_and_rolled_back() {
+    upgrade_and_roll_back(OF_BBE39788, config().with_gap(0.4).unwrap()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_with_limits_is_upgraded_and_rolled_back() {
     let config = config().with_partitions(12).unwrap().with_max_partitions(4).unwrap();
-    upgrade_and_roll_back(LEASES_E2BE5B0, config).await;
+    upgrade_and_roll_back(OF_E2BE5B0, config).await;
 }
 
-async fn check_mixed_placement(lease_script: &'static str) {
-    let (server, released, current) = start(lease_script).await;
+async fn check_mixed_placement(release: Release) {
+    let (server, released, current) = start(release).await;
     let join = |index, config| match index {
         1 => discover(released.clone(), config).unwrap(),
         _ => discover(current.clone(), config).unwrap(),
@@ -166,8 +192,8 @@ async fn check_mixed_placement(lease_script: &'static str) {
     check_placement(join, || server.command(&["FLUSHALL"]));
 }
 
-async fn check_mixed_routing(lease_script: &'static str) {
-    let (server, released, current) = start(lease_script).await;
+async fn check_mixed_routing(release: Release) {
+    let (server, released, current) = start(release).await;
     check_routing(
         |index, config| match index {
             1 => discover(released.clone(), config).unwrap(),
@@ -179,33 +205,33 @@ async fn check_mixed_routing(lease_script: &'static str) {
 }
 
 macro_rules! groups_with_partitions {
-    ($module:ident, $lease_script:expr) => {
+    ($module:ident, $release:expr) => {
         mod $module {
             use super::*;
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn a_group_by_count_is_upgraded_and_rolled_back() {
-                upgrade_and_roll_back($lease_script, config().with_partitions(12).unwrap()).await;
+                upgrade_and_roll_back($release, config().with_partitions(12).unwrap()).await;
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn a_group_by_load_is_upgraded_and_rolled_back() {
                 let config = config().with_partitions(12).unwrap().with_load_balancing();
-                upgrade_and_roll_back($lease_script, config).await;
+                upgrade_and_roll_back($release, config).await;
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn partitions_follow_load_drains_and_failures() {
-                check_mixed_placement($lease_script).await;
+                check_mixed_placement($release).await;
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn workers_and_a_released_gateway_find_the_owners() {
-                check_mixed_routing($lease_script).await;
+                check_mixed_routing($release).await;
             }
         }
     };
 }
 
-groups_with_partitions!(of_869f397, LEASES_869F397);
-groups_with_partitions!(of_e2be5b0, LEASES_E2BE5B0);
+groups_with_partitions!(of_869f397, OF_869F397);
+groups_with_partitions!(of_e2be5b0, OF_E2BE5B0);
