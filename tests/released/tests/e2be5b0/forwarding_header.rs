@@ -4,13 +4,14 @@
 //! The samples are the bytes that `counters` sent with the crates of `e2be5b0`. Of what current
 //! replicas send, the tests check only what released replicas depend on.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::Write;
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
 use n_and_i_test_support::eventually;
 
 use crate::PROGRAMS;
+use crate::message::Message;
 use crate::replica::{Replica, Service};
 
 /// A forwarded request for counter 0, whose original URI was only a path.
@@ -23,40 +24,6 @@ const REFUSAL: &str = include_str!("../../format-4/refusal.http");
 const HEADER: &str = "n-and-i-forwarded";
 const INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(180);
-
-/// An HTTP/1.1 request or response.
-#[derive(Debug)]
-struct Message {
-    first_line: String,
-    headers: Vec<(String, String)>,
-    body: String,
-}
-
-impl Message {
-    fn read(input: impl Read) -> Self {
-        let mut input = BufReader::new(input);
-        let mut lines = input.by_ref().lines().map(Result::unwrap);
-        let first_line = lines.next().expect("the connection has a message");
-        let parse = |line: String| {
-            let (name, value) = line.split_once(':').unwrap();
-            (name.to_ascii_lowercase(), value.trim().to_owned())
-        };
-        let headers = lines.take_while(|line| !line.is_empty()).map(parse).collect();
-        let mut message = Self { first_line, headers, body: String::new() };
-        let length = message.header("content-length").map_or(0, |length| length.parse().unwrap());
-        input.take(length).read_to_string(&mut message.body).unwrap();
-        message
-    }
-
-    fn header(&self, name: &str) -> Option<&str> {
-        let (_, value) = self.headers.iter().find(|(candidate, _)| candidate == name)?;
-        Some(value)
-    }
-
-    fn status(&self) -> &str {
-        self.first_line.split(' ').nth(1).unwrap()
-    }
-}
 
 fn send(replica: &Replica, request: &str) -> TcpStream {
     let mut stream = TcpStream::connect(&replica.address).unwrap();

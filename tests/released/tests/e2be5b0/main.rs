@@ -4,6 +4,8 @@
 
 mod format_4;
 mod forwarding_header;
+#[path = "../http/message.rs"]
+mod message;
 mod programs;
 mod replica;
 mod rolling_update;

@@ -1,0 +1,95 @@
+//! Processes of the HTTP service `scores`.
+
+use std::io::Write;
+use std::net::TcpStream;
+use std::time::Duration;
+
+use n_and_i_test_support::{Process, RedisServer, eventually};
+use tempfile::TempDir;
+
+use crate::message::Message;
+use crate::program;
+
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(180);
+/// One player in each partition.
+pub(crate) const PLAYERS: u64 = 6;
+
+/// What the replicas of one group share.
+pub(crate) struct Service {
+    server: RedisServer,
+    /// Has the database.
+    directory: TempDir,
+}
+
+pub(crate) struct Replica {
+    pub(crate) process: Process,
+    address: String,
+}
+
+impl Service {
+    pub(crate) fn new() -> Self {
+        Self { server: RedisServer::start(), directory: tempfile::tempdir().unwrap() }
+    }
+
+    /// Starts a replica. With `published`, the others forward to that address instead of its own.
+    pub(crate) fn start(&self, published: Option<&str>) -> Replica {
+        let mut command = program("scores", self.directory.path());
+        let process = Process::start(command.arg(self.server.url()).args(published));
+        let address = eventually("the replica listens", || {
+            let lines = process.lines();
+            lines.iter().find_map(|line| line.strip_prefix("listens on ")).map(str::to_owned)
+        });
+        Replica { process, address }
+    }
+}
+
+impl Replica {
+    /// Sends a request, and returns the connection on which the response will arrive.
+    pub(crate) fn send(&self, request: &str) -> TcpStream {
+        let mut stream = TcpStream::connect(&self.address).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        stream.write_all(request.as_bytes()).unwrap();
+        stream
+    }
+
+    /// Repeats a request while it gets a server error or a refusal, as it does while its key moves.
+    pub(crate) fn ask(&self, request: &str) -> Message {
+        eventually("the owner runs the request", || {
+            let response = Message::read(self.send(request));
+            let is_transient = response.status().starts_with('5') || response.status() == "421";
+            (!is_transient).then_some(response)
+        })
+    }
+
+    pub(crate) fn worker_id(&self) -> String {
+        eventually("the worker has an id", || {
+            let id = self.ask(&get("/worker")).body;
+            (!id.is_empty()).then_some(id)
+        })
+    }
+
+    /// Waits until this replica owns half of the players, and returns the other half. In a group of
+    /// two, no partition moves after that.
+    pub(crate) fn wait_for_half(&self) -> Vec<u64> {
+        // A replica does not forward a request that is marked as forwarded.
+        let is_foreign = |player: &u64| {
+            let request = get(&format!("/scores/{player}"));
+            let marked = request.replacen("\r\n", "\r\nn-and-i-forwarded: /\r\n", 1);
+            Message::read(self.send(&marked)).status() != "200"
+        };
+        eventually("the replica owns half of the players", || {
+            let foreign: Vec<_> = (0..PLAYERS).filter(is_foreign).collect();
+            (foreign.len() as u64 == PLAYERS / 2).then_some(foreign)
+        })
+    }
+}
+
+pub(crate) fn get(path: &str) -> String {
+    format!("GET {path} HTTP/1.1\r\nhost: game.example\r\n\r\n")
+}
+
+pub(crate) fn submit(player: u64, score: u64) -> String {
+    let length = score.to_string().len();
+    let headers = format!("host: game.example\r\ncontent-length: {length}\r\n");
+    format!("POST /scores/{player} HTTP/1.1\r\n{headers}\r\n{score}")
+}
