@@ -28,6 +28,8 @@ pub(crate) enum Build {
     Of869f397,
     /// `limited-worker` with the crates of `e2be5b0`.
     OfE2be5b0,
+    /// `limited-worker` with the crates of `bbe39788`.
+    OfBbe39788,
     /// `balanced-worker` with the current crates.
     Current,
     /// `limited-worker` with the current crates.
@@ -47,6 +49,7 @@ impl Build {
         let (binary, program) = match self {
             Self::Of869f397 => (released("WORKER_869F397"), None),
             Self::OfE2be5b0 => (released("PROGRAMS_E2BE5B0"), Some("limited-worker")),
+            Self::OfBbe39788 => (released("PROGRAMS_BBE39788"), Some("limited-worker")),
             Self::Current => (env!("CARGO_BIN_EXE_balanced-worker").to_owned(), None),
             Self::CurrentLimited => (programs.to_owned(), Some("limited-worker")),
             Self::CurrentEmbedded => (programs.to_owned(), Some("embedded-worker")),

@@ -1,5 +1,5 @@
-//! Workers of `869f397` and `e2be5b0`, with their planners and drivers, share a balanced group with
-//! current workers.
+//! Workers of `869f397`, `e2be5b0` and `bbe39788`, with their planners and drivers, share a balanced
+//! group with current workers.
 //!
 //! `.ci/run releases` builds the workers with the crates of those commits, and runs the ignored tests.
 #![cfg(unix)]
@@ -102,10 +102,10 @@ fn fail_over_and_replace(fleet: &mut Fleet, outgoing: Build, incoming: Build) {
 
 /// Upgrades and rolls back a group whose limits leave three partitions unowned. Halfway through each
 /// rollout, a further worker of the incoming version takes those, and leaves again.
-fn upgrade_and_roll_back_with_limits(fleet: &mut Fleet) {
-    let mut workers = [2, 7].map(|limit| fleet.start_with_limit(Build::OfE2be5b0, limit));
+fn upgrade_and_roll_back_with_limits(fleet: &mut Fleet, released: Build) {
+    let mut workers = [2, 7].map(|limit| fleet.start_with_limit(released, limit));
     fleet.wait_for_limits();
-    for build in [Build::CurrentLimited, Build::OfE2be5b0] {
+    for build in [Build::CurrentLimited, released] {
         workers[0] = fleet.replace(workers[0], build);
         fleet.wait_for_limits();
         let further = fleet.start_with_limit(build, 4);
@@ -119,13 +119,19 @@ fn upgrade_and_roll_back_with_limits(fleet: &mut Fleet) {
 #[test]
 #[ignore = "needs a build of the release: .ci/run releases"]
 fn limits_hold_through_an_upgrade_and_a_rollback_on_redis() {
-    run(Store::Redis, upgrade_and_roll_back_with_limits);
+    run(Store::Redis, |fleet| upgrade_and_roll_back_with_limits(fleet, Build::OfE2be5b0));
 }
 
 #[test]
 #[ignore = "needs a build of the release: .ci/run releases"]
 fn limits_hold_through_an_upgrade_and_a_rollback_on_postgres() {
-    run(Store::Postgres, upgrade_and_roll_back_with_limits);
+    run(Store::Postgres, |fleet| upgrade_and_roll_back_with_limits(fleet, Build::OfE2be5b0));
+}
+
+#[test]
+#[ignore = "needs a build of the release: .ci/run releases"]
+fn limits_hold_through_an_upgrade_from_bbe39788_and_a_rollback() {
+    run(Store::Redis, |fleet| upgrade_and_roll_back_with_limits(fleet, Build::OfBbe39788));
 }
 
 macro_rules! mixed_groups {
@@ -158,3 +164,5 @@ mixed_groups!(redis_869f397, Store::Redis, Build::Of869f397);
 mixed_groups!(postgres_869f397, Store::Postgres, Build::Of869f397);
 mixed_groups!(redis_e2be5b0, Store::Redis, Build::OfE2be5b0);
 mixed_groups!(postgres_e2be5b0, Store::Postgres, Build::OfE2be5b0);
+mixed_groups!(redis_bbe39788, Store::Redis, Build::OfBbe39788);
+mixed_groups!(postgres_bbe39788, Store::Postgres, Build::OfBbe39788);

@@ -159,3 +159,12 @@ fn released_and_current_replicas_forward_to_each_other_in_an_upgrade_and_a_rollb
         .expect("PROGRAMS_E2BE5B0 must be the path that .ci/build-release prints");
     roll_out(&released, &[PROGRAMS, &released]);
 }
+
+/// Unlike the replicas of `e2be5b0`, these name the recipient of a request, and check it.
+#[test]
+#[ignore = "needs a build of the release: .ci/run releases"]
+fn replicas_of_bbe39788_and_current_ones_forward_to_each_other_in_an_upgrade_and_a_rollback() {
+    let released = env::var("PROGRAMS_BBE39788")
+        .expect("PROGRAMS_BBE39788 must be the path that .ci/build-release prints");
+    roll_out(&released, &[PROGRAMS, &released]);
+}
