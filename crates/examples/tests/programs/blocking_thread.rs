@@ -103,8 +103,13 @@ fn no_partition_is_worked_on_twice_at_once() {
             [&killed, &suspended, &other, &newcomer].into_iter().flat_map(jobs).collect();
         (all.len() > 500).then_some(all)
     });
-    // Nothing can stop a process that is suspended in the middle of its work.
-    all.retain(|[_, begin, end]| end - begin < 1_000_000);
+    // Nothing can stop a step that is suspended halfway. But each job here is a single step, which
+    // may begin only if the partition is safe for two steps. So that much must still be exclusive.
+    for [_, begin, end] in &mut all {
+        if *end - *begin >= 1_000_000 {
+            *end = *begin + 2 * u64::from(job_millis) * 1_000;
+        }
+    }
     assert_exclusive(all);
 }
 

@@ -1,6 +1,7 @@
 //! Replaces the processes of a group in every order, and during other faults. Checks that two
 //! processes never work on a task at the same time. `SEED=n` repeats the random choices of one run.
 
+use std::io::{self, Write as _};
 use std::process::Command;
 use std::time::Duration;
 use std::{env, thread};
@@ -34,16 +35,23 @@ impl Group {
             interval,
             workers: Processes::default(),
         };
-        (0..workers).for_each(|_| group.join());
-        group.settle();
+        if workers > 0 {
+            (0..workers).for_each(|_| group.join());
+            group.settle();
+        }
         group
     }
 
     fn join(&mut self) {
+        let mut command = self.command();
+        self.workers.start(&mut command);
+    }
+
+    fn command(&self) -> Command {
         let millis = self.interval.as_millis().to_string();
         let mut command = Command::new(env!("CARGO_BIN_EXE_task-worker"));
         command.args([&self.server.url(), &self.name, &millis, self.partitions]);
-        self.workers.start(&mut command);
+        command
     }
 
     fn retire_some(&mut self, count: usize) {
@@ -126,6 +134,34 @@ fn a_rolling_update_hands_places_over() {
             }
             Ok(())
         });
+    }
+}
+
+/// Freezes a worker until another has all tasks, at the two points that random freezes seldom hit
+/// for long enough. A job that was waiting must be dropped. A job that the library had just resumed
+/// cannot be stopped, and must not count as a second owner.
+#[test]
+fn a_frozen_worker_resumes_no_job_after_a_takeover() {
+    for partitions in ["0", "256"] {
+        let mut group = Group::start(0, partitions, INTERVAL);
+        let (input, mut keyboard) = io::pipe().unwrap();
+        let first = Process::start_with_input(group.command().env("FREEZE", "1"), input);
+        eventually("it freezes in a poll", || first.says("frozen").then_some(()));
+        group.join();
+        group.settle();
+        writeln!(keyboard).unwrap();
+        group.workers.present.push(first);
+        group.settle();
+        group.check(boot_time().as_nanos());
+
+        // A worker spends nearly all of its time waiting in a job.
+        let second = group.workers.present.remove(0);
+        second.signal(Signal::STOP);
+        group.settle();
+        second.signal(Signal::CONT);
+        group.workers.present.push(second);
+        group.settle();
+        group.check(boot_time().as_nanos());
     }
 }
 
