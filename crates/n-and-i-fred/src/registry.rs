@@ -43,6 +43,9 @@ use crate::{error, listing};
 /// nothing else for that long, so give the registry a dedicated client. After a slot migration, one
 /// request fails and is retried.
 ///
+/// With Sentinel, fred believes the first sentinel that accepts its connection. If that one names
+/// another primary than the rest, a task can have two owners. `n-and-i-redis` follows the majority.
+///
 /// # What it recovers from
 ///
 /// Measured on one machine, with a reconnect policy of a constant delay of one second, which is

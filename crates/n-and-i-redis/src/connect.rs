@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use redis::{AsyncConnectionConfig, Client, ConnectionInfo, RedisResult};
 
 use crate::error::{self, ConnectError};
-use crate::locator::{self, ANY_KEY, Locator};
+use crate::locator::{ANY_KEY, Locator};
 use crate::runtime::{STEP_TIMEOUT, sleep};
 
 /// The target of every event of n-and-i.
@@ -50,7 +50,7 @@ async fn check(locator: &Locator) -> Result<(), ConnectError> {
         .set_response_timeout(Some(STEP_TIMEOUT));
     let server = locator.server(&config).await?;
     if let Err(error) = run_script(&first_client(&server)?, &config).await {
-        return Err(locator::explain(&server, error, &config).await);
+        return Err(locator.explain(&server, error, &config).await);
     }
     // Learn a cluster's nodes now, because the URL's node may be gone by the first request.
     locator.connect(None, &config).await.map(drop)

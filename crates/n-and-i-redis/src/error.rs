@@ -211,6 +211,16 @@ pub(crate) fn is_transient(error: &RedisError) -> bool {
         })
 }
 
+/// Recognizes any DNS failure. Unix has only std's message for it, and Windows has error codes.
+pub(crate) fn is_failed_lookup(error: &RedisError) -> bool {
+    // From `WSAHOST_NOT_FOUND` to `WSANO_DATA`.
+    let is_of_windows = |code| cfg!(windows) && (11001..=11004).contains(&code);
+    io_error(error).is_some_and(|error| {
+        error.to_string().contains("failed to lookup address")
+            || error.raw_os_error().is_some_and(is_of_windows)
+    })
+}
+
 /// Recognizes a transient DNS failure by libc's message, because std has no error kind for it.
 fn is_temporary_lookup(message: &str) -> bool {
     // The first text is that of glibc, Apple and Windows, without its first letter to match either
@@ -313,7 +323,9 @@ mod tests {
             ("nodename nor servname provided, or not known", false),
         ] {
             let error = io::Error::other(format!("failed to lookup address information: {words}"));
-            assert_eq!(is_transient(&error.into()), passes, "{words}");
+            let error = RedisError::from(error);
+            assert_eq!(is_transient(&error), passes, "{words}");
+            assert!(is_failed_lookup(&error), "{words}");
         }
         for kind in [ErrorKind::AuthenticationFailed, ErrorKind::InvalidClientConfig] {
             assert!(!is_transient(&RedisError::from((kind, "refused"))), "{kind:?}");

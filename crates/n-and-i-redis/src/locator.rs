@@ -9,18 +9,18 @@
 mod nodes;
 mod sentinel_url;
 mod sentinels;
+mod vote;
 
 use std::fmt;
 use std::sync::Arc;
 
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo};
-use redis::{IntoConnectionInfo, RedisResult};
+use redis::{IntoConnectionInfo, RedisError, RedisResult};
 
 use self::nodes::Nodes;
 use self::sentinel_url::SentinelUrl;
-use self::sentinels::Sentinels;
-pub(crate) use self::sentinels::explain;
+use self::sentinels::{Sentinels, explain, of_named_server};
 use crate::error::ConnectError;
 
 /// The key of a script that touches none. Some services refuse scripts without keys.
@@ -119,6 +119,20 @@ impl Locator {
             (Topology::Sentinels(one), Topology::Sentinels(other)) => one.url.is_same(&other.url),
             _ => false,
         }
+    }
+
+    /// Converts an error of the [`server`](Self::server).
+    pub(crate) async fn explain(
+        &self,
+        server: &ConnectionInfo,
+        error: RedisError,
+        config: &AsyncConnectionConfig,
+    ) -> ConnectError {
+        let error = match &*self.0 {
+            Topology::Nodes(_) => error,
+            Topology::Sentinels(_) => of_named_server(error),
+        };
+        explain(server, error, config).await
     }
 
     /// Returns whether any connection so far has led to a node of a cluster.

@@ -61,7 +61,7 @@ impl RedisRegistry {
     /// [`Handle::last_error`](n_and_i::Handle::last_error).
     ///
     /// # Errors
-    /// On a permanent failure: a malformed URL, an unknown host, an untrusted certificate or
+    /// On a permanent failure: a malformed URL, an unknown host in it, an untrusted certificate or
     /// rejected credentials. The error never contains the password.
     pub async fn connect(url: impl AsRef<str>) -> Result<Self, ConnectError> {
         let locator = Locator::new(url.as_ref())?;

@@ -1,13 +1,13 @@
 //! Finds the primary through sentinels.
 //!
-//! Any sentinel may be dead, frozen, or cut off and still naming a former primary. So each new
-//! connection asks all sentinels at once, and believes the answer with the highest configuration
-//! epoch, which grows with every failover. The named server must also confirm that it is a primary.
-//! The sentinel client of redis-rs asks one sentinel after the other, and believes the first.
+//! Any sentinel may be dead, frozen, misconfigured, or cut off and still naming a former primary.
+//! So each new connection asks all sentinels at once, and a [`Vote`] chooses among the answers. The
+//! chosen server must also confirm that it is a primary. The sentinel client of redis-rs asks one
+//! sentinel after the other, and believes the first.
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -17,30 +17,35 @@ use redis::{AsyncConnectionConfig, ConnectionAddr, ConnectionInfo, ErrorKind};
 use redis::{RedisConnectionInfo, RedisError, RedisResult, cmd};
 
 use super::sentinel_url::SentinelUrl;
+use super::vote::{Answer, NoWinner, Vote};
 use super::{open, optional, sibling};
 use crate::error::{self, ConnectError};
 use crate::runtime::{limited, timeout};
 
-/// How long to wait for a further sentinel once there is a usable answer. It is short because a
-/// frozen sentinel adds it to every new connection, within the worker's timeout for one request.
+/// How long to wait for a further sentinel once the vote is decided. Only a higher epoch can change
+/// the result then. The wait is short because a frozen sentinel adds it to every new connection,
+/// within the worker's timeout for one request.
 const GRACE_PERIOD: Duration = Duration::from_millis(50);
+/// How many more grace periods to wait for sentinels that could outvote the answers so far: two
+/// seconds. After that they count as dead.
+const PATIENCE: u32 = 40;
 
 #[derive(Debug)]
 pub(super) struct Sentinels {
     pub(super) url: SentinelUrl,
     /// The configuration epoch of the answer that was believed last.
     epoch: AtomicU64,
+    /// How much of [`PATIENCE`] is used up. The count outlives a cancelled attempt. Otherwise a
+    /// worker whose requests time out sooner would start over each time, and never connect.
+    waited: AtomicU32,
 }
 
-/// The primary according to one sentinel.
-struct Answer {
-    epoch: u64,
-    primary: ConnectionInfo,
-}
+/// The sentinels that gave no answer, with the reasons.
+type Failures<'a> = Vec<(&'a ConnectionAddr, RedisError)>;
 
 impl Sentinels {
     pub(super) fn new(url: SentinelUrl) -> Self {
-        Self { url, epoch: AtomicU64::new(0) }
+        Self { url, epoch: AtomicU64::new(0), waited: AtomicU32::new(0) }
     }
 
     /// Connects to the primary.
@@ -51,10 +56,12 @@ impl Sentinels {
         let primary = self.primary(config).await?;
         let opened = async {
             let mut connection = open(primary.clone(), config).await?;
-            limited(check_role(&mut connection)).await?;
+            if limited(followed_by(&mut connection, primary.addr())).await?.is_some() {
+                return Err(unsettled("the sentinels name this server, but it is a replica"));
+            }
             Ok(connection)
         };
-        opened.await.map_err(|error| ConnectError::at(primary.addr(), error))
+        opened.await.map_err(|error| ConnectError::at(primary.addr(), of_named_server(error)))
     }
 
     /// Returns the primary's address, with the servers' credentials.
@@ -62,47 +69,59 @@ impl Sentinels {
         &self,
         config: &AsyncConnectionConfig,
     ) -> Result<ConnectionInfo, ConnectError> {
-        let mut pending = FuturesUnordered::new();
-        for sentinel in &self.url.sentinels {
-            pending.push(async move { (sentinel, limited(self.ask(sentinel, config)).await) });
-        }
-        let mut answers = Vec::new();
-        let mut failures = Vec::new();
-        loop {
-            let next = if self.believed(&answers).is_some() {
-                timeout(GRACE_PERIOD, pending.next()).await.flatten()
-            } else {
-                pending.next().await
-            };
-            match next {
-                Some((_, Ok(answer))) => answers.push(answer),
-                Some((sentinel, Err(error))) => failures.push((sentinel.addr(), error)),
-                None => break,
-            }
-        }
-        if let Some(answer) = self.believed(&answers) {
-            self.epoch.store(answer.epoch, Ordering::Relaxed);
-            return Ok(answer.primary.clone());
-        }
-        if answers.is_empty()
+        let (mut vote, failures) = self.ask_all(config).await;
+        if vote.answers().is_empty()
             && let Some(error) = most_telling(failures)
         {
             return Err(error);
         }
-        let outdated = unsettled("the sentinels that answer have missed a failover");
-        Err(ConnectError::at(&self.url, outdated))
+        for replica in vote.replicas_in_the_way() {
+            let asked = limited(async {
+                let mut connection = open(self.server_at(&replica), config).await?;
+                followed_by(&mut connection, &replica).await
+            });
+            if let Ok(Some(primary)) = asked.await {
+                vote.transfer(&replica, &primary);
+            }
+        }
+        self.waited.store(0, Ordering::Relaxed);
+        let problem = match vote.winner() {
+            Ok(winner) => {
+                self.epoch.store(winner.epoch, Ordering::Relaxed);
+                return Ok(self.server_at(&winner.address));
+            }
+            Err(NoWinner::Outdated) => "the sentinels that answer have missed a failover".into(),
+            Err(NoWinner::Tie) => describe_tie(&vote),
+        };
+        Err(ConnectError::at(&self.url, unsettled(&problem)))
     }
 
-    /// Returns the newest answer, unless it may lead back to a former primary.
-    ///
-    /// An epoch below the last one usually comes from a sentinel that has missed a failover. But
-    /// sentinels that are set up again also start from 0, and refusing them would stop the worker
-    /// for ever. A failover needs a majority, so a lower epoch is believed once a majority answers.
-    fn believed<'a>(&self, answers: &'a [Answer]) -> Option<&'a Answer> {
-        let newest = answers.iter().max_by_key(|answer| answer.epoch)?;
-        let is_current = newest.epoch >= self.epoch.load(Ordering::Relaxed);
-        let is_majority = answers.len() > self.url.sentinels.len() / 2;
-        if is_current || is_majority { Some(newest) } else { None }
+    /// Asks all sentinels at once, and collects answers for as long as more are worth the wait.
+    async fn ask_all(&self, config: &AsyncConnectionConfig) -> (Vote, Failures<'_>) {
+        let mut pending = FuturesUnordered::new();
+        for sentinel in &self.url.sentinels {
+            pending.push(async move { (sentinel, limited(self.ask(sentinel, config)).await) });
+        }
+        let mut vote = Vote::new(pending.len(), self.epoch.load(Ordering::Relaxed));
+        let mut failures = Vec::new();
+        loop {
+            let next = if matches!(vote.winner(), Err(NoWinner::Outdated)) {
+                pending.next().await
+            } else if let Some(next) = timeout(GRACE_PERIOD, pending.next()).await {
+                next
+            } else if vote.is_decided(pending.len())
+                || self.waited.fetch_add(1, Ordering::Relaxed) >= PATIENCE
+            {
+                None
+            } else {
+                continue;
+            };
+            match next {
+                Some((_, Ok(answer))) => vote.add(answer),
+                Some((sentinel, Err(error))) => failures.push((sentinel.addr(), error)),
+                None => return (vote, failures),
+            }
+        }
     }
 
     async fn ask(
@@ -122,24 +141,70 @@ impl Sentinels {
             .arg(service)
             .query_async(&mut connection)
             .await?;
-        let epoch = state.get("config-epoch").and_then(|epoch| epoch.parse().ok()).unwrap_or(0);
-        let address = sibling(sentinel.addr(), &host, port);
-        let primary = sentinel.clone().set_addr(address);
-        Ok(Answer { epoch, primary: primary.set_redis_settings(self.url.servers.clone()) })
+        let field = |name: &str| state.get(name).map_or("", String::as_str);
+        let number = |name: &str| field(name).parse::<u64>().unwrap_or(0);
+        // For the same reason, the id and the role may be those of the former primary.
+        let is_same_server = field("ip") == host && number("port") == u64::from(port);
+        let has_id = !field("runid").is_empty();
+        Ok(Answer {
+            epoch: number("config-epoch"),
+            address: sibling(sentinel.addr(), &host, port),
+            run_id: (is_same_server && has_id).then(|| field("runid").to_owned()),
+            // A sentinel that restarts forgets the id. It remembers the replicas and sentinels that
+            // it has found through the server.
+            has_seen_server: has_id || number("num-slaves") + number("num-other-sentinels") > 0,
+            is_replica: is_same_server && field("role-reported") == "slave",
+        })
+    }
+
+    /// Returns an address with the servers' credentials.
+    fn server_at(&self, address: &ConnectionAddr) -> ConnectionInfo {
+        let server = self.url.sentinels[0].clone().set_addr(address.clone());
+        server.set_redis_settings(self.url.servers.clone())
     }
 }
 
-/// Fails if the server is a replica. It asks with `INFO`, which workers may run, unlike `ROLE`. If
-/// that is denied too, a replica still gives itself away by refusing the first write.
-async fn check_role(connection: &mut MultiplexedConnection) -> RedisResult<()> {
+/// Returns the primary that the server at `address` follows, if it is a replica.
+///
+/// It asks with `INFO`, which workers may run, unlike `ROLE`. If that is denied too, a replica
+/// still gives itself away by refusing the first write.
+async fn followed_by(
+    connection: &mut MultiplexedConnection,
+    address: &ConnectionAddr,
+) -> RedisResult<Option<ConnectionAddr>> {
     let info = cmd("INFO").arg("replication").query_async::<String>(connection).await;
-    if optional(info)?.is_some_and(|info| info.contains("role:slave")) {
-        return Err(unsettled("the sentinels name this server, but it is a replica"));
+    let info = optional(info)?.unwrap_or_default();
+    if !info.contains("role:slave") {
+        return Ok(None);
     }
-    Ok(())
+    let field = |name| info.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
+    Ok(Some(sibling(address, field("master_host:"), field("master_port:").parse().unwrap_or(0))))
 }
 
-/// Returns a transient error for a failover that is under way.
+/// Lists the answers in a fixed order, so that a repeated error is logged only once.
+fn describe_tie(vote: &Vote) -> String {
+    let mut named: Vec<_> =
+        vote.answers().iter().map(|answer| answer.address.to_string()).collect();
+    named.sort_unstable();
+    format!(
+        "the sentinels that answer name different primaries ({}), and none has a majority: \
+         correct the sentinel that is wrong",
+        named.join(", ")
+    )
+}
+
+/// Makes an unknown host transient, for a server that the sentinels have named. It is no mistake in
+/// the URL: a deleted pod leaves DNS before the sentinels replace it.
+pub(super) fn of_named_server(error: RedisError) -> RedisError {
+    if error::is_failed_lookup(&error) {
+        return unsettled(&format!(
+            "the sentinels name this host, but it does not resolve: {error}"
+        ));
+    }
+    error
+}
+
+/// Returns a transient error for a state that a failover or an operator will end.
 fn unsettled(message: &str) -> RedisError {
     io::Error::new(io::ErrorKind::HostUnreachable, message).into()
 }
@@ -148,7 +213,7 @@ fn unsettled(message: &str) -> RedisError {
 ///
 /// A refusal shows a mistake in the URL, so it comes first. A transient error comes before an
 /// unknown host, because one sentinel that comes back is enough.
-fn most_telling(failures: Vec<(&ConnectionAddr, RedisError)>) -> Option<ConnectError> {
+fn most_telling(failures: Failures<'_>) -> Option<ConnectError> {
     let is_refusal =
         |error: &RedisError| error::line(error).is_some() && !error::is_transient(error);
     let (address, source) = failures
@@ -161,7 +226,7 @@ fn most_telling(failures: Vec<(&ConnectionAddr, RedisError)>) -> Option<ConnectE
 }
 
 /// Converts a server's error. If the server turns out to be a sentinel, says which URL to use.
-pub(crate) async fn explain(
+pub(super) async fn explain(
     server: &ConnectionInfo,
     error: RedisError,
     config: &AsyncConnectionConfig,

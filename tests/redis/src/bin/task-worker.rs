@@ -6,7 +6,7 @@
 //! error. Ends on SIGTERM.
 //!
 //! With the variable `FREEZE`, the first job prints `frozen` and blocks the whole worker until a
-//! line arrives on standard input. That is a freeze just after the library has checked the deadline.
+//! line arrives on standard input. So it freezes just after the library's deadline check.
 
 use std::error::Error;
 use std::future::poll_fn;

@@ -22,6 +22,7 @@ mod repeats;
 mod routing;
 mod run_loop;
 mod scripts;
+mod sentinel_votes;
 mod tasks;
 mod terms;
 mod text_arguments;

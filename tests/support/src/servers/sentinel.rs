@@ -159,6 +159,15 @@ impl Sentinel {
         self.command(&["SENTINEL", "MONITOR", NAME, "127.0.0.1", &primary.to_string(), "2"]);
     }
 
+    /// Waits until the sentinel has learned the id and the role of the server that it names.
+    pub fn await_contact(&self) {
+        eventually("the sentinel has reached its server", || {
+            let known: HashMap<String, String> =
+                self.try_command(&["SENTINEL", "MASTER", NAME]).ok()?;
+            (!known.get("runid")?.is_empty()).then_some(())
+        });
+    }
+
     /// Suspends the sentinel with SIGSTOP: connections stay open, nothing is answered.
     pub fn suspend(&self) {
         kill_process(Pid::from_child(&self.child), Signal::STOP).expect("the sentinel runs");

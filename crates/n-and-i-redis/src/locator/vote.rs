@@ -1,0 +1,232 @@
+//! Chooses the primary from the answers of sentinels that may disagree.
+//!
+//! Workers that choose different primaries form two groups, which own the same tasks. So the choice
+//! depends neither on the order of the answers, nor on which servers this process can reach. In
+//! particular, there is no second choice for when the winner is down. It may be down only for this
+//! process, or only for a moment.
+
+use redis::ConnectionAddr;
+
+/// The primary according to one sentinel.
+#[derive(Clone, Debug)]
+pub(super) struct Answer {
+    /// The configuration epoch, which grows with every failover.
+    pub(super) epoch: u64,
+    pub(super) address: ConnectionAddr,
+    /// The server's id, if the sentinel has reached it. It shows that two addresses are one server.
+    pub(super) run_id: Option<String>,
+    /// Whether the sentinel has ever had a sign of life from the server. If not, the address is
+    /// probably a mistake.
+    pub(super) has_seen_server: bool,
+    /// Whether the server has told the sentinel that it is a replica.
+    pub(super) is_replica: bool,
+}
+
+/// The answers so far.
+#[derive(Debug)]
+pub(super) struct Vote {
+    answers: Vec<Answer>,
+    /// How many sentinels were asked.
+    sentinels: usize,
+    /// The epoch of the answer that this process believed last.
+    last_epoch: u64,
+}
+
+/// Why a vote has no winner.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum NoWinner {
+    /// No sentinel has answered, or only a minority that has missed a failover.
+    Outdated,
+    /// Different servers have the same support.
+    Tie,
+}
+
+impl Answer {
+    fn names_same_server(&self, other: &Self) -> bool {
+        self.address == other.address || (self.run_id.is_some() && self.run_id == other.run_id)
+    }
+}
+
+impl Vote {
+    pub(super) fn new(sentinels: usize, last_epoch: u64) -> Self {
+        Self { answers: Vec::new(), sentinels, last_epoch }
+    }
+
+    pub(super) fn add(&mut self, answer: Answer) {
+        self.answers.push(answer);
+    }
+
+    pub(super) fn answers(&self) -> &[Answer] {
+        &self.answers
+    }
+
+    /// Returns the answer with the highest epoch, and among those the one with the most votes.
+    pub(super) fn winner(&self) -> Result<&Answer, NoWinner> {
+        let rank = |answer: &Answer| (answer.epoch, self.votes_for(answer), answer.has_seen_server);
+        let best = self.answers.iter().max_by_key(|answer| rank(answer));
+        let best = best.ok_or(NoWinner::Outdated)?;
+        // An epoch below the last one usually comes from a sentinel that has missed a failover. But
+        // sentinels that are set up again also start from 0, and refusing them would stop the
+        // worker for ever. A failover needs a majority, so believe a lower epoch once one answers.
+        if best.epoch < self.last_epoch && !self.has_majority_answered() {
+            return Err(NoWinner::Outdated);
+        }
+        if self.rivals_of(best).any(|rival| rank(rival) == rank(best)) {
+            return Err(NoWinner::Tie);
+        }
+        Ok(best)
+    }
+
+    /// Returns whether there is a winner that `pending` further sentinels cannot outvote.
+    pub(super) fn is_decided(&self, pending: usize) -> bool {
+        let Ok(winner) = self.winner() else { return false };
+        let runner_up = self.rivals_of(winner).map(|rival| self.votes_for(rival)).max();
+        // Right after a failover, a single sentinel knows the new epoch. The outdated ones will
+        // follow it, so they count as its support.
+        let is_unopposed = runner_up.is_none() && self.has_majority_answered();
+        is_unopposed || self.votes_for(winner) > runner_up.unwrap_or(0) + pending
+    }
+
+    /// Counts the answers that name `replica` for its `primary`, if another sentinel names that.
+    ///
+    /// This is safe, because the server that those sentinels chose follows `primary` itself.
+    pub(super) fn transfer(&mut self, replica: &ConnectionAddr, primary: &ConnectionAddr) {
+        let named = self.answers.iter().find(|answer| answer.address == *primary);
+        let Some(named) = named.cloned() else { return };
+        for answer in &mut self.answers {
+            if answer.address == *replica {
+                *answer = Answer { epoch: answer.epoch, ..named.clone() };
+            }
+        }
+    }
+
+    /// Returns the replicas whose votes could change the result, if they were
+    /// [transferred](Self::transfer).
+    pub(super) fn replicas_in_the_way(&self) -> Vec<ConnectionAddr> {
+        if self.winner().is_ok_and(|winner| !winner.is_replica) {
+            return Vec::new();
+        }
+        let replicas = self.answers.iter().filter(|answer| answer.is_replica);
+        replicas.map(|answer| answer.address.clone()).collect()
+    }
+
+    fn votes_for(&self, answer: &Answer) -> usize {
+        self.of_epoch(answer.epoch).filter(|other| other.names_same_server(answer)).count()
+    }
+
+    /// Returns the answers of the same epoch that name another server.
+    fn rivals_of(&self, answer: &Answer) -> impl Iterator<Item = &Answer> {
+        self.of_epoch(answer.epoch).filter(|other| !other.names_same_server(answer))
+    }
+
+    fn of_epoch(&self, epoch: u64) -> impl Iterator<Item = &Answer> {
+        self.answers.iter().filter(move |answer| answer.epoch == epoch)
+    }
+
+    fn has_majority_answered(&self) -> bool {
+        self.answers.len() > self.sentinels / 2
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn address(host: &str) -> ConnectionAddr {
+        ConnectionAddr::Tcp(host.to_owned(), 6379)
+    }
+
+    /// Builds a vote from words like `a1`: a host and an epoch. The host `A` is another name of
+    /// `a`, `r` is a replica, and `x` has never been seen.
+    fn vote(sentinels: usize, last_epoch: u64, words: &[&str]) -> Vote {
+        let mut vote = Vote::new(sentinels, last_epoch);
+        for word in words {
+            let (host, epoch) = word.split_at(1);
+            let has_seen_server = host != "x";
+            vote.add(Answer {
+                epoch: epoch.parse().unwrap(),
+                address: address(host),
+                run_id: has_seen_server.then(|| host.to_lowercase()),
+                has_seen_server,
+                is_replica: host == "r",
+            });
+        }
+        vote
+    }
+
+    fn winner(vote: &Vote) -> Result<String, NoWinner> {
+        Ok(vote.winner()?.address.to_string().to_lowercase().replace(":6379", ""))
+    }
+
+    #[test]
+    fn the_winner_does_not_depend_on_the_order() {
+        for (answers, last_epoch, expected) in [
+            ("", 0, Err(NoWinner::Outdated)),
+            ("a0", 0, Ok("a")),
+            ("a0 a0 b0", 0, Ok("a")),
+            ("a0 A0 b0", 0, Ok("a")),
+            ("a0 A0", 0, Ok("a")),
+            ("a0 a0 b1", 0, Ok("b")),
+            ("a0 a0 x1", 0, Ok("x")),
+            ("x0 x0 b0", 0, Ok("x")),
+            ("a0 x0", 0, Ok("a")),
+            ("a0 b0", 0, Err(NoWinner::Tie)),
+            ("a0 r0", 0, Err(NoWinner::Tie)),
+            ("a1 b1 b0", 0, Err(NoWinner::Tie)),
+            ("a0", 1, Err(NoWinner::Outdated)),
+            ("a0 a0", 1, Ok("a")),
+        ] {
+            let mut words: Vec<_> = answers.split_whitespace().collect();
+            // Three rotations in each direction are all orders of up to three answers.
+            for turn in 0..6 {
+                let found = winner(&vote(3, last_epoch, &words));
+                assert_eq!(found, expected.map(str::to_owned), "{words:?}");
+                let step = words.len().min(1);
+                words.rotate_left(step);
+                if turn == 2 {
+                    words.reverse();
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_vote_is_open_while_the_pending_sentinels_can_overturn_it() {
+        for (sentinels, answers, pending, is_decided) in [
+            (1, "a0", 0, true),
+            (3, "b0", 2, false),
+            (3, "b0", 1, false),
+            (3, "b0", 0, true),
+            (3, "b1", 2, false),
+            (3, "a0 b0", 1, false),
+            (3, "a0 x0", 1, false),
+            (3, "a0 a0", 1, true),
+            (3, "a0 b1", 1, true),
+            (5, "b0 b0", 3, false),
+            (5, "a0 b0 b0", 2, false),
+            (5, "a0 a0 a0 b0", 1, true),
+        ] {
+            let words: Vec<_> = answers.split(' ').collect();
+            let found = vote(sentinels, 0, &words).is_decided(pending);
+            assert_eq!(found, is_decided, "{answers}, and {pending} of {sentinels} pending");
+        }
+    }
+
+    #[test]
+    fn a_vote_for_a_replica_goes_only_to_its_own_primary() {
+        for (answers, primary, expected) in [
+            ("a0 r0", "a", Ok("a")),
+            ("a0 r0 r0", "a", Ok("a")),
+            ("a0 b0 r1", "a", Ok("a")),
+            ("b0 r0", "a", Err(NoWinner::Tie)),
+            ("b0 r0 r0", "a", Ok("r")),
+        ] {
+            let mut vote = vote(3, 0, &Vec::from_iter(answers.split(' ')));
+            for replica in vote.replicas_in_the_way() {
+                vote.transfer(&replica, &address(primary));
+            }
+            assert_eq!(winner(&vote), expected.map(str::to_owned), "{answers}");
+        }
+        assert!(vote(3, 0, &["a0", "a0", "r0"]).replicas_in_the_way().is_empty());
+    }
+}

@@ -1,0 +1,167 @@
+//! Sentinels that disagree, are slow, or name a server that cannot be used.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
+use std::thread;
+use std::time::Duration;
+
+use n_and_i::RegistrationError;
+use n_and_i_redis::RedisRegistry;
+use n_and_i_test_support::{Port, RedisServer, Sentinel};
+use tokio::time::{sleep, timeout};
+
+use super::register;
+
+/// Far longer than anything here should take.
+const LIMIT: Duration = Duration::from_secs(30);
+
+fn watching(server: &RedisServer, settings: &str) -> Sentinel {
+    let sentinel = Sentinel::watching(server.port(), settings);
+    sentinel.await_contact();
+    sentinel
+}
+
+fn replica_of(primary: &RedisServer) -> RedisServer {
+    RedisServer::start_with(&["--replicaof", "127.0.0.1", &primary.port().to_string()])
+}
+
+async fn connect(sentinels: &[&Sentinel]) -> RedisRegistry {
+    let connected = timeout(LIMIT, RedisRegistry::connect(Sentinel::url_of(sentinels))).await;
+    connected.expect("it finds a primary").unwrap()
+}
+
+/// Returns a registry that has not asked the sentinels yet.
+fn unconnected(sentinels: &[&Sentinel]) -> RedisRegistry {
+    RedisRegistry::from_locator(n_and_i_redis::Locator::new(&Sentinel::url_of(sentinels)).unwrap())
+}
+
+async fn transient_error(registry: &RedisRegistry) -> String {
+    match register(registry).await {
+        Err(RegistrationError::NotExecuted(cause)) => cause.to_string(),
+        other => panic!("{other:?}"),
+    }
+}
+
+fn is_unused(server: &RedisServer) -> bool {
+    server.command::<u64>(&["DBSIZE"]) == 0
+}
+
+#[tokio::test]
+async fn the_majority_wins_whether_the_wrong_sentinel_answers_first_or_last() {
+    let [primary, lone] = [(); 2].map(|()| RedisServer::start());
+    let [one, two, wrong] = [&primary, &primary, &lone].map(|server| watching(server, ""));
+    for (late, millis) in [(&[&one, &two][..], 400), (&[&one], 400), (&[&wrong], 20)] {
+        let registry = unconnected(&[&one, &two, &wrong]);
+        late.iter().for_each(|sentinel| sentinel.suspend());
+        let resume = async {
+            sleep(Duration::from_millis(millis)).await;
+            late.iter().for_each(|sentinel| sentinel.resume());
+        };
+        tokio::join!(register(&registry), resume).0.unwrap();
+        assert!(is_unused(&lone), "{} sentinels were {millis} ms late", late.len());
+    }
+}
+
+#[tokio::test]
+async fn a_higher_epoch_beats_more_votes() {
+    let [old, new] = [(); 2].map(|()| RedisServer::start());
+    let current = watching(&new, "sentinel config-epoch primary 1");
+    let [one, two, frozen] = [(); 3].map(|()| watching(&old, ""));
+    // Two of four are no majority, so the vote waits for `current` even on a busy machine.
+    frozen.suspend();
+    register(&unconnected(&[&one, &two, &frozen, &current])).await.unwrap();
+    assert!(is_unused(&old));
+}
+
+#[tokio::test]
+async fn a_sentinel_that_names_a_replica_or_a_dead_address_is_passed_over() {
+    let primary = RedisServer::start();
+    let (replica, nobody) = (replica_of(&primary), Port::claim());
+    let [one, two] = [(); 2].map(|()| watching(&primary, ""));
+    for wrong in [watching(&replica, ""), Sentinel::watching(nobody.number(), "")] {
+        register(&connect(&[&one, &two, &wrong]).await).await.unwrap();
+        // Also without a majority.
+        register(&connect(&[&one, &wrong]).await).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn an_unusable_primary_does_not_send_workers_to_an_unrelated_one() {
+    let [mut primary, lone] = [(); 2].map(|()| RedisServer::start());
+    let [one, two, wrong] = [&primary, &primary, &lone].map(|server| watching(server, ""));
+    // Keep the two from attempting a failover.
+    one.command(&["SENTINEL", "SET", "primary", "quorum", "3"]);
+    two.command(&["SENTINEL", "SET", "primary", "quorum", "3"]);
+    let (outvoted, tied) = (unconnected(&[&one, &two, &wrong]), unconnected(&[&one, &wrong]));
+    let error = transient_error(&tied).await;
+    assert!(error.contains("different primaries"), "{error}");
+    assert!(error.contains(&lone.port().to_string()), "{error}");
+
+    let nobody = Port::claim();
+    primary.command::<()>(&["REPLICAOF", "127.0.0.1", &nobody.number().to_string()]);
+    transient_error(&outvoted).await;
+    transient_error(&tied).await;
+    primary.kill();
+    transient_error(&outvoted).await;
+    transient_error(&tied).await;
+
+    primary.restart();
+    register(&outvoted).await.unwrap();
+    assert!(is_unused(&lone));
+}
+
+#[tokio::test]
+async fn one_live_sentinel_is_enough_for_a_worker_with_a_short_timeout() {
+    let primary = RedisServer::start();
+    let [live, frozen, also_frozen] = [(); 3].map(|()| watching(&primary, ""));
+    frozen.suspend();
+    also_frozen.suspend();
+    let registry = unconnected(&[&frozen, &also_frozen, &live]);
+    // Like a worker, cancel each request long before the wait for the frozen sentinels is over.
+    let requests = async {
+        loop {
+            if let Ok(result) = timeout(Duration::from_millis(400), register(&registry)).await {
+                return result;
+            }
+        }
+    };
+    timeout(LIMIT, requests).await.expect("a request gets through").unwrap();
+}
+
+/// Starts a stand-in for a sentinel, which names these servers in turn and then keeps to the last.
+/// A real one would need a name that resolves at first, and then leaves DNS. Returns the URL.
+fn sentinel_naming(mut servers: Vec<(&'static str, u16)>) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("redis+sentinel://{}/primary", listener.local_addr().unwrap());
+    thread::spawn(move || {
+        for stream in listener.incoming().map_while(Result::ok) {
+            let (host, port) = if servers.len() > 1 { servers.remove(0) } else { servers[0] };
+            for line in BufReader::new(&stream).lines().map_while(Result::ok) {
+                let reply = match line.as_str() {
+                    "MASTER" => "*0\r\n".to_owned(),
+                    "GET-MASTER-ADDR-BY-NAME" => format!("*2\r\n+{host}\r\n+{port}\r\n"),
+                    _ => continue,
+                };
+                (&stream).write_all(reply.as_bytes()).unwrap();
+            }
+        }
+    });
+    url
+}
+
+#[tokio::test]
+async fn an_unknown_host_is_transient_if_a_sentinel_names_it() {
+    // The empty label makes the resolver fail without asking a name server.
+    const GONE: &str = "deleted..invalid";
+    let primary = RedisServer::start();
+    let [gone, up] = [GONE, "127.0.0.1"].map(|host| (host, primary.port()));
+    // Each attempt of `connect` asks twice. Let each of the two steps fail once.
+    let url = sentinel_naming(vec![gone, up, gone, up]);
+    let registry = timeout(LIMIT, RedisRegistry::connect(url)).await.unwrap().unwrap();
+    register(&registry).await.unwrap();
+
+    // In the URL, it is a mistake.
+    let url = format!("redis+sentinel://{GONE}/primary");
+    let error = timeout(LIMIT, RedisRegistry::connect(url)).await.unwrap().unwrap_err();
+    assert!(error.to_string().contains("cannot be reached"), "{error}");
+}
