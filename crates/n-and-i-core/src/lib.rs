@@ -99,6 +99,7 @@ mod worker_id;
 
 pub use pairs::hand_off::{HandOff, HandOffReply, Left, News, Place};
 pub use pairs::machine::Machine;
+pub use pairs::machine::jobs::Job;
 pub use pairs::output::{Diagnostic, Lease, Output, Reason};
 pub use pairs::registration::{AttemptId, Failure, InvalidReply, Rejected, Reply, Stamp};
 pub use pairs::share::{Pair, Share};

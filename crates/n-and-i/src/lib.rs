@@ -46,13 +46,15 @@
 //! adds metrics.
 //!
 //! You can replace the runtime (implement [`Runtime`]), the store (implement [`LeaseStore`], and
-//! test it with `n-and-i-contract`), or the whole driver (use the sans-IO crate `n-and-i-core`).
+//! test it with `n-and-i-contract`), or the whole driver (use the sans-IO state machines in
+//! [`partitions`] and [`pairs`]).
 
 mod config;
 mod keyed;
 mod legacy;
 mod log_target;
 mod ownership;
+pub mod pairs;
 mod registry;
 mod reports;
 mod routing;

@@ -39,8 +39,8 @@ pub struct Place {
     pub replicas: u32,
     /// The share of the tasks that the worker owned. The first of its two pairs is the latest.
     pub share: Share,
-    /// The number of the interval in which the lease on that share was granted. It is the worker's
-    /// fencing token, which the successor's must exceed.
+    /// The number of the interval in which the lease on that share was granted. It determines the
+    /// worker's fencing token, which the successor's must exceed.
     pub stage: u64,
 }
 

@@ -12,6 +12,7 @@
 //! worker that has not registered yet.
 
 mod hand_off;
+pub(crate) mod jobs;
 mod outputs;
 mod retries;
 mod rules;
@@ -38,6 +39,7 @@ const NEVER: u64 = u64::MAX;
 /// | inputs for hand-offs | [`handle_hand_off`], [`handle_leave`], [`handle_drained`] | the same |
 /// | outputs | [`poll_output`] | poll until `None` after every input |
 /// | deadline | [`poll_timeout`] | when to call `handle_timeout` at the latest |
+/// | jobs | [`begin_job`], [`begin_pair_job`], [`deadline`], [`may_finish`], [`is_live`] | say whether work may start or go on |
 /// | getters | [`lease`], [`in_flight`], [`timing`], [`is_stopped`], [`drain_until`], [`left`] | |
 ///
 /// Inputs may be handled at any time, even before you have polled the outputs of earlier ones. Then
@@ -88,7 +90,10 @@ const NEVER: u64 = u64::MAX;
 ///
 /// # Duties of the caller
 ///
-/// - Compare [`Lease::ends`] with the clock before each task, because your loop may run late.
+/// - Start work only with [`begin_job`] or [`begin_pair_job`], and ask [`may_finish`] before each
+///   side effect. An [`Output::Expire`] comes too late after a freeze.
+/// - Send hand-off requests under a new random [`WorkerId`](crate::WorkerId). Two standbys with one
+///   id get the same pair.
 /// - Report a registration that may have run as [`Failure::Unknown`], or as [`Failure::Repeatable`]
 ///   if the registry recognizes a repeat. Use [`Failure::NotExecuted`] only if it certainly did not
 ///   run.
@@ -108,6 +113,11 @@ const NEVER: u64 = u64::MAX;
 /// [`handle_drained`]: Machine::handle_drained
 /// [`poll_output`]: Machine::poll_output
 /// [`poll_timeout`]: Machine::poll_timeout
+/// [`begin_job`]: Machine::begin_job
+/// [`begin_pair_job`]: Machine::begin_pair_job
+/// [`deadline`]: Machine::deadline
+/// [`may_finish`]: Machine::may_finish
+/// [`is_live`]: Machine::is_live
 /// [`lease`]: Machine::lease
 /// [`in_flight`]: Machine::in_flight
 /// [`timing`]: Machine::timing
@@ -171,10 +181,15 @@ pub struct Machine {
 
     /// The share that the lease covers, or `None` without a lease.
     owned: Option<Share>,
-    /// The interval in which that share was granted, which is the fencing token.
+    /// The interval in which that share was granted, which determines the fencing token.
     stage: u64,
     /// The deadline for tasks that are already running.
     drain_until: u64,
+    /// How many shares were granted, which is also the number of the latest grant. Renewals do not
+    /// count.
+    grants: u32,
+    /// The final `drain_until` of the grant before the latest.
+    previous_drain_until: u64,
     /// The earliest time at which the worker may own tasks. Until then, other workers may hold
     /// leases that it cannot know of: after its start, a clock step or a refusal (rules 9 and 10).
     own_from: u64,
@@ -219,6 +234,8 @@ impl Machine {
             owned: None,
             stage: 0,
             drain_until: 0,
+            grants: 0,
+            previous_drain_until: 0,
             own_from: 0,
             register_at: NEVER,
             lease_end: NEVER,
@@ -247,6 +264,7 @@ impl Machine {
             stage: self.stage,
             ends: Instant::from_nanos(self.lease_end),
             drain_until: Instant::from_nanos(self.drain_until),
+            interval_micros: self.timing.interval_micros(),
         })
     }
 

@@ -18,8 +18,9 @@ use crate::time::{Instant, ServerTime};
 pub struct Lease {
     /// The owned share of the tasks.
     pub share: Share,
-    /// The number of the interval in which the lease was granted. Renewals keep it. It serves as a
-    /// fencing token: of two owners of one task, the later has the greater stage.
+    /// The number of the interval in which the lease was granted. Renewals keep it. Of two owners
+    /// of one task, the later has the greater stage. But fence writes with [`token`](Lease::token),
+    /// as async workers do.
     pub stage: u64,
     /// No task may start at or after this instant, unless the lease is renewed.
     pub ends: Instant,
@@ -32,6 +33,21 @@ pub struct Lease {
     /// the [gap](crate::Timing::gap) as a fraction of it. A new worker waits `1.5 · T` before it
     /// owns anything, and `g / 4` is the clock drift that the protocol tolerates.
     pub drain_until: Instant,
+    /// The length of the group's interval.
+    pub(crate) interval_micros: u64,
+}
+
+impl Lease {
+    /// Returns the fencing token. Of two owners of one task, the later has the greater token,
+    /// unless the server's clock was set back. Async workers use the same tokens.
+    ///
+    /// The token is the start of the interval [`stage`](Lease::stage), in milliseconds since the
+    /// Unix epoch. Unlike `stage`, it keeps rising when the group's interval becomes longer.
+    #[doc(alias = "fencing_token")]
+    pub fn token(&self) -> i64 {
+        let millis = self.stage.saturating_mul(self.interval_micros / 1_000);
+        i64::try_from(millis).unwrap_or(i64::MAX)
+    }
 }
 
 /// Why a lease ended.

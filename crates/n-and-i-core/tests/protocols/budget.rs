@@ -1,14 +1,15 @@
 //! Size limits for the pairs machine, its inputs and its outputs.
 
-use n_and_i_core::{Diagnostic, Lease, Machine, Output, Reply, Share};
+use n_and_i_core::{Diagnostic, Job, Lease, Machine, Output, Reply, Share};
 
 #[test]
 fn a_machine_and_its_values_are_small() {
     let sizes = [
-        ("Machine", size_of::<Machine>(), 288),
-        ("Output", size_of::<Output>(), 48),
+        ("Machine", size_of::<Machine>(), 304),
+        ("Output", size_of::<Output>(), 56),
         ("Diagnostic", size_of::<Diagnostic>(), 40),
-        ("Lease", size_of::<Lease>(), 40),
+        ("Lease", size_of::<Lease>(), 48),
+        ("Job", size_of::<Job>(), 40),
         ("Share", size_of::<Share>(), 16),
         ("Reply", size_of::<Reply>(), 64),
     ];

@@ -20,5 +20,6 @@ mod rule_10_group_interval;
 mod diagnostics;
 mod embedders;
 mod hand_off;
+mod jobs;
 mod stop;
 mod undrained;

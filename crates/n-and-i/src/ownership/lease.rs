@@ -25,7 +25,7 @@ use n_and_i_core::Instant;
 use super::drain::{Deadline, DrainWindow};
 use super::pause::pause;
 use super::tasks::Tasks;
-use crate::config::{Pairs, Partitions, Terms, partition_of_key};
+use crate::config::{Pairs, Partitions, partition_of_key};
 use crate::runtime::{Time, poll_while};
 
 /// An exclusive lease on some of the group's tasks. Thread-safe and cheap to clone.
@@ -52,15 +52,9 @@ pub(crate) struct LeaseGrant {
 }
 
 impl LeaseGrant {
-    /// Converts a lease of the pairs state machine, and computes its fencing token. `terms` has the
-    /// group's interval.
-    pub(crate) fn from_pairs(lease: &n_and_i_core::Lease, tasks: Tasks, terms: Terms) -> Self {
-        // `stage` is the number of the interval in which the lease was granted, counted from the
-        // Unix epoch. The token is that interval's start in milliseconds, because the number itself
-        // would fall if the group's interval became longer, and tokens must keep rising.
-        let token = lease.stage.saturating_mul(terms.interval_millis());
-        let token = i64::try_from(token).unwrap_or(i64::MAX);
-        Self { tasks, token, ends: lease.ends, drain_until: lease.drain_until }
+    /// Converts a lease of the pairs state machine.
+    pub(crate) fn from_pairs(lease: &n_and_i_core::Lease, tasks: Tasks) -> Self {
+        Self { tasks, token: lease.token(), ends: lease.ends, drain_until: lease.drain_until }
     }
 }
 

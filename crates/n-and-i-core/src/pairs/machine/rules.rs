@@ -185,7 +185,7 @@ impl Machine {
     ///
     /// `until_stage_ends` is the time from the server's reply to the start of interval `N + 2`,
     /// where `N` counted the worker last. From then on another worker may own the tasks. The field
-    /// `stage` is the interval in which the share was granted, and serves as its fencing token.
+    /// `stage` is the interval in which the share was granted, and determines its fencing token.
     pub(super) fn own(&mut self, share: Share, until_stage_ends: u64) {
         // A worker that already has a lease got or renewed it with the previous registration. Any
         // lease that ended before was last renewed at least two intervals ago. Its drain deadline
@@ -197,11 +197,14 @@ impl Machine {
         if !self.owned.is_some_and(|owned| owned.is_same(share)) {
             self.owned = Some(share);
             self.stage = self.interval;
+            self.grants = self.grants.wrapping_add(1);
+            self.previous_drain_until = self.drain_until;
             self.outbox.push(OutputKind::Yield);
             // A leaving worker still drains the tasks of the old share. The new lease does not
             // cover them, so its renewals must not extend their deadline. `until` limits such
             // extensions, and 0 allows none: the deadline that the caller already has stays.
             if let HandOffPhase::Draining { until, .. } = &mut self.phase {
+                self.previous_drain_until = self.drain_until.min(*until);
                 *until = 0;
             }
         }

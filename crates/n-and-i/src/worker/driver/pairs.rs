@@ -418,7 +418,7 @@ impl DriverState {
     fn own(publisher: &mut Publisher, lease: &n_and_i_core::Lease) {
         let group = &publisher.hub.group;
         match Tasks::from_share(lease.share, group.partitions()) {
-            Ok(tasks) => drop(publisher.own(LeaseGrant::from_pairs(lease, tasks, group.terms()))),
+            Ok(tasks) => drop(publisher.own(LeaseGrant::from_pairs(lease, tasks))),
             Err(reason) => drop(publisher.own_nothing(reason)),
         }
     }
