@@ -52,13 +52,19 @@
 //! `n-and-i resume`. Once the group has recovered, the kit watches it work, drains one worker,
 //! replaces one process, and watches again. [`Problem`] lists what it checks.
 //!
+//! In some cases, writes also take time and replies arrive late while the faults last. Every write
+//! is judged as if a successor took over at the earliest moment. That moment is the release of the
+//! task, or else the deadline of the last renewal.
+//!
 //! The kit runs one turn of your loop at a time, so it finds no race between your own threads.
 
 mod cases;
+mod delays;
 mod drain;
 mod examiner;
 mod failure;
 mod host;
+mod leases;
 mod ledger;
 mod operator;
 mod process;
@@ -103,6 +109,7 @@ struct Expectations {
     tasks: u64,
     is_balanced: bool,
     has_address: bool,
+    is_strict: bool,
     work_timeout: Duration,
 }
 
@@ -139,9 +146,21 @@ impl LoopTest<Partitions> {
 impl LoopTest<Pairs> {
     /// Creates a test for a loop around a [`Machine`](n_and_i_core::Machine) with the
     /// [timing](Group::timing) of `config`. The loop must work on the tasks `0..tasks`, and at
-    /// least on task 0.
+    /// least on task 0. Add [`strict`](Self::strict) to run every check.
     pub fn pairs(config: &Config<Pairs>, tasks: u16) -> Self {
         Self::new(config.group(), tasks.max(1).into())
+    }
+
+    /// Also fails two kinds of loop that are exclusive among themselves, and that pass by default.
+    /// Use this for every new loop.
+    ///
+    /// - The loop writes with [`Lease::stage`](n_and_i_core::Lease::stage) instead of
+    ///   [`Lease::token`](n_and_i_core::Lease::token). Beside async workers, or after the interval
+    ///   has become longer, its writes are refused.
+    /// - The loop offers its index at a shutdown, but never starts as a standby to take one.
+    pub fn strict(mut self) -> Self {
+        self.expected.is_strict = true;
+        self
     }
 }
 
@@ -154,6 +173,7 @@ impl<S> LoopTest<S> {
                 tasks,
                 is_balanced: false,
                 has_address: false,
+                is_strict: false,
                 work_timeout,
             },
             case_count: 100,

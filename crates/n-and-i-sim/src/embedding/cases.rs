@@ -43,6 +43,16 @@ impl Case {
         [2, 3, 4][(self.seed % 3) as usize]
     }
 
+    /// Returns whether writes take time. Like late replies, that depends on the seed alone, so that
+    /// `with_case` repeats it. Seed 1 has neither.
+    pub(super) fn has_slow_writes(&self) -> bool {
+        self.seed.is_multiple_of(2)
+    }
+
+    pub(super) fn has_late_replies(&self) -> bool {
+        self.seed % 5 >= 3
+    }
+
     /// Returns the case's faults with clock drift added. Leaves out those that need a second
     /// interval length, because all processes of a test share one configuration.
     pub(super) fn supported_faults(&self) -> Faults {

@@ -10,6 +10,8 @@ use n_and_i_core::{ServerTime, Timing};
 
 use super::Expectations;
 use super::cases::Case;
+use super::delays::Delays;
+use super::leases::Leases;
 use super::ledger::{SharedLedger, seconds};
 use super::operator::Operator;
 use super::process::{LoopProcess, Port, Start};
@@ -21,6 +23,9 @@ use crate::scenario::Scenario;
 use crate::server::{Answer, Incarnation};
 
 pub(super) struct Examiner<'e, 's, 'a> {
+    expected: &'e Expectations,
+    case: &'e Case,
+    is_storming: bool,
     start: &'e mut Start<'s, 'a>,
     ledger: SharedLedger,
     operator: Operator<'e>,
@@ -32,14 +37,23 @@ pub(super) struct Examiner<'e, 's, 'a> {
 impl<'e, 's, 'a> Examiner<'e, 's, 'a> {
     pub(super) fn new(
         expected: &'e Expectations,
-        case: &Case,
+        case: &'e Case,
         scenario: &Scenario,
         start: &'e mut Start<'s, 'a>,
         ledger: &SharedLedger,
     ) -> Self {
         let mut random = Random::new(!case.seed);
         let operator = Operator::new(expected, scenario, random.fork());
-        Self { start, ledger: Rc::clone(ledger), operator, ports: Vec::new(), random }
+        Self {
+            expected,
+            case,
+            is_storming: false,
+            start,
+            ledger: Rc::clone(ledger),
+            operator,
+            ports: Vec::new(),
+            random,
+        }
     }
 
     fn port_of(&self, who: Incarnation) -> Option<&Rc<RefCell<Port>>> {
@@ -52,7 +66,11 @@ impl<'a> Program for Examiner<'_, '_, 'a> {
 
     fn start(&mut self, who: Incarnation, _: Timing, clock: WorkerClock, _: u64) -> Self::Process {
         let ledger = Rc::clone(&self.ledger);
-        let port = Port::new(who, self.ports.len(), clock, self.random.fork(), ledger);
+        let mut random = self.random.fork();
+        let mut delays = Delays::new(self.expected, self.case, random.fork());
+        delays.is_storming = self.is_storming;
+        let leases = Leases::new(self.expected);
+        let port = Port::new(who, self.ports.len(), clock, random, delays, leases, ledger);
         let port = Rc::new(RefCell::new(port));
         self.ports.push(Rc::clone(&port));
         LoopProcess::start(port, self.start)
@@ -86,6 +104,10 @@ impl<'a> Program for Examiner<'_, '_, 'a> {
 
     fn on_weather(&mut self, is_storming: bool) {
         self.operator.set_weather(is_storming);
+        self.is_storming = is_storming;
+        for port in &self.ports {
+            port.borrow_mut().delays.is_storming = is_storming;
+        }
         if !is_storming {
             self.ledger.borrow_mut().disturb("the faults end".to_owned());
             for port in &self.ports {

@@ -10,12 +10,13 @@ use crate::faults::Faults;
 #[non_exhaustive]
 pub enum Problem {
     /// A process wrote to a task after its successor had, or while another's write was under way.
+    /// Or it wrote when a successor could have begun: after its deadline or its release.
     TwoOwners,
     /// A task's new owner wrote with a fencing token that was not greater than the previous
     /// owner's. That is tolerated while the store's clock is behind, if the store may not know the
-    /// last token.
+    /// last token. With pairs, the token must also be that of the job's lease.
     TokenDoesNotRise,
-    /// Two processes had the same `WorkerId`.
+    /// Two processes had the same `WorkerId` or `IdempotencyKey`.
     SharedId,
     /// A healthy group completed no job on some task, or abandoned a job.
     WorkNotDone,
@@ -30,6 +31,9 @@ pub enum Problem {
     NoAddress,
     /// The loop panicked, never slept, exited too early or not at all, or named an unknown task.
     BrokenLoop,
+    /// A loop with pairs announces its departure, but sends no release, or in a
+    /// [strict](super::LoopTest::strict) test never stands by. So every restart pauses the group.
+    NoHandOff,
 }
 
 impl Problem {
@@ -40,15 +44,24 @@ impl Problem {
                 "Ask `may_finish` before each write, not after it, with a fresh reading of the clock.",
                 "Do not keep working until `Output::Revoke`: an expiry emits none.",
                 "Keep the hold until the write has ended, and end the write by `deadline`.",
-                "Write with `Hold::token`.",
+                "Write with `Hold::token`, and pass each reply with its own request's number.",
             ],
             (Self::TwoOwners | Self::TokenDoesNotRise, false) => &[
-                "Start a job only before `Lease::ends`. `Output::Expire` comes late after a freeze.",
-                "Compare a fresh reading of the clock with `Lease::drain_until` before each write.",
+                "Start a job only with `begin_job`. `Output::Expire` comes late after a freeze.",
+                "Ask `may_finish` before each write, not after it, with a fresh reading of the clock.",
+                "End each write by the job's `deadline`, not by the latest `Lease::drain_until`.",
                 "Call `handle_drained` only when all jobs have ended.",
-                "Write with `Lease::stage`, and give each `Machine` its own idempotency key.",
+                "Write with `Job::token`, not with `Lease::stage`.",
             ],
-            (Self::SharedId, _) => &["Give each `Worker` a new id: `Host::id` in a test."],
+            (Self::SharedId, true) => &["Give each `Worker` a new id: `Host::id` in a test."],
+            (Self::SharedId, false) => &[
+                "Give each `Machine` a new id and a new idempotency key: from `Host::id` in a test.",
+            ],
+            (Self::NoHandOff, _) => &[
+                "Create the `Machine` with `standing_by`, and send every `Output::HandOff`.",
+                "Call `handle_drained` once `lease` is `None` and all jobs have ended.",
+                "When the machine has stopped, send `Machine::left` as the release.",
+            ],
             (Self::WorkNotDone, true) => &[
                 "Read `deadline` again before each step of a job: only renewals extend it.",
                 "Keep jobs shorter than the drain timeout, or wrap up once `is_live` is false.",
@@ -57,7 +70,7 @@ impl Problem {
                 "Call `Host::write` and `Host::complete`. For rare jobs, see `with_work_timeout`.",
             ],
             (Self::WorkNotDone, false) => &[
-                "Read `Machine::lease` after every input: a renewal extends it without an output.",
+                "Read `Machine::lease` or `deadline` anew: a renewal extends it without an output.",
                 "Send every `Output::Register`, pass every input on, and wake up by `poll_timeout`.",
                 "Create the `Machine` from the test's `Config`, and work on all tasks.",
                 "Call `Host::write` and `Host::complete`. For rare jobs, see `with_work_timeout`.",

@@ -12,7 +12,7 @@ use n_and_i_core::{
     AttemptId, Failure, HandOff, HandOffReply, Instant, Left, Machine, Reply, ServerTime, WorkerId,
 };
 
-use super::ledger::Action;
+use super::ledger::{Action, Identity};
 use super::process::{Event, Port};
 use crate::partitions::messages::{self, Input};
 use crate::server::{Answer, Request};
@@ -44,8 +44,8 @@ impl<S> Host<S> {
         self.port.borrow().who.id()
     }
 
-    /// Reads the process's monotonic clock. Within a turn, it advances only if the process freezes
-    /// in a [write](Self::write).
+    /// Reads the process's monotonic clock. Within a turn, it advances only in a
+    /// [write](Self::write).
     pub fn now(&self) -> Instant {
         self.port.borrow().now
     }
@@ -55,17 +55,18 @@ impl<S> Host<S> {
         limit.mul_f64(self.port.borrow_mut().random.unit())
     }
 
-    /// Records a side effect on a task, with its fencing token: `Hold::token` or `Lease::stage`.
+    /// Records a side effect on a task, with its fencing token: `Hold::token` or `Job::token`.
     ///
-    /// The process may freeze in this call, for longer than its lease. No loop can prevent that
-    /// late write, so the kit judges it by the time of the call, and checks that the next owner's
-    /// greater token would refuse it. But any earlier reading of the clock is stale afterwards.
+    /// The call may take time, and the process may freeze in it for longer than its lease. No loop
+    /// can prevent that late write, so the kit judges it by the time of the call, and checks that
+    /// the next owner's greater token would refuse it. But any earlier reading of the clock is
+    /// stale afterwards.
     pub fn write(&self, task: impl Into<u64>, token: impl Into<i128>) {
         self.write_for(task, token, Duration::ZERO);
     }
 
-    /// Records a side effect that begins now and goes on for `duration`, and returns at once. No
-    /// other process may write to the task in that time.
+    /// Records a side effect that begins now and goes on for `duration`, and returns at once. It
+    /// must end by the job's current deadline, and before the process releases the task.
     pub fn write_for(&self, task: impl Into<u64>, token: impl Into<i128>, duration: Duration) {
         self.port.borrow_mut().write(task.into(), token.into(), duration);
     }
@@ -86,7 +87,7 @@ impl Host<Partitions> {
     /// Sends the request of `Output::Ask`.
     pub fn send(&self, request: partitions::Request) {
         let mut port = self.port.borrow_mut();
-        port.claim_id(request.worker);
+        port.claim(Identity::Worker(request.worker));
         port.send(request.worker, messages::lease_request(request));
     }
 
@@ -99,7 +100,7 @@ impl Host<Partitions> {
     /// Returns the next event. Call this until it returns `None`.
     #[must_use = "pass the input on to the worker"]
     pub fn receive(&self) -> Option<Input> {
-        Some(match self.port.borrow_mut().inbox.pop_front()? {
+        Some(match self.port.borrow_mut().receive()? {
             Event::Answer(attempt, answer) => Input::from_answer(attempt, answer),
             Event::Shutdown => Input::Shutdown,
         })
@@ -123,26 +124,35 @@ impl Host<Pairs> {
         key: IdempotencyKey,
     ) {
         let mut port = self.port.borrow_mut();
+        port.claim(Identity::Key(key));
         port.repeatable = Some(attempt);
         port.send(worker, Request::Register { attempt, not_after, key: Some(key) });
     }
 
     /// Sends the request of `Output::HandOff`.
     pub fn hand_off(&self, worker: WorkerId, attempt: AttemptId, message: HandOff) {
-        self.port.borrow_mut().send(worker, Request::HandOff { attempt, message });
+        let mut port = self.port.borrow_mut();
+        port.claim(Identity::Worker(worker));
+        match message {
+            HandOff::StandBy => port.hand_offs.has_stood_by = true,
+            HandOff::Announce => port.hand_offs.has_announced = true,
+        }
+        port.send(worker, Request::HandOff { attempt, message });
     }
 
     /// Sends the result of [`Machine::left`], so that a successor can take over the worker's index
     /// and lease. This is the last request before the process exits.
     pub fn release(&self, worker: WorkerId, left: Left) {
-        self.port.borrow_mut().send(worker, Request::Release(left));
+        let mut port = self.port.borrow_mut();
+        port.hand_offs.has_released = true;
+        port.send(worker, Request::Release(left));
     }
 
     /// Returns the next event. Call this until it returns `None`.
     #[must_use = "pass the input on to the machine"]
     pub fn receive(&self) -> Option<PairsInput> {
         let mut port = self.port.borrow_mut();
-        let Event::Answer(attempt, answer) = port.inbox.pop_front()? else {
+        let Event::Answer(attempt, answer) = port.receive()? else {
             return Some(PairsInput::Shutdown);
         };
         Some(match answer {

@@ -3,6 +3,7 @@
 //! The kit cannot see into a user's worker, so it judges by the writes alone, as a storage with
 //! fencing would. Whenever a task's writer changes, the token must rise. An old owner that writes
 //! after its successor still has its old token, so this one rule also finds two owners.
+//! `leases.rs` finds the writes that only luck has kept from meeting a successor's.
 //!
 //! All times are true times, in nanoseconds since the run began.
 
@@ -11,10 +12,12 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use n_and_i::IdempotencyKey;
 use n_and_i_core::WorkerId;
 
 use super::cases::Case;
 use super::failure::{Details, Failure, Problem};
+use super::leases::Breach;
 use super::timeline::{Subject, Timeline};
 use super::{Expectations, Report};
 
@@ -32,7 +35,7 @@ pub(super) struct Ledger {
     has_partitions: bool,
     interval: u64,
     tasks: Vec<Task>,
-    ids: BTreeMap<WorkerId, usize>,
+    ids: BTreeMap<Identity, usize>,
     /// The actions of frozen processes. Such a process runs ahead of the world, so its actions wait
     /// here until the world reaches their time.
     pending: Vec<Entry>,
@@ -46,6 +49,14 @@ pub(super) enum Action {
     Write { token: i128, until: u64 },
     Complete,
     Abandon,
+    Breach(Breach),
+}
+
+/// A value by which the store tells workers apart.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Identity {
+    Worker(WorkerId),
+    Key(IdempotencyKey),
 }
 
 struct Entry {
@@ -150,7 +161,31 @@ impl Ledger {
                 let text = format!("process {process} abandons a job on {}", self.name(task));
                 self.timeline.push(self.now, Subject::Task(task), text);
             }
+            Action::Breach(breach) => self.fail_by_breach(process, task, breach),
         }
+    }
+
+    fn fail_by_breach(&mut self, process: usize, task: usize, breach: Breach) {
+        let name = self.name(task);
+        let deed = match breach {
+            Breach::NoLease => format!("wrote to {name}, which it had released or never owned"),
+            Breach::Late(by) => format!(
+                "wrote to {name} {} after its deadline, when a successor may take over",
+                seconds(nanos(by))
+            ),
+            Breach::ReleasedDuringWrite => format!("released {name} during a write"),
+            Breach::EndedLease => {
+                format!("went on with a job after it had lost {name} for a while")
+            }
+            Breach::WrongToken { token, expected } => {
+                let description = format!(
+                    "the fencing token does not rise among other workers' tokens: process \
+                     {process} wrote to {name} with {token}, where a new lease has {expected}"
+                );
+                return self.fail(Problem::TokenDoesNotRise, Some(task), description);
+            }
+        };
+        self.fail(Problem::TwoOwners, Some(task), format!("two owners: process {process} {deed}"));
     }
 
     fn write(&mut self, task: usize, write: Tenure) {
@@ -207,12 +242,17 @@ impl Ledger {
         was_behind && (self.has_lost_data || !self.has_partitions)
     }
 
-    /// Checks that no other process has used this id.
-    pub(super) fn claim_id(&mut self, process: usize, id: WorkerId) {
-        let first = *self.ids.entry(id).or_insert(process);
+    /// Checks that no other process has used this identity.
+    pub(super) fn claim(&mut self, process: usize, identity: Identity) {
+        let first = *self.ids.entry(identity).or_insert(process);
         if first != process {
+            let what = match identity {
+                Identity::Worker(_) => "worker id",
+                Identity::Key(_) => "idempotency key",
+            };
+            let tasks = if self.has_partitions { "partitions" } else { "tasks" };
             let description = format!(
-                "processes {first} and {process} have one worker id, so they own the same partitions"
+                "processes {first} and {process} have one {what}, so they own the same {tasks}"
             );
             self.fail(Problem::SharedId, None, description);
         }
@@ -227,7 +267,7 @@ impl Ledger {
     pub(super) fn note_command(&mut self, worker: WorkerId, drain: bool) {
         self.report.drains += u64::from(drain);
         let command = if drain { "drain" } else { "resume" };
-        if let Some(&process) = self.ids.get(&worker) {
+        if let Some(&process) = self.ids.get(&Identity::Worker(worker)) {
             self.note_process(process, &format!("is told to {command}"));
         }
     }

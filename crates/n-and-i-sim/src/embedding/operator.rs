@@ -75,6 +75,7 @@ enum Phase {
     /// Waits until the process has exited.
     Shutdown {
         process: usize,
+        since: u64,
     },
     Finished,
 }
@@ -142,9 +143,11 @@ impl<'e> Operator<'e> {
                 let process = ledger.tasks()[0].tenures.last().map_or(0, |tenure| tenure.process);
                 step.start = true;
                 step.stop = Some(ports[process].borrow().who);
-                self.phase = Phase::Shutdown { process };
+                self.phase = Phase::Shutdown { process, since: now };
             }
-            Phase::Shutdown { process } => self.check_shutdown(ledger, &ports[process].borrow()),
+            Phase::Shutdown { process, since } => {
+                self.check_shutdown(ledger, &ports[process].borrow(), since)
+            }
             _ => {}
         }
         step
@@ -290,10 +293,11 @@ impl<'e> Operator<'e> {
         };
     }
 
-    fn check_shutdown(&mut self, ledger: &mut Ledger, port: &Port) {
+    fn check_shutdown(&mut self, ledger: &mut Ledger, port: &Port, since: u64) {
         match port.state {
             State::Running | State::ShuttingDown => {}
             State::Exited => {
+                self.check_hand_off(ledger, port, since);
                 self.has_replaced = true;
                 self.phase = Phase::Recovery;
             }
@@ -306,6 +310,30 @@ impl<'e> Operator<'e> {
                 ledger.fail(Problem::BrokenLoop, None, description);
             }
         }
+    }
+
+    /// Checks that a loop with pairs that begins a hand-off also has the code for its other steps.
+    /// A loop that shuts down with `handle_stop` announces nothing, and needs none of them.
+    fn check_hand_off(&self, ledger: &mut Ledger, port: &Port, since: u64) {
+        let steps = port.hand_offs;
+        // The new process may join the group meanwhile. The leaving worker can then lose its lease
+        // and have nothing to release, but only after more than an interval.
+        let had_its_place = ledger.now() - since <= self.interval;
+        let needs_standby = self.expected.is_strict && !self.expected.group.standby().is_zero();
+        let mistake = if !steps.has_announced {
+            return;
+        } else if !steps.has_released && had_its_place {
+            "exits without a release"
+        } else if !steps.has_stood_by && needs_standby {
+            "new processes do not stand by"
+        } else {
+            return;
+        };
+        let description = format!(
+            "nothing is handed over: process {} announces that it leaves, but {mistake}",
+            port.number
+        );
+        ledger.fail(Problem::NoHandOff, None, description);
     }
 }
 

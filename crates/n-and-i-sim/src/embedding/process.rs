@@ -4,7 +4,7 @@
 //! of a turn. A turn is plain code that cannot be suspended. So a freeze moves the process's clock
 //! forward instead, and the rest of the turn runs ahead of the world. That is faithful because a
 //! frozen process receives nothing. Its later requests and writes wait until the world has reached
-//! their time.
+//! their time. A write that takes time is a short freeze.
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -13,10 +13,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::time::Duration;
 
-use n_and_i_core::{AttemptId, Instant, WorkerId};
+use n_and_i_core::{AttemptId, HandOffReply, Instant, News, WorkerId};
 
+use super::delays::Delays;
 use super::failure::Problem;
-use super::ledger::{Action, SharedLedger, seconds};
+use super::leases::{Breach, Leases};
+use super::ledger::{Action, Identity, SharedLedger, seconds};
 use crate::clock::WorkerClock;
 use crate::process::{Grant, Output, Process};
 use crate::random::Random;
@@ -39,6 +41,8 @@ pub(super) struct LoopProcess<'a> {
     /// The clock's reading at the world's latest event.
     now: Instant,
     wake_at: Instant,
+    /// The replies that are held back, each with the time at which the loop gets it.
+    late: Vec<(Instant, Event)>,
 }
 
 /// The state that a process shares with its loop's `Host`.
@@ -53,11 +57,24 @@ pub(super) struct Port {
     pub(super) freeze: Option<Duration>,
     /// The latest registration that had an idempotency key.
     pub(super) repeatable: Option<AttemptId>,
-    pub(super) inbox: VecDeque<Event>,
+    pub(super) hand_offs: HandOffSteps,
     pub(super) random: Random,
+    pub(super) delays: Delays,
+    leases: Leases,
+    /// The ids of the workers whose places the store has granted to this process.
+    inherited: Vec<WorkerId>,
+    inbox: VecDeque<Event>,
     outbox: VecDeque<(Instant, WorkerId, Request)>,
     clock: WorkerClock,
     ledger: SharedLedger,
+}
+
+/// Which requests of a hand-off a process with pairs has sent.
+#[derive(Clone, Copy, Default)]
+pub(super) struct HandOffSteps {
+    pub(super) has_stood_by: bool,
+    pub(super) has_announced: bool,
+    pub(super) has_released: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -81,7 +98,7 @@ impl<'a> LoopProcess<'a> {
         port.borrow().note("starts");
         let turn = catch_unwind(AssertUnwindSafe(|| start(Rc::clone(&port))));
         let turn = turn.map_err(|payload| port.borrow().fail_by_panic(&*payload)).ok();
-        let mut process = Self { port, turn, now, wake_at: now };
+        let mut process = Self { port, turn, now, wake_at: now, late: Vec::new() };
         process.run(now);
         process
     }
@@ -117,12 +134,25 @@ impl Process for LoopProcess<'_> {
     }
 
     fn answer(&mut self, now: Instant, attempt: AttemptId, answer: Answer) {
-        self.port.borrow_mut().inbox.push_back(Event::Answer(attempt, answer));
+        let event = Event::Answer(attempt, answer);
+        let mut port = self.port.borrow_mut();
+        if let Some(due) = port.delays.of_reply(now) {
+            // A silence holds many replies back. One line in the timeline is enough for them.
+            if self.late.is_empty() {
+                port.note(&format!("gets a reply only at {}", seconds(port.clock.when(due))));
+            }
+            self.late.push((due, event));
+            return;
+        }
+        port.inbox.push_back(event);
+        drop(port);
         self.run(now);
     }
 
     fn run(&mut self, now: Instant) {
         self.now = now;
+        let arrived = self.late.extract_if(.., |(due, _)| *due <= now);
+        self.port.borrow_mut().inbox.extend(arrived.map(|(_, event)| event));
         if self.is_frozen() {
             return;
         }
@@ -159,7 +189,13 @@ impl Process for LoopProcess<'_> {
     }
 
     fn deadline(&self) -> Option<Instant> {
-        Some(if self.is_frozen() { self.port.borrow().now } else { self.wake_at })
+        let port = self.port.borrow();
+        let has_backlog = !port.inbox.is_empty() || !port.outbox.is_empty() || self.turn.is_none();
+        if self.is_frozen() && has_backlog {
+            return Some(port.now);
+        }
+        let next = self.late.iter().map(|(due, _)| *due).fold(self.wake_at, Instant::min);
+        Some(next.max(port.now))
     }
 
     fn lease(&self) -> Option<Grant> {
@@ -187,6 +223,8 @@ impl Port {
         number: usize,
         clock: WorkerClock,
         random: Random,
+        delays: Delays,
+        leases: Leases,
         ledger: SharedLedger,
     ) -> Self {
         let now = clock.at(ledger.borrow().now());
@@ -197,8 +235,12 @@ impl Port {
             now,
             freeze: None,
             repeatable: None,
-            inbox: VecDeque::new(),
+            hand_offs: HandOffSteps::default(),
             random,
+            delays,
+            leases,
+            inherited: Vec::new(),
+            inbox: VecDeque::new(),
             outbox: VecDeque::new(),
             clock,
             ledger,
@@ -210,16 +252,41 @@ impl Port {
     }
 
     pub(super) fn send(&mut self, worker: WorkerId, request: Request) {
+        if let Some(task) = self.leases.send(self.now, &request) {
+            self.record(task, Action::Breach(Breach::ReleasedDuringWrite));
+        }
         self.outbox.push_back((self.now, worker, request));
     }
 
-    pub(super) fn claim_id(&self, id: WorkerId) {
-        self.ledger.borrow_mut().claim_id(self.number, id);
+    /// Returns the next event for the loop.
+    pub(super) fn receive(&mut self) -> Option<Event> {
+        let event = self.inbox.pop_front()?;
+        if let Event::Answer(attempt, answer) = &event {
+            self.leases.receive(self.now, *attempt, answer);
+            if let Answer::HandOff(HandOffReply { news: News::Place { worker, .. }, .. }) = answer {
+                self.inherited.push(*worker);
+            }
+        }
+        Some(event)
+    }
+
+    /// Checks that no other process has used this identity, except for a predecessor.
+    pub(super) fn claim(&self, identity: Identity) {
+        if !matches!(identity, Identity::Worker(id) if self.inherited.contains(&id)) {
+            self.ledger.borrow_mut().claim(self.number, identity);
+        }
     }
 
     pub(super) fn write(&mut self, task: u64, token: i128, duration: Duration) {
-        let until = self.clock.when(self.now.saturating_add(duration));
-        self.record(task, Action::Write { token, until });
+        let end = self.now.saturating_add(duration);
+        self.record(task, Action::Write { token, until: self.clock.when(end) });
+        if let Some(breach) = self.leases.write(task, token, end) {
+            self.record(task, Action::Breach(breach));
+        }
+        // A write with a duration goes on beside the loop. Any other blocks it.
+        if duration.is_zero() {
+            self.now = self.now.saturating_add(self.delays.of_write());
+        }
         let Some(freeze) = self.freeze.take() else { return };
         self.now = self.now.saturating_add(freeze);
         let thaw = self.clock.when(self.now);

@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use n_and_i::pairs::{Job, Lease, Machine, Output};
 use n_and_i::{Config, IdempotencyKey, Instant, Pairs, WorkerId};
-use n_and_i_core::{Lease, Machine, Output};
 use n_and_i_sim::embedding::{Failure, Host, LoopTest, PairsInput, Problem, Report};
 
 use super::{assert_caught, cases};
 
-const INTERVAL: Duration = Duration::from_secs(2);
+const INTERVAL: Duration = Duration::from_secs(5);
 const TASKS: u16 = 6;
+/// Far shorter than the time that a successor usually needs to start.
+const SHORT_WRITE: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Mistake {
@@ -19,25 +21,41 @@ enum Mistake {
     Minimal,
     IgnoresDeadlines,
     ChecksAfterWriting,
+    ReadsClockOncePerTurn,
+    WritesOneSecondLate,
+    WriteEndsAfterDeadline,
+    UsesLatestLease,
     KeepsYieldedLease,
     ReadsDeadlineOnce,
     DrainsTooEarly,
+    DrainsDuringWrite,
     ConstantToken,
+    StageAsToken,
+    ConstantId,
+    ConstantKey,
+    NoRelease,
+    NoStandby,
 }
 
-struct Job {
-    token: u64,
-    deadline: Instant,
+struct Running {
+    job: Job,
+    first_lease: Lease,
+    /// The latest lease that has owned the task.
+    latest_lease: Lease,
+    /// Until then the job waits for something, and asks nothing.
+    blocked_until: Instant,
     done_at: Instant,
 }
 
-/// Runs jobs of up to three intervals on every task.
+/// Runs jobs of up to three intervals on every task. Some are first blocked for up to ten.
 struct Service {
     host: Host<Pairs>,
     id: WorkerId,
     machine: Machine,
     yielded: Option<Lease>,
-    jobs: BTreeMap<u64, Job>,
+    jobs: BTreeMap<u64, Running>,
+    turn_began: Instant,
+    is_leaving: bool,
     mistake: Mistake,
 }
 
@@ -45,14 +63,25 @@ impl Service {
     fn new(host: Host<Pairs>, config: &Config, mistake: Mistake) -> Self {
         let group = config.group();
         let machine = match mistake {
-            Mistake::Minimal => Machine::new(group.timing(), host.now()),
+            Mistake::Minimal | Mistake::NoStandby => Machine::new(group.timing(), host.now()),
             _ => Machine::standing_by(group.timing(), host.now(), group.standby()),
         };
-        Self { id: host.id(), host, machine, yielded: None, jobs: BTreeMap::new(), mistake }
+        Self {
+            id: if mistake == Mistake::ConstantId { WorkerId::from_u128(1) } else { host.id() },
+            turn_began: host.now(),
+            host,
+            machine,
+            yielded: None,
+            jobs: BTreeMap::new(),
+            is_leaving: false,
+            mistake,
+        }
     }
 
     fn turn(&mut self) -> Option<Instant> {
+        self.turn_began = self.host.now();
         while let Some(input) = self.host.receive() {
+            self.is_leaving |= matches!(input, PairsInput::Shutdown);
             match input {
                 PairsInput::Shutdown if self.mistake == Mistake::Minimal => {
                     self.machine.handle_stop(self.host.now());
@@ -62,14 +91,18 @@ impl Service {
         }
         self.machine.handle_timeout(self.host.now());
         for task in 0..TASKS.into() {
-            self.advance_job(task);
+            if let Some(running) = self.jobs.remove(&task).or_else(|| self.begin_job(task)) {
+                self.advance_job(task, running);
+            }
         }
         let is_drained = self.jobs.is_empty() || self.mistake == Mistake::DrainsTooEarly;
         if is_drained && self.machine.lease().is_none() {
             self.machine.handle_drained(self.host.now());
         }
         self.perform_outputs();
-        if let Some(left) = self.machine.left() {
+        if let Some(left) = self.machine.left()
+            && self.mistake != Mistake::NoRelease
+        {
             self.host.release(self.id, left);
         }
         if self.machine.is_stopped() && self.jobs.is_empty() {
@@ -79,41 +112,81 @@ impl Service {
         Some(self.machine.poll_timeout().map_or(next_step, |timeout| timeout.min(next_step)))
     }
 
-    fn advance_job(&mut self, task: u64) {
+    fn begin_job(&self, task: u64) -> Option<Running> {
         let now = self.host.now();
-        let lease = match self.mistake {
-            Mistake::KeepsYieldedLease => self.yielded,
-            _ => self.machine.lease(),
-        };
-        let lease = lease.filter(|lease| now < lease.ends && lease.share.owns(task));
-        let mut job = match (self.jobs.remove(&task), lease) {
-            (Some(job), _) => job,
-            (None, Some(lease)) => Job {
-                token: if self.mistake == Mistake::ConstantToken { 1 } else { lease.stage },
-                deadline: lease.drain_until,
-                done_at: now.saturating_add(self.host.random_duration(3 * INTERVAL)),
-            },
-            (None, None) => return,
+        if self.mistake == Mistake::KeepsYieldedLease && now >= self.yielded?.ends {
+            return None;
+        }
+        let job = self.machine.begin_job(now, task)?;
+        let lease = self.machine.lease()?;
+        // One job in eight is blocked.
+        let is_blocked = self.host.random_duration(8 * INTERVAL) < INTERVAL;
+        let longest_block = if is_blocked { 10 * INTERVAL } else { Duration::ZERO };
+        Some(Running {
+            job,
+            first_lease: lease,
+            latest_lease: lease,
+            blocked_until: now.saturating_add(self.host.random_duration(longest_block)),
+            done_at: now.saturating_add(self.host.random_duration(3 * INTERVAL)),
+        })
+    }
+
+    fn advance_job(&mut self, task: u64, mut running: Running) {
+        if let Some(lease) = self.machine.lease().filter(|lease| lease.share.owns(task)) {
+            running.latest_lease = lease;
+        }
+        if self.host.now() < running.blocked_until && !self.is_leaving {
+            self.jobs.insert(task, running);
+            return;
+        }
+        let token: i128 = match self.mistake {
+            Mistake::ConstantToken => 1,
+            Mistake::StageAsToken => running.first_lease.stage.into(),
+            _ => running.job.token().into(),
         };
         if self.mistake == Mistake::ChecksAfterWriting {
-            self.host.write(task, job.token);
+            self.host.write(task, token);
         }
-        if now >= job.deadline && self.mistake != Mistake::IgnoresDeadlines {
+        let time_left = self.time_left(&mut running);
+        if time_left.is_zero() {
             return self.host.abandon(task);
         }
-        if let Some(lease) = lease
-            && self.mistake != Mistake::ReadsDeadlineOnce
-        {
-            job.deadline = lease.drain_until;
+        let is_last_write = self.host.now() >= running.done_at;
+        match self.mistake {
+            Mistake::ChecksAfterWriting => {}
+            Mistake::WriteEndsAfterDeadline if !is_last_write => {
+                running.done_at = running.done_at.max(self.host.now().saturating_add(SHORT_WRITE));
+                self.host.write_for(task, token, SHORT_WRITE);
+            }
+            Mistake::DrainsDuringWrite => {
+                self.host.write_for(task, token, SHORT_WRITE.min(time_left));
+            }
+            _ => self.host.write(task, token),
         }
-        if self.mistake != Mistake::ChecksAfterWriting {
-            self.host.write(task, job.token);
-        }
-        if now >= job.done_at {
+        if is_last_write {
             self.host.complete(task);
         } else {
-            self.jobs.insert(task, job);
+            self.jobs.insert(task, running);
         }
+    }
+
+    /// Returns for how long the loop believes that the job may still write.
+    fn time_left(&self, running: &mut Running) -> Duration {
+        let is_stale = self.mistake == Mistake::ReadsClockOncePerTurn;
+        let now = if is_stale { self.turn_began } else { self.host.now() };
+        let deadline = self.machine.deadline(now, &mut running.job);
+        let believed = match self.mistake {
+            Mistake::IgnoresDeadlines => return Duration::MAX,
+            Mistake::WritesOneSecondLate => deadline.saturating_add(Duration::from_secs(1)),
+            Mistake::ReadsDeadlineOnce => running.first_lease.drain_until,
+            Mistake::UsesLatestLease => running.latest_lease.drain_until,
+            // The job's own deadline would stop it after the hand-off.
+            Mistake::DrainsTooEarly if self.machine.left().is_some() => {
+                running.latest_lease.drain_until
+            }
+            _ => deadline,
+        };
+        believed.saturating_duration_since(now)
     }
 
     fn perform_outputs(&mut self) {
@@ -123,7 +196,9 @@ impl Service {
                     self.host.register(self.id, attempt, not_after);
                 }
                 Output::Register { attempt, not_after } => {
-                    let key = IdempotencyKey::from_u128(self.host.id().as_u128());
+                    let is_constant = self.mistake == Mistake::ConstantKey;
+                    let key = if is_constant { 1 } else { self.host.id().as_u128() };
+                    let key = IdempotencyKey::from_u128(key);
                     self.host.register_idempotent(self.id, attempt, not_after, key);
                 }
                 Output::HandOff { attempt, message } => {
@@ -137,41 +212,64 @@ impl Service {
     }
 }
 
-fn run(mistake: Mistake, cases: Option<u64>) -> Result<Report, Failure> {
-    let config = Config::new("jobs", INTERVAL).unwrap();
-    let mut test = LoopTest::pairs(&config, TASKS);
-    if let Some(cases) = cases {
-        test = test.with_cases(cases);
-    }
+fn config() -> Config {
+    Config::new("jobs", INTERVAL).unwrap()
+}
+
+fn test() -> LoopTest<Pairs> {
+    LoopTest::pairs(&config(), TASKS).strict()
+}
+
+fn run(test: &LoopTest<Pairs>, mistake: Mistake) -> Result<Report, Failure> {
     test.run(|host| {
-        let mut service = Service::new(host, &config, mistake);
+        let mut service = Service::new(host, &config(), mistake);
         move || service.turn()
     })
 }
 
 /// Runs the default cases.
 fn with(mistake: Mistake) -> Result<Report, Failure> {
-    run(mistake, None)
+    run(&test(), mistake)
 }
 
 #[test]
 fn a_correct_loop_passes() {
     for variant in [Mistake::None, Mistake::Minimal] {
-        let report = run(variant, Some(cases(300))).unwrap();
+        let report = run(&test().with_cases(cases(300)), variant).unwrap();
         println!("{variant:?}: {report:?}");
-        assert!(report.completed > 100 * report.cases, "{report:?}");
+        assert!(report.completed > 50 * report.cases, "{report:?}");
         assert!(report.abandoned > 0 && report.frozen_writes > 0, "{report:?}");
     }
 }
 
 #[test]
 fn ignoring_the_deadlines_is_caught() {
-    assert_caught(with(Mistake::IgnoresDeadlines), Problem::TwoOwners, "`Lease::drain_until`");
+    assert_caught(with(Mistake::IgnoresDeadlines), Problem::TwoOwners, "Ask `may_finish`");
 }
 
 #[test]
 fn checking_after_the_write_is_caught() {
     assert_caught(with(Mistake::ChecksAfterWriting), Problem::TwoOwners, "before each write");
+}
+
+#[test]
+fn a_stale_clock_is_caught() {
+    assert_caught(with(Mistake::ReadsClockOncePerTurn), Problem::TwoOwners, "a fresh reading");
+}
+
+#[test]
+fn a_write_one_second_after_the_deadline_is_caught() {
+    assert_caught(with(Mistake::WritesOneSecondLate), Problem::TwoOwners, "after its deadline");
+}
+
+#[test]
+fn a_short_write_that_ends_after_the_deadline_is_caught() {
+    assert_caught(with(Mistake::WriteEndsAfterDeadline), Problem::TwoOwners, "after its deadline");
+}
+
+#[test]
+fn finishing_by_the_latest_lease_is_caught() {
+    assert_caught(with(Mistake::UsesLatestLease), Problem::TwoOwners, "not by the latest");
 }
 
 #[test]
@@ -190,6 +288,41 @@ fn handing_over_during_a_job_is_caught() {
 }
 
 #[test]
+fn handing_over_during_a_short_write_is_caught() {
+    assert_caught(with(Mistake::DrainsDuringWrite), Problem::TwoOwners, "during a write");
+}
+
+#[test]
 fn a_constant_token_is_caught() {
-    assert_caught(with(Mistake::ConstantToken), Problem::TokenDoesNotRise, "`Lease::stage`");
+    assert_caught(with(Mistake::ConstantToken), Problem::TokenDoesNotRise, "`Job::token`");
+}
+
+#[test]
+fn the_stage_as_token_is_caught_only_by_a_strict_test() {
+    assert_caught(
+        with(Mistake::StageAsToken),
+        Problem::TokenDoesNotRise,
+        "not with `Lease::stage`",
+    );
+    run(&LoopTest::pairs(&config(), TASKS).with_cases(5), Mistake::StageAsToken).unwrap();
+}
+
+#[test]
+fn a_constant_id_is_caught() {
+    assert_caught(with(Mistake::ConstantId), Problem::SharedId, "one worker id");
+}
+
+#[test]
+fn a_constant_idempotency_key_is_caught() {
+    assert_caught(with(Mistake::ConstantKey), Problem::SharedId, "one idempotency key");
+}
+
+#[test]
+fn a_missing_release_is_caught() {
+    assert_caught(with(Mistake::NoRelease), Problem::NoHandOff, "without a release");
+}
+
+#[test]
+fn a_missing_standby_is_caught() {
+    assert_caught(with(Mistake::NoStandby), Problem::NoHandOff, "do not stand by");
 }

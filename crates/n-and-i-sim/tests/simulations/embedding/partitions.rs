@@ -11,6 +11,9 @@ use n_and_i_sim::{Fault, Faults};
 
 use super::{assert_caught, cases};
 
+/// Far shorter than the time that a successor usually needs to start.
+const SHORT_WRITE: Duration = Duration::from_millis(100);
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Mistake {
     None,
@@ -28,12 +31,17 @@ enum Mistake {
     WritesPastDeadline,
     ConstantToken,
     ConstantId,
+    WritesOneSecondLate,
+    WriteEndsAfterDeadline,
+    EndsHoldDuringWrite,
+    TakesAnyReplyForTheLatest,
 }
 
 struct Job {
     hold: Hold,
     done_at: Instant,
     first_deadline: Instant,
+    latest_deadline: Instant,
 }
 
 /// Runs jobs of up to three intervals on every partition, and serves a request in each turn.
@@ -44,6 +52,7 @@ struct Service {
     partitions: u16,
     jobs: BTreeMap<u16, Job>,
     requests: u16,
+    latest_request: u64,
     turn_began: Instant,
     mistake: Mistake,
 }
@@ -62,6 +71,7 @@ impl Service {
             partitions,
             jobs: BTreeMap::new(),
             requests: 0,
+            latest_request: 0,
             mistake,
         }
     }
@@ -76,7 +86,12 @@ impl Service {
 
     fn turn(&mut self) -> Option<Instant> {
         self.turn_began = self.host.now();
-        while let Some(input) = self.host.receive() {
+        while let Some(mut input) = self.host.receive() {
+            if let Input::Answer { number, .. } = &mut input
+                && self.mistake == Mistake::TakesAnyReplyForTheLatest
+            {
+                *number = self.latest_request;
+            }
             let is_view_reply = matches!(input, Input::ViewReply { .. });
             if !(is_view_reply && self.mistake == Mistake::IgnoresViewReplies) {
                 let now = self.now();
@@ -101,10 +116,12 @@ impl Service {
         let now = self.now();
         let hold = self.worker.begin_hold(now, partition)?;
         let done_at = now.saturating_add(self.host.random_duration(3 * self.interval));
-        Some(Job { first_deadline: self.worker.deadline(now, &hold), hold, done_at })
+        let deadline = self.worker.deadline(now, &hold);
+        Some(Job { first_deadline: deadline, latest_deadline: deadline, hold, done_at })
     }
 
-    fn advance_job(&mut self, job: Job) {
+    fn advance_job(&mut self, mut job: Job) {
+        job.latest_deadline = job.latest_deadline.max(self.worker.deadline(self.now(), &job.hold));
         let partition = job.hold.partition();
         let token = if self.mistake == Mistake::ConstantToken { 1 } else { job.hold.token() };
         if self.mistake == Mistake::AsksAfterWriting {
@@ -113,6 +130,9 @@ impl Service {
         let may_write = match self.mistake {
             Mistake::NeverAsks | Mistake::WorksUntilRevoke => true,
             Mistake::ReadsDeadlineOnce => self.now() < job.first_deadline,
+            Mistake::WritesOneSecondLate => {
+                self.now() < job.latest_deadline.saturating_add(Duration::from_secs(1))
+            }
             _ => self.worker.may_finish(self.now(), &job.hold),
         };
         if !may_write {
@@ -122,6 +142,14 @@ impl Service {
         match self.mistake {
             Mistake::AsksAfterWriting => {}
             Mistake::WritesPastDeadline => self.host.write_for(partition, token, self.interval),
+            Mistake::WriteEndsAfterDeadline if self.now() < job.done_at => {
+                job.done_at = job.done_at.max(self.now().saturating_add(SHORT_WRITE));
+                self.host.write_for(partition, token, SHORT_WRITE);
+            }
+            Mistake::EndsHoldDuringWrite => {
+                let time_left = job.latest_deadline.saturating_duration_since(self.now());
+                self.host.write_for(partition, token, SHORT_WRITE.min(time_left));
+            }
             _ => self.host.write(partition, token),
         }
         if self.now() >= job.done_at {
@@ -152,7 +180,10 @@ impl Service {
     fn perform_outputs(&mut self) {
         while let Some(output) = self.worker.poll_output() {
             match output {
-                Output::Ask(request) => self.host.send(request),
+                Output::Ask(request) => {
+                    self.latest_request = request.number;
+                    self.host.send(request);
+                }
                 Output::AskView { number, request } if self.mistake != Mistake::IgnoresAskView => {
                     self.host.send_view(number, request);
                 }
@@ -308,6 +339,26 @@ fn work_that_never_wraps_up_is_caught() {
 #[test]
 fn a_write_that_outlasts_its_hold_is_caught() {
     assert_caught(with(Mistake::WritesPastDeadline), Problem::TwoOwners, "during a write");
+}
+
+#[test]
+fn a_write_one_second_after_the_deadline_is_caught() {
+    assert_caught(with(Mistake::WritesOneSecondLate), Problem::TwoOwners, "Ask `may_finish`");
+}
+
+#[test]
+fn a_short_write_that_ends_after_the_deadline_is_caught() {
+    assert_caught(with(Mistake::WriteEndsAfterDeadline), Problem::TwoOwners, "after its deadline");
+}
+
+#[test]
+fn ending_the_hold_during_a_short_write_is_caught() {
+    assert_caught(with(Mistake::EndsHoldDuringWrite), Problem::TwoOwners, "released partition");
+}
+
+#[test]
+fn taking_a_late_reply_for_the_latest_request_is_caught() {
+    assert_caught(with(Mistake::TakesAnyReplyForTheLatest), Problem::TwoOwners, "request's number");
 }
 
 #[test]

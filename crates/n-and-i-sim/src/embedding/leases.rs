@@ -1,0 +1,230 @@
+//! Works out from a process's messages when it may write to each task.
+//!
+//! In a run, a successor starts whenever its timers happen to fire, which is often seconds later
+//! than it could. A write that is slightly late would pass by that luck. So the kit assumes a
+//! successor that takes over at the earliest moment. That moment is the release, or else the
+//! deadline of the last renewal.
+//!
+//! The kit does not know which replies the loop's state machine has accepted. So every reply
+//! counts, and these deadlines are never earlier than the machine's. All times are readings of the
+//! process's own clock.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use n_and_i::partitions::{self, PartitionSet, Renewed};
+use n_and_i_core::{AttemptId, HandOffReply, Instant, News, Pair, Place, Reply, ServerTime};
+
+use super::Expectations;
+use crate::server::{Answer, Request};
+
+/// The leases that the store has granted to one process.
+pub(super) struct Leases {
+    interval: Duration,
+    has_partitions: bool,
+    /// With pairs, whether a lease's stage passes for its token.
+    accepts_stage: bool,
+    tasks: Vec<TaskLease>,
+    /// When each request was sent.
+    sent: BTreeMap<u64, Instant>,
+    /// With partitions, the assignment of each revision.
+    assignments: BTreeMap<u64, PartitionSet>,
+    /// With pairs, the process's indices and pairs in each interval. An interval has several only
+    /// after a fault, such as a repeated request or a step of the store's clock.
+    indices: BTreeMap<u64, Vec<u32>>,
+    pairs: BTreeMap<u64, Vec<Pair>>,
+}
+
+#[derive(Clone, Default)]
+struct TaskLease {
+    /// `None` if the task was never granted, or has been released.
+    deadline: Option<Instant>,
+    /// When the process's writes to the task end.
+    writes_until: Option<Instant>,
+    /// With partitions, the latest request that has released the task.
+    released_in: u64,
+    /// With pairs, the stages at which the process has owned the task since it last lost it, and
+    /// the stages before that.
+    stages: Vec<u64>,
+    earlier_stages: Vec<u64>,
+}
+
+/// A broken rule that a successor would suffer from.
+#[derive(Clone, Copy)]
+pub(super) enum Breach {
+    /// The process wrote to a task that it has released, or never had.
+    NoLease,
+    /// The write ends this long after the deadline.
+    Late(Duration),
+    ReleasedDuringWrite,
+    /// The write has the token of a lease after which the process lost the task.
+    EndedLease,
+    WrongToken {
+        token: i128,
+        expected: i128,
+    },
+}
+
+impl Leases {
+    pub(super) fn new(expected: &Expectations) -> Self {
+        Self {
+            interval: expected.group.interval(),
+            has_partitions: expected.has_partitions(),
+            accepts_stage: !expected.is_strict,
+            tasks: (0..expected.tasks).map(|_| TaskLease::default()).collect(),
+            sent: BTreeMap::new(),
+            assignments: BTreeMap::new(),
+            indices: BTreeMap::new(),
+            pairs: BTreeMap::new(),
+        }
+    }
+
+    /// Records a request. Returns a task that it releases while a write is still under way.
+    pub(super) fn send(&mut self, now: Instant, request: &Request) -> Option<u64> {
+        let mut interrupted = None;
+        let mut release = |task: u64, lease: &mut TaskLease| {
+            lease.deadline = None;
+            if lease.writes_until > Some(now) {
+                interrupted = Some(task);
+            }
+        };
+        match request {
+            Request::Register { attempt, .. } | Request::HandOff { attempt, .. } => {
+                self.sent.insert(attempt.get(), now);
+            }
+            Request::Lease { attempt, request } => {
+                self.sent.insert(attempt.get(), now);
+                for partition in request.returns.iter() {
+                    if let Some(lease) = self.tasks.get_mut(usize::from(partition)) {
+                        lease.released_in = attempt.get();
+                        release(partition.into(), lease);
+                    }
+                }
+            }
+            Request::Release(left) => {
+                for (task, lease) in (0..).zip(&mut self.tasks) {
+                    if left.place.share.owns(task) {
+                        release(task, lease);
+                    }
+                }
+            }
+            Request::View { .. } => {}
+        }
+        interrupted
+    }
+
+    /// Records an answer that the loop receives.
+    pub(super) fn receive(&mut self, now: Instant, attempt: AttemptId, answer: &Answer) {
+        let Some(&sent) = self.sent.get(&attempt.get()) else { return };
+        match answer {
+            Answer::Leased(answer) => {
+                if let partitions::Answer::Renewed(renewed) = &**answer {
+                    self.renew_partitions(sent, attempt, renewed);
+                }
+            }
+            Answer::Counted(reply) => self.count(now, sent, reply),
+            Answer::HandOff(HandOffReply { at, news: News::Place { place, .. } }) => {
+                self.take_over(now, sent, *at, place);
+            }
+            _ => {}
+        }
+    }
+
+    /// Records a write that lasts until `end`, and returns the rule that it breaks.
+    pub(super) fn write(&mut self, task: u64, token: i128, end: Instant) -> Option<Breach> {
+        let lease = self.tasks.get_mut(usize::try_from(task).ok()?)?;
+        lease.writes_until = lease.writes_until.max(Some(end));
+        let Some(deadline) = lease.deadline else { return Some(Breach::NoLease) };
+        if end > deadline {
+            return Some(Breach::Late(end.saturating_duration_since(deadline)));
+        }
+
+        if self.has_partitions {
+            return None;
+        }
+        let token_of = |stage: &u64| i128::from(*stage) * self.interval.as_millis().cast_signed();
+        let has_token = |stage: &u64| {
+            token == token_of(stage) || (self.accepts_stage && token == i128::from(*stage))
+        };
+        if lease.stages.iter().any(has_token) {
+            None
+        } else if lease.earlier_stages.iter().any(has_token) {
+            Some(Breach::EndedLease)
+        } else {
+            Some(Breach::WrongToken { token, expected: token_of(lease.stages.last()?) })
+        }
+    }
+
+    /// Extends the assigned partitions to two intervals after the request was sent.
+    fn renew_partitions(&mut self, sent: Instant, attempt: AttemptId, renewed: &Renewed) {
+        let assignment = self.assignments.entry(renewed.revision).or_default();
+        if let Some(granted) = &renewed.has {
+            // Revisions restart after data loss, so one can stand for several assignments.
+            *assignment = assignment.union(&granted.partitions);
+        }
+        let deadline = sent.saturating_add(2 * self.interval);
+        for partition in assignment.iter() {
+            // A late answer to an earlier request does not undo a release.
+            if let Some(lease) = self.tasks.get_mut(usize::from(partition))
+                && attempt.get() >= lease.released_in
+            {
+                lease.deadline = lease.deadline.max(Some(deadline));
+            }
+        }
+    }
+
+    /// Grants the tasks that belong to the pairs of both intervals before the reply's.
+    fn count(&mut self, now: Instant, sent: Instant, reply: &Reply) {
+        let stage = reply.interval;
+        let closed = [1, 2].map(|back| stage.saturating_sub(back));
+        self.indices.entry(stage).or_default().push(reply.index);
+        if let (Some(indices), Some(count)) = (self.indices.get(&closed[0]), reply.replicas) {
+            let pairs = indices.iter().filter_map(|&index| Pair::new(index, count));
+            self.pairs.entry(closed[0]).or_default().extend(pairs);
+        }
+        let deadline = self.drain_deadline(sent, reply.at, stage);
+        for (task, lease) in (0..).zip(&mut self.tasks) {
+            let had_task = |interval| {
+                self.pairs.get(interval).into_iter().flatten().any(|pair| pair.owns(task))
+            };
+            if closed.iter().all(had_task) {
+                lease.grant(now, stage, deadline);
+            }
+        }
+    }
+
+    /// Continues from a predecessor's place.
+    fn take_over(&mut self, now: Instant, sent: Instant, at: ServerTime, place: &Place) {
+        let [latest, _] = place.share.pairs();
+        self.indices.entry(place.interval).or_default().push(place.index);
+        self.pairs.entry(place.interval.saturating_sub(1)).or_default().push(latest);
+        let deadline = self.drain_deadline(sent, at, place.interval);
+        for (task, lease) in (0..).zip(&mut self.tasks) {
+            if place.share.owns(task) {
+                lease.grant(now, place.interval, deadline);
+            }
+        }
+    }
+
+    /// Returns the start of the second interval after `stage`. But if the store's clock leaps
+    /// ahead, a new worker may own the tasks after one and a half intervals already.
+    fn drain_deadline(&self, sent: Instant, at: ServerTime, stage: u64) -> Instant {
+        let stage_ends = u128::from(stage + 2) * self.interval.as_micros();
+        let micros = stage_ends.saturating_sub(at.as_micros().into());
+        let remaining = Duration::from_micros(u64::try_from(micros).unwrap_or(u64::MAX));
+        sent.saturating_add(remaining.min(self.interval * 3 / 2))
+    }
+}
+
+impl TaskLease {
+    /// Grants or renews a lease with pairs.
+    fn grant(&mut self, now: Instant, stage: u64, deadline: Instant) {
+        let has_lapsed = self.deadline <= Some(now);
+        let follows_on = self.stages.iter().any(|&owned| owned == stage || owned + 1 == stage);
+        if has_lapsed && !follows_on {
+            self.earlier_stages.append(&mut self.stages);
+        }
+        self.stages.push(stage);
+        self.deadline = self.deadline.max(Some(deadline));
+    }
+}
