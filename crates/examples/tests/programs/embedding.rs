@@ -3,3 +3,4 @@
 
 mod blocking_thread;
 mod pairs;
+mod pairs_threads;

@@ -7,6 +7,7 @@ mod connections;
 mod embedding;
 mod http;
 mod pairs;
+mod pairs_threads;
 mod postgres;
 mod replica;
 mod rooms;
