@@ -3,6 +3,7 @@
 mod by_url;
 mod check;
 mod check_group;
+mod eras;
 mod send;
 mod setup;
 mod views;
@@ -27,6 +28,7 @@ use crate::error::ConnectError;
 use crate::template::Template;
 use crate::timeout::{STEP, within};
 use crate::{TARGET, limits, request, schema};
+use eras::SeenEras;
 
 /// A [`Registry`] in a PostgreSQL database, for groups that share by partitions.
 ///
@@ -45,6 +47,7 @@ struct Shared {
     connections: Connections,
     view_connections: Connections,
     recheck: wire::Recheck,
+    eras: SeenEras,
     /// Whether the schema supports notes, the texts in which workers publish their addresses and
     /// loads. A lease request that finds the schema too old clears this. A later probe or a
     /// successful view request sets it again.
@@ -123,6 +126,7 @@ impl PostgresRegistry {
             ),
             view_connections: Connections::like(&template, 1),
             recheck: wire::Recheck::default(),
+            eras: SeenEras::default(),
             has_notes: true.into(),
             is_strict: false.into(),
         };
@@ -204,10 +208,9 @@ impl Registry for PostgresRegistry {
         if let partitions::Answer::Renewed(renewed) = &mut answer {
             renewed.version.get_or_insert_with(wire::outdated_schema);
         }
-        if request.era.is_some() && matches!(answer, partitions::Answer::NewEra { .. }) {
-            // A new era for a worker that already had one means that the server has lost the
-            // group's data. The upgrade is best effort: old functions still serve requests, and the
-            // worker needs its answer in time.
+        if self.shared.eras.reveals_data_loss(&request, &answer) {
+            // The upgrade is best effort: old functions still serve requests, and the worker needs
+            // its answer in time.
             let _ = within(STEP.min(group.interval() / 4), "reply", self.upgrade_again()).await;
         }
         Ok(answer)

@@ -90,6 +90,8 @@ faults! {
     OtherInterval "other-interval" 0.02,
     /// Everything is lost just after a worker with another interval length was refused.
     LostAfterRefusal "lost-after-refusal" 0.02,
+    /// For a while, the round trips of one worker or of all take 0.1 to 3 intervals.
+    SlowLink "slow-link" 0.01,
 }
 
 impl Fault {

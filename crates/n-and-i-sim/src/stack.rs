@@ -61,6 +61,7 @@ const INTERVALS_WITH_CALLERS: u64 = 70;
 /// damage, or to exempt it from the checks.
 const FOCUSED_FAULTS: &[&[Fault]] = &[
     &[Fault::BlackHole],
+    &[Fault::SlowLink],
     &[Fault::LeapAndJoin],
     &[Fault::RestartEmpty, Fault::SlowMessage],
     &[Fault::Rollback, Fault::BlackHole],

@@ -30,6 +30,7 @@ use n_and_i_core::{Instant, ServerTime, WorkerId};
 
 use embedder::Embedder;
 pub use faults::Faults;
+pub use network::Link;
 use network::{Message, Reply};
 use process::{Clock, Process};
 use program::Program;
@@ -188,6 +189,8 @@ pub struct World<S: Store = Option<Table>> {
     away_until: u64,
     /// Whether requests get no reply during an outage of the registry, instead of failing at once.
     pub hangs: bool,
+    /// The workers whose links are slow.
+    links: BTreeMap<usize, Link>,
 
     processes: BTreeMap<usize, Process>,
     started: usize,
@@ -239,6 +242,7 @@ impl<S: Store> World<S> {
             snapshots: Vec::new(),
             away_until: 0,
             hangs: false,
+            links: BTreeMap::new(),
             processes: BTreeMap::new(),
             started: 0,
             owners: vec![(0, 0); partitions as usize],

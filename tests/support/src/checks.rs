@@ -8,6 +8,7 @@ mod placement;
 mod routing;
 #[cfg(feature = "tokio")]
 mod scene;
+mod slow_links;
 mod switchover;
 
 pub use advice::advice_request;
@@ -16,4 +17,5 @@ pub use placement::{Workload, check_placement, partition_counts};
 pub use routing::check_routing;
 #[cfg(feature = "tokio")]
 pub use scene::Scene;
+pub use slow_links::check_slow_links;
 pub use switchover::{check_redis_switchovers, check_switchover};

@@ -19,6 +19,7 @@ mod expiry;
 mod holdings;
 mod lease;
 mod limit;
+mod link;
 mod notice;
 mod outbox;
 mod output;
@@ -43,6 +44,7 @@ use exchange::Exchange;
 use expiry::ExpiryTracker;
 use holdings::Holdings;
 use lease::LeaseTimer;
+use link::Link;
 use notice::Notice;
 use outbox::MachineOutbox;
 use pins::Pins;
@@ -106,6 +108,8 @@ pub struct Machine {
 
     /// The request in flight, or the wait for the next one.
     exchange: Exchange,
+    /// Decides when a worker with a slow link stops renewing its record.
+    link: Link,
     /// What the worker repeats in its requests, so that the registry can detect data loss.
     era: KnownEra,
     lease: LeaseTimer,
@@ -182,6 +186,7 @@ impl Machine {
             idle_reason: Reason::Starting,
             final_expiry: Instant::ORIGIN,
             exchange: Exchange::new(start, durations.request_timeout),
+            link: Link::default(),
             era: KnownEra::new(),
             lease: LeaseTimer::default(),
             holdings: Holdings::new(time_to_finish),

@@ -64,7 +64,8 @@ pub struct Request {
     /// The sequence number. The registry refuses a request that is not newer than the worker's
     /// previous one.
     pub number: u64,
-    /// The latest era (epoch) that the worker has seen.
+    /// The latest era (epoch) that the worker has seen. `None` in its first request, and while it
+    /// only probes a link that has kept failing. Such a request must renew nothing.
     pub era: Option<Era>,
     /// The revision of the assignment that the worker holds; 0 for none.
     pub revision: u64,

@@ -13,6 +13,7 @@ mod notes;
 mod outages;
 mod placement;
 mod planner;
+mod slow_links;
 mod spread_shapes;
 mod text;
 mod worker;

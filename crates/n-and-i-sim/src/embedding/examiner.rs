@@ -120,6 +120,7 @@ impl<'a> Program for Examiner<'_, '_, 'a> {
         let port = struck.and_then(|who| self.port_of(who));
         match (fault, port) {
             (Fault::BlackHole, Some(port)) => port.borrow().note("is cut off from the store"),
+            (Fault::SlowLink, Some(port)) => port.borrow().note("has a slow link to the store"),
             // The process adds its own line to the timeline when it stalls, stops or starts.
             (_, Some(_)) => {}
             (_, None) => self.ledger.borrow_mut().disturb(format!("fault: {fault}")),

@@ -6,6 +6,7 @@
 
 use n_and_i_core::Timing;
 
+use super::messages::SlowLink;
 use super::worker::{Leaving, Worker};
 use super::{AMBUSH, Event, World};
 use crate::clock::{from_f64, to_f64};
@@ -48,6 +49,7 @@ impl<P: Program> World<P> {
                 }
                 struck
             }
+            Fault::SlowLink => self.slow_down_links(),
             Fault::ShortStall => self.stall(0.01, 0.95),
             Fault::LongStall => self.stall(1.0, 4.0),
             Fault::Crash => {
@@ -176,6 +178,7 @@ impl<P: Program> World<P> {
         for number in 0..self.workers.len() {
             let worker = &mut self.workers[number];
             worker.unheard_until = 0;
+            worker.slow_link = SlowLink::default();
             let stalled = worker.stalled_until > now;
             worker.stalled_until = 0;
             match (worker.is_alive(), worker.visits) {
@@ -276,6 +279,26 @@ impl<P: Program> World<P> {
         // sometimes after a few of the messages that follow the hand-off.
         let soon = self.now + from_f64(to_f64(self.interval()) * 0.6 * self.random.unit().powi(6));
         self.at(soon, Event::Fault(fault, AMBUSH));
+    }
+
+    /// Slows down the link of one worker, which it returns, or of all workers.
+    fn slow_down_links(&mut self) -> Option<usize> {
+        // Log-uniform, so that about half of the links stay within the timeout of a request.
+        let round_trip = to_f64(self.interval()) * 0.1 * 30_f64.powf(self.random.unit());
+        let request = round_trip * self.random.unit();
+        let link = SlowLink {
+            until: self.now + self.span(2.0, 12.0),
+            request: from_f64(request),
+            answer: from_f64(round_trip - request),
+        };
+        self.note(|| format!("round trips take {:.6} s", round_trip / 1e9));
+        if self.random.chance(0.25) {
+            self.workers.iter_mut().for_each(|worker| worker.slow_link = link);
+            return None;
+        }
+        let struck = self.some_worker()?;
+        self.workers[struck].slow_link = link;
+        Some(struck)
     }
 
     fn stall(&mut self, least: f64, most: f64) -> Option<usize> {

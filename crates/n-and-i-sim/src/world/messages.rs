@@ -9,6 +9,15 @@ use crate::faults::Fault;
 use crate::process::Program;
 use crate::server::{Answer, Envelope, Incarnation, Request};
 
+/// The delays that [`Fault::SlowLink`] adds to a worker's messages, in nanoseconds.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct SlowLink {
+    /// When the link recovers.
+    pub(super) until: u64,
+    pub(super) request: u64,
+    pub(super) answer: u64,
+}
+
 impl<P: Program> World<P> {
     /// Sends a request for a worker, which may already have exited.
     pub(super) fn send(&mut self, number: usize, envelope: Envelope, request: Request) {
@@ -28,7 +37,7 @@ impl<P: Program> World<P> {
             }
             return;
         }
-        let time = self.now + self.delay(number);
+        let time = self.now + self.delay(number) + self.slow_link(number).request;
         if self.meets(Fault::Duplicate, number) {
             let later = time + from_f64(1.5 * to_f64(self.interval()) * self.random.unit());
             self.at(later, Event::Request(from, envelope.clone(), request.clone()));
@@ -90,7 +99,7 @@ impl<P: Program> World<P> {
             None => Failure::Unknown,
         };
         let answer = if lost { Answer::Failed(unknown) } else { answer };
-        let time = self.now + self.delay(worker);
+        let time = self.now + self.delay(worker) + self.slow_link(worker).answer;
         self.at(time, Event::Answer(from, attempt, answer));
     }
 
@@ -106,6 +115,12 @@ impl<P: Program> World<P> {
     fn registered(&mut self, server: usize, worker: usize) {
         self.record(|recorder, now| recorder.registered(worker, now));
         self.ambush(server, worker, false, false);
+    }
+
+    /// Returns the delays that a slow link adds at present, which are usually zero.
+    fn slow_link(&self, number: usize) -> SlowLink {
+        let link = self.workers[number].slow_link;
+        if self.now < link.until { link } else { SlowLink::default() }
     }
 
     fn delay(&mut self, number: usize) -> u64 {

@@ -8,6 +8,7 @@
 use n_and_i::Reason;
 use n_and_i_core::{AttemptId, Instant, Pair, Share, Timing};
 
+use super::messages::SlowLink;
 use super::{Event, World};
 use crate::claims::{Claim, Violation};
 use crate::clock::{WorkerClock, from_f64};
@@ -43,6 +44,7 @@ pub(crate) struct Worker<P> {
     drain_until: Instant,
     pub(super) stalled_until: u64,
     pub(super) unheard_until: u64,
+    pub(super) slow_link: SlowLink,
     /// The current wake-up time. Wake events for other times are stale.
     wakes: u64,
     /// Replies queued during a stall.
@@ -74,6 +76,7 @@ impl<P> Worker<P> {
             drain_until: Instant::ORIGIN,
             stalled_until: 0,
             unheard_until: 0,
+            slow_link: SlowLink::default(),
             wakes: 0,
             inbox: Vec::new(),
         }

@@ -97,6 +97,9 @@ impl Continuity {
             }
             // The registry has ignored an outdated request, which says nothing about the record.
             Answer::Stale => true,
+            // After a long outage, the worker first probes its link with a request that names no
+            // era. If the era is still the same, the next renewal tells about the record.
+            Answer::NewEra { era, is_sure: true, .. } if self.era == Some(*era) => true,
             other => {
                 self.enter_era(other);
                 false
@@ -205,6 +208,7 @@ mod tests {
         assert_eq!(after(true, &[(20, renewed(3))]), at(2));
         assert_eq!(after(true, &[(20, renewed(21))]), at(20));
         assert_eq!(after(true, &[(19, new_era(2, true)), (20, renewed(3))]), at(20));
+        assert_eq!(after(true, &[(19, new_era(1, true)), (20, renewed(3))]), at(2));
         assert_eq!(after(false, &[(20, renewed(3))]), at(20));
     }
 

@@ -420,6 +420,18 @@ impl Reporter<'_> {
         );
     }
 
+    /// Logs that requests keep taking longer than `timeout`. The worker cannot tell a slow link
+    /// from a registry that never answers.
+    pub(crate) fn slow_link(self, timeout: Duration) {
+        tracing::warn!(
+            target: TARGET,
+            group = self.0.name(),
+            interval = %PlainDuration(self.0.interval()),
+            timeout = %PlainDuration(timeout),
+            "interval is too short, or the registry is down"
+        );
+    }
+
     /// Logs that the registry has lost its record of the owners, so the workers reclaim their
     /// partitions.
     pub(crate) fn data_lost(self) {

@@ -17,7 +17,7 @@ use n_and_i_test_support::manual::{
     Driver, INTERVAL, Time, change, config, partitioned, poll_change, start, start_with,
     stop_with_hand_off,
 };
-use n_and_i_test_support::{Fault, Log};
+use n_and_i_test_support::{Fault, Log, Server};
 use tracing::subscriber::{DefaultGuard, set_default};
 
 const LEASED: Duration = Duration::from_secs(25);
@@ -147,6 +147,19 @@ fn a_registration_that_hangs_is_reported_and_so_is_the_lease_that_it_costs() {
          error=registration was given up: no answer within the interval (with pairs) or half of it (with partitions) group=virtual",
     ];
     assert_eq!(log.take_lines(), expected);
+}
+
+#[test]
+fn a_link_that_is_too_slow_for_the_interval_is_reported_once() {
+    let warning = "interval is too short, or the registry is down";
+    for (round_trip, warnings) in [(INTERVAL * 4 / 10, 0), (INTERVAL * 6 / 10, 1)] {
+        let (log, _logging) = logging();
+        let time = Time::default();
+        let registry = Server::on(time.clone()).link().with_latency(round_trip.as_secs_f64());
+        let (_peers, driver) = n_and_i::discover(registry, time.clone(), partitioned());
+        Driver::of(&time, driver).run(20 * INTERVAL);
+        assert_eq!(log.count(warning), warnings, "at a round trip of {round_trip:?}");
+    }
 }
 
 #[test]

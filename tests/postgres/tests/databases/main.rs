@@ -14,6 +14,7 @@ mod pooler;
 mod refusals;
 mod restores;
 mod routing;
+mod slow_links;
 mod tasks;
 mod upgrade;
 mod url;

@@ -23,6 +23,7 @@ mod routing;
 mod run_loop;
 mod scripts;
 mod sentinel_votes;
+mod slow_links;
 mod tasks;
 mod terms;
 mod text_arguments;

@@ -1,9 +1,22 @@
 //! Carries lease requests and view requests to the registry and back, under the same faults.
 
+use std::time::Duration;
+
 use n_and_i_core::ServerTime;
 use n_and_i_core::partitions::{Advice, Answer, Request, ViewReply, ViewRequest};
 
 use super::{Broken, Event, Faults, LENGTH, MICRO, Store, World};
+
+/// The delays that a slow link adds to a worker's messages.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Link {
+    /// The delay of each request.
+    pub request: Duration,
+    /// The delay of each answer.
+    pub answer: Duration,
+    /// Each answer takes up to this much longer, at random.
+    pub jitter: Duration,
+}
 
 #[derive(Clone)]
 pub(super) enum Message {
@@ -27,13 +40,19 @@ impl Message {
 }
 
 impl<S: Store> World<S> {
+    /// Sets the delays of a worker's messages from now on.
+    pub fn set_link(&mut self, worker: usize, link: Link) {
+        self.links.insert(worker, link);
+    }
+
     pub(super) fn send(&mut self, worker: usize, mut message: Message) {
         if let Message::Lease(request) = &mut message {
             self.requests += 1;
             self.bend_request(worker, request);
         }
+        let departure = self.now + self.links.get(&worker).map_or(0, |link| nanos(link.request));
         let Some(Faults { messages, .. }) = self.faults else {
-            return self.at(self.now + 300 * MICRO, Event::Arrive(worker, message, true));
+            return self.at(departure + 300 * MICRO, Event::Arrive(worker, message, true));
         };
         let mut delay = self.random.below(20_000 * MICRO);
         if self.random.one_in(messages) {
@@ -45,7 +64,7 @@ impl<S: Store> World<S> {
             self.at(late, Event::Arrive(worker, message.clone(), false));
         }
         if !self.random.one_in(messages) {
-            self.at(self.now + delay, Event::Arrive(worker, message, true));
+            self.at(departure + delay, Event::Arrive(worker, message, true));
         }
     }
 
@@ -74,6 +93,9 @@ impl<S: Store> World<S> {
             } else {
                 self.random.below(20_000 * MICRO)
             };
+        }
+        if let Some(link) = self.links.get(&worker) {
+            delay += nanos(link.answer) + self.random.below(nanos(link.jitter) + 1);
         }
         let reply = match message {
             Message::Lease(request) => {
@@ -115,4 +137,8 @@ impl<S: Store> World<S> {
     fn server_time(&self) -> ServerTime {
         ServerTime::from_micros(self.clock + self.now / MICRO)
     }
+}
+
+fn nanos(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap()
 }

@@ -1,10 +1,11 @@
-//! A TCP proxy that loses requests and answers, and goes silent.
+//! A TCP proxy that loses requests and answers, delays answers, and goes silent.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, Ordering};
 use std::thread;
+use std::time::Duration;
 
 /// A proxy between clients and a server, on the loopback interface.
 ///
@@ -27,6 +28,7 @@ struct State {
     /// data.
     age: AtomicU32,
     silences_new: AtomicBool,
+    answer_delay_millis: AtomicU64,
     connections: AtomicU32,
     requests: AtomicU32,
 }
@@ -80,6 +82,13 @@ impl FaultProxy {
     /// Sets whether new connections are accepted and then stay silent for ever.
     pub fn silence_new(&self, is_silent: bool) {
         self.state.silences_new.store(is_silent, Ordering::SeqCst);
+    }
+
+    /// Delays each successful answer to a registration or a lease request. All other traffic, such
+    /// as a handshake, stays quick.
+    pub fn delay_lease_answers(&self, delay: Duration) {
+        let millis = u64::try_from(delay.as_millis()).expect("a test can wait for it");
+        self.state.answer_delay_millis.store(millis, Ordering::SeqCst);
     }
 
     /// Sends new connections to another port, like a DNS name that moves.
@@ -170,6 +179,10 @@ fn forward(client: TcpStream, server: TcpStream, state: Arc<State>) {
             // request, `same` for a renewal without changes, and `era` for a new epoch of the lease
             // table.
             let counted = says(b"ok ") || says(b"same ") || says(b"era ");
+            if counted {
+                let millis = state.answer_delay_millis.load(Ordering::SeqCst);
+                thread::sleep(Duration::from_millis(millis));
+            }
             if counted && state.take_fault(&state.to_lose) { Fate::Lost } else { Fate::Passed }
         });
     });

@@ -81,6 +81,10 @@ impl Exchange {
         self.sent_at
     }
 
+    pub(super) const fn consecutive_failures(&self) -> u32 {
+        self.consecutive_failures
+    }
+
     pub(super) const fn sent_intent(&self) -> Says {
         self.sent_intent
     }

@@ -108,6 +108,13 @@ pub enum Diagnostic {
         /// The time until the next request.
         delay: Duration,
     },
+    /// Requests have timed out for about three intervals, without a quick answer in between.
+    /// Either the interval is too short for the link to the registry, or the registry is down.
+    /// Reported once, until a request is answered quickly again.
+    SlowLink {
+        /// How long a request may take: half an interval.
+        timeout: Duration,
+    },
     /// A request failed, was refused or timed out.
     Failed {
         /// The number of consecutive failures, including this one.

@@ -111,6 +111,9 @@ impl Machine {
         request.terms = Some(self.terms);
         request.elapsed = Some(self.exchange.elapsed());
         self.era.write_to(&mut request, self.holdings.token());
+        if self.is_probing() {
+            request.era = None;
+        }
         self.expiry.write_to(&mut request, self.exchange.sent_at());
         self.holdings.write_to(&mut request);
         request.overdue = self.overdue_answer(self.exchange.sent_at()).unwrap_or(0);
@@ -199,7 +202,8 @@ impl Machine {
             self.queue_request(now);
         } else {
             let silence = self.fall_silent(renewed);
-            let delay = silence.unwrap_or_else(|| self.next_request_delay(now, renewed));
+            let pause = self.fit_pause(now, self.next_request_delay(now, renewed));
+            let delay = silence.unwrap_or(pause);
             self.exchange.schedule(now.saturating_add(delay));
         }
         // A standby would wait in vain while the members' limits leave partitions unowned
@@ -222,6 +226,7 @@ impl Machine {
     fn record_renewal(&mut self, now: Instant, renewed: &Renewed) {
         let renewal = RenewalTimes { sent_at: self.exchange.sent_at(), answered_at: now };
         self.exchange.record_renewal(now);
+        self.record_link_answer(now);
         self.era.record_renewal(renewed, self.exchange.sent_revision());
         self.expiry.record_answer(now, renewed.number);
         self.lease.renew(renewal, self.era.detects_data_loss(), &self.durations);
@@ -312,7 +317,8 @@ impl Machine {
         }
     }
 
-    /// Enters the registry's era, on first contact or after data loss (rule 5).
+    /// Enters the registry's era, on first contact or after data loss (rule 5). The answer to a
+    /// probe (rule 18) comes here too, and may name the era that the worker already knows.
     pub(super) fn apply_new_era(
         &mut self,
         now: Instant,
@@ -326,6 +332,9 @@ impl Machine {
         // `next_advance`, the time at which it will forget the oldest, only while it remembers
         // any.)
         let is_repeated = !self.era.has_renewed() && self.expiry.next_advance().is_some();
+        // A probe asks for just this answer, so hearing the known era again is no sign of trouble.
+        let is_expected = self.is_probing() && self.era.id() == Some(era);
+        self.record_link_answer(now);
         if self.era.id() != Some(era) {
             if self.era.id().is_some() {
                 self.outbox.report(Diagnostic::NewEra);
@@ -341,7 +350,7 @@ impl Machine {
         self.expiry.clear_conflict();
         self.must_claim =
             self.lease.end().is_some_and(|end| now < end) && self.holdings.is_in_use();
-        if is_repeated {
+        if is_repeated && !is_expected {
             return self.fail(now, FailureKind::Transient);
         }
         self.exchange.succeed();
@@ -388,6 +397,7 @@ impl Machine {
         }
         let diagnostic = self.exchange.fail(now, failure, self.last_retry(), &self.durations);
         self.outbox.report(diagnostic);
+        self.record_link_failure(now);
     }
 
     // ---- release and shutdown ----

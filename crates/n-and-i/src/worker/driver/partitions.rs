@@ -199,6 +199,7 @@ impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
                 self.step(now, |worker| worker.handle_failure(now, number, is_persistent));
             }
         }
+        self.leases.forget_error();
         if self.io.state.is_stopped {
             // This was the worker's last answer. It has released its partitions or lost its lease,
             // so other workers may take them at once. Jobs that still run must see that their time

@@ -34,10 +34,6 @@ pub(super) struct Leases {
     pub(super) now: Instant,
     /// The error behind the failure that the core is about to report.
     error: Option<RegistrationError>,
-    /// Whether the latest answer was `NewEra`, with which the registry tells the worker which
-    /// lifetime (era) its data is in. One such answer is normal, at the start and after data loss.
-    /// A second in a row means that the data was lost again, which is logged as an error.
-    saw_new_era: bool,
     /// What the core owned when the consumer's current lease was published.
     published: Option<Assignment>,
     /// Superseded leases that are still draining, each with the core's window for it.
@@ -72,7 +68,6 @@ impl Leases {
                 return Err(is_persistent);
             }
         };
-        let is_repeated = mem::replace(&mut self.saw_new_era, false);
         match &answer {
             Answer::Renewed(renewed) => {
                 let refused = renewed
@@ -88,15 +83,12 @@ impl Leases {
                 let reason = "a newer request of this worker was answered before";
                 self.error = Some(RegistrationError::NotExecuted(reason.into()));
             }
+            // One such answer is normal. The core reports a failure only if no renewal has followed
+            // the previous one.
             Answer::NewEra { .. } => {
-                self.saw_new_era = true;
                 let reason = "the registry has lost its data again before it answered; see that it keeps them, and that all \
                               requests reach the same one";
-                self.error = if is_repeated {
-                    Some(RegistrationError::NotExecuted(reason.into()))
-                } else {
-                    None
-                };
+                self.error = Some(RegistrationError::NotExecuted(reason.into()));
             }
             _ => {}
         }
@@ -104,6 +96,12 @@ impl Leases {
             self.error = Some(RegistrationError::Unknown(error.into()));
         }
         Ok(answer)
+    }
+
+    /// Discards the error of a result that the core has not reported as a failure, so that a later
+    /// timeout is not put down to it.
+    pub(super) fn forget_error(&mut self) {
+        self.error = None;
     }
 
     /// Publishes the core's assignment as the consumer's lease, and lets the previous lease drain.
@@ -259,6 +257,7 @@ impl Leases {
                 self.own_nothing(publisher, partitions::Reason::Expired);
             }
             Diagnostic::FallsSilent { delay, .. } => publisher.reporter().falls_silent(delay),
+            Diagnostic::SlowLink { timeout } => publisher.reporter().slow_link(timeout),
             Diagnostic::Failed { attempt, delay } => {
                 let error = self.error.take().unwrap_or(RegistrationError::NoAnswer);
                 publisher.fail(Arc::new(error), attempt, delay);

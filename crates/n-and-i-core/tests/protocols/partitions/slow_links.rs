@@ -1,0 +1,124 @@
+//! Links that are slow instead of dead (rule 18).
+
+use std::time::Duration;
+
+use n_and_i_store_tests::world::{INTERVAL, Link, Random, World, seeds};
+
+const PARTITIONS: u32 = 12;
+const STEP: Duration = Duration::from_millis(100);
+
+fn group(seed: u64, detects_data_loss: bool) -> World {
+    let mut world: World = World::calm(seed, PARTITIONS);
+    world.is_sure = detects_data_loss;
+    world.drains_at_once = true;
+    (0..3).for_each(|_| world.start());
+    world.run(INTERVAL * 10);
+    world.is_settled();
+    world
+}
+
+/// Returns a steady link whose answers take this many hundredths of an interval.
+fn answers_take(percent: u32) -> Link {
+    Link { answer: INTERVAL * percent / 100, ..Link::default() }
+}
+
+/// Runs the group, and returns the share of all partitions that had an owner on average.
+fn share_served(world: &mut World, intervals: u32) -> f64 {
+    let steps = intervals * 50;
+    let mut served = 0;
+    for _ in 0..steps {
+        world.run(STEP);
+        served += world.owned().iter().sum::<u32>();
+    }
+    f64::from(served) / f64::from(steps * PARTITIONS)
+}
+
+#[track_caller]
+fn assert_all_stay_served(world: &mut World, case: &str) {
+    let share = share_served(world, 10);
+    assert!(share >= 1.0, "{case}: {share} served, {:?} at the end", world.owned());
+}
+
+#[test]
+fn a_worker_whose_answers_come_too_late_leaves_its_partitions_to_the_others() {
+    for detects_data_loss in [true, false] {
+        for percent in [51, 60, 100, 400] {
+            let mut world = group(1, detects_data_loss);
+            world.set_link(1, answers_take(percent));
+            world.run(INTERVAL * 6);
+            assert_eq!(world.owned(), [0, 6, 6], "answers take {percent} %");
+            assert_all_stay_served(&mut world, "while the link is slow");
+
+            world.set_link(1, Link::default());
+            world.run(INTERVAL * 3);
+            assert_eq!(world.owned(), [4, 4, 4], "after answers took {percent} %");
+        }
+    }
+}
+
+#[test]
+fn so_does_a_drained_worker_that_never_learns_what_it_should_release() {
+    let mut world = group(1, true);
+    world.set_link(1, answers_take(60));
+    world.run(INTERVAL * 2);
+    world.drain(1);
+    world.run(INTERVAL * 4);
+    assert_eq!(world.owned(), [0, 6, 6]);
+}
+
+#[test]
+fn a_slow_survivor_takes_over_from_crashed_workers() {
+    for (detects_data_loss, slowest) in [(true, 49), (false, 37)] {
+        for percent in (10..=slowest).step_by(3) {
+            let mut world = group(1, detects_data_loss);
+            world.set_link(1, answers_take(percent));
+            world.crash(2);
+            world.crash(3);
+            world.run(INTERVAL * 6);
+            assert_all_stay_served(&mut world, &format!("answers take {percent} %"));
+        }
+    }
+}
+
+#[test]
+fn every_partition_is_served_while_one_worker_has_a_usable_link() {
+    for seed in seeds(40) {
+        let mut random = Random(seed);
+        let mut world = group(seed, true);
+        let mut round_trips = Vec::new();
+        for worker in 1..=3 {
+            let is_usable = worker == 1 || random.one_in(3);
+            let percent = if is_usable { 10 + random.below(39) } else { 52 + random.below(350) };
+            let round_trip = INTERVAL * u32::try_from(percent).unwrap() / 100;
+            let request = round_trip * random.pick(&[0, 1, 2]) / 2;
+            let answer = round_trip.saturating_sub(request);
+            world.set_link(worker, Link { request, answer, jitter: Duration::ZERO });
+            round_trips.push(round_trip);
+        }
+        world.run(INTERVAL * 16);
+        assert_all_stay_served(&mut world, &format!("seed {seed}, {round_trips:?}"));
+    }
+}
+
+/// Returns the share that is served while some workers' round trips scatter around the timeout.
+fn share_served_around_the_timeout(slow_workers: usize, percent: u32) -> f64 {
+    let mut world = group(1, true);
+    for worker in 1..=slow_workers {
+        world.set_link(worker, Link { jitter: INTERVAL / 10, ..answers_take(percent) });
+    }
+    share_served(&mut world, 300)
+}
+
+#[test]
+fn a_link_around_the_timeout_costs_the_group_little() {
+    for percent in 41..=49 {
+        let share = share_served_around_the_timeout(1, percent);
+        assert!(share > 0.9, "{share} served at {percent} % and more");
+    }
+}
+
+#[test]
+fn a_group_whose_answers_are_all_slow_and_sometimes_late_keeps_working() {
+    let share = share_served_around_the_timeout(3, 41);
+    assert!(share > 0.9, "{share} served");
+}
