@@ -39,8 +39,8 @@ pub(super) struct Header {
     /// Whether a worker has announced that it computes the next plan, so that the others wait.
     pub(super) is_taken: bool,
     /// Whether the next plan should come soon even if nothing changes. The planner is then waiting
-    /// for a new member to publish its settings, or for a timer of the rules that move failing
-    /// work.
+    /// for a member to publish its settings or acknowledge its part, or for a timer of the rules
+    /// that move failing work.
     pub(super) is_provisional: bool,
     /// How many partitions the plan leaves unowned, because every member is at its limit of
     /// partitions.

@@ -184,7 +184,13 @@ impl Placer {
         }
         let is_failing = self.author.failing().iter().any(Failing::is_acute);
         let was_planned = self.follower.mode == Some(Mode::Planned);
+        let asked_for_nothing = self.planned().is_some_and(PartitionSet::is_empty);
         let turn = self.follower.handle_renewal(now, renewed, is_failing);
+        // A worker that resumes can return to a part that it has already read. A note from the time
+        // of the drain lists no partitions, so planners would think that it ignores the part.
+        if asked_for_nothing && self.planned().is_some_and(|planned| !planned.is_empty()) {
+            self.author.schedule(Urgency::Quiet);
+        }
         // The worker has started or stopped following the plan, and its note must say so. A damaged
         // note can be the cause, because a member without a weight in its note makes the group
         // share by count. Publishing then also repairs the note. A `Loud` note changes the view's

@@ -94,6 +94,8 @@ pub(super) struct Plan {
     /// Since when each of these members has lacked a note with a weight. A member announces that it
     /// follows plans by publishing a weight. If one takes too long, the group shares by count.
     pub(super) unannounced: BTreeMap<WorkerId, u64>,
+    /// Since when each of these members has seemed to ignore a part that it should long have read.
+    pub(super) suspects: BTreeMap<WorkerId, u64>,
     /// When the group began to share by count because a member did not ask for the partitions that
     /// the plan assigns to it. Planning resumes some time after that.
     pub(super) suspended_at: Option<u64>,
@@ -122,6 +124,7 @@ impl Plan {
             unit: Unit::decode(text),
             loads: fields::get_loads(text),
             unannounced: list(text, "unannounced", |[id, at]| worker(id).zip(at.parse().ok())),
+            suspects: list(text, "suspects", |[id, at]| worker(id).zip(at.parse().ok())),
             suspended_at: get(text, "suspended").and_then(|at| at.parse().ok()),
             incidents: Incidents::decode(text),
             baselines: Baselines::decode(text),
@@ -139,6 +142,7 @@ impl Plan {
         self.unit.encode(&mut text);
         fields::put_loads(&mut text, &self.loads);
         put(&mut text, "unannounced", self.unannounced.iter().map(|(id, at)| format!("{id}:{at}")));
+        put(&mut text, "suspects", self.suspects.iter().map(|(id, at)| format!("{id}:{at}")));
         put(&mut text, "suspended", self.suspended_at);
         self.incidents.encode(&mut text);
         self.baselines.encode(&mut text);

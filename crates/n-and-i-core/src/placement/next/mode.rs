@@ -7,12 +7,15 @@
 //! announces that it follows plans by publishing a weight in its *note*, the text that it stores
 //! about itself.
 
+use alloc::collections::BTreeMap;
+
 use crate::partitions::PartitionSet;
 use crate::placement::census::{Census, DecodedWorker};
 use crate::placement::diagnostic::ByCount;
 use crate::placement::header::Mode;
 use crate::placement::periods::{Periods, elapsed};
 use crate::placement::plan::Plan;
+use crate::worker_id::WorkerId;
 
 /// How many intervals a member has to acknowledge a new part, by owning its partitions or by
 /// listing them in its note.
@@ -23,12 +26,13 @@ const SUSPENDED_PERIODS: u32 = 10;
 
 /// Returns the group's mode, or `None` to postpone the decision until more notes have arrived.
 ///
-/// Also updates two timers in `plan`: since when each member has lacked a weight (`unannounced`),
-/// and since when planning is suspended because a member ignored its part (`suspended_at`).
+/// Also updates the timers in `plan`: since when each member has lacked a weight (`unannounced`) or
+/// ignored its part (`suspects`), and since when planning is suspended for that (`suspended_at`).
 pub(super) fn decide(census: &Census<'_>, plan: &mut Plan) -> Option<Mode> {
     let now = census.view.at.as_micros();
     let periods = Periods::new(census.view.terms);
     plan.unannounced.clear();
+    plan.suspects.clear();
     plan.suspended_at.take_if(|since| elapsed(*since, now) >= SUSPENDED_PERIODS * periods.report);
     if census.is_too_large() {
         return Some(Mode::ByCount(ByCount::TooLarge));
@@ -57,13 +61,14 @@ pub(super) fn decide(census: &Census<'_>, plan: &mut Plan) -> Option<Mode> {
         }
         plan.unannounced.insert(view.id, since);
     }
-    // The stamp of a part is also the time of its write, in microseconds.
-    let is_stuck = |member: &DecodedWorker<'_>| {
-        ignores_part(member)
-            && now.saturating_sub(member.view.part.stamp)
-                > INTERVALS_TO_FOLLOW * census.view.terms.interval_micros()
-    };
-    if census.mode == Some(Mode::Planned) && census.members.iter().any(is_stuck) {
+    if census.mode == Some(Mode::Planned) {
+        plan.suspects = suspects(census);
+    }
+    // One view proves nothing, because a part can be older than its member's duty to follow it. A
+    // worker that resumes after a short drain keeps its old part, but owns nothing yet, and its note
+    // may date from the drain. So a suspect gets another interval to catch up.
+    if plan.suspects.values().any(|since| elapsed(*since, now) >= periods.interval) {
+        plan.suspects.clear();
         plan.suspended_at = Some(now);
     }
     if plan.suspended_at.is_some() {
@@ -74,6 +79,22 @@ pub(super) fn decide(census: &Census<'_>, plan: &mut Plan) -> Option<Mode> {
         return None;
     }
     Some(Mode::Planned)
+}
+
+/// Returns the members that ignore a part which is no longer new, each with the time at which a
+/// planner first saw that.
+fn suspects(census: &Census<'_>) -> BTreeMap<WorkerId, u64> {
+    let now = census.view.at.as_micros();
+    let time_to_follow = INTERVALS_TO_FOLLOW * census.view.terms.interval_micros();
+    let mut suspects = BTreeMap::new();
+    for member in &census.members {
+        // The stamp of a part is also the time of its write, in microseconds.
+        if ignores_part(member) && now.saturating_sub(member.view.part.stamp) > time_to_follow {
+            let id = member.view.id;
+            suspects.insert(id, census.plan.suspects.get(&id).copied().unwrap_or(now));
+        }
+    }
+    suspects
 }
 
 /// Returns whether a worker renews its lease, but neither owns its part nor has acknowledged it by

@@ -80,6 +80,10 @@ fn workers_share_by_count_while_view_requests_fail_for_some_or_all() {
     }
 }
 
+const fn is_by_count(diagnostic: &Diagnostic) -> bool {
+    matches!(diagnostic, Diagnostic::SharesByCount(_))
+}
+
 fn all_have_notes(group: &mut Group) -> bool {
     let ViewReply::View(view) = group.ask(&ViewRequest::Read) else { return false };
     view.workers.iter().all(|worker| worker.note.is_some())
@@ -122,9 +126,37 @@ fn random_events_neither_end_the_plan_nor_leave_a_partition_unowned() {
                 group.counts().iter().sum::<u32>() as usize == group.loads.len()
             });
             assert!(is_owned, "{:?}", group.counts());
-            let is_by_count =
-                |diagnostic: &&Diagnostic| matches!(diagnostic, Diagnostic::SharesByCount(_));
-            assert_eq!(group.tally.diagnostics.iter().find(is_by_count), None);
+            assert_eq!(group.tally.diagnostics.iter().find(|event| is_by_count(event)), None);
+        }
+    }
+}
+
+/// The departure leaves a vacancy, for which the plan may keep the drained worker's old part. A load
+/// report during the drain then replaces the note that acknowledged that part.
+#[test]
+fn a_short_drain_beside_a_departure_does_not_end_the_plan() {
+    // The first load reports are due about three seconds after this.
+    let settled = [3, 4, 5].map(|workers| {
+        let loads = (0..24).map(|partition| f64::from(1 + partition % 5)).collect();
+        Group::new(loads).settle_seconds(&vec![1; workers], 57.0)
+    });
+    for seed in seeds(160) {
+        let random = &mut Random(seed);
+        let mut group = settled[random.pick(&[0, 1, 2])].clone();
+        group.run_seconds(random.pick(&[0.02, 0.5, 1.0, 1.5, 2.0]));
+        group.stop();
+        group.run_seconds(random.pick(&[0.2, 0.4, 0.8, 1.6]));
+        group.workers.last_mut().unwrap().machine.handle_drain(group.now);
+        group.run_seconds(random.pick(&[0.3, 0.9, 1.6, 2.2, 3.0]));
+        group.workers.last_mut().unwrap().machine.handle_resume(group.now);
+        group.run_seconds(15.0);
+
+        assert_eq!(group.tally.diagnostics.iter().find(|event| is_by_count(event)), None);
+        group.assert_all_owned();
+        for worker in group.view().workers {
+            let note = worker.note.unwrap();
+            let acknowledgement = format!("planned={}&", worker.partitions);
+            assert!(note.text().contains(&acknowledgement), "{acknowledgement} in {note:?}");
         }
     }
 }
