@@ -58,6 +58,7 @@ list_tests! {
         a_shorter_interval_does_not_expire_a_live_table,
         a_clock_step_does_not_admit_other_terms,
         a_reported_token_survives_expiry,
+        the_first_renewal_notices_a_restart,
         a_rollback_does_not_prove_silence,
         a_rollback_does_not_prove_that_all_workers_left,
         a_skipped_standby_joins_a_group_without_members,

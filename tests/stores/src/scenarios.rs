@@ -116,6 +116,28 @@ pub fn a_reported_token_survives_expiry<S: Store>() {
     }
 }
 
+pub fn the_first_renewal_notices_a_restart<S: Store>() {
+    // The short outage leaves the renewal on the fast path. The long one starts a grace period.
+    for outage_millis in [400, 4_000] {
+        let (mut scene, mut owner) = Scene::<S>::with_owner(seconds(5));
+        scene.renew(&mut owner);
+        scene.millis += outage_millis;
+        scene.server += 1;
+        let before = owner.request.era;
+        scene.ask(&mut owner);
+        assert_ne!(owner.request.era, before, "after {outage_millis} ms");
+
+        let request = &mut owner.request;
+        (request.revision, request.over) = (0, 0);
+        (request.says, request.had) = (Says::Claims, PartitionSet::all(PARTITIONS));
+        assert!(!scene.renew(&mut owner).is_filling);
+        // The next change needs no watermark, so it waits for no lease.
+        scene.leave(&mut owner);
+        let granted = scene.renew(&mut worker(2, seconds(5), Says::Stays)).has.unwrap();
+        assert_eq!(granted.partitions.len(), PARTITIONS);
+    }
+}
+
 pub fn a_rollback_does_not_prove_silence<S: Store>() {
     let (mut scene, mut owner) = Scene::<S>::with_owner(seconds(5));
     let mut newcomer = worker(2, seconds(2), Says::Stays);

@@ -170,10 +170,10 @@ impl Table {
             self.assign_target(&mut caller);
             self.grant(&mut caller, request, times.clock);
         }
-        // The reply is about to report a changed assignment. If the server has failed over, a lost
-        // write may have granted the same partitions to another worker. A plain renewal confers
-        // nothing new, so it skips the check (rule 5).
-        if caller.revision != request.revision && self.may_have_lost_writes(server) {
+        // If the server has failed over, a lost write may have granted the caller's new partitions
+        // to another worker. A plain renewal confers nothing new, but checks too. Otherwise the
+        // group's next change would start the new era, and wait a whole lease for it (rule 5).
+        if self.may_have_lost_writes(server) {
             return None;
         }
         let reply = self.build_reply(&caller, request);

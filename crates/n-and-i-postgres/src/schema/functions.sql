@@ -766,8 +766,9 @@ BEGIN
         CALL n_and_i.assign_target_1(g, w);
         CALL n_and_i.grant_1(g, w, r);
     END IF;
-    -- A lost write may have granted the same partitions to another worker.
-    IF w.revision <> r.revision AND n_and_i.may_have_lost_writes_1(g) THEN RETURN; END IF;
+    -- A lost write may have granted the same partitions to another worker. A plain renewal checks too, so that the recovery
+    -- does not delay the group's next change.
+    IF n_and_i.may_have_lost_writes_1(g) THEN RETURN; END IF;
     reply := n_and_i.build_reply_1(g, w, r);
     g := n_and_i.save_caller_1(g, w, r, own_rows = 0);
 END
@@ -810,7 +811,7 @@ $$;
 CREATE OR REPLACE FUNCTION n_and_i.lease_1(r n_and_i.request_1) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
     -- The revision of this file. Workers read this line from the catalog, and replace older functions.
-    schema_revision CONSTANT int := 6;
+    schema_revision CONSTANT int := 7;
 BEGIN
     RETURN n_and_i.serve_lease_1(r::text, NULL, false, 0);
 END
@@ -845,7 +846,7 @@ BEGIN
     SET generation = now / 1000000, answers = mine.answers + 1, asked_before = mine.asked,
         asked = date_part('epoch', clock_timestamp()) * 1000000
     WHERE mine.name = in_group AND mine.generation >= (now - half) / 1000000 AND mine.era = in_era
-        AND mine.calm IS NOT NULL AND mine.oldest > over
+        AND mine.calm IS NOT NULL AND mine.oldest > over AND mine.server = n_and_i.server_1()
         AND date_part('epoch', clock_timestamp()) * 1000000 - mine.asked BETWEEN 0 AND half
     RETURNING mine.answers, mine.asked, mine.calm, mine.members, mine.oldest, mine.token, note_stamp, plan_stamp, plan_header
     INTO g;
@@ -887,7 +888,7 @@ BEGIN
 END
 $$;
 
--- Clears the server of a group's row that no request inserted, so that the next grant starts a new era. After a DELETE
+-- Clears the server of a group's row that no request inserted, so that the next request starts a new era. After a DELETE
 -- of the live rows, nothing else distinguishes a recent dump from them.
 CREATE OR REPLACE FUNCTION n_and_i.mark_restored_1() RETURNS trigger LANGUAGE plpgsql AS $$
 DECLARE

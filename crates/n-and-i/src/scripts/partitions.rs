@@ -26,7 +26,7 @@ pub(super) const LEASE: Script = Script {
         include_str!("partitions/expiry.lua"),
         include_str!("partitions/main.lua")
     ),
-    sha1: "390cf5ba6d295278afe9585c4f51e8bcde3c9b7e",
+    sha1: "ddc52b86c45658c56db045927f348bf77da3599d",
 };
 
 impl Call {

@@ -29,7 +29,7 @@ pub(super) const VIEW: Script = Script {
         include_str!("view/read.lua"),
         include_str!("view/main.lua")
     ),
-    sha1: "bd07a5072938311214c2cc675d99f2a7fa4624dc",
+    sha1: "94c99824fd33095f41ade94cb9e8b31b3f9d6755",
 };
 
 /// Builds the calls for one [`ViewRequest`] and parses their replies, without I/O. A script blocks

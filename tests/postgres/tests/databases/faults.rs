@@ -130,17 +130,19 @@ async fn the_server_is_killed() {
 async fn the_server_restarts_in_order() {
     no_worker_pauses(async |interval| {
         let mut service = Service::start(3, interval).await;
-        service.server.stop();
-        service.server.restart();
-        service.recovers().await;
-        service.went_on()?;
-        // The rows are still there, but the server cannot rule out data loss. So the next change of
-        // membership begins a new era (epoch).
         let era = "SELECT era FROM n_and_i.groups_1";
         let before = ask(&service.pool, era).await;
-        service.join().await;
+        service.server.stop();
+        service.server.restart();
+        // The rows are still there, but the server cannot rule out data loss. Renewals alone start
+        // the new era, so that the next change does not wait for it.
+        service.comes_true(&format!("SELECT (({era}) <> '{before}')::text")).await;
+        service.recovers().await;
+        service.went_on()?;
+        let recovered = ask(&service.pool, era).await;
+        service.group.leave(0).await;
         service.group.settled().await;
-        assert_ne!(ask(&service.pool, era).await, before);
+        assert_eq!(ask(&service.pool, era).await, recovered);
         service.went_on()
     })
     .await;

@@ -185,6 +185,28 @@ async fn a_permission_that_is_missing_is_said_and_leaves_nothing() {
     }
 }
 
+/// Renewals ask INFO for the server's identity, but only a changed assignment depends on it.
+#[tokio::test]
+async fn an_owner_keeps_renewing_after_it_loses_the_permission_for_info() {
+    let server = RedisServer::start();
+    let registry = grant(&server, "info", &PARTITIONS);
+    let group = group("info", Duration::from_secs(60), Some(12));
+    let mut request = partitions::Request::new(WorkerId::from_u128(1), Says::Stays);
+    let answer = registry.lease(&group, request.clone()).await.unwrap();
+    let partitions::Answer::NewEra { era, .. } = answer else { panic!("{answer:?}") };
+    request.era = Some(era);
+    // The first request is the grant. Then a higher watermark takes the slow path, and the same
+    // watermark again takes the fast path.
+    for watermark in [1, 2, 2] {
+        request.number += 1;
+        request.over = watermark;
+        let answer = registry.lease(&group, request.clone()).await.unwrap();
+        let partitions::Answer::Renewed(renewed) = answer else { panic!("{answer:?}") };
+        request.revision = renewed.revision;
+        server.command::<String>(&["ACL", "SETUSER", "worker", "-info"]);
+    }
+}
+
 #[tokio::test]
 async fn a_server_short_of_memory_refuses_the_first_registration_too() {
     let server = RedisServer::start_with(&["--maxmemory-policy", "noeviction"]);

@@ -87,10 +87,10 @@ impl Leases {
         let seconds = self.seconds(EVICTION_TENTHS);
         Some(Finding::new(
             format!(
-                "the server has lost the group's data: {partitions} that no worker has reclaimed \
-                 will be free within {seconds} s"
+                "the server has restarted, failed over or lost the group's data: {partitions} that \
+                 no worker has reclaimed will be free within {seconds} s"
             ),
-            "the group recovers by itself. Look for a restart or a failover of the server",
+            "the group recovers by itself. Look for workers that have crashed or not reconnected",
         ))
     }
 

@@ -77,6 +77,7 @@ impl Leases {
         // see one.
         let one_renewal = self.micros() / 3;
         let are_all_silent = view.is_overdue(Phase::Member, view.last_request);
+        let era_age = self.now().saturating_sub(view.era.at.as_micros());
         let mut symptoms = Vec::new();
 
         let grace = if is_silence_exact || are_all_silent { 0 } else { one_renewal };
@@ -90,18 +91,21 @@ impl Leases {
             symptoms.push((Symptom::NobodyLeft, grace));
         }
         if !view.unknown.is_empty() && !self.is_starting() {
+            // Live workers keep working, and reclaim their partitions with their next renewal. So
+            // an era must be older than that before its unclaimed partitions are a stall.
+            //
             // Redis is read in pages, so one snapshot can mix the times before and after the first
             // grant of a new group, which looks like data loss. A grace period of 1 microsecond
             // demands a second snapshot, which settles that.
-            symptoms.push((Symptom::DataLoss, 1));
+            let grace = if era_age > one_renewal { 1 } else { one_renewal };
+            symptoms.push((Symptom::DataLoss, grace));
         }
 
         let grace = UNOWNED_INTERVALS * self.micros();
         symptoms.extend(view.free.iter().map(|partition| (Symptom::Unowned(partition), grace)));
         // An unknown partition has had no owner since the table's era began. If that is longer ago
         // than the grace period, one snapshot confirms the symptom.
-        let grace =
-            if self.now().saturating_sub(view.era.at.as_micros()) > grace { 0 } else { grace };
+        let grace = if era_age > grace { 0 } else { grace };
         symptoms.extend(view.unknown.iter().map(|partition| (Symptom::Unowned(partition), grace)));
         symptoms
     }

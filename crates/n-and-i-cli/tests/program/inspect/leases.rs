@@ -82,10 +82,23 @@ fn each_worker_has_what_the_table_says() {
         second.ask(Says::Claims, "");
         let lost = without(&[0, 1], "perhaps-leased");
         assert_eq!(seen(&store), json!(["changing", [["second", [2, 3]]], [], lost]));
-        let problem =
-            "lost the group's data: 2 partitions that no worker has reclaimed will be free";
-        has_problems(&report(&store.url(), &[]), &[problem]);
+        // The first worker may still be working, and reclaim its partitions when it renews.
+        has_problems(&report(&store.url(), &[]), &[]);
         second.ask(Says::Leaves, "2-3");
+    }
+}
+
+#[test]
+fn partitions_that_the_next_renewals_do_not_reclaim_are_a_finding() {
+    for store in Store::both() {
+        let mut survivor = Worker::at_interval(Duration::from_secs(9), &store, "survivor", 4);
+        store.lose_data();
+        survivor.ask(Says::Stays, "");
+        survivor.request.had = "2-3".parse().unwrap();
+        survivor.ask(Says::Claims, "");
+        let problem =
+            "restarted, failed over or lost the group's data: 2 partitions that no worker";
+        has_problems(&report(&store.url(), &[]), &[problem]);
     }
 }
 

@@ -12,17 +12,6 @@
 -- How many refused workers the table lists, so that they cannot make it grow without bound.
 local MAX_REFUSED = 50
 
--- Returns the replication id, which changes in a restart or a failover. Returns `NO_SERVER_ID` if
--- the server has none, and an error reply if the ACL forbids INFO.
-local function server_id()
-  local info = try('INFO', 'replication')
-  if info.err then
-    return (string.find(info.err, 'ermission') or string.find(info.err, "can't run")) and info or NO_SERVER_ID
-  end
-  local id = match(info, 'master_replid:(%x+)')
-  return id and string.find(id, '[^0]') and id or NO_SERVER_ID
-end
-
 -- Returns an empty table in which any partition may still be leased from an earlier era.
 local function new_table(terms, server, token)
   local partition_count = layout.partition_count(terms)
@@ -86,8 +75,7 @@ local function is_rolled_back(record)
     and (request.revision > record.revision or state.server == NO_SERVER_ID and request.latest_answer > record.answer)
 end
 
--- Whether another server than the era's first now answers, as after a restart or a failover. Also
--- true if the ACL forbids the check. `start_era` then reports the error.
+-- Whether the server has changed, or the ACL forbids the check. `start_era` then reports the error.
 local function may_have_lost_writes()
   return state.server ~= NO_SERVER_ID and server_id() ~= state.server
 end

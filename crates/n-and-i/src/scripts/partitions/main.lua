@@ -78,10 +78,14 @@ local function serve()
     assign_target(caller)
     grant(caller)
   end
-  -- The reply is about to report a changed assignment. If the server has failed over, a lost write
-  -- may have granted the same partitions to another worker. A plain renewal confers nothing new, so
-  -- it skips the check.
-  if caller.revision ~= request.revision and may_have_lost_writes() then
+  -- If the server has failed over, a lost write may have granted the caller's new partitions to
+  -- another worker. A plain renewal confers nothing new, but checks too. Otherwise the group's next
+  -- change would start the new era, and wait a whole lease for it.
+  if caller.revision == request.revision then
+    if has_server_changed(state.server) then
+      return nil
+    end
+  elseif may_have_lost_writes() then
     return nil
   end
   local reply = build_reply(caller)

@@ -15,6 +15,27 @@ local function is_pending(time_left, interval)
   return time_left > 0 and time_left <= interval / 2
 end
 
+-- Returns the replication id, which changes in a restart or a failover. Returns `NO_SERVER_ID` if
+-- the server has none, and an error reply if the ACL forbids INFO.
+local function server_id()
+  local info = try('INFO', 'replication')
+  if info.err then
+    return (string.find(info.err, 'ermission') or string.find(info.err, "can't run")) and info or NO_SERVER_ID
+  end
+  local id = match(info, 'master_replid:(%x+)')
+  return id and string.find(id, '[^0]') and id or NO_SERVER_ID
+end
+
+-- Whether another server than `era_server` now answers, as after a restart or a failover. False if
+-- the ACL forbids the check, which must not stop work that needs no new grant.
+local function has_server_changed(era_server)
+  if era_server == NO_SERVER_ID then
+    return false
+  end
+  local server = server_id()
+  return server ~= era_server and type(server) == 'string'
+end
+
 local caller_field = 'w' .. request.worker
 local first_read = try('HMGET', key, 'table', caller_field, 'more', 'stamp', 'v' .. request.worker, 'plan')
 local stored_header, stored_caller, stored_more, stored_stamp, stored_receipt, stored_plan = unpack(first_read)
@@ -55,7 +76,8 @@ if request.is_plain and (request.intent == 'stays' or request.intent == 'keeps')
   -- half an interval without any request suggests an outage, after which evictions must pause.
   local needs_sweep, needs_grace_period = request.watermark >= oldest_answer, idle < 0 or idle > interval / 2
 
-  if is_current and is_stable and not (needs_sweep or needs_grace_period) then
+  local is_routine = is_current and is_stable and not (needs_sweep or needs_grace_period)
+  if is_routine and not has_server_changed(match(stored_more, MORE_SERVER)) then
     -- The key lives for several intervals, so extending it once per interval is enough. That saves
     -- the other renewals a command.
     local is_first_of_interval = now % interval < idle
