@@ -26,8 +26,7 @@ const SUSPENDED_PERIODS: u32 = 10;
 
 /// Returns the group's mode, or `None` to postpone the decision until more notes have arrived.
 ///
-/// Also updates the timers in `plan`: since when each member has lacked a weight (`unannounced`) or
-/// ignored its part (`suspects`), and since when planning is suspended for that (`suspended_at`).
+/// Also updates the timers `unannounced`, `suspects` and `suspended_at` in `plan`.
 pub(super) fn decide(census: &Census<'_>, plan: &mut Plan) -> Option<Mode> {
     let now = census.view.at.as_micros();
     let periods = Periods::new(census.view.terms);
