@@ -11,6 +11,7 @@ mod guard;
 mod machine;
 mod notes;
 mod outages;
+mod overload;
 mod placement;
 mod planner;
 mod slow_links;

@@ -227,6 +227,7 @@ impl Machine {
         let renewal = RenewalTimes { sent_at: self.exchange.sent_at(), answered_at: now };
         self.exchange.record_renewal(now);
         self.record_link_answer(now);
+        self.record_traffic(renewed.number);
         self.era.record_renewal(renewed, self.exchange.sent_revision());
         self.expiry.record_answer(now, renewed.number);
         self.lease.renew(renewal, self.era.detects_data_loss(), &self.durations);

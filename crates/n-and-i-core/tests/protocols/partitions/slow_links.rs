@@ -122,3 +122,26 @@ fn a_group_whose_answers_are_all_slow_and_sometimes_late_keeps_working() {
     let share = share_served_around_the_timeout(3, 41);
     assert!(share > 0.9, "{share} served");
 }
+
+#[test]
+fn a_rare_quick_answer_does_not_win_a_worker_its_partitions_back() {
+    for (percent, jitter) in [(0, 150), (0, 400), (20, 100)] {
+        let mut world = group(1, true);
+        world.set_link(1, Link { jitter: INTERVAL * jitter / 100, ..answers_take(percent) });
+        let share = share_served(&mut world, 300);
+        assert!(share > 0.95, "{share} served at {percent} % and up to {jitter} % more");
+    }
+}
+
+#[test]
+fn a_slow_survivor_takes_over_from_many_workers_that_probe() {
+    for percent in [30, 48] {
+        let mut world = group(1, true);
+        (0..9).for_each(|_| world.start());
+        world.run(INTERVAL * 10);
+        world.set_link(1, answers_take(percent));
+        (2..=12).for_each(|worker| world.set_link(worker, answers_take(60)));
+        world.run(INTERVAL * 18);
+        assert_all_stay_served(&mut world, &format!("answers take {percent} %"));
+    }
+}

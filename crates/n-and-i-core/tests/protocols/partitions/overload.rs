@@ -1,0 +1,78 @@
+//! A registry that is slow because it serves one request at a time, and has too many (rule 18).
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use n_and_i_core::partitions::{Answer, Machine, Output, Request, Table};
+use n_and_i_core::{Instant, ServerTime, WorkerId};
+use n_and_i_store_tests::world::{INTERVAL, Random, terms};
+
+const WORKERS: u32 = 20;
+const PARTITIONS: u32 = 60;
+const TICK: Duration = Duration::from_millis(10);
+
+struct Group {
+    now: Instant,
+    machines: Vec<Machine>,
+    table: Option<Table>,
+    /// The waiting requests, each with the index of its worker.
+    queue: VecDeque<(usize, Request)>,
+}
+
+impl Group {
+    fn new() -> Self {
+        let (now, mut random) = (Instant::ORIGIN, Random(1));
+        let start = |_| {
+            let id = WorkerId::from_u128(random.any().into());
+            Machine::new(id, terms(PARTITIONS), now, Duration::ZERO, INTERVAL)
+        };
+        Self { now, machines: (0..WORKERS).map(start).collect(), table: None, queue: [].into() }
+    }
+
+    fn tick(&mut self) {
+        self.now = self.now.saturating_add(TICK);
+        for (index, machine) in self.machines.iter_mut().enumerate() {
+            machine.handle_timeout(self.now);
+            machine.handle_finished(self.now);
+            while let Some(output) = machine.poll_output() {
+                if let Output::Ask(request) = output {
+                    self.queue.push_back((index, request));
+                }
+            }
+        }
+        // A cancelled request costs the registry nothing.
+        self.queue.retain(|(index, asked)| self.machines[*index].in_flight() == Some(asked.number));
+    }
+
+    fn answer(&mut self, request: &Request) -> Answer {
+        let at = ServerTime::from_micros(1_800_000_000_000_000 + self.now.as_nanos() / 1_000);
+        Table::answer_by_server_clock(&mut self.table, terms(PARTITIONS), request, at, Some(1))
+    }
+
+    /// Serves the next request, if there is one, and takes this many ticks for it.
+    fn serve(&mut self, ticks: u32) {
+        let next = self.queue.pop_front();
+        (0..ticks).for_each(|_| self.tick());
+        if let Some((index, request)) = next {
+            let answer = self.answer(&request);
+            self.machines[index].handle_answer(self.now, request.number, answer);
+        }
+    }
+
+    fn owned(&self) -> u32 {
+        self.machines.iter().filter_map(Machine::lease).map(|lease| lease.partitions.len()).sum()
+    }
+}
+
+#[test]
+fn workers_do_not_overwhelm_a_registry_that_can_just_keep_up() {
+    // One request of each worker takes 52 or 60 % of an interval, which is more than the timeout.
+    for ticks in [13, 15] {
+        let mut group = Group::new();
+        (0..5_000).for_each(|_| group.serve(1));
+        for request in 0..600 {
+            group.serve(ticks);
+            assert_eq!(group.owned(), PARTITIONS, "{ticks} ticks each, request {request}");
+        }
+    }
+}
