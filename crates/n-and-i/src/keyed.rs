@@ -9,6 +9,7 @@
 //! - `jobs` runs in the *partition's task*, the work of `run_each` that calls `serve`. It alone
 //!   calls the storage.
 
+pub mod batcher;
 mod entry;
 mod error;
 mod jobs;

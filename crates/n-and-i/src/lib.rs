@@ -68,6 +68,8 @@ mod telemetry;
 mod worker;
 
 pub use config::{Config, ConfigError, Group, Key, Pairs, Partitions, Terms};
+#[doc(hidden)]
+pub use keyed::batcher;
 pub use keyed::{KeyedState, Save, SaveError, StateError, Storage, Watch};
 pub use legacy::partitions_of;
 pub use n_and_i_core::partitions;

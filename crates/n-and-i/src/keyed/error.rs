@@ -40,6 +40,10 @@ pub enum StateError {
     /// be stored, now or later. Retry only an idempotent update.
     #[error("the change may have been stored: {0}")]
     MaybeStored(Arc<dyn Error + Send + Sync>),
+    /// So many loads and saves were waiting that this one could not start in time. The storage has
+    /// not seen it. Retry after a pause.
+    #[error("nothing was stored: the storage is too busy to start the call in time")]
+    Overloaded,
     /// The group has no partitions.
     #[error("the group shares by pairs, must share by partitions: use `Config::with_partitions`")]
     Pairs,

@@ -1,6 +1,7 @@
 //! What [`KeyedState`](super::KeyedState) asks of a database.
 
 use std::fmt;
+use std::future::ready;
 use std::hash::Hash;
 
 use crate::registry::BoxError;
@@ -32,6 +33,20 @@ pub trait Storage: Send + Sync + 'static {
         &self,
         key: &Self::Key,
     ) -> impl Future<Output = Result<(Self::Value, Self::Version), BoxError>> + Send;
+
+    /// Loads several keys in one query, and returns them in any order. Implement it so that a worker
+    /// whose keys are all cold, as after a deployment, warms up quickly.
+    ///
+    /// The loads that wait at one time share a call. Each key that the result lacks is then loaded
+    /// with [`load`](Self::load), and so are all keys if the call fails. By default, that is every
+    /// key.
+    fn load_many(
+        &self,
+        _keys: &[Self::Key],
+    ) -> impl Future<Output = Result<Vec<(Self::Key, Self::Value, Self::Version)>, BoxError>> + Send
+    {
+        ready(Ok(Vec::new()))
+    }
 
     /// Stores `save.value` only if the stored version is still `save.from`. Returns the new
     /// version.

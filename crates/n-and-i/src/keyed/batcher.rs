@@ -1,0 +1,155 @@
+//! Lets calls that have to wait share one query.
+//!
+//! Nothing is spawned. Every call in a batch polls the batch's future, so it runs for as long as one
+//! of them waits, and is cancelled with the last.
+
+use std::fmt;
+use std::mem;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use async_lock::Semaphore;
+use futures_channel::oneshot;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Either, Shared, WeakShared, select};
+
+/// A request in a batch, with the channel for its response.
+pub type Pending<Request, Response> = (Request, oneshot::Sender<Response>);
+
+/// The requests of a batch, or `None` once it has started.
+type Requests<Request, Response> = Arc<Mutex<Option<Vec<Pending<Request, Response>>>>>;
+type Run = BoxFuture<'static, ()>;
+
+/// Runs a bounded number of batches at a time. A request starts at once if there is room. Otherwise
+/// it joins the others that wait, so batching adds no delay of its own.
+pub struct Batcher<Request, Response> {
+    turns: Arc<Semaphore>,
+    max_size: usize,
+    /// The newest batch, which further requests join until it starts or is full.
+    newest: Mutex<Option<Batch<Request, Response>>>,
+}
+
+struct Batch<Request, Response> {
+    requests: Requests<Request, Response>,
+    run: WeakShared<Run>,
+}
+
+impl<Request: Send + 'static, Response: Send + 'static> Batcher<Request, Response> {
+    /// Creates a batcher that runs up to `concurrency` batches of up to `max_size` requests.
+    pub fn new(concurrency: usize, max_size: usize) -> Self {
+        Self { turns: Arc::new(Semaphore::new(concurrency)), max_size, newest: Mutex::new(None) }
+    }
+
+    /// Adds a request to a batch, and returns its response, or `None` if the batch has sent none.
+    ///
+    /// If the request opens a batch, `run` is called with it when its turn has come. Cancelled
+    /// requests are left out. `run` may send each response as soon as it has it.
+    pub async fn call<F>(
+        &self,
+        request: Request,
+        run: impl FnOnce(Vec<Pending<Request, Response>>) -> F + Send + 'static,
+    ) -> Option<Response>
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let (sender, response) = oneshot::channel();
+        let batch = self.join((request, sender), run);
+        match select(batch, response).await {
+            Either::Left(((), response)) => response.await.ok(),
+            Either::Right((response, _)) => response.ok(),
+        }
+    }
+
+    /// Adds a request to the newest batch, or opens another. Returns that batch's future.
+    fn join<F>(
+        &self,
+        pending: Pending<Request, Response>,
+        run: impl FnOnce(Vec<Pending<Request, Response>>) -> F + Send + 'static,
+    ) -> Shared<Run>
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let mut newest = lock(&self.newest);
+        if let Some(batch) = &*newest
+            && let Some(requests) = &mut *lock(&batch.requests)
+            && requests.len() < self.max_size
+            && let Some(run) = batch.run.upgrade()
+        {
+            requests.push(pending);
+            return run;
+        }
+        let requests = Arc::new(Mutex::new(Some(vec![pending])));
+        let run = run_in_turn(Arc::clone(&self.turns), Arc::clone(&requests), run).boxed().shared();
+        let batch = run.downgrade().map(|run| Batch { requests, run });
+        // The replaced batch may own cancelled requests, whose destructors are the user's code.
+        let replaced = mem::replace(&mut *newest, batch);
+        drop(newest);
+        drop(replaced);
+        run
+    }
+}
+
+async fn run_in_turn<Request, Response, F: Future<Output = ()>>(
+    turns: Arc<Semaphore>,
+    requests: Requests<Request, Response>,
+    run: impl FnOnce(Vec<Pending<Request, Response>>) -> F,
+) {
+    let _turn = turns.acquire().await;
+    let mut requests = lock(&requests).take().unwrap_or_default();
+    requests.retain(|(_, response)| !response.is_canceled());
+    if !requests.is_empty() {
+        run(requests).await;
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl<Request, Response> fmt::Debug for Batcher<Request, Response> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Batcher").field("max_size", &self.max_size).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::Pin;
+
+    use super::*;
+
+    /// Doubles numbers, one batch at a time. A batch ends only while `gate` is unlocked.
+    struct Doubler {
+        batcher: Batcher<u32, u32>,
+        gate: Arc<async_lock::Mutex<()>>,
+        batches: Arc<Mutex<Vec<Vec<u32>>>>,
+    }
+
+    impl Doubler {
+        fn start(&self, number: u32) -> Pin<Box<impl Future<Output = Option<u32>>>> {
+            let (gate, batches) = (Arc::clone(&self.gate), Arc::clone(&self.batches));
+            let mut call = Box::pin(self.batcher.call(number, async move |batch| {
+                lock(&batches).push(batch.iter().map(|(number, _)| *number).collect());
+                drop(gate.lock().await);
+                for (number, response) in batch {
+                    response.send(2 * number).ok();
+                }
+            }));
+            assert!(call.as_mut().now_or_never().is_none());
+            call
+        }
+    }
+
+    #[test]
+    fn waiting_requests_share_a_batch_that_outlives_the_one_that_opened_it() {
+        let batcher = Batcher::new(1, 3);
+        let doubler = Doubler { batcher, gate: Arc::default(), batches: Arc::default() };
+        let closed = doubler.gate.try_lock();
+        let mut calls: Vec<_> = (1..=5).map(|number| doubler.start(number)).collect();
+        drop(calls.remove(1));
+        drop(closed);
+
+        let responses = futures_lite::future::block_on(futures_util::future::join_all(calls));
+        assert_eq!(responses, [2, 6, 8, 10].map(Some));
+        assert_eq!(*lock(&doubler.batches), [vec![1], vec![3, 4], vec![5]]);
+    }
+}
