@@ -7,14 +7,20 @@
 //! - `table` holds a worker's entries behind a lock, and unloads the idle ones.
 //! - `visit` and `watch` run in the user's request handlers. They change entries, and wait.
 //! - `jobs` runs in the *partition's task*, the work of `run_each` that calls `serve`. It alone
-//!   calls the storage.
+//!   calls the storage, through `backend`.
+//! - `limiter` decides when such a call may start, as a pure state machine. `turns` waits for it.
+//! - `health` reports a storage that fails for every key.
 
+mod backend;
 pub mod batcher;
 mod entry;
 mod error;
+mod health;
 mod jobs;
+mod limiter;
 mod storage;
 mod table;
+mod turns;
 mod visit;
 mod watch;
 
@@ -28,10 +34,12 @@ use crate::config::Key;
 use crate::ownership::Partition;
 use crate::reports::Load;
 use crate::shards::{Shard, ShardError, Shards};
-use crate::telemetry::storage::StorageFailures;
 use crate::worker::Handle;
+use backend::Backend;
+use health::StorageHealth;
 use jobs::Jobs;
 use table::{KeyTable, KeyedSettings, KeyedTenure};
+use turns::Turns;
 use visit::Visit;
 
 pub use error::StateError;
@@ -43,6 +51,7 @@ const DEFAULTS: KeyedSettings = KeyedSettings {
     capacity: 100_000,
     storage_timeout: Duration::from_secs(10),
     counts_calls_as_load: true,
+    limits_calls: true,
 };
 
 /// A value for each key, served from the memory of the key's owner. An update returns only when it
@@ -50,6 +59,24 @@ const DEFAULTS: KeyedSettings = KeyedSettings {
 ///
 /// A key is loaded from your [`Storage`] on first use, and unloaded when it is idle or memory is
 /// short. The calls on one key are linearizable, on whichever workers they run.
+///
+/// # When the storage is slow
+///
+/// Overload ends by itself, with any storage. The times below follow the
+/// [storage timeout](Self::with_storage_timeout), and are those for its default.
+///
+/// - 50 loads and saves run at a time. While they take at most half a second, that rises to 500. A
+///   timeout halves it, down to 4.
+/// - Saves go before loads, which keep an eighth of the places. A load or a save whose callers have
+///   all been cancelled is not started.
+/// - One that cannot start within 5 seconds fails with [`StateError::Overloaded`]. From then on the
+///   others wait for one second, until the queue is empty.
+/// - If one key's calls keep timing out, its third is left running, and its further ones fail at
+///   once until that ends. So a locked row does not use up your connections. This holds for up to
+///   three keys at a time.
+///
+/// If ten different keys fail, and none succeeds for ten seconds, the worker reports all its
+/// partitions as [failing](crate::Failure). Overload and conflicts do not count.
 ///
 /// ```
 /// use n_and_i::{KeyedState, Partitions, Peers, ShardError, StateError, Storage};
@@ -77,9 +104,9 @@ pub struct KeyedState<S: Storage> {
     /// Holds no values. It only issues the guards that delay a hand-off.
     shards: Shards<Admission>,
     table: Arc<KeyTable<S>>,
-    storage: Arc<S>,
-    /// Logs and counts the errors of the storage.
-    failures: Arc<StorageFailures>,
+    backend: Arc<Backend<S>>,
+    turns: Arc<Turns>,
+    health: Arc<StorageHealth<S::Key>>,
 }
 
 /// The placeholder that [`KeyedState::shards`] holds as each partition's state. It is empty,
@@ -89,13 +116,15 @@ pub struct KeyedState<S: Storage> {
 pub struct Admission;
 
 impl<S: Storage> KeyedState<S> {
-    /// Creates the state of this handle's worker, with no key loaded. Use one for each worker.
+    /// Creates the state of this handle's worker, with no key loaded. A worker may have several,
+    /// if each partition's task serves them all at once, as with `try_join!`.
     pub fn new(handle: Handle, storage: S) -> Self {
         let hub = &handle.hub;
         Self {
             table: Arc::new(KeyTable::new(hub.time.clone(), DEFAULTS)),
-            storage: Arc::new(storage),
-            failures: Arc::new(StorageFailures::new(&hub.group, hub.time.clone())),
+            backend: Arc::new(Backend::new(storage, &hub.group, &hub.time)),
+            turns: Arc::new(Turns::new(hub.time.clone())),
+            health: Arc::new(StorageHealth::new(hub.failures.clone())),
             shards: Shards::new(handle),
         }
     }
@@ -120,9 +149,9 @@ impl<S: Storage> KeyedState<S> {
         self
     }
 
-    /// Sets how long a load or a save may take, including any wait for a connection. The default is
-    /// 10 seconds, and zero restores it. A hung save delays its partition's move to another worker
-    /// for up to this long.
+    /// Sets how long a load or a save may take once it has [started](Self#when-the-storage-is-slow),
+    /// including any wait for a connection. The default is 10 seconds, and zero restores it. A hung
+    /// save delays its partition's move to another worker for up to this long.
     #[must_use]
     pub fn with_storage_timeout(self, timeout: Duration) -> Self {
         let timeout = if timeout.is_zero() { DEFAULTS.storage_timeout } else { timeout };
@@ -138,6 +167,15 @@ impl<S: Storage> KeyedState<S> {
         self
     }
 
+    /// Starts every load and save at once. The simulation uses this to show that its checks catch
+    /// an overload that does not end.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_call_limit(self) -> Self {
+        self.table.settings(|settings| settings.limits_calls = false);
+        self
+    }
+
     /// Returns the worker's handle.
     pub fn handle(&self) -> &Handle {
         self.shards.handle()
@@ -145,7 +183,7 @@ impl<S: Storage> KeyedState<S> {
 
     /// Returns the storage, for queries that span keys.
     pub fn storage(&self) -> &S {
-        &self.storage
+        &self.backend.storage
     }
 
     /// Returns how many keys this worker has in memory, including those that are being loaded.
@@ -250,6 +288,21 @@ impl<S: Storage> KeyedState<S> {
         Ok(Watch::new(visit, value))
     }
 
+    /// Discards the key's value, so that every later call loads it again. Call this on the key's
+    /// owner after another program has changed the key. On another worker it does nothing.
+    ///
+    /// Updates that are under way are still saved, or fail with a conflict. Watchers get the new
+    /// value.
+    #[doc(alias("invalidate", "evict", "reload"))]
+    pub fn unload<Kind>(&self, key: &S::Key)
+    where
+        S::Key: Key<Kind>,
+    {
+        if let Ok(partition) = self.partition_of(key) {
+            self.table.mark_outdated(partition, key);
+        }
+    }
+
     /// Adds to the load of the key's partition, like [`Partition::record_load`]. By default, each
     /// call on a key already [counts](Self::without_automatic_load) as 1.
     pub fn record_load<Kind>(&self, key: &S::Key, load: impl Load)
@@ -276,6 +329,7 @@ impl<S: Storage> KeyedState<S> {
         S::Key: Key<Kind>,
     {
         let partition = self.partition_of(key)?;
+        self.backend.describe.get_or_init(|| <S::Key as Key<Kind>>::describe_key);
         // Take a guard only if that needs no wait. The table decides whether the call is admitted.
         let guard = self.shards.local(key).now_or_never().and_then(Result::ok);
         if let Some(visit) = Visit::begin(&self.table, partition, key) {
@@ -308,8 +362,9 @@ impl<S: Storage> Clone for KeyedState<S> {
         Self {
             shards: self.shards.clone(),
             table: Arc::clone(&self.table),
-            storage: Arc::clone(&self.storage),
-            failures: Arc::clone(&self.failures),
+            backend: Arc::clone(&self.backend),
+            turns: Arc::clone(&self.turns),
+            health: Arc::clone(&self.health),
         }
     }
 }

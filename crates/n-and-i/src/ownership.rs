@@ -1,5 +1,6 @@
 //! What a worker owns, and for how long.
 
+mod admitting;
 mod change;
 mod continuity;
 mod drain;
@@ -11,6 +12,7 @@ mod reason;
 mod task;
 mod tasks;
 
+pub(crate) use admitting::Admitting;
 pub use change::Change;
 pub(crate) use continuity::Continuity;
 pub use drain::DrainWindow;

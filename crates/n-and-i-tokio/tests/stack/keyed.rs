@@ -2,8 +2,10 @@
 
 mod database;
 mod failures;
+mod health;
 mod memory;
 mod moves;
+mod overload;
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, resume_unwind};
@@ -114,7 +116,38 @@ async fn keys_are_loaded_and_saved_side_by_side() {
     let started_at = Instant::now();
     let results = join_all((0..500).map(|key| add(&state, key, 1))).await;
     assert!(results.iter().all(Result::is_ok));
-    assert!(started_at.elapsed().as_secs_f64() < 2.5 * LATENCY);
+    // The number of concurrent calls starts at 50, and doubles with each round of quick ones.
+    assert!(started_at.elapsed().as_secs_f64() < 5.5 * LATENCY);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unloaded_key_shows_what_another_program_has_written() {
+    let (state, database) = alone().await;
+    let mut watch = state.watch(&1).await.unwrap();
+    assert_eq!(watch.next().await.as_deref(), Some(&0));
+    database.lock().rows.insert(1, (7, 1));
+    assert_eq!(get(&state, 1).await.unwrap(), 0);
+    state.unload(&1);
+    assert_eq!(watch.next().await.as_deref(), Some(&7));
+
+    // A save that is running still ends, but its value is not served afterwards.
+    let saving = start_adding(&state, 1, 1).await;
+    state.unload(&1);
+    assert_eq!(get(&state, 1).await.unwrap(), 8);
+    assert_eq!(saving.await.unwrap().unwrap(), 8);
+    assert_eq!(database.loads(1), 3);
+
+    // A load that is running may have read the row before the change.
+    let unload = async {
+        pass(LATENCY / 2.0).await;
+        state.unload(&2);
+    };
+    tokio::join!(get(&state, 2), unload).0.unwrap();
+    assert_eq!(database.loads(2), 2);
+
+    state.unload(&2);
+    state.unload(&3);
+    assert_eq!(state.keys_in_memory(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]

@@ -2,6 +2,9 @@
 
 use super::sharing::partition_of_key;
 
+/// How many characters or bytes of a key a warning shows.
+const MAX_DESCRIBED: usize = 100;
+
 /// The key of a task, which determines its partition.
 ///
 /// | key | partition |
@@ -28,6 +31,12 @@ pub trait Key<Kind = ()> {
     /// Returns the key's partition in a group of `count` partitions. All workers must compute the
     /// same result.
     fn partition_among(&self, count: i32) -> i32;
+
+    /// Returns how warnings name the key, such as when it cannot be loaded. By default they do not.
+    /// Integers appear as they are, text in quotes, and other bytes in hexadecimal.
+    fn describe_key(&self) -> Option<String> {
+        None
+    }
 }
 
 // This has a `Kind` of its own. Otherwise the compiler would reject it as overlapping with the
@@ -37,6 +46,20 @@ impl<T: AsRef<[u8]> + ?Sized> Key<Box<[u8]>> for T {
     fn partition_among(&self, count: i32) -> i32 {
         partition_of_key(self.as_ref(), count.max(1))
     }
+
+    fn describe_key(&self) -> Option<String> {
+        let bytes = self.as_ref();
+        Some(match str::from_utf8(bytes) {
+            Ok(text) => {
+                let start: String = text.chars().take(MAX_DESCRIBED).collect();
+                format!("\"{}\"", start.escape_debug())
+            }
+            Err(_) => {
+                let digits = bytes.iter().take(MAX_DESCRIBED).map(|byte| format!("{byte:02x}"));
+                digits.collect::<Vec<_>>().concat()
+            }
+        })
+    }
 }
 
 macro_rules! integer_keys {
@@ -45,6 +68,10 @@ macro_rules! integer_keys {
             fn partition_among(&self, count: i32) -> i32 {
                 let remainder = i128::from(*self) % i128::from(count.max(1));
                 i32::try_from(remainder).expect("a remainder is smaller than its divisor")
+            }
+
+            fn describe_key(&self) -> Option<String> {
+                Some(self.to_string())
             }
         }
     )+};

@@ -11,7 +11,8 @@
 //!
 //! At most one *job* runs for a key: a load, a save, or the backoff after a failure. The entry only
 //! asks for jobs, and the async task that serves the key's partition runs them. When a job fails,
-//! all three values are discarded, because the storage may hold something else by now.
+//! all three values are discarded, because the storage may hold something else by now. A save that
+//! never starts discards only the queued value.
 //!
 //! An *edit* is the run of an update's closure. It happens outside of any lock, between
 //! [`KeyEntry::begin_edit`] and [`KeyEntry::end_edit`]. Other updates of the key wait for their
@@ -20,15 +21,23 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::VecDeque;
 use std::mem;
 use std::time::Duration;
 
 use super::error::StateError;
+use crate::telemetry::storage::Operation;
 
 /// The pause after a failed load or save. It doubles with each further failure, up to
 /// `MAX_BACKOFF`.
 const FIRST_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
+
+/// A call that waits for an answer.
+pub(super) trait Waiter {
+    /// Returns `false` once the call has been cancelled.
+    fn is_waiting(&self) -> bool;
+}
 
 /// The state of one key. A `Caller` stands for a call that waits, such as the channel for its
 /// answer. Cloning a `Value` must be cheap.
@@ -39,7 +48,9 @@ pub(super) struct KeyEntry<Value, Version, Caller> {
     /// The number of failed jobs since the last successful save, which sets the backoff. A load
     /// does not reset it, because a storage that refuses every save may well answer the load in
     /// between.
-    failures: u32,
+    failures: u8,
+    /// How many of those failures were timeouts that are put down to this key.
+    hangs: u8,
     /// Absent while nothing happens, which keeps an idle key small.
     activity: Option<Box<Activity<Value, Caller>>>,
 }
@@ -49,7 +60,12 @@ struct Activity<Value, Caller> {
     phase: JobPhase,
     edit: Edit,
     /// The callers that wait for the load, or for their turn to edit.
-    blocked: Vec<Caller>,
+    blocked: VecDeque<Caller>,
+    /// Whether the key must be loaded again. Nobody may see the stored value any more, but it stays
+    /// until the updates that are based on it have been saved.
+    is_outdated: bool,
+    /// The call that has timed out, and was left running. No other of its kind starts meanwhile.
+    hung: Option<Operation>,
     /// The updates in the save that is running.
     saving: Option<SaveBatch<Value, Caller>>,
     /// The updates for the next save.
@@ -82,13 +98,21 @@ struct SaveBatch<Value, Caller> {
     callers: Vec<Caller>,
 }
 
-/// The I/O to perform for a key. `Save` replaces `previous`, which is stored as version `from`,
-/// with `value`. `Backoff` only sleeps, to delay the load after a failure.
+/// A call of the storage. `Save` replaces `previous`, which is stored as version `from`, with
+/// `value`.
 #[derive(PartialEq, Debug)]
 pub(super) enum Job<Value, Version> {
-    Load,
+    Load { is_retry: bool },
     Save { value: Value, previous: Value, from: Version },
-    Backoff(Duration),
+}
+
+impl<Value, Version> Job<Value, Version> {
+    pub(super) const fn operation(&self) -> Operation {
+        match self {
+            Self::Load { .. } => Operation::Load,
+            Self::Save { .. } => Operation::Save,
+        }
+    }
 }
 
 /// How a [`Job`] has ended. `Saved` has the value's new version.
@@ -96,6 +120,8 @@ pub(super) enum JobOutcome<Value, Version> {
     Loaded(Value, Version),
     Saved(Version),
     Failed(StateError),
+    /// The scheduled job was not started.
+    Refused(StateError),
     BackedOff,
 }
 
@@ -107,14 +133,26 @@ pub(super) struct Effects<Value, Version, Caller> {
     discarded: Vec<(Option<Value>, Option<Version>)>,
 }
 
-impl<Value: Clone, Version: Clone, Caller> KeyEntry<Value, Version, Caller> {
+impl<Value: Clone, Version: Clone, Caller: Waiter> KeyEntry<Value, Version, Caller> {
     pub(super) fn new() -> Self {
-        Self { stored: None, users: 0, failures: 0, activity: None }
+        Self { stored: None, users: 0, failures: 0, hangs: 0, activity: None }
     }
 
     /// Returns the value that reads may see, unless it must be loaded first.
     pub(super) fn stored(&self) -> Option<&Value> {
+        if self.activity.as_ref().is_some_and(|activity| activity.is_outdated) {
+            return None;
+        }
         self.stored.as_ref().map(|(value, _)| value)
+    }
+
+    pub(super) const fn has_value(&self) -> bool {
+        self.stored.is_some()
+    }
+
+    /// Returns how many of the key's calls have hung since its last save.
+    pub(super) const fn hangs(&self) -> u8 {
+        self.hangs
     }
 
     /// Returns whether the entry may be dropped, because nobody uses it and nothing is pending.
@@ -132,14 +170,46 @@ impl<Value: Clone, Version: Clone, Caller> KeyEntry<Value, Version, Caller> {
         self.users += 1;
     }
 
-    pub(super) fn remove_user(&mut self) {
+    pub(super) fn remove_user(&mut self, effects: &mut Effects<Value, Version, Caller>) {
         self.users -= 1;
+        // This user may have been woken for its turn, and cancelled before it took it.
+        self.offer_turn(effects);
+    }
+
+    /// Makes the key load again before anybody sees its value. A load that is running does not
+    /// count, because it may have read the key already.
+    pub(super) fn mark_outdated(&mut self) {
+        self.activity().is_outdated = true;
+    }
+
+    /// Counts a timeout that is put down to this key. Returns how many there were.
+    pub(super) const fn count_hang(&mut self) -> u8 {
+        self.hangs = self.hangs.saturating_add(1);
+        self.hangs
+    }
+
+    /// Returns the kind of call that was left running, if any.
+    pub(super) fn hung(&self) -> Option<Operation> {
+        self.activity.as_ref()?.hung
+    }
+
+    /// Notes that a call which has timed out is left running.
+    pub(super) fn leave_running(&mut self, operation: Operation) {
+        self.activity().hung = Some(operation);
+    }
+
+    /// Notes that the call which was left running has ended or was cancelled.
+    pub(super) fn end_hung_call(&mut self) {
+        if self.activity().hung.take() == Some(Operation::Save) {
+            // It may have been stored, after the load that followed its timeout.
+            self.mark_outdated();
+        }
     }
 
     /// Makes `caller` wait for the load, or for its turn to edit. It is answered with `Ok` when it
     /// should try again, or with an error if the load fails.
     pub(super) fn block(&mut self, caller: Caller) {
-        self.activity().blocked.push(caller);
+        self.activity().blocked.push_back(caller);
     }
 
     /// Starts an edit, and returns the newest value, which may not be stored yet. Returns `None` if
@@ -162,13 +232,10 @@ impl<Value: Clone, Version: Clone, Caller> KeyEntry<Value, Version, Caller> {
         caller: Caller,
         effects: &mut Effects<Value, Version, Caller>,
     ) {
-        let is_loaded = self.stored.is_some();
+        let edit = mem::replace(&mut self.activity().edit, Edit::None);
+        self.offer_turn(effects);
         let activity = self.activity();
-        // Let the blocked callers try for the next turn. Without a value, they wait for the load.
-        if is_loaded {
-            effects.answer(mem::take(&mut activity.blocked), &Ok(()));
-        }
-        if let Edit::Void(error) = mem::replace(&mut activity.edit, Edit::None) {
+        if let Edit::Void(error) = edit {
             effects.discard(change, None);
             effects.answers.push((caller, Err(error)));
             return;
@@ -189,44 +256,97 @@ impl<Value: Clone, Version: Clone, Caller> KeyEntry<Value, Version, Caller> {
         }
     }
 
-    /// Returns whether [`start_job`](Self::start_job) must be called. Call this after every change
-    /// to the entry. It also frees the activity once nothing is pending, so that the key can become
-    /// idle.
+    /// Wakes the next caller that waits to edit, if it can. Only one can win, so waking all would
+    /// cost the square of their number. Without a value, they all wait for the load.
+    fn offer_turn(&mut self, effects: &mut Effects<Value, Version, Caller>) {
+        if self.stored().is_none() {
+            return;
+        }
+        let Some(activity) = &mut self.activity else { return };
+        if !matches!(activity.edit, Edit::None) {
+            return;
+        }
+        while let Some(caller) = activity.blocked.pop_front() {
+            let is_waiting = caller.is_waiting();
+            effects.answers.push((caller, Ok(())));
+            if is_waiting {
+                return;
+            }
+        }
+    }
+
+    /// Returns the kind of job for which [`start_job`](Self::start_job) must be called, if any.
+    /// Call this after every change to the entry. It also frees the activity once nothing is
+    /// pending, so that the key can become idle.
     #[must_use]
-    pub(super) fn schedule(&mut self) -> bool {
-        let needs_load = self.stored.is_none() && self.users > 0;
-        if !needs_load && self.activity.is_none() {
-            return false;
+    pub(super) fn schedule(
+        &mut self,
+        effects: &mut Effects<Value, Version, Caller>,
+    ) -> Option<Operation> {
+        let has_users = self.users > 0;
+        if self.activity.is_none() && (self.has_value() || !has_users) {
+            return None;
         }
         let activity = self.activity();
+        if !has_users {
+            // Each call that waits counts as a user, so these have all been cancelled.
+            effects.answer(mem::take(&mut activity.blocked), &Ok(()));
+        }
         if activity.phase != JobPhase::NoJob {
-            return false;
+            return None;
         }
-        if needs_load || activity.queued.is_some() {
+        if activity.queued.is_some() {
             activity.phase = JobPhase::Scheduled;
-            return true;
+            return Some(Operation::Save);
         }
-        if matches!(activity.edit, Edit::None) && activity.blocked.is_empty() {
+        let is_editing = !matches!(activity.edit, Edit::None);
+        if !is_editing && mem::take(&mut activity.is_outdated) {
+            self.replace_stored(None, effects);
+        }
+        let needs_load = has_users && !self.has_value();
+        let activity = self.activity();
+        if needs_load {
+            activity.phase = JobPhase::Scheduled;
+            return Some(Operation::Load);
+        }
+        if !is_editing && activity.blocked.is_empty() && activity.hung.is_none() {
             self.activity = None;
         }
-        false
+        None
     }
 
-    /// Starts the scheduled job. A save takes along all updates up to this moment.
-    pub(super) fn start_job(&mut self) -> Job<Value, Version> {
+    /// Starts the scheduled job. A save takes along all updates up to this moment. Returns `None`,
+    /// and drops the job, if nobody waits for it any more.
+    pub(super) fn start_job(
+        &mut self,
+        effects: &mut Effects<Value, Version, Caller>,
+    ) -> Option<Job<Value, Version>> {
         let stored = self.stored.clone();
+        let has_users = self.users > 0;
+        let is_retry = self.failures > 0;
         let activity = self.activity();
-        activity.phase = JobPhase::Running;
-        activity.saving = activity.queued.take();
-        match (stored, &activity.saving) {
-            (Some((previous, from)), Some(batch)) => {
-                Job::Save { value: batch.value.clone(), previous, from }
+        activity.phase = JobPhase::NoJob;
+        let (Some((previous, from)), Some(batch)) = (stored, activity.queued.take()) else {
+            if !has_users {
+                return None;
             }
-            _ => Job::Load,
+            activity.phase = JobPhase::Running;
+            activity.is_outdated = false;
+            return Some(Job::Load { is_retry });
+        };
+        // An open edit has seen these changes, so its caller waits for them too.
+        let is_seen = matches!(activity.edit, Edit::Open);
+        if !is_seen && !batch.callers.iter().any(Waiter::is_waiting) {
+            effects.discard(Some(batch.value), None);
+            return None;
         }
+        activity.phase = JobPhase::Running;
+        let value = batch.value.clone();
+        activity.saving = Some(batch);
+        Some(Job::Save { value, previous, from })
     }
 
-    /// Ends the running job. After a failure, returns a backoff job, which the caller must run and
+    /// Ends the running job. After a failure, returns a backoff, which the caller must wait out and
     /// end too. No other job starts until then.
     ///
     /// Pass `Saved` only if the lease still held after the storage had confirmed the save. `Saved`
@@ -237,7 +357,7 @@ impl<Value: Clone, Version: Clone, Caller> KeyEntry<Value, Version, Caller> {
         &mut self,
         outcome: JobOutcome<Value, Version>,
         effects: &mut Effects<Value, Version, Caller>,
-    ) -> Option<Job<Value, Version>> {
+    ) -> Option<Duration> {
         match outcome {
             JobOutcome::Loaded(value, version) => {
                 effects.answer(mem::take(&mut self.activity().blocked), &Ok(()));
@@ -245,12 +365,17 @@ impl<Value: Clone, Version: Clone, Caller> KeyEntry<Value, Version, Caller> {
             }
             JobOutcome::Saved(version) => {
                 self.failures = 0;
+                self.hangs = 0;
                 if let Some(batch) = self.activity().saving.take() {
                     effects.answer(batch.callers, &Ok(()));
                     self.replace_stored(Some((batch.value, version)), effects);
                 }
             }
-            JobOutcome::Failed(error) => {
+            JobOutcome::Refused(error) if self.has_value() => {
+                // The storage has not seen this save, so the stored value is still right.
+                self.discard_queued(&error, effects);
+            }
+            JobOutcome::Failed(error) | JobOutcome::Refused(error) => {
                 // The cap on the exponent only keeps the shift from overflowing.
                 let backoff = FIRST_BACKOFF.saturating_mul(1 << self.failures.min(8));
                 self.failures = self.failures.saturating_add(1);
@@ -264,16 +389,9 @@ impl<Value: Clone, Version: Clone, Caller> KeyEntry<Value, Version, Caller> {
                 // The updates in a failed save may have been stored all the same. Later updates
                 // were never sent, so their callers get the definite error "not stored".
                 self.discard_values(&error, &error.for_dependent(), effects);
-                return Some(Job::Backoff(backoff.min(MAX_BACKOFF)));
+                return Some(backoff.min(MAX_BACKOFF));
             }
-            JobOutcome::BackedOff => {
-                // Each call that waits counts as a user. So without users, all blocked callers were
-                // cancelled, and no load will be scheduled to answer them. Remove them here, or the
-                // key would never become idle.
-                if self.users == 0 {
-                    effects.answer(mem::take(&mut self.activity().blocked), &Ok(()));
-                }
-            }
+            JobOutcome::BackedOff => {}
         }
         self.activity().phase = JobPhase::NoJob;
         None
@@ -300,16 +418,24 @@ impl<Value: Clone, Version: Clone, Caller> KeyEntry<Value, Version, Caller> {
         effects: &mut Effects<Value, Version, Caller>,
     ) {
         self.replace_stored(None, effects);
+        if let Some(batch) = self.activity().saving.take() {
+            effects.fail(batch, for_saving);
+        }
+        self.discard_queued(for_later, effects);
+    }
+
+    /// Fails the queued updates, and an open edit, which may have seen them.
+    fn discard_queued(
+        &mut self,
+        error: &StateError,
+        effects: &mut Effects<Value, Version, Caller>,
+    ) {
         let activity = self.activity();
-        let batches = [(activity.saving.take(), for_saving), (activity.queued.take(), for_later)];
-        for (batch, error) in batches {
-            if let Some(batch) = batch {
-                effects.answer(batch.callers, &Err(error.clone()));
-                effects.discard(Some(batch.value), None);
-            }
+        if let Some(batch) = activity.queued.take() {
+            effects.fail(batch, error);
         }
         if matches!(activity.edit, Edit::Open) {
-            activity.edit = Edit::Void(for_later.clone());
+            activity.edit = Edit::Void(error.clone());
         }
     }
 
@@ -329,7 +455,9 @@ impl<Value: Clone, Version: Clone, Caller> KeyEntry<Value, Version, Caller> {
             Box::new(Activity {
                 phase: JobPhase::NoJob,
                 edit: Edit::None,
-                blocked: Vec::new(),
+                blocked: VecDeque::new(),
+                is_outdated: false,
+                hung: None,
                 saving: None,
                 queued: None,
             })
@@ -350,8 +478,18 @@ impl<Value, Version, Caller> Effects<Value, Version, Caller> {
     }
 
     /// Gives each of `callers` this answer once the lock is released.
-    fn answer(&mut self, callers: Vec<Caller>, answer: &Result<(), StateError>) {
+    fn answer(
+        &mut self,
+        callers: impl IntoIterator<Item = Caller>,
+        answer: &Result<(), StateError>,
+    ) {
         self.answers.extend(callers.into_iter().map(|caller| (caller, answer.clone())));
+    }
+
+    /// Discards a batch's value, and gives its callers this error.
+    fn fail(&mut self, batch: SaveBatch<Value, Caller>, error: &StateError) {
+        self.answer(batch.callers, &Err(error.clone()));
+        self.discard(Some(batch.value), None);
     }
 
     /// Keeps a value and its version, so that they are dropped only after the lock is released.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::storage::SaveError;
 use crate::registry::BoxError;
+use crate::telemetry::storage::Operation;
 
 /// An error of [`KeyedState`](super::KeyedState). The call has changed nothing and is safe to
 /// retry, unless [`may_be_stored`](StateError::may_be_stored) returns `true`.
@@ -61,6 +62,29 @@ impl StateError {
             SaveError::Conflict => Self::Conflict,
             SaveError::Rejected(cause) => Self::NotStored(cause.into()),
             SaveError::Unknown(cause) => Self::MaybeStored(cause.into()),
+        }
+    }
+
+    /// Returns the error for a call that has given no result, because it timed out or panicked.
+    pub(super) fn of_broken_call(operation: Operation, cause: &str) -> Self {
+        let cause = BoxError::from(cause).into();
+        match operation {
+            Operation::Load => Self::LoadFailed(cause),
+            Operation::Save => Self::MaybeStored(cause),
+        }
+    }
+
+    /// Returns the error for a call that is not made, because an earlier one for its key hangs.
+    pub(super) fn earlier_call_hangs(operation: Operation) -> Self {
+        let cause = "the storage has not answered an earlier call for this key: is its row locked?";
+        Self::of_broken_call(operation, cause).for_dependent()
+    }
+
+    /// Returns the storage's own error, or else this one.
+    pub(super) fn root_cause(&self) -> &(dyn Error + Send + Sync) {
+        match self {
+            Self::LoadFailed(cause) | Self::NotStored(cause) | Self::MaybeStored(cause) => &**cause,
+            other => other,
         }
     }
 

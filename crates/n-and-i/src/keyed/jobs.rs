@@ -9,24 +9,24 @@
 //! A *tenure* is one call of `serve`: a span in which this worker serves the keys of one partition.
 
 use std::future::poll_fn;
-use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures_util::future::{Either, select};
+use futures_util::future::{BoxFuture, join};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use n_and_i_core::Instant;
 
 use super::KeyedState;
-use super::entry::{Job, JobOutcome};
+use super::backend::{Ended, KeyOutcome};
+use super::entry::JobOutcome;
 use super::error::StateError;
-use super::storage::{Save, SaveError, Storage};
-use super::table::KeyedTenure;
-use crate::registry::BoxError;
-use crate::runtime::{first_of, yield_now};
+use super::storage::Storage;
+use super::table::{Deferred, KeySlot, KeyedTenure};
+use super::turns::{Extension, Turn};
+use crate::runtime::{Time, first_of, yield_now};
 use crate::shards::ShardError;
 use crate::telemetry::storage::Operation;
 
@@ -40,8 +40,13 @@ const MAX_SWEEP_PAUSE: Duration = Duration::from_secs(60);
 /// by this number.
 const MARGINS_PER_INTERVAL: u32 = 32;
 
-type KeyJob<S> = Job<Arc<<S as Storage>::Value>, <S as Storage>::Version>;
-type KeyOutcome<S> = JobOutcome<Arc<<S as Storage>::Value>, <S as Storage>::Version>;
+/// What remains to be done for a key after its job has failed.
+struct Aftermath<'a, Key> {
+    key: Key,
+    backoff: Duration,
+    /// The call that has timed out, if it is left running.
+    hung: Option<(BoxFuture<'a, ()>, Extension)>,
+}
 
 /// Runs the jobs of one tenure. Dropping it closes the tenure and fails the calls that still wait,
 /// so that none hangs if `serve` is cancelled.
@@ -56,24 +61,21 @@ impl<S: Storage> Jobs<'_, S> {
     pub(super) async fn run(&self) -> Result<(), ShardError> {
         // Saves are kept apart, because only they must finish before the partition is released.
         let mut saves = FuturesUnordered::new();
-        let mut others = FuturesUnordered::new();
+        let mut loads = FuturesUnordered::new();
+        let mut failed = FuturesUnordered::new();
         // Advances all jobs, and is ready whenever no save is running and no job waits to start.
         let mut poll_jobs = |cx: &mut Context<'_>| {
             let table = &self.state.table;
-            for key in table.take_scheduled(&self.tenure, cx.waker()) {
-                match table.change(&self.tenure, &key, |slot, _, _| slot.entry.start_job()) {
-                    Some(job @ Job::Save { .. }) => saves.push(self.work_on(key, job)),
-                    Some(job) => others.push(self.work_on(key, job)),
-                    None => {}
+            for (key, operation) in table.take_scheduled(&self.tenure, cx.waker()) {
+                let jobs = if operation == Operation::Save { &saves } else { &loads };
+                FuturesUnordered::push(jobs, self.work_on(key, operation));
+            }
+            for jobs in [&mut saves, &mut loads] {
+                while let Poll::Ready(Some(aftermath)) = jobs.poll_next_unpin(cx) {
+                    failed.extend(aftermath.map(|aftermath| self.recover(aftermath)));
                 }
             }
-            // A job that has failed returns its key's backoff, which runs as a further job.
-            while let Poll::Ready(Some(backoff)) = saves.poll_next_unpin(cx) {
-                others.extend(backoff.map(|(key, job)| self.work_on(key, job)));
-            }
-            while let Poll::Ready(Some(backoff)) = others.poll_next_unpin(cx) {
-                others.extend(backoff.map(|(key, job)| self.work_on(key, job)));
-            }
+            while failed.poll_next_unpin(cx) == Poll::Ready(Some(())) {}
             // A save that has just ended may have scheduled the next one, so check the table too.
             // Scheduling has woken this task, so the next poll starts that save.
             if saves.is_empty() && !table.has_scheduled(&self.tenure) {
@@ -86,7 +88,9 @@ impl<S: Storage> Jobs<'_, S> {
         // `served` completes after the revocation, once the requests that were admitted before it
         // have ended or run out of time. Until then, keep running their jobs.
         let partition = &self.tenure.partition;
-        let mut served = pin!(self.state.shards.serve_without_save(partition, super::Admission));
+        let requests = self.state.shards.serve_without_save(partition, super::Admission);
+        let admitting = &self.state.handle().hub.admitting;
+        let mut served = pin!(admitting.until_all_have_ended(partition.generation(), requests));
         let mut sweeps = pin!(self.sweep());
         poll_fn(|cx| {
             _ = poll_jobs(cx);
@@ -107,24 +111,38 @@ impl<S: Storage> Jobs<'_, S> {
         Ok(())
     }
 
-    /// Runs a job and applies its outcome. If the job has failed, returns the key with a backoff
-    /// job, which the caller must run next.
-    async fn work_on(&self, key: S::Key, job: KeyJob<S>) -> Option<(S::Key, KeyJob<S>)> {
+    /// Runs a key's scheduled job when its turn has come, and applies the outcome.
+    async fn work_on(&self, key: S::Key, operation: Operation) -> Option<Aftermath<'_, S::Key>> {
+        let settings = self.state.table.settings(|settings| *settings);
+        let timeout = settings.storage_timeout;
+        let mut turn = None;
+        if settings.limits_calls {
+            match self.wait_for_turn(&key, operation, timeout).await {
+                Ok(granted) => turn = Some(granted),
+                Err(error) => return self.refuse(key, operation, error),
+            }
+        }
         // Once the drain window has closed, start nothing. `run` then ends too, and dropping `Jobs`
         // gives the callers their error.
         if !self.tenure.window.is_open() {
             return None;
         }
-        let (outcome, weight) = match job {
-            Job::Load => self.load(&key).await,
-            Job::Save { value, previous, from } => {
-                self.save(Save::new(&key, &*value, &*previous, &from)).await
+        let job =
+            self.change(&key, |slot, deferred| slot.entry.start_job(&mut deferred.effects))??;
+        let call = self.state.backend.call((self.partition(), key.clone()), job, timeout);
+        let Ended { outcome, weight, hung } = call.await;
+        self.record(&key, operation, &outcome);
+        let hung = match (turn, hung) {
+            (Some(turn), Some(call)) => {
+                self.extend(&key, operation, turn, timeout).map(|extension| (call, extension))
             }
-            Job::Backoff(pause) => {
-                self.state.handle().hub.time.sleep_for(pause).await;
-                (JobOutcome::BackedOff, 0)
+            (Some(turn), None) if !matches!(outcome, JobOutcome::Failed(_)) => {
+                turn.succeed();
+                None
             }
+            _ => None,
         };
+
         // Because of this check, the storage needs only versions, and no fencing token. If the
         // window is still open, a save was stored before any later owner began to load, so that
         // owner sees it. Otherwise the save may have landed after the next owner's load. That owner
@@ -133,60 +151,114 @@ impl<S: Storage> Jobs<'_, S> {
         if !self.tenure.window.is_open() {
             return None;
         }
-        let has_new_value = matches!(outcome, JobOutcome::Loaded(..) | JobOutcome::Saved(_));
-        let (backoff, changed) =
-            self.state.table.change(&self.tenure, &key, |slot, _, deferred| {
-                slot.weight = weight;
-                let backoff = slot.entry.end_job(outcome, &mut deferred.effects);
-                (backoff, slot.changed.clone())
-            })?;
-        // Wake the key's watchers.
-        if has_new_value && let Some(changed) = changed {
+        let (backoff, changed) = self.change(&key, |slot, deferred| {
+            slot.weight = weight;
+            let backoff = slot.entry.end_job(outcome, &mut deferred.effects);
+            (backoff, slot.changed.clone())
+        })?;
+        // Without a backoff, the job has succeeded. Wake the key's watchers.
+        if backoff.is_none()
+            && let Some(changed) = changed
+        {
             changed.notify(usize::MAX);
         }
-        Some((key, backoff?))
+        Some(Aftermath { key, backoff: backoff?, hung })
     }
 
-    /// Loads a key. Returns the outcome, and the value's *weight*: how much of the worker's
-    /// capacity it takes up. That is 0 after a failure, which leaves the key without a value.
-    async fn load(&self, key: &S::Key) -> (KeyOutcome<S>, usize) {
-        let storage = &self.state.storage;
-        let loaded = self.contain(async {
-            let (value, version) = storage.load(key).await?;
-            let weight = storage.weight(&value).max(1);
-            Ok((JobOutcome::Loaded(Arc::new(value), version), weight))
-        });
-        loaded.await.unwrap_or_else(|error: BoxError| {
-            self.state.failures.record(Operation::Load, self.tenure.partition.number(), &error);
-            (JobOutcome::Failed(StateError::LoadFailed(error.into())), 0)
-        })
-    }
-
-    /// Saves a key. Returns the outcome and the value's weight, as `load` does.
-    async fn save(&self, save: Save<'_, S>) -> (KeyOutcome<S>, usize) {
-        let storage = &self.state.storage;
-        let saved = self.contain(async {
-            let weight = storage.weight(save.value).max(1);
-            Ok((JobOutcome::Saved(storage.save(save).await?), weight))
-        });
-        saved.await.unwrap_or_else(|error: SaveError| {
-            self.state.failures.record(Operation::Save, self.tenure.partition.number(), &error);
-            (JobOutcome::Failed(StateError::of_save(error)), 0)
-        })
-    }
-
-    /// Runs a call of the storage, and turns a panic, or a hang beyond the timeout, into an error.
-    async fn contain<T, E: From<String>>(
+    /// Waits until the storage may be called for this key, or returns why it may not.
+    async fn wait_for_turn(
         &self,
-        call: impl Future<Output = Result<T, E>>,
-    ) -> Result<T, E> {
-        let timeout = self.state.table.settings(|settings| settings.storage_timeout);
-        let timed_out = pin!(self.state.handle().hub.time.sleep_for(timeout));
-        match select(pin!(AssertUnwindSafe(call).catch_unwind()), timed_out).await {
-            Either::Left((Ok(result), _)) => result,
-            Either::Left((Err(_), _)) => Err("the storage panicked".to_owned().into()),
-            Either::Right(_) => Err(format!("the storage timed out after {timeout:?}").into()),
+        key: &S::Key,
+        operation: Operation,
+        timeout: Duration,
+    ) -> Result<Turn, StateError> {
+        if self.change(key, |slot, _| slot.entry.hung()).flatten() == Some(operation) {
+            return Err(StateError::earlier_call_hangs(operation));
         }
+        self.state.turns.wait(operation, timeout).await.ok_or(StateError::Overloaded)
+    }
+
+    /// Fails the callers of a job that cannot start.
+    fn refuse(
+        &self,
+        key: S::Key,
+        operation: Operation,
+        error: StateError,
+    ) -> Option<Aftermath<'_, S::Key>> {
+        self.state.backend.report(operation, self.partition(), Some(&key), &error.root_cause());
+        let backoff = self.change(&key, |slot, deferred| {
+            slot.entry.end_job(JobOutcome::Refused(error), &mut deferred.effects)
+        })??;
+        Some(Aftermath { key, backoff, hung: None })
+    }
+
+    /// Reports a call's outcome to the log, the metrics and the worker's status.
+    fn record(&self, key: &S::Key, operation: Operation, outcome: &KeyOutcome<S>) {
+        let KeyedState { backend, health, table, .. } = self.state;
+        let now = self.time().now();
+        let JobOutcome::Failed(error) = outcome else {
+            return health.record_success(now, operation);
+        };
+        let cause = error.root_cause();
+        backend.report(operation, self.partition(), Some(key), &cause);
+        // A storage that has compared the versions works.
+        if !matches!(error, StateError::Conflict) {
+            health.record_failure(now, (operation, key), &cause, || table.partitions());
+        }
+    }
+
+    /// Ends the turn of a call that has timed out. Returns `Some` if the call is left running.
+    fn extend(
+        &self,
+        key: &S::Key,
+        operation: Operation,
+        turn: Turn,
+        timeout: Duration,
+    ) -> Option<Extension> {
+        if !turn.time_out() {
+            return None;
+        }
+        let (hangs, hung) =
+            self.change(key, |slot, _| (slot.entry.count_hang(), slot.entry.hung()))?;
+        if hung.is_some() {
+            return None;
+        }
+        let extension = self.state.turns.extend(timeout, hangs)?;
+        self.change(key, |slot, _| slot.entry.leave_running(operation))?;
+        Some(extension)
+    }
+
+    /// Waits out a failed job's backoff, and meanwhile runs its hung call, if it has left one.
+    async fn recover(&self, Aftermath { key, backoff, hung }: Aftermath<'_, S::Key>) {
+        let back_off = async {
+            self.time().sleep_for(backoff).await;
+            self.change(&key, |slot, deferred| {
+                slot.entry.end_job(JobOutcome::BackedOff, &mut deferred.effects)
+            });
+        };
+        let finish_call = async {
+            let Some((call, extension)) = hung else { return };
+            first_of(pin!(call), pin!(self.time().sleep_for(extension.length))).await;
+            self.change(&key, |slot, _| slot.entry.end_hung_call());
+        };
+        join(back_off, finish_call).await;
+    }
+
+    /// Runs `input` on a key's slot. Returns `None` if the tenure has ended.
+    fn change<T>(
+        &self,
+        key: &S::Key,
+        input: impl FnOnce(&mut KeySlot<S>, &mut Deferred<S>) -> T,
+    ) -> Option<T> {
+        self.state.table.change(&self.tenure, key, |slot, _, deferred| input(slot, deferred))
+    }
+
+    fn partition(&self) -> i32 {
+        self.tenure.partition.number()
+    }
+
+    fn time(&self) -> &Time {
+        &self.state.handle().hub.time
     }
 
     /// Periodically unloads the keys whose idle timeout has passed. Never returns.
@@ -195,7 +267,7 @@ impl<S: Storage> Jobs<'_, S> {
         loop {
             let pause = table.settings(|settings| settings.idle_timeout / 4);
             let pause = pause.clamp(MIN_SWEEP_PAUSE, MAX_SWEEP_PAUSE);
-            self.state.handle().hub.time.sleep_for(pause).await;
+            self.time().sleep_for(pause).await;
             while table.unload_expired(&self.tenure, SWEEP_BATCH) {
                 yield_now().await;
             }
@@ -211,7 +283,8 @@ impl<S: Storage> Drop for Jobs<'_, S> {
         let unfinished_saves = self.state.table.close(&self.tenure);
         for _ in 0..unfinished_saves {
             let error = StateError::lease_ended_during_save();
-            self.state.failures.record(Operation::Save, self.tenure.partition.number(), &error);
+            self.state.backend.report(Operation::Save, self.partition(), None, &error);
         }
+        self.state.health.forget(self.partition());
     }
 }

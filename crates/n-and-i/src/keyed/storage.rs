@@ -16,7 +16,8 @@ use crate::registry::BoxError;
 /// - A key's version never repeats, not even after the key was deleted.
 ///
 /// A call that takes longer than the [timeout](super::KeyedState::with_storage_timeout) is
-/// cancelled. A call that panics fails like any other. Neither affects another key.
+/// cancelled, unless its key [keeps hanging](super::KeyedState#when-the-storage-is-slow). A call
+/// that panics fails like any other. Neither affects another key.
 #[doc(alias("repository", "persistence"))]
 pub trait Storage: Send + Sync + 'static {
     /// Identifies a value. It must also be a [`Key`](crate::Key), which determines its partition.

@@ -19,15 +19,22 @@ use event_listener::Event;
 use futures_channel::oneshot;
 use n_and_i_core::Instant;
 
-use super::entry::{Effects, KeyEntry};
+use super::entry::{Effects, KeyEntry, Waiter};
 use super::error::StateError;
 use super::storage::Storage;
 use crate::ownership::{DrainWindow, Partition};
 use crate::runtime::Time;
+use crate::telemetry::storage::Operation;
 
 /// The channel on which a waiting call gets its answer.
 pub(super) type Caller = oneshot::Sender<Result<(), StateError>>;
 type Value<S> = Arc<<S as Storage>::Value>;
+
+impl Waiter for Caller {
+    fn is_waiting(&self) -> bool {
+        !self.is_canceled()
+    }
+}
 
 /// One call of `serve`: a span in which this worker serves the keys of one partition.
 pub(super) struct KeyedTenure {
@@ -56,6 +63,8 @@ pub(super) struct KeyedSettings {
     pub(super) storage_timeout: Duration,
     /// Whether each call adds 1 to its partition's load, for load balancing.
     pub(super) counts_calls_as_load: bool,
+    /// False only in the simulation, to show that its checks catch a collapse.
+    pub(super) limits_calls: bool,
 }
 
 /// The keys in memory, of all partitions.
@@ -82,7 +91,7 @@ struct PartitionKeys<S: Storage> {
     admits_calls: bool,
     slots: HashMap<S::Key, KeySlot<S>>,
     /// The keys whose job the partition's task must start.
-    scheduled: Vec<S::Key>,
+    scheduled: Vec<(S::Key, Operation)>,
     /// Wakes the partition's task when a key is added to `scheduled`.
     task: Option<Waker>,
 }
@@ -127,6 +136,21 @@ impl<S: Storage> KeyTable<S> {
     /// Returns how many keys are in memory.
     pub(super) fn key_count(&self) -> usize {
         self.locked(|contents, _| contents.partitions.values().map(|keys| keys.slots.len()).sum())
+    }
+
+    /// Returns the partitions that are being served.
+    pub(super) fn partitions(&self) -> Vec<i32> {
+        self.locked(|contents, _| contents.partitions.keys().copied().collect())
+    }
+
+    /// Makes the key load again, if it is in memory.
+    pub(super) fn mark_outdated(&self, partition: i32, key: &S::Key) {
+        let now = self.time.now();
+        self.locked(|contents, deferred| {
+            let Some(served) = contents.partitions.get(&partition) else { return };
+            let tenure = Arc::clone(&served.tenure);
+            contents.change(now, &tenure, key, deferred, |slot, _, _| slot.entry.mark_outdated());
+        });
     }
 
     /// Starts a tenure. Returns `false` if the partition is being served already by the same task,
@@ -229,7 +253,11 @@ impl<S: Storage> KeyTable<S> {
     }
 
     /// Takes the keys whose job must be started. `task` is woken when there are more.
-    pub(super) fn take_scheduled(&self, tenure: &Arc<KeyedTenure>, task: &Waker) -> Vec<S::Key> {
+    pub(super) fn take_scheduled(
+        &self,
+        tenure: &Arc<KeyedTenure>,
+        task: &Waker,
+    ) -> Vec<(S::Key, Operation)> {
         let mut task = Some(task.clone());
         self.locked(|contents, _| {
             let Some(served) = PartitionKeys::of(&mut contents.partitions, tenure) else {
@@ -310,17 +338,23 @@ impl<S: Storage> TableContents<S> {
 
         let weight_before = slot.weight;
         let output = input(slot, served.admits_calls, deferred);
+        let due = slot.entry.schedule(&mut deferred.effects);
+        // A key whose calls hang stays in memory even without a value, or its next call would start
+        // counting from zero.
+        let is_worth_keeping = slot.entry.has_value() || slot.entry.hangs() > 0;
+        if !slot.entry.has_value() {
+            slot.weight = usize::from(is_worth_keeping);
+        }
         self.weight = self.weight - weight_before as u128 + slot.weight as u128;
 
-        if slot.entry.schedule() {
-            served.scheduled.push(key.clone());
+        if let Some(operation) = due {
+            served.scheduled.push((key.clone(), operation));
             deferred.task = served.task.take();
         } else if slot.entry.is_idle() {
             slot.changed = None;
-            if slot.entry.stored().is_some() {
+            if is_worth_keeping {
                 self.idle.insert(slot.used_at, (tenure.partition.number(), key.clone()));
             } else {
-                // An idle key without a value, as after a failed load, has nothing worth keeping.
                 deferred.unloaded.extend(served.slots.remove_entry(key));
             }
         }

@@ -107,7 +107,9 @@ impl<S: Storage> Visit<S> {
 
 impl<S: Storage> Drop for Visit<S> {
     fn drop(&mut self) {
-        self.with_slot(|slot| slot.entry.remove_user());
+        self.table.change(&self.tenure, &self.key, |slot, _, deferred| {
+            slot.entry.remove_user(&mut deferred.effects);
+        });
     }
 }
 

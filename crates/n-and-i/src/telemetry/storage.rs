@@ -1,7 +1,7 @@
 //! Logs and counts the failed loads and saves of a [`KeyedState`](crate::KeyedState).
 //!
-//! They are not reported as failures of the partition's task: one key that the storage refuses
-//! must neither make the worker look unhealthy nor move its partition.
+//! One key that the storage refuses must neither make the worker look unhealthy nor move its
+//! partition. So it shows only here, and the warning names it.
 
 use std::fmt::Display;
 use std::mem;
@@ -19,7 +19,7 @@ use crate::runtime::Time;
 /// applies to the whole worker, not to each key, because in an outage every key fails.
 const LOG_PAUSE: Duration = Duration::from_secs(10);
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Operation {
     Load,
     Save,
@@ -53,18 +53,41 @@ impl StorageFailures {
         }
     }
 
-    /// Counts a failure, and logs it unless another was logged recently.
-    pub(crate) fn record(&self, operation: Operation, partition: i32, error: &impl Display) {
+    /// Counts a failure, and logs it unless another was logged recently. `key` names the key.
+    pub(crate) fn record(
+        &self,
+        operation: Operation,
+        partition: i32,
+        key: impl FnOnce() -> Option<String>,
+        error: &impl Display,
+    ) {
         self.meter.failed(operation);
         let Some(failures) = self.count_for_log(operation) else { return };
         let group = self.group.name();
+        let key = key();
         let error = error.to_string();
         match operation {
             Operation::Load => {
-                tracing::warn!(target: TARGET, group, partition, error, failures, "key not loaded");
+                tracing::warn!(
+                    target: TARGET,
+                    group,
+                    partition,
+                    key,
+                    error,
+                    failures,
+                    "key not loaded"
+                );
             }
             Operation::Save => {
-                tracing::warn!(target: TARGET, group, partition, error, failures, "key not saved");
+                tracing::warn!(
+                    target: TARGET,
+                    group,
+                    partition,
+                    key,
+                    error,
+                    failures,
+                    "key not saved"
+                );
             }
         }
     }

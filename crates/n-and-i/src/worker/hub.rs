@@ -25,7 +25,7 @@ use n_and_i_core::Instant;
 use n_and_i_core::partitions::Worker;
 
 use crate::config::{Group, Migration};
-use crate::ownership::{Claim, Continuity, Reason, Running, UntypedLease};
+use crate::ownership::{Admitting, Claim, Continuity, Reason, Running, UntypedLease};
 use crate::registry::RegistrationError;
 use crate::reports::{Failures, Loads, Unsaved};
 use crate::runtime::{Time, WorkerClock};
@@ -43,6 +43,8 @@ pub(crate) struct Hub {
     pub(crate) failures: Failures,
     /// The saves of in-memory state that have not succeeded yet.
     pub(crate) unsaved: Unsaved,
+    /// The `KeyedState`s that still have admitted requests.
+    pub(crate) admitting: Admitting,
     /// Carries changes to the consumer, and commands to the driver.
     pub(crate) mailbox: Mailbox,
     /// Notified when a refresh of the cached owners has ended.
@@ -128,6 +130,7 @@ impl Hub {
             loads,
             failures: Failures::default(),
             unsaved: Unsaved::default(),
+            admitting: Admitting::default(),
             mailbox: Mailbox::default(),
             refreshed: Event::new(),
             shortened: Event::new(),

@@ -83,7 +83,8 @@ async fn a_failed_load_fails_only_the_callers_that_waited_for_it() {
             assert!(!error.may_be_stored());
         }
         pass(1.0).await;
-        assert_eq!(state.keys_in_memory(), 1);
+        // A key whose call has hung is remembered, in case its next call hangs too.
+        assert_eq!(state.keys_in_memory(), if matches!(fault, Fault::Hang) { 2 } else { 1 });
 
         database.lock().load_faults.clear();
         assert_eq!(add(&state, 1, 1).await.unwrap(), 1);

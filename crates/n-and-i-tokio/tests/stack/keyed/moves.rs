@@ -33,7 +33,7 @@ async fn first_value(state: &State, key: i32) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hand_off_waits_for_pending_saves_even_of_cancelled_handlers() {
+async fn a_hand_off_waits_for_running_saves_even_of_cancelled_handlers() {
     for is_cancelled in [false, true] {
         let database = Database::default();
         let (owner, _, successor) = owner_and_successor(&database).await;
@@ -44,7 +44,8 @@ async fn a_hand_off_waits_for_pending_saves_even_of_cancelled_handlers() {
         }
         owner.handle().shutdown();
 
-        assert_eq!(first_value(&successor, 1).await, 2);
+        // The second save starts only if somebody waits for it.
+        assert_eq!(first_value(&successor, 1).await, if is_cancelled { 1 } else { 2 });
         assert_eq!(owner.keys_in_memory(), 0);
         if !is_cancelled {
             assert!(join_all(updates).await.into_iter().all(|update| update.unwrap().is_ok()));

@@ -8,12 +8,19 @@ struct Key {
     effects: Effects<u32, u32, char>,
 }
 
+/// A capital letter stands for a call that has been cancelled.
+impl Waiter for char {
+    fn is_waiting(&self) -> bool {
+        self.is_lowercase()
+    }
+}
+
 impl Key {
     /// Returns a key with one user, whose value 10 is stored as version 1.
     fn loaded() -> Self {
         let mut key = Self { entry: KeyEntry::new(), effects: Effects::new() };
         key.entry.add_user();
-        assert_eq!(key.start_job(), Job::Load);
+        assert_eq!(key.start_job(), Job::Load { is_retry: false });
         key.end_job(JobOutcome::Loaded(10, 1));
         key
     }
@@ -29,12 +36,16 @@ impl Key {
     }
 
     fn start_job(&mut self) -> Job<u32, u32> {
-        assert!(self.entry.schedule());
-        assert!(!self.entry.schedule());
-        self.entry.start_job()
+        assert!(self.schedule());
+        assert!(!self.schedule());
+        self.entry.start_job(&mut self.effects).unwrap()
     }
 
-    fn end_job(&mut self, outcome: JobOutcome<u32, u32>) -> Option<Job<u32, u32>> {
+    fn schedule(&mut self) -> bool {
+        self.entry.schedule(&mut self.effects).is_some()
+    }
+
+    fn end_job(&mut self, outcome: JobOutcome<u32, u32>) -> Option<Duration> {
         self.entry.end_job(outcome, &mut self.effects)
     }
 
@@ -61,7 +72,7 @@ fn a_save_takes_along_all_updates_up_to_its_start() {
     key.increment('b');
     assert_eq!(key.start_job(), Job::Save { value: 12, previous: 10, from: 1 });
     key.increment('c');
-    assert!(!key.entry.schedule());
+    assert!(!key.schedule());
     assert_eq!(key.entry.stored(), Some(&10));
 
     key.end_job(JobOutcome::Saved(2));
@@ -82,13 +93,67 @@ fn edits_take_turns() {
 }
 
 #[test]
+fn an_edit_wakes_one_waiter_which_passes_the_turn_on_if_it_is_cancelled() {
+    let mut key = Key::loaded();
+    key.entry.begin_edit();
+    for caller in ['B', 'c', 'd', 'e'] {
+        key.entry.add_user();
+        key.entry.block(caller);
+    }
+    key.end_edit(Some(11), 'a');
+    assert_eq!(key.answers(), ["B ok", "c ok"]);
+    key.entry.remove_user(&mut key.effects);
+    assert_eq!(key.answers(), ["d ok"]);
+}
+
+#[test]
+fn a_save_is_dropped_only_if_nobody_waits_for_it_or_has_seen_it() {
+    for is_seen in [false, true] {
+        let mut key = Key::loaded();
+        key.increment('A');
+        assert!(key.schedule());
+        if is_seen {
+            assert_eq!(key.entry.begin_edit(), Some(11));
+        }
+        assert_eq!(key.entry.start_job(&mut key.effects).is_some(), is_seen);
+        assert_eq!(key.entry.stored(), Some(&10));
+    }
+}
+
+#[test]
+fn a_refused_save_keeps_the_stored_value_and_voids_the_edit_that_saw_it() {
+    let mut key = Key::loaded();
+    key.increment('a');
+    assert!(key.schedule());
+    assert_eq!(key.entry.begin_edit(), Some(11));
+    assert_eq!(key.end_job(JobOutcome::Refused(StateError::Overloaded)), None);
+    key.end_edit(Some(12), 'b');
+    assert_eq!(key.answers(), ["a failed", "b failed"]);
+    assert!(!key.schedule());
+    assert_eq!(key.entry.begin_edit(), Some(10));
+}
+
+#[test]
+fn an_outdated_value_stays_for_the_edit_that_is_based_on_it() {
+    let mut key = Key::loaded();
+    key.entry.begin_edit();
+    key.entry.mark_outdated();
+    assert!(!key.schedule());
+    assert_eq!(key.entry.stored(), None);
+    key.end_edit(Some(11), 'a');
+    assert_eq!(key.start_job(), Job::Save { value: 11, previous: 10, from: 1 });
+    key.end_job(JobOutcome::Saved(2));
+    assert_eq!(key.start_job(), Job::Load { is_retry: false });
+}
+
+#[test]
 fn an_edit_survives_the_success_of_the_save_that_it_saw() {
     let mut key = Key::loaded();
     key.increment('a');
     key.start_job();
     assert_eq!(key.entry.begin_edit(), Some(11));
     key.end_job(JobOutcome::Saved(2));
-    assert!(!key.entry.schedule());
+    assert!(!key.schedule());
     key.end_edit(Some(12), 'b');
     assert_eq!(key.start_job(), Job::Save { value: 12, previous: 11, from: 2 });
 }
@@ -103,12 +168,12 @@ fn an_edit_fails_with_the_save_that_it_saw_even_after_the_reload() {
     key.end_job(ambiguous());
     assert_eq!(key.answers(), ["a unknown"]);
     key.end_job(JobOutcome::BackedOff);
-    assert_eq!(key.start_job(), Job::Load);
+    assert_eq!(key.start_job(), Job::Load { is_retry: true });
     key.end_job(JobOutcome::Loaded(10, 1));
 
     key.end_edit(Some(12), 'b');
     assert_eq!(key.answers(), ["c ok", "b failed"]);
-    assert!(!key.entry.schedule());
+    assert!(!key.schedule());
     assert_eq!(key.entry.begin_edit(), Some(10));
 }
 
@@ -129,12 +194,12 @@ fn the_backoff_grows_although_the_loads_between_failed_saves_succeed() {
     for millis in [50, 100, 200, 400, 800, 1000, 1000] {
         key.increment('a');
         key.start_job();
-        assert_eq!(key.end_job(ambiguous()), Some(Job::Backoff(Duration::from_millis(millis))));
-        assert!(!key.entry.schedule());
+        assert_eq!(key.end_job(ambiguous()), Some(Duration::from_millis(millis)));
+        assert!(!key.schedule());
         key.end_job(JobOutcome::BackedOff);
         key.start_job();
         key.end_job(JobOutcome::Loaded(10, 1));
-        assert!(!key.entry.schedule());
+        assert!(!key.schedule());
     }
 }
 
@@ -145,10 +210,10 @@ fn a_key_whose_callers_were_cancelled_during_the_backoff_becomes_idle() {
     key.start_job();
     key.end_job(ambiguous());
     key.entry.block('b');
-    key.entry.remove_user();
+    key.entry.remove_user(&mut key.effects);
     assert!(!key.entry.is_idle());
     key.end_job(JobOutcome::BackedOff);
-    assert!(!key.entry.schedule());
+    assert!(!key.schedule());
     assert!(key.entry.is_idle());
 }
 

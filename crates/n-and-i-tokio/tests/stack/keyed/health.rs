@@ -1,0 +1,89 @@
+//! A storage that is broken as a whole counts as failing work. A bad key does not.
+
+use std::ops::Range;
+
+use futures_util::future::join_all;
+use n_and_i_test_support::paused::{join, partitions, pass};
+use n_and_i_test_support::{Log, Server};
+
+use super::database::{Database, Fault, State, add, alone, serve};
+
+const KEYS: Range<i32> = 0..36;
+
+/// Updates every key once a second, on each worker. Returns how many succeeded in the last round.
+async fn update_all(workers: &[State], seconds: u32) -> usize {
+    let mut succeeded = 0;
+    for _ in 0..seconds {
+        let updates = workers.iter().flat_map(|state| KEYS.map(move |key| add(state, key, 1)));
+        let (results, ()) = tokio::join!(join_all(updates), pass(1.0));
+        succeeded = results.into_iter().flatten().count();
+    }
+    succeeded
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_storage_that_fails_for_every_key_is_failing_work_until_it_recovers() {
+    // The last case is a read-only database.
+    for (fault, hits_loads) in [(Fault::Reject, true), (Fault::Hang, true), (Fault::Reject, false)]
+    {
+        let (state, database) = alone().await;
+        database.lock().save_faults.extend(KEYS.map(|key| (key, fault)));
+        if hits_loads {
+            database.lock().load_faults.extend(KEYS.map(|key| (key, fault)));
+        }
+        let workers = [state];
+        let failures = || workers[0].handle().status().failing;
+        update_all(&workers, 1).await;
+        assert_eq!(failures(), [], "a short fault is not reported");
+
+        update_all(&workers, 15).await;
+        assert_eq!(failures().len(), 4, "{fault:?}");
+        assert!(failures()[0].error().starts_with("the storage fails for every key: "));
+
+        database.lock().save_faults.clear();
+        database.lock().load_faults.clear();
+        assert_eq!(update_all(&workers, 2).await, KEYS.len());
+        assert_eq!(failures(), []);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn bad_keys_are_named_in_a_warning_and_are_no_failing_work() {
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
+    let (state, database) = alone().await;
+    database.lock().load_faults.insert(7, Fault::Reject);
+    for _ in 0..60 {
+        add(&state, 7, 1).await.unwrap_err();
+    }
+    assert_eq!(log.find("key not loaded").unwrap().fields["key"], "7");
+    assert_eq!(state.handle().status().failing, []);
+
+    database.lock().load_faults.extend((10..30).map(|key| (key, Fault::Reject)));
+    let workers = [state];
+    update_all(&workers, 30).await;
+    assert_eq!(workers[0].handle().status().failing, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn load_balancing_moves_the_keys_of_a_worker_that_has_lost_its_database() {
+    let server = Server::new();
+    // Each worker has a database of its own, because this test is not about values.
+    let workers = [(); 3].map(|()| {
+        let config = partitions(6).with_load_balancing();
+        serve(join(server.link().with_views(), config), &Database::default())
+    });
+    pass(30.0).await;
+    assert_eq!(update_all(&workers, 30).await, KEYS.len());
+
+    let broken = workers[0].storage();
+    broken.lock().load_faults.extend(KEYS.map(|key| (key, Fault::Reject)));
+    broken.lock().save_faults.extend(KEYS.map(|key| (key, Fault::Reject)));
+    update_all(&workers, 120).await;
+    // The worker gets a partition back now and then, to find out whether it has recovered.
+    let mut succeeded = 0;
+    for _ in 0..300 {
+        succeeded += update_all(&workers, 1).await;
+    }
+    assert!(succeeded * 100 >= 95 * 300 * KEYS.len(), "{succeeded}");
+}

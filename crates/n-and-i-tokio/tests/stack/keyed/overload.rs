@@ -1,0 +1,220 @@
+//! A storage that has more to do than it can: overload must end by itself.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use n_and_i_test_support::Server;
+use n_and_i_test_support::paused::{join, partitions, pass};
+use n_and_i_tokio::{BoxError, KeyedState, Save, SaveError, StateError, Storage, spawned};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout};
+
+use super::database::{Fault, LATENCY, State, add, alone, get, start_adding};
+
+/// A database behind a pool. Every query takes half a second, whether it loads one key or many.
+struct Pooled {
+    pool: Semaphore,
+    loads_many: bool,
+}
+
+impl Pooled {
+    async fn query(&self) {
+        let _connection = self.pool.acquire().await;
+        pass(0.5).await;
+    }
+}
+
+impl Storage for Pooled {
+    type Key = u32;
+    type Value = u32;
+    type Version = ();
+
+    async fn load(&self, key: &u32) -> Result<(u32, ()), BoxError> {
+        self.query().await;
+        Ok((*key, ()))
+    }
+
+    async fn load_many(&self, keys: &[u32]) -> Result<Vec<(u32, u32, ())>, BoxError> {
+        if !self.loads_many {
+            return Ok(Vec::new());
+        }
+        self.query().await;
+        // Key 0 is left to `load`.
+        Ok(keys.iter().rev().filter(|&&key| key != 0).map(|&key| (key, key, ())).collect())
+    }
+
+    async fn save(&self, _: Save<'_, Self>) -> Result<(), SaveError> {
+        self.query().await;
+        Ok(())
+    }
+}
+
+/// Sends 100 calls a second to 1,000 cold keys, one in twenty a write, whatever becomes of them. A
+/// pool of ten serves 20 queries a second. Returns how many succeed in each ten seconds.
+async fn successes_after_a_cold_start(loads_many: bool, is_limited: bool) -> [usize; 10] {
+    let peers = join(Server::new().link(), partitions(4));
+    let mut state =
+        KeyedState::new(peers.handle(), Pooled { pool: Semaphore::new(10), loads_many });
+    if !is_limited {
+        state = state.without_call_limit();
+    }
+    let own = state.clone();
+    tokio::spawn(peers.run_each(spawned(async move |partition| own.serve(&partition).await)));
+    pass(15.0).await;
+
+    let status_of = state.handle();
+    let mut calls = Vec::new();
+    for call in 0..10_000_u32 {
+        let state = state.clone();
+        let key = (call.wrapping_mul(2_654_435_761) >> 8) % 1_000;
+        calls.push(tokio::spawn(async move {
+            if call % 20 == 0 {
+                return state.update(&key, |_| Ok::<_, ()>(())).await.is_ok();
+            }
+            state.read(&key, |value| assert_eq!(*value, key)).await.is_ok()
+        }));
+        pass(0.01).await;
+        assert!(!is_limited || status_of.status().failing.is_empty(), "overload is no failure");
+    }
+    let mut successes = [0; 10];
+    for (call, result) in join_all(calls).await.into_iter().enumerate() {
+        successes[call / 1_000] += usize::from(result.unwrap());
+    }
+    successes
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cold_start_under_load_ends_by_itself() {
+    let successes = successes_after_a_cold_start(false, true).await;
+    assert!(successes[0] < 900 && successes[9] >= 990, "{successes:?}");
+    let unlimited = successes_after_a_cold_start(false, false).await;
+    assert!(unlimited[9] < 900, "{unlimited:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_call_fails_if_waiting_loads_share_a_query() {
+    assert_eq!(successes_after_a_cold_start(true, true).await, [1_000; 10]);
+}
+
+/// Fills every place for a call with a load that takes this many seconds.
+async fn occupy(state: &State, seconds: f64) {
+    for key in 100..150 {
+        state.storage().lock().load_faults.insert(key, Fault::Slow(seconds));
+        let state = state.clone();
+        tokio::spawn(async move { get(&state, key).await });
+    }
+    pass(0.01).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_cannot_start_fails_and_keeps_the_stored_value() {
+    let (state, database) = alone().await;
+    add(&state, 1, 1).await.unwrap();
+    occupy(&state, 9.0).await;
+
+    let started_at = Instant::now();
+    let (update, read) = tokio::join!(add(&state, 1, 1), get(&state, 2));
+    for error in [update.unwrap_err(), read.unwrap_err()] {
+        assert!(matches!(error, StateError::Overloaded) && !error.may_be_stored(), "{error}");
+    }
+    assert_eq!(started_at.elapsed().as_secs(), 5);
+    assert_eq!(get(&state, 1).await.unwrap(), 1);
+    assert_eq!([database.loads(1), database.loads(2)], [1, 0]);
+    assert_eq!(database.lock().saves.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_timeout_starts_with_the_call() {
+    let (state, database) = alone().await;
+    database.lock().load_faults.insert(1, Fault::Slow(9.0));
+    occupy(&state, 4.0).await;
+    assert_eq!(get(&state, 1).await.unwrap(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_that_nobody_waits_for_is_not_started() {
+    let (state, database) = alone().await;
+    get(&state, 1).await.unwrap();
+    occupy(&state, 2.0).await;
+    let both = async { tokio::join!(add(&state, 1, 1), get(&state, 2)) };
+    timeout(Duration::from_secs(1), both).await.unwrap_err();
+    pass(5.0).await;
+
+    assert_eq!(database.loads(2), 0);
+    assert_eq!(database.lock().saves, []);
+    assert_eq!(add(&state, 1, 10).await.unwrap(), 10);
+    assert_eq!(state.keys_in_memory(), 51);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_whose_saves_hang_starts_few_of_them_and_stays_readable() {
+    let (state, database) = alone().await;
+    database.lock().save_faults.insert(1, Fault::Hang);
+    let started_at = Instant::now();
+    while started_at.elapsed() < Duration::from_secs(3_000) {
+        add(&state, 1, 1).await.unwrap_err();
+        pass(20.0).await;
+    }
+    assert_eq!(database.lock().saves.len(), 6);
+    let refused = add(&state, 1, 1).await.unwrap_err();
+    assert!(!refused.may_be_stored() && refused.to_string().contains("locked"), "{refused}");
+    assert_eq!(get(&state, 1).await.unwrap(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn such_a_key_recovers_as_soon_as_its_hung_save_ends() {
+    let (state, database) = alone().await;
+    for fault in [Fault::Hang, Fault::Hang, Fault::Slow(20.0)] {
+        database.lock().save_faults.insert(1, fault);
+        assert!(add(&state, 1, 1).await.unwrap_err().may_be_stored());
+    }
+    database.lock().save_faults.clear();
+    assert!(!add(&state, 1, 1).await.unwrap_err().may_be_stored());
+    pass(10.0).await;
+    assert_eq!(add(&state, 1, 10).await.unwrap(), 11);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_finished_update_wakes_few_of_those_that_wait_for_its_key() {
+    const CALLERS: usize = 400;
+    let config = n_and_i_tokio::Config::new("turns", Duration::from_secs(1)).unwrap();
+    let peers = join(Server::new().link(), config.with_partitions(1).unwrap());
+    let state = super::database::serve(peers, &super::Database::default());
+    while get(&state, 1).await.is_err() {
+        pass(LATENCY).await;
+    }
+    let polls = Arc::new(AtomicUsize::new(0));
+    let callers = (0..CALLERS).map(|_| {
+        let (state, polls) = (state.clone(), Arc::clone(&polls));
+        tokio::spawn(async move {
+            // The other thread polls every waiter that is woken while this closure runs.
+            let mut update = pin!(state.update(&1, |value| {
+                std::thread::sleep(Duration::from_millis(1));
+                *value += 1;
+                Ok::<_, ()>(())
+            }));
+            let counted = poll_fn(|cx| {
+                polls.fetch_add(1, Relaxed);
+                update.as_mut().poll(cx)
+            });
+            counted.await.unwrap().unwrap();
+        })
+    });
+    assert!(join_all(callers).await.iter().all(Result::is_ok));
+    assert!(polls.load(Relaxed) <= 5 * CALLERS, "{polls:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_save_does_not_wait_behind_loads() {
+    let (state, _) = alone().await;
+    get(&state, 1).await.unwrap();
+    let reader = state.clone();
+    tokio::spawn(async move { join_all((2..3_000).map(|key| get(&reader, key))).await });
+    let started_at = Instant::now();
+    start_adding(&state, 1, 1).await.await.unwrap().unwrap();
+    assert!(started_at.elapsed().as_secs_f64() < 2.5 * LATENCY);
+}

@@ -1,0 +1,149 @@
+//! Makes one call of the user's storage: within a timeout, and without letting a panic escape.
+
+use std::collections::HashMap;
+use std::fmt::Display;
+use std::panic::AssertUnwindSafe;
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Either, select};
+
+use super::batcher::{Batcher, Pending};
+use super::entry::{Job, JobOutcome};
+use super::error::StateError;
+use super::storage::{Save, Storage};
+use crate::config::Group;
+use crate::runtime::Time;
+use crate::telemetry::storage::{Operation, StorageFailures};
+
+/// How many calls of `load_many` run at a time. The loads that arrive meanwhile share the next.
+const CONCURRENT_BATCHES: usize = 4;
+const MAX_BATCH_SIZE: usize = 250;
+
+pub(super) type KeyJob<S> = Job<Arc<<S as Storage>::Value>, <S as Storage>::Version>;
+pub(super) type KeyOutcome<S> = JobOutcome<Arc<<S as Storage>::Value>, <S as Storage>::Version>;
+type Loaded<S> = (<S as Storage>::Value, <S as Storage>::Version);
+type Describe<Key> = fn(&Key) -> Option<String>;
+
+/// The storage of one `KeyedState`.
+pub(super) struct Backend<S: Storage> {
+    pub(super) storage: S,
+    /// Names a key in a warning. Only the methods that take a key know that it is a
+    /// [`Key`](crate::Key), so the first call sets this.
+    pub(super) describe: OnceLock<Describe<S::Key>>,
+    time: Time,
+    failures: StorageFailures,
+    loads: Batcher<S::Key, Loaded<S>>,
+}
+
+/// How a call has ended.
+pub(super) struct Ended<'a, S: Storage> {
+    pub(super) outcome: KeyOutcome<S>,
+    /// How much of the worker's capacity the new value takes up.
+    pub(super) weight: usize,
+    /// The call, if it has timed out. Dropping it cancels the call.
+    pub(super) hung: Option<BoxFuture<'a, ()>>,
+}
+
+impl<S: Storage> Backend<S> {
+    pub(super) fn new(storage: S, group: &Group, time: &Time) -> Self {
+        Self {
+            storage,
+            describe: OnceLock::new(),
+            time: time.clone(),
+            failures: StorageFailures::new(group, time.clone()),
+            loads: Batcher::new(CONCURRENT_BATCHES, MAX_BATCH_SIZE),
+        }
+    }
+
+    /// Runs a load or a save for at most `timeout`.
+    pub(super) async fn call<'a>(
+        self: &'a Arc<Self>,
+        (partition, key): (i32, S::Key),
+        job: KeyJob<S>,
+        timeout: Duration,
+    ) -> Ended<'a, S> {
+        let operation = job.operation();
+        let call = AssertUnwindSafe(self.perform(partition, key, job)).catch_unwind().boxed();
+        let (error, hung) = match select(call, pin!(self.time.sleep_for(timeout))).await {
+            Either::Left((Ok(Ok((outcome, weight))), _)) => {
+                return Ended { outcome, weight: weight.max(1), hung: None };
+            }
+            Either::Left((Ok(Err(error)), _)) => (error, None),
+            Either::Left((Err(_), _)) => {
+                (StateError::of_broken_call(operation, "the storage panicked"), None)
+            }
+            Either::Right(((), call)) => {
+                let cause = format!("the storage timed out after {timeout:?}");
+                (StateError::of_broken_call(operation, &cause), Some(call.map(drop).boxed()))
+            }
+        };
+        Ended { outcome: JobOutcome::Failed(error), weight: 0, hung }
+    }
+
+    /// Returns the outcome of a job, and the new value's weight.
+    async fn perform(
+        self: &Arc<Self>,
+        partition: i32,
+        key: S::Key,
+        job: KeyJob<S>,
+    ) -> Result<(KeyOutcome<S>, usize), StateError> {
+        match job {
+            Job::Load { is_retry } => {
+                // A key that has failed is loaded alone, so that it cannot hold up others again.
+                let shared = if is_retry { None } else { self.load_shared(partition, &key).await };
+                let loaded = match shared {
+                    Some(loaded) => Ok(loaded),
+                    None => self.storage.load(&key).await,
+                };
+                let (value, version) =
+                    loaded.map_err(|error| StateError::LoadFailed(error.into()))?;
+                let weight = self.storage.weight(&value);
+                Ok((JobOutcome::Loaded(Arc::new(value), version), weight))
+            }
+            Job::Save { value, previous, from } => {
+                let weight = self.storage.weight(&value);
+                let saved = self.storage.save(Save::new(&key, &*value, &*previous, &from)).await;
+                Ok((JobOutcome::Saved(saved.map_err(StateError::of_save)?), weight))
+            }
+        }
+    }
+
+    /// Loads a key together with others that wait. Returns `None` if the storage has left it out.
+    async fn load_shared(self: &Arc<Self>, partition: i32, key: &S::Key) -> Option<Loaded<S>> {
+        let backend = Arc::clone(self);
+        let load = move |batch| async move { backend.load_batch(partition, batch).await };
+        self.loads.call(key.clone(), load).await
+    }
+
+    /// Answers the keys that `load_many` returns. `partition` is that of the first key.
+    async fn load_batch(&self, partition: i32, batch: Vec<Pending<S::Key, Loaded<S>>>) {
+        let keys: Vec<_> = batch.iter().map(|(key, _)| key.clone()).collect();
+        let rows = match self.storage.load_many(&keys).await {
+            Ok(rows) => rows,
+            Err(error) => return self.report(Operation::Load, partition, None, &error),
+        };
+        let mut rows: HashMap<_, _> =
+            rows.into_iter().map(|(key, value, version)| (key, (value, version))).collect();
+        for (key, response) in batch {
+            if let Some(loaded) = rows.remove(&key) {
+                // A cancelled load needs no answer.
+                response.send(loaded).ok();
+            }
+        }
+    }
+
+    /// Logs and counts a failure.
+    pub(super) fn report(
+        &self,
+        operation: Operation,
+        partition: i32,
+        key: Option<&S::Key>,
+        error: &impl Display,
+    ) {
+        let describe = || self.describe.get()?(key?);
+        self.failures.record(operation, partition, describe, error);
+    }
+}

@@ -1,0 +1,136 @@
+//! Tells a broken storage from a bad key, and reports the former as failing work.
+//!
+//! The worker's status, `inspect` and load balancing then treat it like partition tasks that keep
+//! failing. Overload is no such failure: some calls still succeed, and a move would only make more
+//! keys cold.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::mem;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use n_and_i_core::Instant;
+
+use crate::reports::{FailureStreak, Failures};
+use crate::telemetry::storage::Operation;
+
+/// The storage counts as broken once this many different keys have failed, and none has succeeded
+/// for `MIN_DURATION`. A shorter fault is not worth a move.
+const MIN_KEYS: usize = 10;
+const MIN_DURATION: Duration = Duration::from_secs(10);
+/// A broken storage counts as at most one failure of each partition in this time.
+const REPORT_PAUSE: Duration = Duration::from_secs(1);
+
+/// What the calls of one `KeyedState` have shown about its storage.
+pub(super) struct StorageHealth<Key> {
+    failures: Failures,
+    state: Mutex<HealthState<Key>>,
+}
+
+struct HealthState<Key> {
+    loads: Evidence<Key>,
+    saves: Evidence<Key>,
+    next_report: Instant,
+    /// The partitions that are reported as failing.
+    streaks: BTreeMap<i32, FailureStreak>,
+}
+
+/// The failed loads, or the failed saves, since the latest success.
+struct Evidence<Key> {
+    /// Up to `MIN_KEYS` different keys.
+    keys: Vec<Key>,
+    /// When the first of them failed.
+    since: Instant,
+}
+
+impl<Key: Clone + Eq> StorageHealth<Key> {
+    pub(super) fn new(failures: Failures) -> Self {
+        let state = HealthState {
+            loads: Evidence::new(),
+            saves: Evidence::new(),
+            next_report: Instant::ORIGIN,
+            streaks: BTreeMap::new(),
+        };
+        Self { failures, state: Mutex::new(state) }
+    }
+
+    /// Notes that the storage has served a call.
+    pub(super) fn record_success(&self, now: Instant, operation: Operation) {
+        let mut state = self.lock();
+        // A load says nothing about saves: a read-only database answers the load that follows each
+        // failed save. But a save clears the failed loads too. Once all other keys are in memory,
+        // only the unreadable ones are still being loaded.
+        let mut cleared = mem::take(&mut state.loads.keys);
+        if operation == Operation::Save {
+            cleared.append(&mut state.saves.keys);
+        }
+        if !state.is_broken(now) {
+            state.streaks.clear();
+        }
+        // The keys' destructors are the user's code.
+        drop(state);
+    }
+
+    /// Notes a failed call. If the storage is broken, counts a failure for each partition that
+    /// `served` returns, because none of them can do its work.
+    pub(super) fn record_failure(
+        &self,
+        now: Instant,
+        (operation, key): (Operation, &Key),
+        error: &impl Display,
+        served: impl FnOnce() -> Vec<i32>,
+    ) {
+        let mut state = self.lock();
+        match operation {
+            Operation::Load => state.loads.add(now, key),
+            Operation::Save => state.saves.add(now, key),
+        }
+        if !state.is_broken(now) || now < state.next_report {
+            return;
+        }
+        state.next_report = now.saturating_add(REPORT_PAUSE);
+        let error = format!("the storage fails for every key: {error}");
+        for partition in served() {
+            let start_streak = || self.failures.streak(partition, None);
+            let streak = state.streaks.entry(partition).or_insert_with(start_streak);
+            streak.fail(now, error.clone());
+            // The partition is still served. Without further failures, it recovers by itself.
+            streak.restart(now);
+        }
+    }
+
+    /// Forgets the failures of a partition that is no longer served.
+    pub(super) fn forget(&self, partition: i32) {
+        self.lock().streaks.remove(&partition);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HealthState<Key>> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<Key: Clone + Eq> HealthState<Key> {
+    fn is_broken(&self, now: Instant) -> bool {
+        self.loads.is_enough(now) || self.saves.is_enough(now)
+    }
+}
+
+impl<Key: Clone + Eq> Evidence<Key> {
+    const fn new() -> Self {
+        Self { keys: Vec::new(), since: Instant::ORIGIN }
+    }
+
+    fn add(&mut self, now: Instant, key: &Key) {
+        if self.keys.is_empty() {
+            self.since = now;
+        }
+        if self.keys.len() < MIN_KEYS && !self.keys.contains(key) {
+            self.keys.push(key.clone());
+        }
+    }
+
+    fn is_enough(&self, now: Instant) -> bool {
+        self.keys.len() == MIN_KEYS && now.saturating_duration_since(self.since) >= MIN_DURATION
+    }
+}

@@ -1,0 +1,130 @@
+//! Lets the tasks of all partitions wait for the [`Limiter`]'s verdicts. It decides nothing itself.
+
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_channel::oneshot;
+use futures_util::future::{Either, select};
+
+use super::limiter::{Call, CallEnd, Limiter, Verdict, longest_wait};
+use crate::runtime::Time;
+use crate::telemetry::storage::Operation;
+
+/// Receives a call's turn. Dropping it refuses the call.
+type Ticket = oneshot::Sender<Turn>;
+
+/// The storage calls of one `KeyedState`.
+pub(super) struct Turns {
+    time: Time,
+    limiter: Mutex<Limiter<Ticket>>,
+}
+
+/// The right to make one call of the storage. Dropping it lets the next call start.
+pub(super) struct Turn {
+    turns: Arc<Turns>,
+    timeout: Duration,
+    call: Call,
+    end: CallEnd,
+}
+
+/// The right to leave a hung call running. Dropping it frees that place.
+pub(super) struct Extension {
+    turns: Arc<Turns>,
+    /// How long the call may go on.
+    pub(super) length: Duration,
+}
+
+impl Turns {
+    pub(super) const fn new(time: Time) -> Self {
+        Self { time, limiter: Mutex::new(Limiter::new()) }
+    }
+
+    /// Waits until a call may start, or returns `None` if it is refused. `timeout` is the storage
+    /// timeout. Cancel safe.
+    pub(super) async fn wait(
+        self: &Arc<Self>,
+        operation: Operation,
+        timeout: Duration,
+    ) -> Option<Turn> {
+        let (ticket, mut turn) = oneshot::channel();
+        let queued_at = {
+            // Read the clock under the lock, so that the queue is in the order of its times.
+            let mut limiter = self.lock();
+            let now = self.time.now();
+            limiter.enqueue(now, operation, ticket).ok()?;
+            now
+        };
+        self.dispatch(timeout);
+        // While all running calls hang, nothing else would make the limiter look at its queue.
+        for is_overloaded in [true, false] {
+            let deadline = queued_at.saturating_add(longest_wait(timeout, is_overloaded));
+            match select(&mut turn, pin!(self.time.clone().sleep_until(deadline))).await {
+                Either::Left((turn, _)) => return turn.ok(),
+                Either::Right(_) => self.dispatch(timeout),
+            }
+        }
+        turn.await.ok()
+    }
+
+    /// Delivers all verdicts that are due. Wakers run outside the lock.
+    fn dispatch(self: &Arc<Self>, timeout: Duration) {
+        loop {
+            let mut limiter = self.lock();
+            let now = self.time.now();
+            match limiter.poll(now, timeout) {
+                None => return,
+                // Dropping an undeliverable turn below would free its place too, but by recursion,
+                // and a whole partition's calls may have been cancelled at once.
+                Some(Verdict::Start(ticket, call)) if ticket.is_canceled() => {
+                    limiter.handle_end(now, timeout, call, CallEnd::Other);
+                }
+                Some(Verdict::Start(ticket, call)) => {
+                    drop(limiter);
+                    let turn = Turn { turns: Arc::clone(self), timeout, call, end: CallEnd::Other };
+                    drop(ticket.send(turn));
+                }
+                Some(Verdict::Refuse(ticket)) => {
+                    drop(limiter);
+                    drop(ticket);
+                }
+            }
+        }
+    }
+
+    /// Asks to leave a call running that is its key's timeout number `hangs`.
+    pub(super) fn extend(self: &Arc<Self>, timeout: Duration, hangs: u8) -> Option<Extension> {
+        let length = self.lock().leave_running(timeout, hangs)?;
+        Some(Extension { turns: Arc::clone(self), length })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Limiter<Ticket>> {
+        self.limiter.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Turn {
+    pub(super) fn succeed(mut self) {
+        self.end = CallEnd::Succeeded;
+    }
+
+    /// Ends a call that has timed out. Returns whether that should be put down to its key.
+    pub(super) fn time_out(mut self) -> bool {
+        self.end = CallEnd::TimedOut;
+        self.turns.lock().is_key_to_blame(self.call)
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        let now = self.turns.time.now();
+        self.turns.lock().handle_end(now, self.timeout, self.call, self.end);
+        self.turns.dispatch(self.timeout);
+    }
+}
+
+impl Drop for Extension {
+    fn drop(&mut self) {
+        self.turns.lock().handle_hung_call_end();
+    }
+}

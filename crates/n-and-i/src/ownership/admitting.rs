@@ -1,0 +1,63 @@
+//! Counts, for each partition task, the `KeyedState`s that still have admitted requests.
+//!
+//! A request takes its guard from one state, but its handler may update others. So after a
+//! revocation, each state goes on taking calls until the requests of all states have ended.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use event_listener::Event;
+
+/// The counts of one worker, by the [generation](super::Partition::generation) of the task.
+#[derive(Default)]
+pub(crate) struct Admitting {
+    counts: Mutex<BTreeMap<i64, usize>>,
+    /// Notified when a count has fallen to zero.
+    emptied: Event,
+}
+
+/// Counts one state until it is dropped.
+struct Counted<'a> {
+    admitting: &'a Admitting,
+    generation: i64,
+}
+
+impl Admitting {
+    /// Runs `requests`, which ends when one state has no admitted request left. Then waits until
+    /// the same holds for the task's other states.
+    pub(crate) async fn until_all_have_ended<E>(
+        &self,
+        generation: i64,
+        requests: impl Future<Output = Result<(), E>>,
+    ) -> Result<(), E> {
+        *self.lock().entry(generation).or_default() += 1;
+        let counted = Counted { admitting: self, generation };
+        requests.await?;
+        drop(counted);
+        loop {
+            // Listen before looking, so that no change is missed.
+            let emptied = self.emptied.listen();
+            if !self.lock().contains_key(&generation) {
+                return Ok(());
+            }
+            emptied.await;
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<i64, usize>> {
+        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        let mut counts = self.admitting.lock();
+        let Some(count) = counts.get_mut(&self.generation) else { return };
+        *count -= 1;
+        if *count == 0 {
+            counts.remove(&self.generation);
+            drop(counts);
+            self.admitting.emptied.notify(usize::MAX);
+        }
+    }
+}
