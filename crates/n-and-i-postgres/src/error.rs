@@ -11,7 +11,8 @@ use n_and_i::RegistrationError;
 use sqlx::Error;
 use sqlx::postgres::PgDatabaseError;
 
-/// Why [`PostgresRegistry::connect`](crate::PostgresRegistry::connect) failed.
+/// Why [`PostgresRegistry::connect`](crate::PostgresRegistry::connect) or
+/// `PostgresStorage::connect` failed.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectError {
@@ -50,6 +51,15 @@ pub enum ConnectError {
     /// The URL is unusable, or a setting that completes it.
     #[error("the PostgreSQL URL is unusable: {0}")]
     Url(#[from] crate::UrlError),
+    /// The table of a `PostgresStorage` has a bad name or layout, or the user may not create or use
+    /// it.
+    #[error("the table {table:?} is unusable: {problem}")]
+    Table {
+        /// The name that was passed to `connect`.
+        table: String,
+        /// What is wrong, and the remedy.
+        problem: String,
+    },
 }
 
 /// Prints the same as `Display`, because a `main` that returns the error prints it with `Debug`.
@@ -124,7 +134,7 @@ fn advice(error: &Error) -> &'static str {
     }
 }
 
-fn has_class(error: &Error, classes: &[&str]) -> bool {
+pub(crate) fn has_class(error: &Error, classes: &[&str]) -> bool {
     let code = code(error);
     classes.iter().any(|class| code.starts_with(class))
 }
@@ -138,7 +148,7 @@ fn is_read_only(error: &Error) -> bool {
 }
 
 /// The function in PostgreSQL's source that raised the error.
-fn routine(error: &Error) -> Option<&str> {
+pub(crate) fn routine(error: &Error) -> Option<&str> {
     error.as_database_error()?.try_downcast_ref::<PgDatabaseError>()?.routine()
 }
 
@@ -204,7 +214,7 @@ fn is_misconfigured(error: &Error) -> bool {
     }
 }
 
-fn is_transient(error: &Error) -> bool {
+pub(crate) fn is_transient(error: &Error) -> bool {
     match error {
         _ if is_misconfigured(error) => false,
         Error::Io(_) | Error::PoolTimedOut => true,

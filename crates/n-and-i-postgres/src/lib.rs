@@ -24,6 +24,9 @@
 //! With a pool, your service's sqlx features choose the runtime and TLS. Without one, call
 //! `PostgresRegistry::connect_url`, and enable this crate's feature `tokio` or `smol`, and `rustls`
 //! for TLS.
+//!
+//! The feature `storage` adds `PostgresStorage`, which keeps the values of a
+//! [`KeyedState`](n_and_i::KeyedState) in a table. The leases may then be in any registry.
 
 mod connections;
 mod database_url;
@@ -35,6 +38,9 @@ mod registry;
 mod request;
 mod route;
 mod schema;
+mod startup;
+#[cfg(feature = "storage")]
+mod storage;
 mod template;
 mod timeout;
 mod tls;
@@ -50,6 +56,8 @@ pub use error::ConnectError;
 pub use registry::PostgresRegistry;
 /// The sqlx version that this crate uses. A pool that you pass in must come from the same version.
 pub use sqlx;
+#[cfg(feature = "storage")]
+pub use storage::{PostgresKey, PostgresStorage};
 pub use tls::open_connection;
 
 /// The target of every event of n-and-i.

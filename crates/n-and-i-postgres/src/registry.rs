@@ -13,9 +13,7 @@ use std::fmt;
 use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::{Duration, Instant};
 
-use async_io::Timer;
 use n_and_i::partitions::{ViewReply, ViewRequest};
 use n_and_i::{
     BoxError, Group, Registered, RegistrationError, Registry, Request, partitions, wire,
@@ -25,6 +23,7 @@ use sqlx::postgres::PgConnectOptions;
 
 use crate::connections::Connections;
 use crate::error::ConnectError;
+use crate::startup::{RETRY, retry_while_transient};
 use crate::template::Template;
 use crate::timeout::{STEP, within};
 use crate::{TARGET, limits, request, schema};
@@ -131,22 +130,8 @@ impl PostgresRegistry {
             is_strict: false.into(),
         };
         let registry = Self { shared: Arc::new(shared) };
-        let started = Instant::now();
-        let mut last_warning: Option<Instant> = None;
-        loop {
-            let retry = Timer::after(RETRY);
-            let error = match registry.set_up().await {
-                Err(error) if error.is_transient() => error,
-                answer => return answer.map(|()| registry),
-            };
-            let may_be_slow = error.is_timeout() && started.elapsed() < SLOW_START;
-            if !may_be_slow && last_warning.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
-                let address = template.address();
-                tracing::warn!(target: TARGET, address, %error, "waiting for PostgreSQL");
-                last_warning = Some(Instant::now());
-            }
-            retry.await;
-        }
+        retry_while_transient(&template, || registry.set_up()).await?;
+        Ok(registry)
     }
 
     /// Upgrades the functions after data loss, because a restore or a cut-over may have brought
@@ -171,12 +156,6 @@ impl PostgresRegistry {
 }
 
 const KIND: &str = "postgres";
-/// How often `connect` starts a new attempt.
-const RETRY: Duration = Duration::from_secs(1);
-/// How long the first connection may take without a warning.
-const SLOW_START: Duration = Duration::from_secs(3);
-/// How often to repeat the warning while the server is unavailable.
-const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 impl Registry for PostgresRegistry {
     async fn register(&self, _: Request<'_>) -> Result<Registered, RegistrationError> {

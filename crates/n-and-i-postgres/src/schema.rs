@@ -34,7 +34,7 @@ const INSTALLED: &str = "SELECT coalesce(max(coalesce(
     FROM pg_proc WHERE pronamespace = to_regnamespace('n_and_i') AND proname = 'lease_1'";
 
 /// The advisory lock that every release takes for DDL: `n-and-i` in ASCII.
-const LOCK: i64 = 0x006e_2d61_6e64_2d69;
+pub(crate) const LOCK: i64 = 0x006e_2d61_6e64_2d69;
 
 /// Returns the installed revision if it is older than ours.
 pub(crate) async fn outdated_revision(connection: &mut PgConnection) -> sqlx::Result<Option<i32>> {

@@ -15,6 +15,7 @@ mod refusals;
 mod restores;
 mod routing;
 mod slow_links;
+mod storage;
 mod tasks;
 mod upgrade;
 mod url;

@@ -12,20 +12,20 @@ use n_and_i_test_support::{Group, Port, Process, eventually};
 use super::refusals::refusal;
 use super::{Database, pool};
 
-struct Pooler {
+pub(crate) struct Pooler {
     _process: Process,
     _directory: tempfile::TempDir,
     port: Port,
 }
 
 impl Pooler {
-    fn pool(&self, login: &str, database: &str) -> sqlx::PgPool {
+    pub(crate) fn pool(&self, login: &str, database: &str) -> sqlx::PgPool {
         pool(&format!("postgres://{login}@127.0.0.1:{}/{database}", self.port.number()), 2)
     }
 }
 
 /// Starts a pooler that serves the database as `service`, and one that the server lacks as `gone`.
-fn start(database: &Database, mode: &str) -> Pooler {
+pub(crate) fn start(database: &Database, mode: &str) -> Pooler {
     let (directory, port) = (tempfile::tempdir().unwrap(), Port::claim());
     let settings = directory.path().join("pgbouncer.ini");
     let users = directory.path().join("users");

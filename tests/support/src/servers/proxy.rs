@@ -29,6 +29,7 @@ struct State {
     age: AtomicU32,
     silences_new: AtomicBool,
     answer_delay_millis: AtomicU64,
+    postgres_delay_millis: AtomicU64,
     connections: AtomicU32,
     requests: AtomicU32,
 }
@@ -89,6 +90,12 @@ impl FaultProxy {
     pub fn delay_lease_answers(&self, delay: Duration) {
         let millis = u64::try_from(delay.as_millis()).expect("a test can wait for it");
         self.state.answer_delay_millis.store(millis, Ordering::SeqCst);
+    }
+
+    /// Adds `delay` to each round trip to PostgreSQL, as a distant server would.
+    pub fn delay_postgres_answers(&self, delay: Duration) {
+        let millis = u64::try_from(delay.as_millis()).expect("a test can wait for it");
+        self.state.postgres_delay_millis.store(millis, Ordering::SeqCst);
     }
 
     /// Sends new connections to another port, like a DNS name that moves.
@@ -158,6 +165,8 @@ fn forward(client: TcpStream, server: TcpStream, state: Arc<State>) {
     let (Ok(from_client), Ok(from_server)) = (client.try_clone(), server.try_clone()) else {
         return;
     };
+    // Otherwise the last part of a long message waits for a delayed acknowledgement.
+    let _ = (client.set_nodelay(true), server.set_nodelay(true));
     let opened = state.age.load(Ordering::SeqCst);
     let starts_silent = state.silences_new.load(Ordering::SeqCst);
     state.connections.fetch_add(1, Ordering::SeqCst);
@@ -173,6 +182,11 @@ fn forward(client: TcpStream, server: TcpStream, state: Arc<State>) {
         pump(from_server, client, |answer| {
             if state.age.load(Ordering::SeqCst) != opened {
                 return Fate::Swallowed;
+            }
+            // `ReadyForQuery` ends each answer of PostgreSQL.
+            if answer.ends_with(b"Z\0\0\0\x05I") {
+                let millis = state.postgres_delay_millis.load(Ordering::SeqCst);
+                thread::sleep(Duration::from_millis(millis));
             }
             let says = |word: &[u8]| position_of(word, answer).is_some();
             // These words begin the scripts' successful replies: `ok` for a registration or a lease

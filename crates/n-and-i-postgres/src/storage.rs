@@ -1,0 +1,219 @@
+//! The [`Storage`] implementation: one table with a key, a version and a JSON value.
+
+mod failure;
+mod key;
+mod load;
+mod save;
+mod setup;
+mod table;
+
+use std::fmt;
+use std::future::ready;
+use std::hash::Hash;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use async_io::Timer;
+use n_and_i::batcher::Batcher;
+use n_and_i::{BoxError, Save, SaveError, Storage};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use sqlx::PgPool;
+
+use crate::connections::Connections;
+use crate::error::ConnectError;
+use crate::startup::retry_while_transient;
+use crate::template::Template;
+pub use key::PostgresKey;
+use load::{Loaded, Stored};
+use save::{Outcome, Write};
+use table::Table;
+
+/// How many statements load at a time. As many again may save.
+const CONCURRENCY: u32 = 3;
+/// The most keys in one statement. The reply to so many saves fits into a socket's buffer, so the
+/// server can commit even if the client has frozen.
+const BATCH_SIZE: usize = 500;
+/// How long a save retries while another session locks its row.
+const ROW_LOCK_TIMEOUT: Duration = Duration::from_secs(1);
+/// The first pause between those retries. It doubles each time.
+const ROW_LOCK_BACKOFF: Duration = Duration::from_millis(10);
+
+/// A [`Storage`] for [`KeyedState`](n_and_i::KeyedState) that keeps each value as JSON in a row of
+/// one table. Needs the feature `storage`.
+///
+/// ```no_run
+/// # use n_and_i::{Handle, KeyedState};
+/// # use n_and_i_postgres::{ConnectError, PostgresStorage};
+/// #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+/// struct Account {
+///     balance: u64,
+/// }
+///
+/// # async fn example(pool: sqlx::PgPool, handle: Handle) -> Result<(), ConnectError> {
+/// let storage = PostgresStorage::<i64, Account>::connect(&pool, "accounts").await?;
+/// let accounts = KeyedState::new(handle, storage);
+/// # Ok(())
+/// # }
+/// ```
+///
+/// A key without a row has the default value, and the version `None`. Loads that have to wait share
+/// a query, and so do saves. Each statement is one round trip and one transaction without session
+/// state, so it works through PgBouncer. Clones share their connections.
+///
+/// # Failures
+///
+/// | cause | result |
+/// |---|---|
+/// | Another session locks a row | its save is rejected after 1 s. It can still be loaded |
+/// | A constraint or a trigger refuses a value | its save is rejected |
+/// | A value cannot be read back from its JSON, such as a float that is NaN | its save is rejected |
+/// | A row's JSON does not fit the type | its load fails, and the row stays as it is |
+/// | A row was deleted or has another version | its save is a conflict |
+/// | The table is locked, or a statement is slow | the server cancels the statement after 4 s |
+/// | A connection is silent | it is closed after 5 s, together with the idle ones |
+/// | The server is down | calls wait for about 8 s |
+///
+/// The first five affect no other key. Keys and values are part of a statement's text, so the
+/// server's log shows them if the statement fails.
+pub struct PostgresStorage<K, V> {
+    table: Arc<Table>,
+    loads: Arc<Batcher<String, Loaded>>,
+    saves: Arc<Batcher<Arc<Write>, Outcome>>,
+    types: PhantomData<fn(K) -> V>,
+}
+
+impl<K: PostgresKey, V> PostgresStorage<K, V> {
+    /// Connects, creates the table if it is missing, and verifies its columns and the user's
+    /// privileges.
+    ///
+    /// `table` is `name` or `schema.name`. Both parts are taken literally, so do not quote them. To
+    /// create the table in a migration instead, use this layout, with the
+    /// [type of your key](PostgresKey):
+    ///
+    /// ```sql
+    /// CREATE TABLE accounts (key bigint PRIMARY KEY, version bigint NOT NULL, value json NOT NULL);
+    /// ```
+    ///
+    /// The user needs `SELECT`, `INSERT` and `UPDATE`. You may add constraints, indexes, and
+    /// columns with defaults. `value` may be `jsonb`, which reorders maps and refuses NUL in
+    /// strings.
+    ///
+    /// The pool is only a template, as for the [registry](crate::PostgresRegistry::connect). The
+    /// storage opens up to six connections of its own, and takes none of the pool's slots.
+    ///
+    /// Retries and logs a warning while the server is unreachable, read-only or starting. Wrap the
+    /// call in a timeout to bound the wait.
+    ///
+    /// # Errors
+    /// [`ConnectError::Table`] if the name or the table is unusable, or another variant if the
+    /// server refuses the connection. The error includes the remedy.
+    pub async fn connect(pool: &PgPool, table: &str) -> Result<Self, ConnectError> {
+        let template = Template::new(pool, |options| ready(Ok::<_, BoxError>(options)));
+        let connections = Connections::like(&template, 2 * CONCURRENCY);
+        let set_up = || setup::run(&connections, table, K::SQL_TYPE);
+        let name = retry_while_transient(&template, set_up).await?;
+        Ok(Self {
+            table: Arc::new(Table { name, key_type: K::SQL_TYPE, connections }),
+            loads: Arc::new(Batcher::new(CONCURRENCY as usize, BATCH_SIZE)),
+            saves: Arc::new(Batcher::new(CONCURRENCY as usize, BATCH_SIZE)),
+            types: PhantomData,
+        })
+    }
+
+    /// Sends a write, and repeats it while its row is locked. It holds no connection in between.
+    async fn write(&self, write: Arc<Write>) -> Result<i64, SaveError> {
+        let started = Instant::now();
+        let mut backoff = ROW_LOCK_BACKOFF;
+        loop {
+            let table = Arc::clone(&self.table);
+            let run = async move |batch| save::run(&table, batch).await;
+            match self.saves.call(Arc::clone(&write), run).await {
+                Some(Outcome::Done(result)) => return result,
+                Some(Outcome::Locked) if started.elapsed() < ROW_LOCK_TIMEOUT => {}
+                Some(Outcome::Locked) => {
+                    let problem = self.about(&write.key, "another session locks its row");
+                    return Err(SaveError::Rejected(problem));
+                }
+                None => return Err(SaveError::Unknown(self.about(&write.key, NO_REPLY))),
+            }
+            Timer::after(backoff.min(ROW_LOCK_TIMEOUT.saturating_sub(started.elapsed()))).await;
+            backoff *= 2;
+        }
+    }
+
+    /// Returns a key's text, unless it cannot be part of a statement.
+    fn text_of(&self, key: &K) -> Result<String, BoxError> {
+        let text = key.to_text();
+        if text.contains('\0') {
+            return Err(self.about(&text, "a key must not contain NUL"));
+        }
+        Ok(text)
+    }
+
+    /// Returns an error that names the row.
+    fn about(&self, key: &str, problem: impl fmt::Display) -> BoxError {
+        format!("key {key:?} of {}: {problem}", self.table.name).into()
+    }
+}
+
+const NO_REPLY: &str = "the reply does not mention it";
+
+impl<K, V> Storage for PostgresStorage<K, V>
+where
+    K: PostgresKey + Clone + Eq + Hash + Send + Sync + 'static,
+    V: Serialize + DeserializeOwned + Default + Clone + Send + Sync + 'static,
+{
+    type Key = K;
+    type Value = V;
+    type Version = Option<i64>;
+
+    async fn load(&self, key: &K) -> Result<(V, Option<i64>), BoxError> {
+        let key = self.text_of(key)?;
+        let table = Arc::clone(&self.table);
+        let run = async move |batch| load::run(&table, batch).await;
+        let loaded = self.loads.call(key.clone(), run).await;
+        let Some(Stored { version, json }) = loaded.ok_or_else(|| self.about(&key, NO_REPLY))??
+        else {
+            return Ok((V::default(), None));
+        };
+        match serde_json::from_str(&json) {
+            Ok(value) => Ok((value, Some(version))),
+            Err(error) => Err(self.about(&key, format!("its value is unreadable: {error}"))),
+        }
+    }
+
+    async fn save(&self, save: Save<'_, Self>) -> Result<Option<i64>, SaveError> {
+        let key = self.text_of(save.key).map_err(SaveError::Rejected)?;
+        let json = to_readable_json(save.value).map_err(|error| {
+            SaveError::Rejected(self.about(&key, format!("JSON cannot hold its value: {error}")))
+        })?;
+        self.write(Arc::new(Write { key, from: *save.from, json })).await.map(Some)
+    }
+}
+
+/// Serializes a value, and checks that a load could read it. For example, serde writes NaN as
+/// `null`, which is no float. Storing that would make the key unusable after its next move.
+fn to_readable_json<V: Serialize + DeserializeOwned>(value: &V) -> serde_json::Result<String> {
+    let json = serde_json::to_string(value)?;
+    serde_json::from_str::<V>(&json)?;
+    Ok(json)
+}
+
+impl<K, V> Clone for PostgresStorage<K, V> {
+    fn clone(&self) -> Self {
+        Self {
+            table: Arc::clone(&self.table),
+            loads: Arc::clone(&self.loads),
+            saves: Arc::clone(&self.saves),
+            types: PhantomData,
+        }
+    }
+}
+
+impl<K, V> fmt::Debug for PostgresStorage<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PostgresStorage").field("table", &self.table.name).finish_non_exhaustive()
+    }
+}

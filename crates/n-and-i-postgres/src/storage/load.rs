@@ -1,0 +1,68 @@
+//! Loads a batch of keys with one query.
+
+use n_and_i::BoxError;
+use n_and_i::batcher::Pending;
+use sqlx::Row;
+use sqlx::postgres::PgRow;
+
+use super::table::{Table, array};
+
+/// A key's row, or `None` if it has none.
+pub(super) type Loaded = Result<Option<Stored>, BoxError>;
+
+pub(super) struct Stored {
+    pub(super) version: i64,
+    pub(super) json: String,
+}
+
+/// Answers each request. If the server refuses a key, halves the batch until that key is alone.
+pub(super) async fn run(table: &Table, batch: Vec<Pending<String, Loaded>>) {
+    let mut parts = vec![batch];
+    while let Some(mut part) = parts.pop() {
+        let keys = part.iter().map(|(key, _)| key.as_str());
+        let sql = statement(&table.name, table.key_type, keys);
+        match table.send(&sql).await.rows {
+            Ok(rows) => {
+                for ((_, response), row) in part.into_iter().zip(&rows) {
+                    response.send(decode(row)).ok();
+                }
+            }
+            Err(failure) if failure.is_about_a_row() && part.len() > 1 => {
+                let second_half = part.split_off(part.len() / 2);
+                parts.extend([second_half, part]);
+            }
+            Err(failure) => {
+                for (_, response) in part {
+                    response.send(Err(failure.to_error())).ok();
+                }
+            }
+        }
+    }
+}
+
+/// Returns SQL that selects one row for each key, in order.
+///
+/// The first `SELECT` locks no row. It fails on a replica or a fenced primary, whose values may be
+/// stale.
+pub(super) fn statement<'a>(
+    table: &str,
+    key_type: &str,
+    keys: impl Iterator<Item = &'a str>,
+) -> String {
+    let keys = array(key_type, keys.map(Some));
+    format!(
+        "SELECT FROM {table} WHERE false FOR SHARE;
+        SELECT stored.key IS NOT NULL, stored.version, stored.value::text
+        FROM unnest({keys}) WITH ORDINALITY AS wanted (key, position)
+        LEFT JOIN {table} AS stored ON stored.key = wanted.key
+        ORDER BY wanted.position"
+    )
+}
+
+fn decode(row: &PgRow) -> Loaded {
+    let exists: bool = row.try_get(0)?;
+    if !exists {
+        return Ok(None);
+    }
+    Ok(Some(Stored { version: row.try_get(1)?, json: row.try_get(2)? }))
+}

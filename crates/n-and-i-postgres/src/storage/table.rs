@@ -1,0 +1,104 @@
+//! Sends statements to a storage's table, with a limit on every wait.
+
+use std::time::{Duration, Instant};
+
+use async_io::Timer;
+use sqlx::postgres::PgRow;
+use sqlx::{AssertSqlSafe, Error};
+
+use super::failure::Failure;
+use crate::connections::{Checkout, Connections};
+use crate::error::{is_disconnect, is_statement_error, is_transient};
+use crate::request::literal;
+use crate::startup::RETRY;
+use crate::timeout::{STEP, within};
+
+/// Starts each message. The server gives up before the client does, so that no session is left
+/// waiting for a lock. A stricter isolation level would fail a whole batch for one changed row.
+pub(super) const PREAMBLE: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; \
+    SET LOCAL statement_timeout = '4s'; SET LOCAL lock_timeout = 0; ";
+/// How long a reply may take before its connection counts as dead.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a statement waits for the server to come back. It is below the default timeout of
+/// `KeyedState`, so that the caller learns the cause, and that nothing was stored.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
+/// The pause between attempts to connect.
+const CONNECT_BACKOFF: Duration = Duration::from_millis(100);
+
+/// A verified table, and the connections to its database.
+pub(super) struct Table {
+    /// Quoted where necessary. It includes the schema, so no name within a statement can hide it.
+    pub(super) name: String,
+    pub(super) key_type: &'static str,
+    pub(super) connections: Connections,
+}
+
+/// The result of a message that may have been sent twice.
+pub(super) struct Reply {
+    pub(super) rows: Result<Vec<PgRow>, Failure>,
+    /// Why the first copy got no reply, if there were two. That copy may have been committed.
+    pub(super) lost: Option<Failure>,
+}
+
+impl Table {
+    /// Runs `sql` as one transaction. Sends it again if the connection was idle and turns out to be
+    /// closed, as after a restart of the server.
+    pub(super) async fn send(&self, sql: &str) -> Reply {
+        match self.send_once(sql).await {
+            (Err(lost), true) => Reply { rows: self.send_once(sql).await.0, lost: Some(lost) },
+            (rows, _) => Reply { rows, lost: None },
+        }
+    }
+
+    /// Returns the rows, and whether a reused connection was closed.
+    async fn send_once(&self, sql: &str) -> (Result<Vec<PgRow>, Failure>, bool) {
+        let mut checkout = match self.check_out().await {
+            Ok(checkout) => checkout,
+            Err(error) => return (Err(Failure::before_sending(&error)), false),
+        };
+        let message = AssertSqlSafe(format!("{PREAMBLE}{sql}"));
+        let rows = sqlx::raw_sql(message).fetch_all(&mut checkout.connection);
+        let error = match within(REPLY_TIMEOUT, "reply", rows).await.flatten() {
+            Ok(rows) => {
+                checkout.release();
+                return (Ok(rows), false);
+            }
+            Err(error) => error,
+        };
+        let was_closed = checkout.is_reused && is_disconnect(&error);
+        let failure = Failure::after_sending(&error);
+        if failure.is_about_a_row() || is_statement_error(&error) {
+            checkout.release();
+        }
+        (Err(failure), was_closed)
+    }
+
+    async fn check_out(&self) -> Result<Checkout<'_>, Error> {
+        // A firewall may have forgotten a connection that was idle for long.
+        self.connections.close_unused();
+        self.connections.replace_expired(STEP).await;
+        let started = Instant::now();
+        loop {
+            // Attempts are short, because a server without a free slot refuses new connections for
+            // ever, while one of ours may have become idle. The dialer keeps a slow handshake.
+            match self.connections.check_out(RETRY).await {
+                Err(error) if is_transient(&error) && started.elapsed() < CONNECT_TIMEOUT => {}
+                attempt => return attempt,
+            }
+            Timer::after(CONNECT_BACKOFF).await;
+        }
+    }
+}
+
+/// Returns an array of this type as SQL. An element that is `None` becomes `NULL`.
+pub(super) fn array<T: AsRef<str>>(
+    sql_type: &str,
+    elements: impl Iterator<Item = Option<T>>,
+) -> String {
+    let quote = |element: Option<T>| match element {
+        Some(text) => literal(text.as_ref()),
+        None => "NULL".to_owned(),
+    };
+    let elements: Vec<String> = elements.map(quote).collect();
+    format!("ARRAY[{}]::{sql_type}[]", elements.join(","))
+}

@@ -1,0 +1,236 @@
+//! Tests of `PostgresStorage`: keys, values and versions.
+
+mod faults;
+mod overload;
+mod tables;
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::hash::Hash;
+
+use futures_util::future::join_all;
+use n_and_i::{Save, SaveError, Storage};
+use n_and_i_postgres::{PostgresKey, PostgresStorage};
+use n_and_i_test_support::FaultProxy;
+use serde::{Deserialize, Serialize};
+use sqlx::PgPool;
+use uuid::Uuid;
+
+use super::{Database, ask, execute, pool, pooler};
+
+type Counters = PostgresStorage<i64, i64>;
+type Version = Option<i64>;
+
+/// Returns a new database, a pool for the test's own SQL, and a storage with the table `counters`.
+async fn counters() -> (Database, PgPool, Counters) {
+    let database = Database::new().await;
+    let pool = database.pool(10);
+    let storage = Counters::connect(&pool, "counters").await.unwrap();
+    (database, pool, storage)
+}
+
+/// Returns a proxy to the database, and a pool of sqlx's default size that connects through it.
+fn through_proxy(database: &Database) -> (FaultProxy, PgPool) {
+    let proxy = FaultProxy::start(database.server.port());
+    let url = format!("postgres://postgres@127.0.0.1:{}/{}", proxy.port(), database.name);
+    (proxy, pool(&url, 10))
+}
+
+async fn save<S: Storage<Version = Version>>(
+    storage: &S,
+    key: S::Key,
+    value: S::Value,
+    from: Version,
+) -> Result<Version, SaveError> {
+    storage.save(Save::new(&key, &value, &value, &from)).await
+}
+
+/// Adds 1 to the counters `0..count`, all at once. Returns the keys that failed, and why.
+async fn increment_all(storage: &Counters, count: i64) -> Vec<(i64, String)> {
+    let loaded = join_all((0..count).map(async |key| (key, storage.load(&key).await))).await;
+    let saves = loaded.into_iter().map(async |(key, loaded)| {
+        let failure = match loaded {
+            Ok((value, from)) => format!("{:?}", save(storage, key, value + 1, from).await.err()?),
+            Err(error) => error.to_string(),
+        };
+        Some((key, failure))
+    });
+    join_all(saves).await.into_iter().flatten().collect()
+}
+
+/// Asserts that exactly these keys have failed, each with this text in its error.
+#[track_caller]
+fn assert_failed(failed: &[(i64, String)], expected: &[(i64, &str)]) {
+    assert_eq!(failed.len(), expected.len(), "{failed:?}");
+    for ((key, error), (expected_key, text)) in failed.iter().zip(expected) {
+        assert!(key == expected_key && error.contains(text), "{failed:?}");
+    }
+}
+
+async fn sum(pool: &PgPool) -> String {
+    ask(pool, "SELECT coalesce(sum(value::text::bigint), 0)::text FROM counters").await
+}
+
+#[tokio::test]
+async fn a_save_needs_the_stored_version() {
+    let (_database, _, storage) = counters().await;
+    assert_eq!(storage.load(&7).await.unwrap(), (0, None));
+    let first = save(&storage, 7, 100, None).await.unwrap();
+    let second = save(&storage, 7, 95, first).await.unwrap();
+    for from in [None, first, second.map(|version| version + 1)] {
+        assert!(matches!(save(&storage, 7, 1, from).await, Err(SaveError::Conflict)), "{from:?}");
+    }
+    assert_eq!(storage.load(&7).await.unwrap(), (95, second));
+}
+
+#[tokio::test]
+async fn of_concurrent_saves_from_one_version_exactly_one_succeeds() {
+    let (_database, pool, storage) = counters().await;
+    let rival = Counters::connect(&pool, "counters").await.unwrap();
+    let mut from = None;
+    // First inserts and then updates, within one statement and across several.
+    for _ in 0..3 {
+        let saves =
+            (0..40).map(|value| save(if value < 20 { &storage } else { &rival }, 7, value, from));
+        let mut winners = Vec::new();
+        for (value, result) in (0..).zip(join_all(saves).await) {
+            match result {
+                Ok(version) => winners.push((value, version)),
+                Err(error) => assert!(matches!(error, SaveError::Conflict), "{error:?}"),
+            }
+        }
+        assert_eq!(winners, [storage.load(&7).await.unwrap()]);
+        from = winners[0].1;
+    }
+}
+
+#[tokio::test]
+async fn a_deleted_row_stays_deleted_and_its_versions_never_return() {
+    let (_database, pool, storage) = counters().await;
+    let old = save(&storage, 7, 100, None).await.unwrap();
+    execute(&pool, "DELETE FROM counters").await;
+    assert!(matches!(save(&storage, 7, 101, old).await, Err(SaveError::Conflict)));
+    assert_eq!(storage.load(&7).await.unwrap(), (0, None));
+
+    let new = save(&storage, 7, 1, None).await.unwrap();
+    assert!(new > old);
+    assert!(matches!(save(&storage, 7, 101, old).await, Err(SaveError::Conflict)));
+}
+
+#[tokio::test]
+async fn a_load_never_pairs_a_value_with_another_version() {
+    let (_database, pool, storage) = counters().await;
+    execute(&pool, "INSERT INTO counters VALUES (7, 0, '0')").await;
+    let commits = async {
+        for version in 1..=200 {
+            save(&storage, 7, version, Some(version - 1)).await.unwrap();
+        }
+    };
+    let loads = async {
+        loop {
+            let (value, version) = storage.load(&7).await.unwrap();
+            assert_eq!(Some(value), version);
+            if value == 200 {
+                break;
+            }
+        }
+    };
+    tokio::join!(commits, loads);
+}
+
+#[tokio::test]
+async fn waiting_calls_share_statements() {
+    let database = Database::new().await;
+    let (proxy, proxied) = through_proxy(&database);
+    let storage = Counters::connect(&proxied, "counters").await.unwrap();
+    for _ in 0..2 {
+        assert_failed(&increment_all(&storage, 1_200).await, &[]);
+    }
+    assert_eq!(sum(&database.pool(1)).await, "2400");
+    assert!(proxy.requests() < 200, "{} reads for 4,800 calls", proxy.requests());
+}
+
+/// Stores a different value under each key, and loads them all again.
+async fn check_keys<K>(pool: &PgPool, table: &str, keys: &[K])
+where
+    K: PostgresKey + Clone + Debug + Eq + Hash + Send + Sync + 'static,
+{
+    let storage = PostgresStorage::<K, usize>::connect(pool, table).await.unwrap();
+    let checks = keys.iter().enumerate().map(async |(value, key)| {
+        let inserted = save(&storage, key.clone(), 99, None).await.unwrap();
+        let updated = save(&storage, key.clone(), value, inserted).await.unwrap();
+        assert_eq!(storage.load(key).await.unwrap(), (value, updated), "{key:?}");
+    });
+    join_all(checks).await;
+}
+
+#[tokio::test]
+async fn keys_are_integers_text_or_uuids() {
+    let database = Database::new().await;
+    let pool = database.pool(1);
+    check_keys(&pool, "bytes", &[0, u8::MAX]).await;
+    check_keys(&pool, "small", &[i32::MIN, 0, i32::MAX]).await;
+    check_keys(&pool, "signed", &[i64::MIN, 0, i64::MAX]).await;
+    check_keys(&pool, "unsigned", &[0, u64::MAX - 1, u64::MAX]).await;
+    check_keys(&pool, "uuids", &[Uuid::nil(), Uuid::from_u128(7), Uuid::max()]).await;
+    let texts = ["", " ", "a", "A", "NULL", "o'clock", r"back\", "{\"a\",b}", "grüße\n🦀", "$1"];
+    check_keys(&pool, "texts", &texts.map(String::from)).await;
+}
+
+#[tokio::test]
+async fn a_key_that_the_column_cannot_hold_is_rejected() {
+    let database = Database::new().await;
+    let storage = PostgresStorage::<String, i64>::connect(&database.pool(1), "t").await.unwrap();
+    // Too long for an index, even when compressed.
+    let long: String = (0..2_000_u64).map(|n| (n.pow(5) % 99_991).to_string()).collect();
+    for (key, cause) in [("a\0b".to_owned(), "NUL"), (long, "index row")] {
+        let result = save(&storage, key, 1, None).await;
+        assert!(
+            matches!(&result, Err(SaveError::Rejected(error)) if error.to_string().contains(cause)),
+            "{result:?}"
+        );
+    }
+    assert!(storage.load(&"a\0b".to_owned()).await.is_err());
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Profile {
+    text: String,
+    floats: Vec<f64>,
+    large: u128,
+    by_number: BTreeMap<u8, Option<bool>>,
+}
+
+#[tokio::test]
+async fn a_value_comes_back_as_it_was_or_is_rejected() {
+    let database = Database::new().await;
+    let storage = PostgresStorage::<i64, Profile>::connect(&database.pool(1), "t").await.unwrap();
+    let profile = Profile {
+        text: "nul\0, 'quotes\", \\ and 🦀".to_owned(),
+        floats: (1..200).map(|n| 1e-7 / f64::from(n)).chain([f64::MAX]).collect(),
+        large: u128::MAX,
+        by_number: [(1, None), (2, Some(true))].into(),
+    };
+    let version = save(&storage, 7, profile.clone(), None).await.unwrap();
+
+    let unreadable = Profile { floats: vec![f64::NAN], ..Profile::default() };
+    assert!(matches!(save(&storage, 7, unreadable, version).await, Err(SaveError::Rejected(_))));
+    assert_eq!(storage.load(&7).await.unwrap(), (profile, version));
+}
+
+#[tokio::test]
+async fn it_works_through_every_mode_of_pgbouncer() {
+    let check = async |mode| {
+        let database = Database::new().await;
+        let pooler = pooler::start(&database, mode);
+        let pool = pooler.pool("postgres:secret", "service");
+        let storage = Counters::connect(&pool, "counters").await.unwrap();
+        execute(&pool, "ALTER TABLE counters ADD CHECK (key <> 20)").await;
+        for _ in 0..2 {
+            assert_failed(&increment_all(&storage, 50).await, &[(20, "Rejected")]);
+        }
+        assert_eq!(sum(&pool).await, "98", "{mode}");
+        assert_eq!(ask(&pool, "SHOW statement_timeout").await, "0", "{mode}");
+    };
+    tokio::join!(check("session"), check("transaction"), check("statement"));
+}

@@ -1,0 +1,218 @@
+//! `PostgresStorage` with locks, bad rows, frozen clients and lost connections.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use n_and_i::{SaveError, Storage};
+use n_and_i_test_support::PostgresServer;
+use sqlx::{PgPool, Postgres, Transaction};
+use tokio::time::{sleep, timeout};
+
+use super::{Counters, assert_failed, counters, increment_all, save, sum, through_proxy};
+use crate::{Database, ask, execute, pool};
+
+/// Returns an open transaction that has run `sql`.
+async fn begin(pool: &PgPool, sql: &'static str) -> Transaction<'static, Postgres> {
+    let mut transaction = pool.begin().await.unwrap();
+    sqlx::raw_sql(sql).execute(&mut *transaction).await.unwrap();
+    transaction
+}
+
+/// Counts this database's sessions that wait for `event`, which is a wait event or its type.
+async fn waiting(pool: &PgPool, event: &str) -> String {
+    let count = format!(
+        "SELECT count(*)::text FROM pg_stat_activity
+        WHERE datname = current_database() AND '{event}' IN (wait_event, wait_event_type)"
+    );
+    ask(pool, &count).await
+}
+
+/// Holds each update of `counters` back before its commit, until [`RELEASE`] runs.
+const HOLD: &str = "CREATE TABLE hold AS SELECT;
+    CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+        WHILE EXISTS (SELECT FROM hold) LOOP PERFORM pg_sleep(0.02); END LOOP;
+        RETURN NULL;
+    END $$;
+    CREATE TRIGGER wait AFTER UPDATE ON counters FOR EACH ROW EXECUTE FUNCTION wait()";
+const RELEASE: &str = "DELETE FROM hold";
+
+async fn await_held_update(pool: &PgPool) {
+    while waiting(pool, "PgSleep").await == "0" {
+        sleep(Duration::from_millis(10)).await;
+    }
+}
+
+#[tokio::test]
+async fn a_forgotten_transaction_fails_only_the_keys_that_it_locks() {
+    let (_database, pool, storage) = counters().await;
+    assert_failed(&increment_all(&storage, 30).await, &[]);
+    let locks = "SELECT FROM counters WHERE key = 10 FOR UPDATE;
+        DELETE FROM counters WHERE key = 20; INSERT INTO counters VALUES (40, 1, '0')";
+    let forgotten = begin(&pool, locks).await;
+    let locked = [10, 20, 40].map(|key| (key, "Rejected"));
+    for _ in 0..2 {
+        let failed = increment_all(&storage, 50).await;
+        assert_failed(&failed, &locked);
+        assert!(failed[0].1.contains("of public.counters: another session locks"), "{failed:?}");
+    }
+    assert_eq!(waiting(&pool, "Lock").await, "0");
+    forgotten.rollback().await.unwrap();
+    assert_failed(&increment_all(&storage, 50).await, &[]);
+    assert_eq!(sum(&pool).await, (30 + 2 * 47 + 50).to_string());
+}
+
+#[tokio::test]
+async fn a_save_outwaits_a_short_lock() {
+    let (_database, pool, storage) = counters().await;
+    let from = save(&storage, 7, 1, None).await.unwrap();
+    let lock = begin(&pool, "SELECT FROM counters FOR UPDATE").await;
+    let mut saving = pin!(save(&storage, 7, 2, from));
+    assert!(timeout(Duration::from_millis(100), &mut saving).await.is_err());
+    lock.commit().await.unwrap();
+    saving.await.unwrap();
+}
+
+#[tokio::test]
+async fn a_locked_table_strands_no_session() {
+    let (_database, pool, storage) = counters().await;
+    let lock = begin(&pool, "LOCK TABLE counters").await;
+    let (loaded, saved) = tokio::join!(storage.load(&1), save(&storage, 2, 1, None));
+    assert!(loaded.unwrap_err().to_string().contains("statement timeout"));
+    assert!(matches!(saved, Err(SaveError::Rejected(_))), "{saved:?}");
+    assert_eq!(waiting(&pool, "Lock").await, "0");
+    lock.commit().await.unwrap();
+    assert_failed(&increment_all(&storage, 10).await, &[]);
+}
+
+#[tokio::test]
+async fn an_unreadable_or_refused_value_fails_only_its_key() {
+    let (_database, pool, storage) = counters().await;
+    let faults = r#"INSERT INTO counters VALUES (10, 1, '"ten"');
+        ALTER TABLE counters ADD CHECK (key <> 20);
+        CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'frozen'; END $$;
+        CREATE CONSTRAINT TRIGGER refuse AFTER UPDATE ON counters INITIALLY DEFERRED
+            FOR EACH ROW WHEN (new.key = 30) EXECUTE FUNCTION refuse()"#;
+    execute(&pool, faults).await;
+    let unreadable = (10, r#"key "10" of public.counters: its value is unreadable"#);
+    assert_failed(&increment_all(&storage, 50).await, &[unreadable, (20, "Rejected")]);
+    let expected = [unreadable, (20, "Rejected"), (30, r#"Rejected("frozen")"#)];
+    assert_failed(&increment_all(&storage, 50).await, &expected);
+    execute(&pool, "DELETE FROM counters WHERE key = 10").await;
+    assert_eq!(sum(&pool).await, (48 + 47).to_string());
+}
+
+#[tokio::test]
+async fn an_owner_that_freezes_in_a_save_does_not_hold_up_the_next() {
+    let (_database, pool, frozen) = counters().await;
+    let next = Counters::connect(&pool, "counters").await.unwrap();
+    let from = save(&frozen, 0, 0, None).await.unwrap();
+    execute(&pool, HOLD).await;
+    // The save stays alive with its connection, but is no longer polled.
+    let mut saving = pin!(save(&frozen, 0, 1, from));
+    tokio::select! {
+        () = await_held_update(&pool) => {}
+        result = &mut saving => panic!("it was not held back: {result:?}"),
+    }
+    execute(&pool, RELEASE).await;
+    let committed = async {
+        while sum(&pool).await == "0" {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(Duration::from_mins(1), committed).await.expect("it commits without its client");
+    assert_failed(&increment_all(&next, 1).await, &[]);
+    assert_eq!(sum(&pool).await, "2");
+}
+
+#[tokio::test]
+async fn a_save_whose_reply_is_lost_is_not_reported_as_refused() {
+    let database = Database::new().await;
+    let pool = database.pool(2);
+    let (proxy, proxied) = through_proxy(&database);
+    let storage = Counters::connect(&proxied, "counters").await.unwrap();
+    let from = save(&storage, 7, 0, None).await.unwrap();
+    execute(&pool, HOLD).await;
+    let silence = async {
+        await_held_update(&pool).await;
+        proxy.silence();
+        execute(&pool, RELEASE).await;
+    };
+    let (saved, ()) = tokio::join!(save(&storage, 7, 1, from), silence);
+    assert!(matches!(saved, Err(SaveError::Unknown(_))), "{saved:?}");
+    assert_eq!(storage.load(&7).await.unwrap().0, 1);
+}
+
+#[tokio::test]
+async fn silent_connections_cost_one_timeout() {
+    let database = Database::new().await;
+    let (proxy, proxied) = through_proxy(&database);
+    let storage = Counters::connect(&proxied, "counters").await.unwrap();
+    assert_failed(&increment_all(&storage, 50).await, &[]);
+    proxy.silence();
+    let error = storage.load(&0).await.unwrap_err();
+    assert!(error.to_string().contains("no reply"), "{error}");
+    assert_failed(&increment_all(&storage, 50).await, &[]);
+
+    // The same holds if the caller gives up first.
+    proxy.silence();
+    assert!(timeout(Duration::from_millis(100), storage.load(&0)).await.is_err());
+    assert_failed(&increment_all(&storage, 50).await, &[]);
+}
+
+#[tokio::test]
+async fn a_restart_between_calls_fails_none() {
+    let mut server = PostgresServer::start();
+    let storage = Counters::connect(&pool(&server.url("postgres"), 1), "counters").await.unwrap();
+    let from = save(&storage, 7, 1, None).await.unwrap();
+    server.stop();
+    let mut saving = pin!(save(&storage, 7, 2, from));
+    assert!(timeout(Duration::from_millis(200), &mut saving).await.is_err());
+    server.restart();
+    let version = saving.await.unwrap();
+    assert_eq!(storage.load(&7).await.unwrap(), (2, version));
+}
+
+#[tokio::test]
+async fn a_fenced_server_serves_no_load_and_a_renamed_table_is_not_recreated() {
+    let (database, pool, storage) = counters().await;
+    let refuses = async |cause: &str| {
+        let error = storage.load(&7).await.unwrap_err().to_string();
+        assert!(error.contains(cause), "{error}");
+        let saved = save(&storage, 7, 1, None).await;
+        assert!(matches!(saved, Err(SaveError::Rejected(_))), "{saved:?}");
+    };
+    execute(&pool, "ALTER TABLE counters RENAME TO other").await;
+    refuses("does not exist").await;
+    execute(&pool, "ALTER TABLE other RENAME TO counters").await;
+    let fence = format!("ALTER DATABASE {} SET default_transaction_read_only = on", database.name);
+    execute(&pool, &fence).await;
+    refuses("read-only").await;
+}
+
+#[tokio::test]
+async fn the_defaults_of_the_database_do_not_weaken_a_save() {
+    let database = Database::new().await;
+    let name = &database.name;
+    let defaults = format!(
+        "ALTER DATABASE {name} SET synchronous_commit = off;
+        ALTER DATABASE {name} SET default_transaction_isolation = serializable;
+        CREATE TABLE counters (key bigint PRIMARY KEY, version bigint, value json, settings text
+            DEFAULT current_setting('synchronous_commit') || ', ' || current_setting('transaction_isolation'))"
+    );
+    let pool = database.pool(1);
+    execute(&pool, &defaults).await;
+    let storage = Counters::connect(&pool, "counters").await.unwrap();
+    save(&storage, 7, 1, None).await.unwrap();
+    assert_eq!(ask(&pool, "SELECT settings FROM counters").await, "on, read committed");
+}
+
+#[tokio::test]
+async fn one_connection_is_enough_if_the_server_allows_no_more() {
+    let database = Database::new().await;
+    let (user, pool) = database.user().await;
+    let limit =
+        format!("ALTER ROLE {user} CONNECTION LIMIT 1; GRANT ALL ON SCHEMA public TO {user}");
+    execute(&database.pool(1), &limit).await;
+    let storage = Counters::connect(&pool, "counters").await.unwrap();
+    assert_failed(&increment_all(&storage, 20).await, &[]);
+}
