@@ -50,10 +50,10 @@ use n_and_i::Runtime;
 
 pub use n_and_i::{
     BoxError, Change, Config, ConfigError, DrainError, DrainWindow, Failure, FailureReport,
-    Gateway, Handle, Key, KeyedState, Lease, Load, LookupError, MemoryRegistry, Moved, Owner,
-    Pairs, Partition, Partitions, Peer, Peers, Permit, Reason, RegistrationError, Registry,
-    ReloadError, Reloader, Save, SaveError, Shard, ShardError, Shards, StateError, Status, Storage,
-    Task, TaskSource, Watch, WorkerState,
+    Gateway, Handle, Key, KeyedState, Lease, Load, LookupError, MemoryRegistry, MemoryStorage,
+    Moved, Owner, Pairs, Partition, Partitions, Peer, Peers, Permit, Reason, RegistrationError,
+    Registry, ReloadError, Reloader, Save, SaveError, Shard, ShardError, Shards, StateError,
+    Status, Storage, StorageFault, Task, TaskSource, Watch, WorkerState,
 };
 
 /// Joins a group and spawns the worker's driver on async-std's executor, which needs no set-up.

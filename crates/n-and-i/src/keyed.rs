@@ -18,6 +18,7 @@ mod error;
 mod health;
 mod jobs;
 mod limiter;
+mod memory;
 mod storage;
 mod table;
 mod turns;
@@ -43,6 +44,7 @@ use turns::Turns;
 use visit::Visit;
 
 pub use error::StateError;
+pub use memory::{MemoryStorage, StorageFault};
 pub use storage::{Save, SaveError, Storage};
 pub use watch::Watch;
 

@@ -70,7 +70,9 @@ mod worker;
 pub use config::{Config, ConfigError, Group, Key, Pairs, Partitions, Terms};
 #[doc(hidden)]
 pub use keyed::batcher;
-pub use keyed::{KeyedState, Save, SaveError, StateError, Storage, Watch};
+pub use keyed::{
+    KeyedState, MemoryStorage, Save, SaveError, StateError, Storage, StorageFault, Watch,
+};
 pub use legacy::partitions_of;
 pub use n_and_i_core::partitions;
 #[doc(inline)]

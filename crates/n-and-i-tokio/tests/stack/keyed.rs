@@ -4,6 +4,7 @@ mod database;
 mod failures;
 mod health;
 mod memory;
+mod memory_storage;
 mod moves;
 mod overload;
 
