@@ -87,7 +87,9 @@ pub enum Miss {
     #[error("the partition has no owner")]
     Unassigned,
     /// The partition's task or the registry has not answered yet.
-    #[error("the partition's state or its owner is still being loaded")]
+    #[error(
+        "the partition's state or its owner is still being loaded, or its task never calls `serve`"
+    )]
     Loading,
     /// The owner has published no address.
     #[error("the owner has no address: give each worker one with `Config::with_address`")]
@@ -109,6 +111,13 @@ pub enum Miss {
     /// connection before the request was written.
     #[error("the owner's server did not accept the request")]
     Unprocessed(#[source] Arc<dyn Error + Send + Sync>),
+    /// The owner has the partition, but has not called
+    /// [`KeyedState::serve`](n_and_i::KeyedState::serve) on the state that its layer was given.
+    #[error(
+        "the owner does not serve its state: the task of `run_each` must call `KeyedState::serve` \
+         on the state that the layer was given"
+    )]
+    NotServed,
 }
 
 impl ForwardError {

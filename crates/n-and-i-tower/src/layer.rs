@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::request::Parts;
 use http::{Request, Response};
-use n_and_i::Key;
+use n_and_i::{Key, KeyedState, Storage};
 use tower::{BoxError, Layer, Service};
 
 use crate::body::Body;
@@ -41,8 +41,7 @@ impl ForwardLayer {
     /// with a known length of up to 64 KiB before it takes the guard, so that a stalled upload does
     /// not delay a hand-off.
     ///
-    /// If `source` is a [`KeyedState`](n_and_i::KeyedState), handlers just call it. The guard makes
-    /// it accept their calls during a hand-off.
+    /// For a [`KeyedState`], prefer [`for_state`](Self::for_state), which checks the key's type.
     ///
     /// `key_of` must return one key for all spellings that the handler takes for the same, such as
     /// `a` and `%61`.
@@ -65,9 +64,49 @@ impl ForwardLayer {
             read_ahead: Arc::new(Budget::new(read_ahead::MAX_TOTAL)),
             outages: Arc::default(),
             pings: Arc::default(),
+            first_serve: Arc::default(),
         };
         stacking::register(&settings.source);
         Self { settings }
+    }
+
+    /// Creates a layer in front of a [`KeyedState`], like [`new`](Self::new). Handlers just call
+    /// the state. The layer's guard makes it accept their calls during a hand-off.
+    ///
+    /// ```
+    /// use n_and_i::{KeyedState, Storage};
+    /// use n_and_i_tower::ForwardLayer;
+    ///
+    /// fn layer(accounts: KeyedState<impl Storage<Key = i64>>) -> ForwardLayer {
+    ///     ForwardLayer::for_state(accounts, |request| {
+    ///         request.uri.path().strip_prefix("/accounts/")?.parse().ok()
+    ///     })
+    /// }
+    /// ```
+    ///
+    /// `key_of` must return the storage's key type. The text `"7"` and the number `7` are in
+    /// different partitions, so this layer would take most requests to the wrong replica, and does
+    /// not compile:
+    ///
+    /// ```compile_fail,E0308
+    /// use n_and_i::{KeyedState, Storage};
+    /// use n_and_i_tower::ForwardLayer;
+    ///
+    /// fn layer(accounts: KeyedState<impl Storage<Key = i64>>) -> ForwardLayer {
+    ///     ForwardLayer::for_state(accounts, |request| {
+    ///         request.uri.path().strip_prefix("/accounts/")?.parse::<String>().ok()
+    ///     })
+    /// }
+    /// ```
+    #[doc(alias = "keyed")]
+    pub fn for_state<S: Storage, Kind: 'static>(
+        state: KeyedState<S>,
+        key_of: impl Fn(&Parts) -> Option<S::Key> + Send + Sync + 'static,
+    ) -> Self
+    where
+        S::Key: Key<Kind>,
+    {
+        Self::new(state, key_of)
     }
 
     /// Sets the deadline for the response head, 30 seconds by default. It covers the wait for an

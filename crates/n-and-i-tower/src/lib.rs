@@ -53,6 +53,7 @@ mod budget;
 mod client;
 mod deadline;
 mod error;
+mod first_serve;
 mod grpc;
 mod headers;
 mod layer;

@@ -22,6 +22,7 @@ const RECIPIENT: HeaderName = HeaderName::from_static("n-and-i-recipient");
 const NO_ORIGIN: HeaderValue = HeaderValue::from_static("/");
 const NOBODY: HeaderValue = HeaderValue::from_static("nobody");
 const NOT_OWNER: HeaderValue = HeaderValue::from_static("not-owner");
+const NOT_SERVED: HeaderValue = HeaderValue::from_static("not-served");
 const OTHER_WORKER: HeaderValue = HeaderValue::from_static("other-worker");
 
 /// Who has sent a request.
@@ -95,6 +96,9 @@ fn restore(origin: &HeaderValue, received: &Uri) -> Option<Uri> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Refusal {
     NotOwner,
+    /// The receiver owns the key, but has never served its state. Older versions take a reason that
+    /// they do not know for `NotOwner`, and retry likewise.
+    NotServed,
     OtherWorker,
 }
 
@@ -105,14 +109,24 @@ impl Refusal {
             return None;
         }
         let reason = response.headers().get(MARKER)?;
-        Some(if reason == OTHER_WORKER { Self::OtherWorker } else { Self::NotOwner })
+        if reason == OTHER_WORKER {
+            Some(Self::OtherWorker)
+        } else if reason == NOT_SERVED {
+            Some(Self::NotServed)
+        } else {
+            Some(Self::NotOwner)
+        }
     }
 
     /// Returns the refusal of a request of this version.
     pub(crate) fn answer(self, version: Version) -> Response<Body> {
         let mut response = Response::new(Body::default());
         *response.status_mut() = StatusCode::MISDIRECTED_REQUEST;
-        let reason = if self == Self::OtherWorker { OTHER_WORKER } else { NOT_OWNER };
+        let reason = match self {
+            Self::NotOwner => NOT_OWNER,
+            Self::NotServed => NOT_SERVED,
+            Self::OtherWorker => OTHER_WORKER,
+        };
         response.headers_mut().insert(MARKER, reason);
         // The sender pools its connections by address. If the intended worker has taken this
         // process's address over, only a new connection leads to that worker.

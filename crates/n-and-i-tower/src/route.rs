@@ -41,8 +41,11 @@ pub(crate) enum Routed {
 /// Accepts or refuses a request that another replica has forwarded. Forwarding it again could make
 /// a loop.
 pub(crate) async fn receive(settings: &Settings, key: &AnyKey, request: Request<Body>) -> Routed {
-    match settings.source.locate(key, false).await {
+    match settings.locate(key, false).await {
         Location::Local(guard) => Routed::Local { request, guard },
+        Location::Unknown(Miss::NotServed) => {
+            Routed::Answered(Refusal::NotServed.answer(request.version()))
+        }
         _ => Routed::Answered(Refusal::NotOwner.answer(request.version())),
     }
 }
@@ -55,7 +58,7 @@ pub(crate) async fn find_owner(
     deadline: Deadline,
     attempts: &mut Attempts,
 ) -> Result<Routed, ForwardError> {
-    let mut location = settings.source.locate(&key, true).await;
+    let mut location = settings.locate(&key, true).await;
     if let Location::Local(guard) = location {
         return Ok(Routed::Local { request, guard });
     }
@@ -95,7 +98,7 @@ pub(crate) async fn find_owner(
         let refresh = pin!(worker.refresh_owners());
         let outage_ended = pin!(settings.outages.ended());
         has_refreshed = matches!(select(refresh, outage_ended).await, Either::Left(_));
-        location = settings.source.locate(&pending.key, true).await;
+        location = settings.locate(&pending.key, true).await;
     }
 }
 
@@ -185,7 +188,8 @@ impl Pending<'_> {
         admission.reached();
         settings.source.handle().record_reachable(owner);
         if refusal.is_some() {
-            attempts.miss(Miss::Misdirected);
+            let is_unserved = refusal == Some(Refusal::NotServed);
+            attempts.miss(if is_unserved { Miss::NotServed } else { Miss::Misdirected });
             self.refusals = Some(Refusals::next(owner.id(), refusals, resent_at));
             self.body.pause();
             return Ok(None);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::Extensions;
 use n_and_i::{Handle, Key, KeyedState, LookupError, Owner, Peer, ShardError, Shards, Storage};
@@ -25,6 +26,12 @@ pub(crate) mod sealed {
 
         /// Looks for another owner only if `may_forward`.
         fn locate<'a>(&'a self, key: &'a AnyKey, may_forward: bool) -> BoxFuture<'a, Location>;
+
+        /// Returns whether this worker owns the key, and only a call of `serve` is missing. That is
+        /// never certain for `Shards`, whose task may still be loading the state.
+        fn lacks_serve(&self, _key: &AnyKey) -> bool {
+            false
+        }
     }
 
     /// A key of any type, as the function from a partition count to its partition.
@@ -73,6 +80,11 @@ impl<S: Storage> Locate for KeyedState<S> {
 
     fn locate<'a>(&'a self, key: &'a AnyKey, may_forward: bool) -> BoxFuture<'a, Location> {
         self.shards().locate(key, may_forward)
+    }
+
+    fn lacks_serve(&self, key: &AnyKey) -> bool {
+        // `local` waits only for a partition that is owned and not served.
+        self.shards().local(key).now_or_never().is_none()
     }
 }
 

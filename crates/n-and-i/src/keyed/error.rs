@@ -14,7 +14,14 @@ use crate::telemetry::storage::Operation;
 #[non_exhaustive]
 pub enum StateError {
     /// This worker has no lease on the key's partition. Send the request to the owner.
-    #[error("this worker does not own partition {partition}")]
+    ///
+    /// Behind the forwarding layer, the likely cause is that the layer has routed by another key.
+    /// The text `"7"` and the number `7`, for example, are in different partitions.
+    #[error(
+        "this worker does not own partition {partition}: if the forwarding layer has routed the \
+         request, its key probably differs from this one in type or value \
+         (`ForwardLayer::for_state` checks the type)"
+    )]
     NotOwner {
         /// The key's partition.
         partition: i32,
