@@ -9,6 +9,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::routing::post;
+use futures_util::future::{try_join, try_join_all};
 use http::{Request, StatusCode};
 use n_and_i::{BoxError, Config, KeyedState, Save, SaveError, Storage};
 use n_and_i_test_support::eventually_async;
@@ -44,34 +45,48 @@ impl Storage for Counters {
     }
 }
 
-/// Increments two keys of one partition. It pauses before each, so that a revocation nearly always
-/// finds a request that has been admitted, but has no call running.
+/// The states of one worker. The layer knows only the first.
+type States = Vec<KeyedState<Counters>>;
+
+/// Increments two keys of one partition in each state. It pauses before each call, so that a
+/// revocation nearly always finds a request that has been admitted, but has no call running.
 async fn increment_both(
-    State(state): State<KeyedState<Counters>>,
+    State(states): State<States>,
     Path(key): Path<u8>,
 ) -> Result<(), (StatusCode, String)> {
-    for key in [key, key + PARTITIONS] {
-        sleep(Duration::from_millis(30)).await;
-        let incremented = state.update(&key, |count| {
-            *count += 1;
-            Ok::<_, Infallible>(())
-        });
-        incremented.await.map_err(|error| (StatusCode::CONFLICT, error.to_string()))?;
+    for state in &states {
+        for key in [key, key + PARTITIONS] {
+            sleep(Duration::from_millis(30)).await;
+            let incremented = state.update(&key, |count| {
+                *count += 1;
+                Ok::<_, Infallible>(())
+            });
+            incremented.await.map_err(|error| (StatusCode::CONFLICT, error.to_string()))?;
+        }
     }
     Ok(())
 }
 
-async fn start(registry: &TestRegistry, counters: &Counters) -> (KeyedState<Counters>, String) {
+/// Starts a replica with a state for each storage. Returns its first state and its address.
+async fn start(registry: &TestRegistry, storages: &[Counters]) -> (KeyedState<Counters>, String) {
     let (listener, address) = listen().await;
     let config = Config::new("test", Duration::from_secs(1)).unwrap();
     let config = config.with_partitions(PARTITIONS.into()).unwrap();
     let peers = registry.discover(config.with_address(&address).unwrap()).unwrap();
-    let state = KeyedState::new(peers.handle(), counters.clone());
-    let own = state.clone();
-    tokio::spawn(peers.run_each(async move |partition| own.serve(&partition).await));
+    let states: States =
+        storages.iter().map(|storage| KeyedState::new(peers.handle(), storage.clone())).collect();
+    let own = states.clone();
+    tokio::spawn(peers.run_each(async move |partition| {
+        let mut serving = Vec::new();
+        for state in &own {
+            serving.push(state.serve(&partition));
+        }
+        try_join_all(serving).await.map(drop)
+    }));
 
-    let layer = ForwardLayer::new(state.clone(), |head| head.uri.path()[1..].parse::<u8>().ok());
-    let router = Router::new().route("/{key}", post(increment_both)).with_state(state.clone());
+    let state = states[0].clone();
+    let layer = ForwardLayer::for_state(state.clone(), |head| head.uri.path()[1..].parse().ok());
+    let router = Router::new().route("/{key}", post(increment_both)).with_state(states);
     tokio::spawn(axum::serve(listener, router.layer(layer)).into_future());
     (state, address)
 }
@@ -83,8 +98,19 @@ async fn until_it_serves_partitions(state: &KeyedState<Counters>, partitions: us
 
 #[tokio::test]
 async fn planned_changes_under_load_fail_no_request() {
-    let (registry, counters) = (TestRegistry::new(), Counters::default());
-    let (first, address) = start(&registry, &counters).await;
+    make_planned_changes_under_load(&[Counters::default()]).await;
+}
+
+#[tokio::test]
+async fn planned_changes_fail_no_request_that_updates_two_states() {
+    make_planned_changes_under_load(&[Counters::default(), Counters::default()]).await;
+}
+
+/// Lets a replica join, drains and resumes the other, and stops the new one. Asserts that every
+/// request succeeds, and that each storage has exactly the acknowledged updates.
+async fn make_planned_changes_under_load(storages: &[Counters]) {
+    let registry = TestRegistry::new();
+    let (first, address) = start(&registry, storages).await;
     let is_over = Arc::new(AtomicBool::new(false));
     let mut clients = Vec::new();
     for key in (0..PARTITIONS).cycle().take(12) {
@@ -102,20 +128,23 @@ async fn planned_changes_under_load_fail_no_request() {
         }));
     }
 
-    until_it_serves_partitions(&first, 4).await;
-    let (second, _) = start(&registry, &counters).await;
-    until_it_serves_partitions(&second, 2).await;
-    first.handle().drain().unwrap();
-    until_it_serves_partitions(&second, 4).await;
-    first.handle().resume();
-    until_it_serves_partitions(&first, 2).await;
-    second.handle().shutdown();
-    until_it_serves_partitions(&first, 4).await;
-
-    is_over.store(true, Ordering::Relaxed);
-    let mut acknowledged = 0;
-    for client in clients {
-        acknowledged += client.await.unwrap();
+    let changes = async {
+        until_it_serves_partitions(&first, 4).await;
+        let (second, _) = start(&registry, storages).await;
+        until_it_serves_partitions(&second, 2).await;
+        first.handle().drain().unwrap();
+        until_it_serves_partitions(&second, 4).await;
+        first.handle().resume();
+        until_it_serves_partitions(&first, 2).await;
+        second.handle().shutdown();
+        until_it_serves_partitions(&first, 4).await;
+        is_over.store(true, Ordering::Relaxed);
+        Ok(())
+    };
+    // A client that fails ends the test at once: the changes would wait for its keys in vain.
+    let ((), counts) = try_join(changes, try_join_all(clients)).await.unwrap();
+    let acknowledged: u64 = counts.into_iter().sum();
+    for counters in storages {
+        assert_eq!(counters.0.lock().unwrap().values().sum::<u64>(), 2 * acknowledged);
     }
-    assert_eq!(counters.0.lock().unwrap().values().sum::<u64>(), 2 * acknowledged);
 }
