@@ -68,14 +68,16 @@ const DEFAULTS: KeyedSettings = KeyedSettings {
 /// [storage timeout](Self::with_storage_timeout), and are those for its default.
 ///
 /// - 50 loads and saves run at a time. While they take at most half a second, that rises to 500. A
-///   timeout halves it, down to 4.
+///   timeout halves it, down to 4. If your storage is slower and needs more than 50 calls at a
+///   time, set the timeout to at least 20 times its latency.
 /// - Saves go before loads, which keep an eighth of the places. A load or a save whose callers have
 ///   all been cancelled is not started.
 /// - One that cannot start within 5 seconds fails with [`StateError::Overloaded`]. From then on the
 ///   others wait for one second, until the queue is empty.
 /// - If one key's calls keep timing out, its third is left running, and its further ones fail at
 ///   once until that ends. So a locked row does not use up your connections. This holds for up to
-///   three keys at a time.
+///   three keys at a time. Such a call is cancelled after 40 seconds, and the key's next one after
+///   four times as long.
 ///
 /// If ten different keys fail, and none succeeds for ten seconds, the worker reports all its
 /// partitions as [failing](crate::Failure). Overload and conflicts do not count.
@@ -294,7 +296,8 @@ impl<S: Storage> KeyedState<S> {
     /// owner after another program has changed the key. On another worker it does nothing.
     ///
     /// Updates that are under way are still saved, or fail with a conflict. Watchers get the new
-    /// value.
+    /// value. A load that is running is repeated, so calls wait for as long as the key is unloaded
+    /// faster than it can be loaded.
     #[doc(alias("invalidate", "evict", "reload"))]
     pub fn unload<Kind>(&self, key: &S::Key)
     where

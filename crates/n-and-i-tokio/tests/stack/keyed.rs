@@ -1,5 +1,6 @@
 //! State for each key: what an update, a read and a watcher see while all goes well.
 
+mod batches;
 mod database;
 mod failures;
 mod health;

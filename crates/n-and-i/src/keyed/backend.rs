@@ -21,6 +21,7 @@ use crate::telemetry::storage::{Operation, StorageFailures};
 /// How many calls of `load_many` run at a time. The loads that arrive meanwhile share the next.
 const CONCURRENT_BATCHES: usize = 4;
 const MAX_BATCH_SIZE: usize = 250;
+const PANICKED: &str = "the storage panicked";
 
 pub(super) type KeyJob<S> = Job<Arc<<S as Storage>::Value>, <S as Storage>::Version>;
 pub(super) type KeyOutcome<S> = JobOutcome<Arc<<S as Storage>::Value>, <S as Storage>::Version>;
@@ -72,9 +73,7 @@ impl<S: Storage> Backend<S> {
                 return Ended { outcome, weight: weight.max(1), hung: None };
             }
             Either::Left((Ok(Err(error)), _)) => (error, None),
-            Either::Left((Err(_), _)) => {
-                (StateError::of_broken_call(operation, "the storage panicked"), None)
-            }
+            Either::Left((Err(_), _)) => (StateError::of_broken_call(operation, PANICKED), None),
             Either::Right(((), call)) => {
                 let cause = format!("the storage timed out after {timeout:?}");
                 (StateError::of_broken_call(operation, &cause), Some(call.map(drop).boxed()))
@@ -121,7 +120,9 @@ impl<S: Storage> Backend<S> {
     /// Answers the keys that `load_many` returns. `partition` is that of the first key.
     async fn load_batch(&self, partition: i32, batch: Vec<Pending<S::Key, Loaded<S>>>) {
         let keys: Vec<_> = batch.iter().map(|(key, _)| key.clone()).collect();
-        let rows = match self.storage.load_many(&keys).await {
+        // A panic that escaped here would fail every load in the batch, not only the bad key's.
+        let call = AssertUnwindSafe(async { self.storage.load_many(&keys).await }).catch_unwind();
+        let rows = match call.await.unwrap_or_else(|_| Err(PANICKED.into())) {
             Ok(rows) => rows,
             Err(error) => return self.report(Operation::Load, partition, None, &error),
         };
