@@ -75,8 +75,11 @@ const ROW_LOCK_BACKOFF: Duration = Duration::from_millis(10);
 /// | A connection is silent | it is closed after 5 s, together with the idle ones |
 /// | The server is down | calls wait for about 8 s |
 ///
-/// The first five affect no other key. Keys and values are part of a statement's text, so the
-/// server's log shows them if the statement fails.
+/// The first five affect no other key, except that each refused value or uncommitted insert costs
+/// extra statements. Dozens of them at once delay other saves, which can then time out.
+///
+/// JSON has no NaN or infinity, so in an `Option` such a float is stored as `None`. Keys and values
+/// are part of a statement's text, so the server's log shows them if the statement fails.
 pub struct PostgresStorage<K, V> {
     table: Arc<Table>,
     loads: Arc<Batcher<String, Loaded>>,

@@ -56,8 +56,9 @@ fn classify(error: &Error) -> Kind {
     if matches!(code(error).as_str(), "55P03" | "40P01") {
         return Kind::RowLocked;
     }
-    // A row security policy refuses a row with the same SQLSTATE as a missing privilege.
-    if routine(error) == Some("ExecWithCheckOptions") {
+    // A row security policy refuses a row with the same SQLSTATE as a missing privilege, and a
+    // trigger's `RAISE` may choose that one too.
+    if matches!(routine(error), Some("ExecWithCheckOptions" | "exec_stmt_raise")) {
         return Kind::RowRefused;
     }
     // A trigger can raise any SQLSTATE, so list those that are not about a row: a read-only server,

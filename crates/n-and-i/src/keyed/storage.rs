@@ -39,8 +39,8 @@ pub trait Storage: Send + Sync + 'static {
     /// whose keys are all cold, as after a deployment, warms up quickly.
     ///
     /// The loads that wait at one time share a call. Each key that the result lacks is then loaded
-    /// with [`load`](Self::load), and so are all keys if the call fails or panics. By default, that
-    /// is every key. If the call times out, the loads of all its keys fail.
+    /// with [`load`](Self::load). By default, or if the call fails or panics, that is every key. If
+    /// the call times out, the loads of all its keys fail.
     fn load_many(
         &self,
         _keys: &[Self::Key],

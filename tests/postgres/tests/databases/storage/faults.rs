@@ -102,6 +102,18 @@ async fn an_unreadable_or_refused_value_fails_only_its_key() {
 }
 
 #[tokio::test]
+async fn a_trigger_that_raises_a_code_of_its_choice_fails_only_its_key() {
+    let (_database, pool, storage) = counters().await;
+    let trigger = "CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+            RAISE insufficient_privilege;
+        END $$;
+        CREATE TRIGGER refuse BEFORE INSERT ON counters
+            FOR EACH ROW WHEN (new.key = 30) EXECUTE FUNCTION refuse()";
+    execute(&pool, trigger).await;
+    assert_failed(&increment_all(&storage, 50).await, &[(30, "Rejected")]);
+}
+
+#[tokio::test]
 async fn an_owner_that_freezes_in_a_save_does_not_hold_up_the_next() {
     let (_database, pool, frozen) = counters().await;
     let next = Counters::connect(&pool, "counters").await.unwrap();
