@@ -67,9 +67,8 @@ const DEFAULTS: KeyedSettings = KeyedSettings {
 /// Overload ends by itself, with any storage. The times below follow the
 /// [storage timeout](Self::with_storage_timeout), and are those for its default.
 ///
-/// - 50 loads and saves run at a time. While they take at most half a second, that rises to 500. A
-///   timeout halves it, down to 4. If your storage is slower and needs more than 50 calls at a
-///   time, set the timeout to at least 20 times its latency.
+/// - 50 loads and saves run at a time. That rises to 500 while more calls do not slow the storage
+///   down, unless they take over 2.5 seconds. A timeout halves it, down to 4.
 /// - Saves go before loads, which keep an eighth of the places. A load or a save whose callers have
 ///   all been cancelled is not started.
 /// - One that cannot start within 5 seconds fails with [`StateError::Overloaded`]. From then on the
@@ -155,7 +154,8 @@ impl<S: Storage> KeyedState<S> {
 
     /// Sets how long a load or a save may take once it has [started](Self#when-the-storage-is-slow),
     /// including any wait for a connection. The default is 10 seconds, and zero restores it. A hung
-    /// save delays its partition's move to another worker for up to this long.
+    /// save delays its partition's move to another worker for up to this long, plus its wait for a
+    /// start.
     #[must_use]
     pub fn with_storage_timeout(self, timeout: Duration) -> Self {
         let timeout = if timeout.is_zero() { DEFAULTS.storage_timeout } else { timeout };
@@ -296,8 +296,8 @@ impl<S: Storage> KeyedState<S> {
     /// owner after another program has changed the key. On another worker it does nothing.
     ///
     /// Updates that are under way are still saved, or fail with a conflict. Watchers get the new
-    /// value. A load that is running is repeated, so calls wait for as long as the key is unloaded
-    /// faster than it can be loaded.
+    /// value. A load that is running is repeated, and its callers fail if that happens three times
+    /// in a row.
     #[doc(alias("invalidate", "evict", "reload"))]
     pub fn unload<Kind>(&self, key: &S::Key)
     where

@@ -150,6 +150,15 @@ async fn an_unloaded_key_shows_what_another_program_has_written() {
     state.unload(&2);
     state.unload(&3);
     assert_eq!(state.keys_in_memory(), 1);
+
+    let keep_unloading = async {
+        for _ in 0..100 {
+            pass(LATENCY / 3.0).await;
+            state.unload(&3);
+        }
+    };
+    let error = tokio::join!(get(&state, 3), keep_unloading).0.unwrap_err();
+    assert!(error.to_string().ends_with("unloaded faster than it can be loaded"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]

@@ -90,9 +90,9 @@ impl<S: Storage> Backend<S> {
         job: KeyJob<S>,
     ) -> Result<(KeyOutcome<S>, usize), StateError> {
         match job {
-            Job::Load { is_retry } => {
-                // A key that has failed is loaded alone, so that it cannot hold up others again.
-                let shared = if is_retry { None } else { self.load_shared(partition, &key).await };
+            Job::Load { has_hung } => {
+                // A key that has hung is loaded alone, so that it cannot hold up others again.
+                let shared = if has_hung { None } else { self.load_shared(partition, &key).await };
                 let loaded = match shared {
                     Some(loaded) => Ok(loaded),
                     None => self.storage.load(&key).await,

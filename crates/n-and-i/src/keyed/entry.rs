@@ -32,6 +32,8 @@ use crate::telemetry::storage::Operation;
 /// `MAX_BACKOFF`.
 const FIRST_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
+/// After this many loads in a row were outdated by their end, the callers stop waiting.
+const MAX_OUTDATED_LOADS: u8 = 3;
 
 /// A call that waits for an answer.
 pub(super) trait Waiter {
@@ -64,6 +66,8 @@ struct Activity<Value, Caller> {
     /// Whether the key must be loaded again. Nobody may see the stored value any more, but it stays
     /// until the updates that are based on it have been saved.
     is_outdated: bool,
+    /// How many loads in a row were outdated by their end.
+    outdated_loads: u8,
     /// The call that has timed out, and was left running. No other of its kind starts meanwhile.
     hung: Option<Operation>,
     /// The updates in the save that is running.
@@ -102,7 +106,7 @@ struct SaveBatch<Value, Caller> {
 /// `value`.
 #[derive(PartialEq, Debug)]
 pub(super) enum Job<Value, Version> {
-    Load { is_retry: bool },
+    Load { has_hung: bool },
     Save { value: Value, previous: Value, from: Version },
 }
 
@@ -323,7 +327,7 @@ impl<Value: Clone, Version: Clone, Caller: Waiter> KeyEntry<Value, Version, Call
     ) -> Option<Job<Value, Version>> {
         let stored = self.stored.clone();
         let has_users = self.users > 0;
-        let is_retry = self.failures > 0;
+        let has_hung = self.hangs > 0;
         let activity = self.activity();
         activity.phase = JobPhase::NoJob;
         let (Some((previous, from)), Some(batch)) = (stored, activity.queued.take()) else {
@@ -332,7 +336,7 @@ impl<Value: Clone, Version: Clone, Caller: Waiter> KeyEntry<Value, Version, Call
             }
             activity.phase = JobPhase::Running;
             activity.is_outdated = false;
-            return Some(Job::Load { is_retry });
+            return Some(Job::Load { has_hung });
         };
         // An open edit has seen these changes, so its caller waits for them too.
         let is_seen = matches!(activity.edit, Edit::Open);
@@ -360,7 +364,16 @@ impl<Value: Clone, Version: Clone, Caller: Waiter> KeyEntry<Value, Version, Call
     ) -> Option<Duration> {
         match outcome {
             JobOutcome::Loaded(value, version) => {
-                effects.answer(mem::take(&mut self.activity().blocked), &Ok(()));
+                let activity = self.activity();
+                activity.outdated_loads =
+                    if activity.is_outdated { activity.outdated_loads + 1 } else { 0 };
+                let mut answer = Ok(());
+                if activity.outdated_loads == MAX_OUTDATED_LOADS {
+                    activity.outdated_loads = 0;
+                    let cause = "the key is unloaded faster than it can be loaded";
+                    answer = Err(StateError::of_broken_call(Operation::Load, cause));
+                }
+                effects.answer(mem::take(&mut activity.blocked), &answer);
                 self.replace_stored(Some((value, version)), effects);
             }
             JobOutcome::Saved(version) => {
@@ -457,6 +470,7 @@ impl<Value: Clone, Version: Clone, Caller: Waiter> KeyEntry<Value, Version, Call
                 edit: Edit::None,
                 blocked: VecDeque::new(),
                 is_outdated: false,
+                outdated_loads: 0,
                 hung: None,
                 saving: None,
                 queued: None,

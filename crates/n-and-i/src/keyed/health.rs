@@ -19,6 +19,8 @@ use crate::telemetry::storage::Operation;
 /// for `MIN_DURATION`. A shorter fault is not worth a move.
 const MIN_KEYS: usize = 10;
 const MIN_DURATION: Duration = Duration::from_secs(10);
+/// Failures that are further apart than this have separate causes.
+const MAX_GAP: Duration = Duration::from_secs(300);
 /// A broken storage counts as at most one failure of each partition in this time.
 const REPORT_PAUSE: Duration = Duration::from_secs(1);
 
@@ -42,6 +44,7 @@ struct Evidence<Key> {
     keys: Vec<Key>,
     /// When the first of them failed.
     since: Instant,
+    latest: Instant,
 }
 
 impl<Key: Clone + Eq> StorageHealth<Key> {
@@ -118,10 +121,14 @@ impl<Key: Clone + Eq> HealthState<Key> {
 
 impl<Key: Clone + Eq> Evidence<Key> {
     const fn new() -> Self {
-        Self { keys: Vec::new(), since: Instant::ORIGIN }
+        Self { keys: Vec::new(), since: Instant::ORIGIN, latest: Instant::ORIGIN }
     }
 
     fn add(&mut self, now: Instant, key: &Key) {
+        if !self.is_recent(now) {
+            self.keys.clear();
+        }
+        self.latest = now;
         if self.keys.is_empty() {
             self.since = now;
         }
@@ -131,6 +138,11 @@ impl<Key: Clone + Eq> Evidence<Key> {
     }
 
     fn is_enough(&self, now: Instant) -> bool {
-        self.keys.len() == MIN_KEYS && now.saturating_duration_since(self.since) >= MIN_DURATION
+        let has_lasted = now.saturating_duration_since(self.since) >= MIN_DURATION;
+        self.keys.len() == MIN_KEYS && has_lasted && self.is_recent(now)
+    }
+
+    fn is_recent(&self, now: Instant) -> bool {
+        now.saturating_duration_since(self.latest) <= MAX_GAP
     }
 }

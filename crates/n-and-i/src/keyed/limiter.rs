@@ -5,9 +5,9 @@
 //! succeeds any more, and the failures cause further loads, so the overload outlasts its cause.
 //! Here, calls wait outside the storage, before their timeout starts:
 //!
-//! - Only `limit` calls run at a time. The limit rises while the storage is quick, and halves after
-//!   a timeout.
-//! - Saves go first, but leave an eighth of the limit to loads.
+//! - Only `limit` calls run at a time. The limit rises while more calls do not slow the storage
+//!   down, and halves after a timeout.
+//! - Saves go first, but leave an eighth of the limit to loads. One save may always run.
 //! - A call that has waited too long is refused.
 //!
 //! All durations are fractions of the storage timeout, so that users set only that.
@@ -44,6 +44,10 @@ pub(super) struct Limiter<Ticket> {
     halved_at: Option<Instant>,
     /// When a slow call last raised the limit.
     raised_at: Option<Instant>,
+    /// The moving average of the latency while at most `USUAL_LIMIT` calls run.
+    usual_latency: Duration,
+    /// When the newest call started that has succeeded well within the timeout.
+    last_quick_start: Option<Instant>,
     last_success: Option<Instant>,
     last_timeout: Option<Instant>,
 }
@@ -70,6 +74,8 @@ pub(super) enum Verdict<Ticket> {
 pub(super) struct Call {
     operation: Operation,
     started_at: Instant,
+    /// Whether it started within `USUAL_LIMIT`.
+    is_usual: bool,
 }
 
 /// How a call has ended.
@@ -96,6 +102,8 @@ impl<Ticket> Limiter<Ticket> {
             left_running: 0,
             halved_at: None,
             raised_at: None,
+            usual_latency: Duration::ZERO,
+            last_quick_start: None,
             last_success: None,
             last_timeout: None,
         }
@@ -124,18 +132,24 @@ impl<Ticket> Limiter<Ticket> {
                 return Some(Verdict::Refuse(ticket));
             }
         }
-        if self.loads.running + self.saves.running >= self.limit {
+        let running = self.loads.running + self.saves.running;
+        // Otherwise loads that hang could stop the updates of all keys that are in memory.
+        let is_only_save = self.saves.running == 0 && !self.saves.waiting.is_empty();
+        if running >= self.limit && !is_only_save {
             return None;
         }
         // Without a share for loads, a few busy keys could keep all others from being loaded.
         let loads_are_due =
             !self.loads.waiting.is_empty() && self.loads.running < self.limit.div_ceil(8);
-        let is_load = loads_are_due || self.saves.waiting.is_empty();
+        let is_load = self.saves.waiting.is_empty() || (loads_are_due && !is_only_save);
         let operation = if is_load { Operation::Load } else { Operation::Save };
         let lane = self.lane(operation);
         let (_, ticket) = lane.waiting.pop_front()?;
         lane.running += 1;
-        Some(Verdict::Start(ticket, Call { operation, started_at: now }))
+        Some(Verdict::Start(
+            ticket,
+            Call { operation, started_at: now, is_usual: running < USUAL_LIMIT },
+        ))
     }
 
     /// Returns whether a call that is timing out should be put down to its key, as with a locked
@@ -157,7 +171,9 @@ impl<Ticket> Limiter<Ticket> {
             CallEnd::TimedOut => {
                 self.last_timeout = Some(now);
                 // A call that started before the latest halving says nothing about the new limit.
-                if Some(call.started_at) >= self.halved_at {
+                // Nor does one that a later call has overtaken: it hung, and was in no queue.
+                let started_at = Some(call.started_at);
+                if started_at >= self.halved_at && started_at >= self.last_quick_start {
                     self.limit = (self.limit / 2).max(MIN_LIMIT);
                     self.halved_at = Some(now);
                 }
@@ -167,9 +183,17 @@ impl<Ticket> Limiter<Ticket> {
     }
 
     fn adapt_to_success(&mut self, now: Instant, timeout: Duration, call: Call) {
-        let is_quick = now.saturating_duration_since(call.started_at) <= timeout / 20;
+        let latency = now.saturating_duration_since(call.started_at);
+        if call.is_usual {
+            self.usual_latency = (self.usual_latency / 8 * 7).saturating_add(latency / 8);
+        }
+        // The limit can double before the added calls show their latency. So it stops rising well
+        // below the timeout, however slow the storage usually is.
+        let tolerated = (self.usual_latency / 2).saturating_mul(3).clamp(timeout / 20, timeout / 4);
+        let is_quick = latency <= tolerated;
         let has_backlog = !self.loads.waiting.is_empty() || !self.saves.waiting.is_empty();
         if is_quick {
+            self.last_quick_start = self.last_quick_start.max(Some(call.started_at));
             if has_backlog || self.limit < USUAL_LIMIT {
                 self.limit = (self.limit + 1).min(MAX_LIMIT);
             }

@@ -87,3 +87,13 @@ async fn load_balancing_moves_the_keys_of_a_worker_that_has_lost_its_database() 
     }
     assert!(succeeded * 100 >= 95 * 300 * KEYS.len(), "{succeeded}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn failures_that_are_far_apart_do_not_add_up() {
+    let (state, database) = alone().await;
+    database.lock().save_faults.extend(KEYS.map(|key| (key, Fault::Reject)));
+    join_all(KEYS.map(|key| add(&state, key, 1))).await;
+    pass(400.0).await;
+    add(&state, 0, 1).await.unwrap_err();
+    assert_eq!(state.handle().status().failing, []);
+}

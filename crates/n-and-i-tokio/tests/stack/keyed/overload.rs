@@ -100,9 +100,11 @@ async fn no_call_fails_if_waiting_loads_share_a_query() {
     assert_eq!(successes_after_a_cold_start(true, true).await, [1_000; 10]);
 }
 
-/// Fills every place for a call with a load that takes this many seconds.
+/// Fills every place for a call with a save or a load that takes this many seconds.
 async fn occupy(state: &State, seconds: f64) {
-    for key in 100..150 {
+    state.storage().lock().save_faults.insert(100, Fault::Slow(seconds));
+    start_adding(state, 100, 1).await;
+    for key in 101..150 {
         state.storage().lock().load_faults.insert(key, Fault::Slow(seconds));
         let state = state.clone();
         tokio::spawn(async move { get(&state, key).await });
@@ -124,7 +126,7 @@ async fn a_call_that_cannot_start_fails_and_keeps_the_stored_value() {
     assert_eq!(started_at.elapsed().as_secs(), 5);
     assert_eq!(get(&state, 1).await.unwrap(), 1);
     assert_eq!([database.loads(1), database.loads(2)], [1, 0]);
-    assert_eq!(database.lock().saves.len(), 1);
+    assert_eq!(database.lock().saves, [(1, 0, 1), (100, 0, 1)]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -145,7 +147,7 @@ async fn work_that_nobody_waits_for_is_not_started() {
     pass(5.0).await;
 
     assert_eq!(database.loads(2), 0);
-    assert_eq!(database.lock().saves, []);
+    assert_eq!(database.lock().saves, [(100, 0, 1)]);
     assert_eq!(add(&state, 1, 10).await.unwrap(), 10);
     assert_eq!(state.keys_in_memory(), 51);
 }
@@ -217,4 +219,36 @@ async fn a_save_does_not_wait_behind_loads() {
     let started_at = Instant::now();
     start_adding(&state, 1, 1).await.await.unwrap().unwrap();
     assert!(started_at.elapsed().as_secs_f64() < 2.5 * LATENCY);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_storage_with_room_gets_as_many_calls_as_it_needs() {
+    let (state, database) = alone().await;
+    let mut calls = Vec::new();
+    for key in 0..2_000 {
+        database.lock().load_faults.insert(key, Fault::Slow(1.0));
+        let state = state.clone();
+        calls.push(tokio::spawn(async move { get(&state, key).await }));
+        pass(0.008).await;
+    }
+    assert!(join_all(calls).await.into_iter().all(|call| call.unwrap().is_ok()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_whose_loads_hang_do_not_stop_the_updates_of_others() {
+    let (state, database) = alone().await;
+    get(&state, 1).await.unwrap();
+    for key in 100..160 {
+        database.lock().load_faults.insert(key, Fault::Hang);
+        let state = state.clone();
+        tokio::spawn(async move {
+            while get(&state, key).await.is_err() {
+                pass(1.0).await;
+            }
+        });
+    }
+    for _ in 0..12 {
+        pass(7.0).await;
+        add(&state, 1, 1).await.unwrap();
+    }
 }

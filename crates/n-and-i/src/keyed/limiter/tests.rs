@@ -56,10 +56,18 @@ fn the_limit_follows_the_storage() {
     assert_eq!(subject.running.len(), 50);
     assert_eq!([(); 5].map(|()| subject.round(100, CallEnd::Succeeded)), [100, 200, 400, 500, 500]);
     assert_eq!(subject.round(100, CallEnd::Other), 500);
-    assert_eq!(subject.round(600, CallEnd::Succeeded), 50);
+    assert_eq!(subject.round(3_000, CallEnd::Succeeded), 50);
     assert_eq!([(); 5].map(|()| subject.round(10_000, CallEnd::TimedOut)), [25, 12, 6, 4, 4]);
     assert_eq!([(); 2].map(|()| subject.round(6_000, CallEnd::Succeeded)), [5, 6]);
     assert_eq!([(); 2].map(|()| subject.round(100, CallEnd::Succeeded)), [12, 24]);
+}
+
+#[test]
+fn the_limit_rises_on_a_slow_storage_until_more_calls_slow_it_down() {
+    let mut subject = Subject::with_loads(1_000);
+    subject.round(600, CallEnd::Succeeded);
+    assert!(subject.round(600, CallEnd::Succeeded) > 150);
+    assert!(subject.round(1_200, CallEnd::Succeeded) < 150);
 }
 
 #[test]
