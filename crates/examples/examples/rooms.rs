@@ -10,41 +10,14 @@ use axum::response::{IntoResponse, Result};
 use axum::routing::{get, post};
 use axum::{BoxError, Router};
 use futures_util::{StreamExt, stream};
-use n_and_i_tokio::{Config, discover, shutdown_signal};
-use n_and_i_tokio::{KeyedState, Save, SaveError, StateError, Storage};
+use n_and_i_postgres::PostgresStorage;
+use n_and_i_tokio::{Config, KeyedState, StateError, discover, shutdown_signal};
 use n_and_i_tower::ForwardLayer;
 use sqlx::PgPool;
 use tokio::net::TcpListener;
 
-const LOAD: &str = "SELECT unnest(messages) FROM rooms WHERE id = $1";
-const APPEND: &str = "INSERT INTO rooms (id, messages) VALUES ($1, $2) ON CONFLICT (id)
-    DO UPDATE SET messages = rooms.messages || $2 WHERE cardinality(rooms.messages) = $3";
-
-type Rooms = State<KeyedState<RoomTable>>;
-
-struct RoomTable(PgPool);
-
-impl Storage for RoomTable {
-    type Key = i64;
-    type Value = Vec<String>;
-    /// A room only grows, so the number of its messages is a version that never repeats.
-    type Version = usize;
-
-    async fn load(&self, id: &i64) -> Result<(Vec<String>, usize), BoxError> {
-        let messages = sqlx::query_scalar(LOAD).bind(id).fetch_all(&self.0).await?;
-        let version = messages.len();
-        Ok((messages, version))
-    }
-
-    async fn save(&self, save: Save<'_, Self>) -> Result<usize, SaveError> {
-        let new = &save.value[save.previous.len()..];
-        let append = sqlx::query(APPEND).bind(save.key).bind(new).bind(i64::try_from(*save.from)?);
-        match append.execute(&self.0).await?.rows_affected() {
-            0 => Err(SaveError::Conflict),
-            _ => Ok(save.value.len()),
-        }
-    }
-}
+type Messages = PostgresStorage<i64, Vec<String>>;
+type Rooms = State<KeyedState<Messages>>;
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
@@ -54,12 +27,13 @@ async fn main() -> Result<(), BoxError> {
     let interval = seconds("INTERVAL_SECONDS", 5)?;
     let idle = seconds("IDLE_SECONDS", 60)?;
     let address = var("ADDRESS")?;
-    let table = RoomTable(PgPool::connect_lazy(&var("POSTGRES_URL")?)?);
+    let pool = PgPool::connect_lazy(&var("POSTGRES_URL")?)?;
+    let storage = Messages::connect(&pool, "rooms").await?;
     let listener = TcpListener::bind(&address).await?;
     let redis = n_and_i_redis::RedisRegistry::connect(var("REDIS_URL")?).await?;
     let config = Config::new("rooms", interval)?.with_partitions(31)?.with_address(&address)?;
     let peers = discover(redis, config)?.with_graceful_shutdown(shutdown_signal());
-    let rooms = KeyedState::new(peers.handle(), table).with_idle_timeout(idle);
+    let rooms = KeyedState::new(peers.handle(), storage).with_idle_timeout(idle);
 
     let forward = ForwardLayer::new(rooms.clone(), |request| {
         request.uri.path().strip_prefix("/rooms/")?.split('/').next()?.parse::<i64>().ok()
@@ -87,7 +61,6 @@ async fn read(rooms: Rooms, Path(id): Path<i64>) -> Result<String> {
 
 /// Appends a message, and returns its position once it is stored.
 async fn write(rooms: Rooms, Path(id): Path<i64>, text: String) -> Result<String> {
-    // PostgreSQL refuses NUL, which would also fail the other messages of the same save.
     if !(1..=1000).contains(&text.len()) || text.contains(char::is_control) {
         Err((StatusCode::BAD_REQUEST, "a message must be one line of 1 to 1000 bytes"))?;
     }

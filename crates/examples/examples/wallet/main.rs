@@ -3,6 +3,7 @@
 
 mod account;
 mod ledger;
+mod pool;
 
 use std::{env, time::Duration};
 
@@ -11,7 +12,6 @@ use axum::{BoxError, Router, routing::get};
 use n_and_i_examples::wallet_api::{ACCOUNT, Balance, Change, Wallet, WalletServer};
 use n_and_i_tokio::{Config, KeyedState, StateError, discover, shutdown_signal};
 use n_and_i_tower::ForwardLayer;
-use sqlx::PgPool;
 use tonic::service::Routes;
 use tonic::transport::{Server, server::TcpIncoming};
 use tonic::{Request, Response, Status};
@@ -25,7 +25,7 @@ async fn main() -> Result<(), BoxError> {
     let var = |name| env::var(name).map_err(|error| format!("{name}: {error}"));
     let interval = Duration::from_secs(var("INTERVAL_SECONDS").map_or(Ok(5), |text| text.parse())?);
     let address = var("ADDRESS")?;
-    let ledger = Ledger(PgPool::connect_lazy(&var("POSTGRES_URL")?)?);
+    let ledger = Ledger(pool::connect_lazy(&var("POSTGRES_URL")?)?);
     let incoming = TcpIncoming::bind(address.parse()?)?.with_nodelay(Some(true));
     let redis = n_and_i_redis::RedisRegistry::connect(var("REDIS_URL")?).await?;
     let config = Config::new("wallet", interval)?.with_partitions(31)?.with_address(&address)?;

@@ -98,18 +98,19 @@ fn no_change_loses_anything_while_storage_is_away_for_two_seconds() {
     retry_after_stall("a storage outage loses nothing", INTERVAL, |interval| {
         let outages = Outages::default();
         let writes = under_load(interval, |service, writers| {
-            outages.begin(service);
+            // A replica needs the database to start. It gets its partitions a little later.
             scale_up(service, writers);
+            outages.begin(service);
             outages.end_after(service, 2 * SECOND);
             service.settle();
 
             // A scale-down, and then a replacement.
             for is_replaced in [false, true] {
                 sleep(SECOND / 2);
-                outages.begin(service);
                 if is_replaced {
                     scale_up(service, writers);
                 }
+                outages.begin(service);
                 terminate(service, writers);
                 outages.end_after(service, SECOND / 2);
                 service.settle();
@@ -140,7 +141,7 @@ fn no_stale_state_answers_after_a_freeze() {
         let _streams =
             ROOMS.map(|id| http::send(&frozen, "GET", &format!("/rooms/{id}/events"), ""));
         all_answer(&frozen, "POST", "before", "1")?;
-        let saved = "SELECT count(*) FROM rooms WHERE messages = '{before}'";
+        let saved = "SELECT count(*) FROM rooms WHERE value ->> 0 = 'before'";
         assert_eq!(service.sql(saved), "8");
 
         let replica = service.replicas.pop().unwrap();
@@ -203,7 +204,8 @@ fn an_idle_room_is_unloaded_and_a_stale_copy_is_fenced_off() {
         let address = &service.replicas[0].address;
         let call = |method, body| http::call(address, method, "/rooms/7", body).unwrap();
         call("POST", "one");
-        let edit = "UPDATE rooms SET messages = '{edited}' WHERE messages = '{one}'";
+        let edit = r#"UPDATE rooms SET value = '["edited"]', version = version + 1
+            WHERE value ->> 0 = 'one'"#;
         (service.sql(edit) == "UPDATE 1").then_some(()).ok_or("the message was not stored")?;
         // Each read counts as a use.
         eventually("it is loaded again", || {
@@ -213,10 +215,10 @@ fn an_idle_room_is_unloaded_and_a_stale_copy_is_fenced_off() {
 
         // The stream keeps the room in memory, while another writer gets ahead of it.
         let _in_use = http::send(address, "GET", "/rooms/7/events", "");
-        service.sql("UPDATE rooms SET messages = '{edited,other}'");
+        service.sql(r#"UPDATE rooms SET value = '["edited","other"]', version = version + 1"#);
         let late = call("POST", "late");
         (late.status == 503).then_some(()).ok_or(format!("it was not in memory: {late:?}"))?;
-        assert_eq!(service.sql("SELECT messages FROM rooms"), "{edited,other}");
+        assert_eq!(service.sql("SELECT value FROM rooms"), r#"["edited","other"]"#);
         (call("POST", "again").body == "3").then_some(()).ok_or("it was not loaded again".into())
     });
 }
@@ -225,7 +227,7 @@ fn an_idle_room_is_unloaded_and_a_stale_copy_is_fenced_off() {
 fn a_room_that_the_database_refuses_costs_its_neighbours_nothing() {
     retry_after_stall("neighbours lose nothing", INTERVAL, |interval| {
         let mut service = Service::start("rooms", 1, interval);
-        service.sql("ALTER TABLE rooms ADD CHECK (id <> 31)");
+        service.sql("ALTER TABLE rooms ADD CHECK (key <> 31)");
         let address = service.replicas[0].address.clone();
         // These rooms share a partition. The requests of a round are under way together.
         let rooms = [0, 31, 62, 93];
@@ -244,7 +246,7 @@ fn a_room_that_the_database_refuses_costs_its_neighbours_nothing() {
         let refused = http::call(&address, "GET", "/rooms/31", "").unwrap();
         refused.body.is_empty().then_some(()).ok_or(format!("{refused:?}"))?;
         service.stop()?;
-        let stored = service.sql("SELECT id, cardinality(messages) FROM rooms ORDER BY id");
+        let stored = service.sql("SELECT key, json_array_length(value) FROM rooms ORDER BY key");
         assert_eq!(stored, "0|20\n62|20\n93|20");
         Ok(())
     });
@@ -271,23 +273,23 @@ fn a_crash_and_a_freeze_lose_no_acknowledged_message() {
 }
 
 #[test]
-fn the_guide_upgrades_a_table_with_fencing_tokens() {
+fn the_guide_converts_a_table_with_an_array_of_messages() {
     const FORMER: &str = "DROP TABLE rooms;
-        CREATE TABLE rooms (id bigint PRIMARY KEY, token bigint NOT NULL,
-            generation bigint NOT NULL, messages text[] NOT NULL DEFAULT '{}');
-        INSERT INTO rooms VALUES (7, 1234, 1, '{old}'), (8, 1234, 1, '{}')";
-    let upgrade = GUIDE.lines().find(|line| line.starts_with("ALTER TABLE rooms")).unwrap();
-    retry_after_stall("an upgraded table works", INTERVAL, |interval| {
+        CREATE TABLE rooms (id bigint PRIMARY KEY, messages text[] NOT NULL);
+        INSERT INTO rooms VALUES (7, '{old}'), (8, '{}')";
+    let (_, conversion) = GUIDE.split_once("```sql\n").unwrap();
+    let (conversion, _) = conversion.split_once("```").unwrap();
+    retry_after_stall("a converted table works", INTERVAL, |interval| {
         let service = Service::start("rooms", 1, interval);
         service.sql(FORMER);
-        service.sql(upgrade);
+        service.sql(conversion);
         for id in [7, 8, 9] {
             let path = format!("/rooms/{id}");
             let reply = http::call(&service.replicas[0].address, "POST", &path, "new").unwrap();
             (reply.status == 200).then_some(()).ok_or(format!("room {id}: {reply:?}"))?;
         }
-        let stored = service.sql("SELECT messages FROM rooms ORDER BY id");
-        assert_eq!(stored, "{old,new}\n{new}\n{new}");
+        let stored = service.sql("SELECT string_agg(value::text, ' ' ORDER BY key) FROM rooms");
+        assert_eq!(stored, r#"["old","new"] ["new"] ["new"]"#);
         Ok(())
     });
 }

@@ -1,4 +1,4 @@
-//! The SQL statement in the guide on state, on a real PostgreSQL.
+//! The SQL statements in the guide on state, on a real PostgreSQL.
 
 use std::process::Stdio;
 
@@ -9,20 +9,26 @@ const TABLE: &str =
     "CREATE TEMPORARY TABLE accounts (id bigint PRIMARY KEY, balance bigint, version bigint)";
 
 #[test]
-fn the_statement_writes_only_from_the_stored_version() {
-    let (_, statement) = GUIDE.split_once("```sql\n").unwrap();
-    let (statement, _) = statement.split_once("```").unwrap();
-    let prepare = format!("PREPARE save (bigint, bigint, bigint) AS {statement}");
+fn the_statements_write_only_from_the_stored_version() {
+    let prepare = |name: &str| {
+        let statement = GUIDE.lines().find(|line| line.starts_with(name)).unwrap();
+        format!("PREPARE {name}_account (bigint, bigint, bigint) AS {statement}")
+    };
+    let [insert, update] = ["INSERT", "UPDATE"].map(prepare);
     let steps = [
         (TABLE, "CREATE TABLE"),
-        (&prepare, "PREPARE"),
-        ("EXECUTE save (7, 100, 0)", "INSERT 0 1"),
+        (&insert, "PREPARE"),
+        (&update, "PREPARE"),
+        ("EXECUTE insert_account (7, 100, 0)", "INSERT 0 1"),
         // A second insert, an update, a stale version, and one that is ahead.
-        ("EXECUTE save (7, 1, 0)", "INSERT 0 0"),
-        ("EXECUTE save (7, 95, 1)", "INSERT 0 1"),
-        ("EXECUTE save (7, 2, 1)", "INSERT 0 0"),
-        ("EXECUTE save (7, 3, 3)", "INSERT 0 0"),
+        ("EXECUTE insert_account (7, 1, 0)", "INSERT 0 0"),
+        ("EXECUTE update_account (7, 95, 1)", "UPDATE 1"),
+        ("EXECUTE update_account (7, 2, 1)", "UPDATE 0"),
+        ("EXECUTE update_account (7, 3, 3)", "UPDATE 0"),
         ("SELECT id, balance, version FROM accounts", "7|95|2"),
+        // A deleted row does not come back.
+        ("DELETE FROM accounts", "DELETE 1"),
+        ("EXECUTE update_account (7, 90, 2)", "UPDATE 0"),
     ];
     let postgres = PostgresServer::shared();
     let mut psql = postgres.client("psql", "postgres");

@@ -2,6 +2,7 @@
 //! ledger.
 
 mod customers;
+mod timeouts;
 
 use std::process::Command;
 use std::thread::sleep;

@@ -5,7 +5,6 @@
 //! each ratio compares measurements of the same seconds.
 
 use std::error::Error;
-use std::time::{Duration, Instant};
 
 use n_and_i::{Config, KeyedState, Save, SaveError, Storage};
 use n_and_i_postgres::PostgresRegistry;
@@ -13,13 +12,11 @@ use n_and_i_test_support::{PostgresServer, eventually_async};
 use n_and_i_tokio::discover;
 use sqlx::PgPool;
 use sqlx::postgres::PgPoolOptions;
-use tokio::task::JoinSet;
 
-const CLIENTS: u32 = 64;
+use crate::turn::{CLIENTS, ROUNDS, median, turn};
+
 /// Connections that wait for one row's lock slow each other down, so a small pool can be faster.
 const SMALL_POOL: u32 = 4;
-const ROUNDS: usize = 5;
-const TURN: Duration = Duration::from_secs(3);
 
 const KEYED_ROW: i64 = 1;
 const DIRECT_ROW: i64 = 2;
@@ -46,13 +43,6 @@ impl Storage for Counters {
         let query = sqlx::query_scalar(SAVE).bind(save.key).bind(save.value).bind(save.from);
         query.fetch_optional(&self.0).await?.ok_or(SaveError::Conflict)
     }
-}
-
-/// One side's measurement in one round.
-struct Turn {
-    updates: u32,
-    per_second: f64,
-    p99: Duration,
 }
 
 #[tokio::main]
@@ -135,39 +125,4 @@ async fn compare(counters: &KeyedState<Counters>, small: &PgPool, large: &PgPool
         println!("| {name} | {rate:.0} | {p99:.1} ms | {ratio:.1} |");
     }
     println!("Medians of {ROUNDS} rounds. A save stored {} updates on average.", stored / saves);
-}
-
-/// Lets each client make one update after another, for one turn.
-async fn turn<F>(update: impl Fn() -> F) -> Turn
-where
-    F: Future<Output = i64> + Send + 'static,
-{
-    let start = |clients: &mut JoinSet<Duration>| {
-        let began = Instant::now();
-        let update = update();
-        clients.spawn(async move {
-            update.await;
-            began.elapsed()
-        });
-    };
-    let began = Instant::now();
-    let mut clients = JoinSet::new();
-    (0..CLIENTS).for_each(|_| start(&mut clients));
-    let mut latencies = Vec::new();
-    while let Some(latency) = clients.join_next().await {
-        latencies.push(latency.expect("no update fails"));
-        if began.elapsed() < TURN {
-            start(&mut clients);
-        }
-    }
-    let updates = u32::try_from(latencies.len()).expect("a turn is short");
-    let per_second = f64::from(updates) / began.elapsed().as_secs_f64();
-    latencies.sort_unstable();
-    Turn { updates, per_second, p99: latencies[latencies.len() * 99 / 100] }
-}
-
-fn median(values: impl Iterator<Item = f64>) -> f64 {
-    let mut values: Vec<f64> = values.collect();
-    values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
 }

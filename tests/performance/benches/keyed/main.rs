@@ -1,10 +1,12 @@
-//! What `KeyedState` gains for one hot key, and what it costs with a million keys.
+//! What `KeyedState` gains for one hot key and for cold keys, and what it costs with a million keys.
 //!
-//! `cargo bench -p n-and-i-performance --bench keyed` takes about two minutes. Add `-- hot` or
-//! `-- many` to run one part.
+//! `cargo bench -p n-and-i-performance --bench keyed` takes about three minutes. Add `-- hot`,
+//! `-- cold` or `-- many` to run one part.
 
+mod cold_keys;
 mod hot_key;
 mod many_keys;
+mod turn;
 
 use std::env;
 
@@ -13,10 +15,12 @@ fn main() {
     match part.as_deref() {
         None => {
             hot_key::run();
+            cold_keys::run();
             many_keys::run();
         }
         Some("hot") => hot_key::run(),
+        Some("cold") => cold_keys::run(),
         Some("many") => many_keys::run(),
-        Some(other) => panic!("there is no part {other:?}: choose `hot` or `many`"),
+        Some(other) => panic!("there is no part {other:?}: choose `hot`, `cold` or `many`"),
     }
 }

@@ -1,6 +1,6 @@
 //! Outages of the database, and the writes that they may fail.
 //!
-//! The connection pool waits for the database. So a load or a save fails only if the shutdown cuts
+//! The storage waits for the database. So a load or a save fails only if the shutdown cuts
 //! it off, or if it times out. That fails the writes of its room that wait for it, and no others.
 
 use std::cell::RefCell;
@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use super::writers::{self, Write};
 use crate::service::Service;
 
-/// The default of `KeyedState`.
-const STORAGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long `PostgresStorage` waits for the server.
+const STORAGE_TIMEOUT: Duration = Duration::from_secs(8);
 
 #[derive(Default)]
 pub(super) struct Outages(RefCell<Vec<Outage>>);

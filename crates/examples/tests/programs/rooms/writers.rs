@@ -116,8 +116,8 @@ pub(super) fn failed(writes: &[Write]) -> Vec<&Write> {
 /// Asserts that each acknowledged write is stored once, at its position. Nothing else may be
 /// stored, except that a write in doubt may be there once.
 pub(super) fn assert_stored(writes: &[Write], service: &Service) {
-    let rows = "SELECT id, position, text FROM rooms,
-        unnest(messages) WITH ORDINALITY AS message (text, position)";
+    let rows = "SELECT key, position, text FROM rooms,
+        json_array_elements_text(value) WITH ORDINALITY AS message (text, position)";
     let rows = service.sql(rows);
     let mut stored = BTreeMap::<&str, (usize, usize)>::new();
     for row in rows.lines() {

@@ -1,0 +1,35 @@
+//! A connection pool in which no wait is endless. sqlx's default pool has none of these limits.
+
+use std::io;
+use std::time::Duration;
+
+use sqlx::postgres::PgPoolOptions;
+use sqlx::{Connection, Executor, PgConnection, PgPool};
+use tokio::time::timeout;
+
+/// The server gives up before `KeyedState` does, after 10 s. So a locked row strands no connection,
+/// and a replica that freezes within a transaction loses its locks.
+///
+/// Behind PgBouncer in transaction mode, set these with `ALTER ROLE` instead.
+const SERVER_TIMEOUTS: &str = "SET lock_timeout = '1s'; SET statement_timeout = '5s';
+    SET idle_in_transaction_session_timeout = '5s'";
+const PING_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(crate) fn connect_lazy(url: &str) -> sqlx::Result<PgPool> {
+    PgPoolOptions::new()
+        .after_connect(|connection, _| {
+            Box::pin(async { connection.execute(SERVER_TIMEOUTS).await.map(drop) })
+        })
+        // sqlx pings a connection when it is taken and when it comes back, without a timeout. A
+        // silent connection would keep its slot for ever.
+        .test_before_acquire(false)
+        .before_acquire(|connection, _| Box::pin(ping(connection)))
+        .after_release(|connection, _| Box::pin(ping(connection)))
+        .connect_lazy(url)
+}
+
+/// Fails if the connection is silent. On an error, the pool closes it without another message.
+async fn ping(connection: &mut PgConnection) -> sqlx::Result<bool> {
+    timeout(PING_TIMEOUT, connection.ping()).await.map_err(io::Error::from)??;
+    Ok(true)
+}

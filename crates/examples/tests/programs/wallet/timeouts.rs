@@ -1,0 +1,45 @@
+//! The wallet's pool recovers from locks, frozen clients and silent connections.
+
+#[path = "../../../examples/wallet/pool.rs"]
+mod pool;
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use n_and_i_test_support::{FaultProxy, PostgresServer};
+use sqlx::Executor;
+use tokio::time::{sleep, timeout};
+
+#[tokio::test]
+async fn a_frozen_transaction_strands_no_connection_and_loses_its_lock() {
+    const LOCK: &str = "SELECT pg_advisory_xact_lock(7)";
+    let server = PostgresServer::start();
+    let pool = pool::connect_lazy(&server.url("postgres")).unwrap();
+    let mut frozen = pool.begin().await.unwrap();
+    frozen.execute(LOCK).await.unwrap();
+    let error = pool.execute(LOCK).await.unwrap_err();
+    assert!(error.to_string().contains("lock timeout"), "{error}");
+    let lock_is_free = async {
+        while pool.execute(LOCK).await.is_err() {
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    timeout(Duration::from_mins(1), lock_is_free).await.expect("the server ends the transaction");
+}
+
+#[tokio::test]
+async fn silent_connections_leave_the_pool() {
+    let server = PostgresServer::start();
+    let proxy = FaultProxy::start(server.port());
+    let url = format!("postgres://postgres@127.0.0.1:{}/postgres", proxy.port());
+    let pool = pool::connect_lazy(&url).unwrap();
+    let slots = 0..pool.options().get_max_connections();
+    let connections = join_all(slots.map(|_| pool.acquire())).await;
+    proxy.silence();
+    let cancelled = connections.into_iter().map(async |connection| {
+        let query = async { connection.unwrap().execute("SELECT").await };
+        assert!(timeout(Duration::from_millis(100), query).await.is_err());
+    });
+    join_all(cancelled).await;
+    pool.execute("SELECT").await.unwrap();
+}
