@@ -161,6 +161,12 @@ pub(crate) trait Program {
         None
     }
 
+    /// Returns the true time until which the servers refuse all requests, if the operator has taken
+    /// them down. The world asks after each step.
+    fn outage_until(&self) -> Option<u64> {
+        None
+    }
+
     /// Returns whether the group is still recovering, which postpones the next storm (a period with
     /// faults).
     fn is_recovering(&self) -> bool {

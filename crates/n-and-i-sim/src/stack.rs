@@ -16,6 +16,7 @@
 //! | something that a request handler does | `requests.rs`, or `state.rs` if it uses `Shards` |
 //! | a fault or a check of forwarded requests | `forwarding/network.rs` or `forwarding/callers.rs` |
 //! | a call on `KeyedState`, or a fault of its storage | `keyed/callers.rs` or `keyed/storage.rs` |
+//! | something that overloads that storage | `Trigger` in `keyed/overload/case.rs` |
 //! | an operation | `OPERATIONS` in `release.rs` |
 //! | damage to plans or notes | `ACTS` in `sabotage.rs` |
 //! | a documented limit of the guarantees | `history.rs` |

@@ -6,12 +6,14 @@
 //! | `storage.rs` | the faults of loads and saves |
 //! | `database.rs` | the version check, and saves that land late |
 //! | `checker.rs` | linearizability |
+//! | `overload.rs` | a search of its own, with many keys on a database that can be overloaded |
 //!
 //! The keys are the simulation's tasks.
 
 mod callers;
 mod checker;
 mod database;
+mod overload;
 mod search;
 mod storage;
 
@@ -81,8 +83,13 @@ pub(super) async fn host(
     let idle_timeout =
         Duration::from_millis(worker.random().pick(&[1, 5_000, 20_000, 600_000, 600_000]));
     let capacity = worker.random().pick(&[1, 4, 1_000, 1_000]);
-    let connection =
-        Connection { worker: Arc::clone(&worker), database: database.clone(), timeout };
+    let shares_loads = worker.random().chance(0.5);
+    let connection = Connection {
+        worker: Arc::clone(&worker),
+        database: database.clone(),
+        timeout,
+        shares_loads,
+    };
     let state = KeyedState::new(peers.handle(), connection)
         .with_storage_timeout(timeout)
         .with_idle_timeout(idle_timeout)

@@ -65,6 +65,9 @@ impl<P: Program> World<P> {
         if let Some(who) = step.kill {
             self.crash_for_good(who.worker);
         }
+        if let Some(until) = self.program.outage_until() {
+            self.servers.iter_mut().for_each(|server| server.refuses_until = until);
+        }
         self.at(step.next, Event::Operate);
     }
 

@@ -185,9 +185,21 @@ impl<'a> Call<'a> {
     }
 
     async fn read(&self) {
-        let Service { state, database, .. } = self.service;
+        let Service { worker, state, database, .. } = self.service;
+        // After `unload`, a read must show all that was stored before, even by a late save.
+        let mut stored_at_unload = None;
+        if worker.random().chance(0.1) {
+            worker.note(format_args!("unloads key {}", self.key));
+            stored_at_unload = Some(database.lock().row(self.key).checker.stored().len());
+            state.unload(&self.key);
+        }
         match self.wait_for(state.read(&self.key, Log::clone)).await {
             Some(Ok(log)) => {
+                self.check(
+                    Some(log.len()) >= stored_at_unload,
+                    "a read is outdated after `unload`",
+                );
+                self.count("reads after `unload`", stored_at_unload.is_some());
                 self.record("reads", |checker| checker.show(self.id, &log));
                 let stored = database.lock().row(self.key).checker.stored().len();
                 self.count("reads behind the storage", log.len() < stored);

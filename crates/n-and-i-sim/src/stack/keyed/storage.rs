@@ -4,6 +4,7 @@ use std::future::pending;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures_lite::future::or;
 use n_and_i::{BoxError, Save, SaveError, Storage};
 
 use super::checker::Log;
@@ -23,6 +24,8 @@ pub(super) struct Connection {
     pub(super) database: SharedDatabase,
     /// The storage timeout of the worker's `KeyedState`.
     pub(super) timeout: Duration,
+    /// Whether `load_many` returns any keys.
+    pub(super) shares_loads: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -78,14 +81,9 @@ impl Connection {
         let longest = self.worker.random().pick(&[self.timeout, LONGEST_DELAY]);
         self.worker.up_to(longest)
     }
-}
 
-impl Storage for Connection {
-    type Key = u8;
-    type Value = Log;
-    type Version = u64;
-
-    async fn load(&self, &key: &u8) -> Result<(Log, u64), BoxError> {
+    /// Loads these keys in one call, and returns each with its value and its version.
+    async fn query(&self, keys: &[u8]) -> Result<Vec<(u8, Log, u64)>, BoxError> {
         let worker = &self.worker;
         let fault = self.draw_fault();
         worker.time.sleep(self.delay(fault == Some(Fault::SlowRequest))).await;
@@ -96,15 +94,21 @@ impl Storage for Connection {
             }
             _ => {}
         }
-        let (log, version) =
-            self.database.lock().read(key, worker.owner, &mut worker.ledger.lock());
-        worker.note(format_args!("loads key {key} at version {version}, fault {fault:?}"));
+        let mut rows = Vec::new();
+        for &key in keys {
+            let (log, version) =
+                self.database.lock().read(key, worker.owner, &mut worker.ledger.lock());
+            worker.note(format_args!("loads key {key} at version {version}, fault {fault:?}"));
+            rows.push((key, log, version));
+        }
         worker.time.sleep(self.delay(fault == Some(Fault::SlowReply))).await;
-        self.database.lock().row(key).tell(worker.owner, version);
-        Ok((log, version))
+        for &(key, _, version) in &rows {
+            self.database.lock().row(key).tell(worker.owner, version);
+        }
+        Ok(rows)
     }
 
-    async fn save(&self, save: Save<'_, Self>) -> Result<u64, SaveError> {
+    async fn write(&self, save: Save<'_, Self>) -> Result<u64, SaveError> {
         let worker = &self.worker;
         let key = *save.key;
         let fault = self.draw_fault();
@@ -152,6 +156,45 @@ impl Storage for Connection {
         let version = reply.get().copied().flatten().ok_or(SaveError::Conflict)?;
         self.database.lock().row(key).tell(worker.owner, version);
         Ok(version)
+    }
+
+    /// Runs beside a call, and never returns. A call that outlives its timeout was left running,
+    /// and its key's further calls may fail until it ends.
+    async fn disturb_while_left_running<T>(&self) -> T {
+        let worker = &self.worker;
+        worker.time.sleep(self.timeout + POLL).await;
+        worker.ledger.lock().count("calls that are left running", 1);
+        loop {
+            worker.disturb(POLL);
+            worker.time.sleep(POLL).await;
+        }
+    }
+}
+
+impl Storage for Connection {
+    type Key = u8;
+    type Value = Log;
+    type Version = u64;
+
+    async fn load(&self, &key: &u8) -> Result<(Log, u64), BoxError> {
+        let (_, log, version) =
+            or(self.query(&[key]), self.disturb_while_left_running()).await?.remove(0);
+        Ok((log, version))
+    }
+
+    /// Leaves some keys out, and returns the others in reverse order.
+    async fn load_many(&self, keys: &[u8]) -> Result<Vec<(u8, Log, u64)>, BoxError> {
+        if !self.shares_loads {
+            return Ok(Vec::new());
+        }
+        self.worker.ledger.lock().count("calls of `load_many`", 1);
+        let is_kept = |_: &u8| self.worker.random().chance(0.9);
+        let keys: Vec<_> = keys.iter().copied().rev().filter(is_kept).collect();
+        or(self.query(&keys), self.disturb_while_left_running()).await
+    }
+
+    async fn save(&self, save: Save<'_, Self>) -> Result<u64, SaveError> {
+        or(self.write(save), self.disturb_while_left_running()).await
     }
 
     /// Returns a weight that both rises and falls as the log grows, to exercise the capacity limit.
