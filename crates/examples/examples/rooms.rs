@@ -35,7 +35,7 @@ async fn main() -> Result<(), BoxError> {
     let peers = discover(redis, config)?.with_graceful_shutdown(shutdown_signal());
     let rooms = KeyedState::new(peers.handle(), storage).with_idle_timeout(idle);
 
-    let forward = ForwardLayer::new(rooms.clone(), |request| {
+    let forward = ForwardLayer::for_state(rooms.clone(), |request| {
         request.uri.path().strip_prefix("/rooms/")?.split('/').next()?.parse::<i64>().ok()
     });
     let router = Router::new()

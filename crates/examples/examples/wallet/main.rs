@@ -33,8 +33,9 @@ async fn main() -> Result<(), BoxError> {
     let accounts = KeyedState::new(peers.handle(), ledger);
 
     // Every call is idempotent, so the layer may repeat one whose owner has crashed or frozen.
-    let forward = ForwardLayer::new(accounts.clone(), |request| account_id(&request.headers).ok())
-        .with_retry_if(|_| true);
+    let forward =
+        ForwardLayer::for_state(accounts.clone(), |request| account_id(&request.headers).ok())
+            .with_retry_if(|_| true);
     let worker = peers.handle();
     let health = Router::new().route("/health", get(async move || worker.status().to_string()));
     let routes = Routes::from(health).add_service(WalletServer::new(Service(accounts.clone())));

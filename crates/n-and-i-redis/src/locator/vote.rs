@@ -221,7 +221,7 @@ mod tests {
             ("b0 r0", "a", Err(NoWinner::Tie)),
             ("b0 r0 r0", "a", Ok("r")),
         ] {
-            let mut vote = vote(3, 0, &Vec::from_iter(answers.split(' ')));
+            let mut vote = vote(3, 0, &answers.split(' ').collect::<Vec<_>>());
             for replica in vote.replicas_in_the_way() {
                 vote.transfer(&replica, &address(primary));
             }

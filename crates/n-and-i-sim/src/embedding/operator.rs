@@ -146,7 +146,7 @@ impl<'e> Operator<'e> {
                 self.phase = Phase::Shutdown { process, since: now };
             }
             Phase::Shutdown { process, since } => {
-                self.check_shutdown(ledger, &ports[process].borrow(), since)
+                self.check_shutdown(ledger, &ports[process].borrow(), since);
             }
             _ => {}
         }

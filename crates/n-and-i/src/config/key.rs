@@ -49,16 +49,12 @@ impl<T: AsRef<[u8]> + ?Sized> Key<Box<[u8]>> for T {
 
     fn describe_key(&self) -> Option<String> {
         let bytes = self.as_ref();
-        Some(match str::from_utf8(bytes) {
-            Ok(text) => {
-                let start: String = text.chars().take(MAX_DESCRIBED).collect();
-                format!("\"{}\"", start.escape_debug())
-            }
-            Err(_) => {
-                let digits = bytes.iter().take(MAX_DESCRIBED).map(|byte| format!("{byte:02x}"));
-                digits.collect::<Vec<_>>().concat()
-            }
-        })
+        if let Ok(text) = str::from_utf8(bytes) {
+            let start: String = text.chars().take(MAX_DESCRIBED).collect();
+            return Some(format!("\"{}\"", start.escape_debug()));
+        }
+        let digits = bytes.iter().take(MAX_DESCRIBED).map(|byte| format!("{byte:02x}"));
+        Some(digits.collect::<Vec<_>>().concat())
     }
 }
 
@@ -78,3 +74,16 @@ macro_rules! integer_keys {
 }
 
 integer_keys!(u8 u16 u32 u64 i8 i16 i32 i64 i128);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_described_key_is_short_and_safe_to_print() {
+        assert_eq!((-7_i64).describe_key().unwrap(), "-7");
+        assert_eq!("a\n\u{1b}".describe_key().unwrap(), r#""a\n\u{1b}""#);
+        assert_eq!([0xff_u8, 1].describe_key().unwrap(), "ff01");
+        assert_eq!("x".repeat(500).describe_key().unwrap().len(), MAX_DESCRIBED + 2);
+    }
+}

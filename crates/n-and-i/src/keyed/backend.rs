@@ -60,12 +60,12 @@ impl<S: Storage> Backend<S> {
     }
 
     /// Runs a load or a save for at most `timeout`.
-    pub(super) async fn call<'a>(
-        self: &'a Arc<Self>,
+    pub(super) async fn call(
+        self: &Arc<Self>,
         (partition, key): (i32, S::Key),
         job: KeyJob<S>,
         timeout: Duration,
-    ) -> Ended<'a, S> {
+    ) -> Ended<'_, S> {
         let operation = job.operation();
         let call = AssertUnwindSafe(self.perform(partition, key, job)).catch_unwind().boxed();
         let (error, hung) = match select(call, pin!(self.time.sleep_for(timeout))).await {

@@ -52,10 +52,14 @@ async fn the_majority_wins_whether_the_wrong_sentinel_answers_first_or_last() {
     let [one, two, wrong] = [&primary, &primary, &lone].map(|server| watching(server, ""));
     for (late, millis) in [(&[&one, &two][..], 400), (&[&one], 400), (&[&wrong], 20)] {
         let registry = unconnected(&[&one, &two, &wrong]);
-        late.iter().for_each(|sentinel| sentinel.suspend());
+        for sentinel in late {
+            sentinel.suspend();
+        }
         let resume = async {
             sleep(Duration::from_millis(millis)).await;
-            late.iter().for_each(|sentinel| sentinel.resume());
+            for sentinel in late {
+                sentinel.resume();
+            }
         };
         tokio::join!(register(&registry), resume).0.unwrap();
         assert!(is_unused(&lone), "{} sentinels were {millis} ms late", late.len());

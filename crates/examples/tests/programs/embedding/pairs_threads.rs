@@ -43,14 +43,12 @@ impl Simulated {
 
     fn handle(&mut self, input: PairsInput) {
         let now = self.host.now();
-        let attempt = match input {
-            PairsInput::Reply { attempt, .. }
-            | PairsInput::HandOff { attempt, .. }
-            | PairsInput::Failure { attempt, .. } => attempt,
-            _ => {
-                self.service.leave(now);
-                return self.unpark();
-            }
+        let (PairsInput::Reply { attempt, .. }
+        | PairsInput::HandOff { attempt, .. }
+        | PairsInput::Failure { attempt, .. }) = input
+        else {
+            self.service.leave(now);
+            return self.unpark();
         };
         // After a timeout, the example closes the connection and never sees the reply.
         if self.main_thread.waits_for != Some(attempt) {
