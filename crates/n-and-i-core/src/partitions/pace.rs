@@ -58,7 +58,7 @@ impl RoundTrips {
     /// Returns the shorter round trip, as a measure of how busy the registry is. A busy registry
     /// delays every answer. A single slow answer is more likely a stall of this process, which is
     /// busiest just when partitions move, and should not prolong the wait.
-    fn shorter(self) -> Duration {
+    pub(crate) fn shorter(self) -> Duration {
         self.latest.min(self.previous)
     }
 }

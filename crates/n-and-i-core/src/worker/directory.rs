@@ -12,11 +12,13 @@
 //! |---|---|
 //! | [`owners`] | keeps the owner of each partition |
 //! | [`schedule`] | decides when to ask the store |
+//! | [`pacing`] | holds the requests of a large group back, so that they leave room for renewals |
 //! | [`conflicts`] | notices an address that several workers have published |
 //! | [`suspects`] | notices a peer that renews but cannot be reached |
 
 mod conflicts;
 mod owners;
+mod pacing;
 mod schedule;
 mod suspects;
 
@@ -31,6 +33,7 @@ use crate::time::Instant;
 use crate::worker_id::WorkerId;
 use conflicts::AddressConflicts;
 use owners::CachedOwners;
+use pacing::Pacing;
 use schedule::{RefreshAction, RefreshSchedule};
 use suspects::Suspects;
 
@@ -78,6 +81,7 @@ pub(super) struct Directory {
     local: WorkerId,
     interval: Duration,
     schedule: RefreshSchedule,
+    pacing: Pacing,
     owners: CachedOwners,
     conflicts: AddressConflicts,
     pub(super) suspects: Suspects,
@@ -94,6 +98,7 @@ impl Directory {
             local,
             interval,
             schedule: RefreshSchedule::new(interval),
+            pacing: Pacing::new(local, interval),
             owners: CachedOwners::default(),
             conflicts: AddressConflicts::default(),
             suspects: Suspects::new(interval),
@@ -137,7 +142,10 @@ impl Directory {
         // `OtherCount` tells the caller how to go on, so it is as good as an owner: it causes a
         // refresh only if the cache is old.
         let is_answered = matches!(owner, Ok(_) | Err(Miss::OtherCount(_)));
-        Lookup { owner, refresh: self.schedule.handle_lookup(now, is_answered) }
+        let refresh = self.schedule.handle_lookup(now, is_answered);
+        // A postponed read can be further away than a lookup would wait.
+        let is_in_time = self.pacing.read_at().is_none_or(|at| at <= now.saturating_add(MAX_WAIT));
+        Lookup { owner, refresh: if is_in_time { refresh } else { None } }
     }
 
     /// Starts to keep the cache current, unless that has begun already.
@@ -165,6 +173,7 @@ impl Directory {
     /// Returns the worker's own note as the store has it, if a view has shown it since the previous
     /// renewal and that view is still current.
     pub(super) fn handle_renewal(&mut self, now: Instant, renewed: &Renewed) -> Option<Note> {
+        self.pacing.set_workers(renewed.members);
         // Only a full read shows whether an address is still shared, so do not let this renewal
         // confirm the cache.
         if self.conflicts.take_recheck(now) {
@@ -190,9 +199,11 @@ impl Directory {
         let are_recent = self.schedule.are_owners_recent(now);
         match reply {
             ViewReply::Version(version) if self.is_checking => {
+                self.pacing.handle_short_reply(now);
                 self.schedule.handle_version(now, *version);
             }
             ViewReply::View(view) => {
+                self.pacing.handle_view(now, view.workers.len().try_into().unwrap_or(u32::MAX));
                 self.schedule.watch_for_changes(now, view);
                 self.schedule.handle_view(now, view.version, view.has_expired());
                 let interval_millis = self.interval.as_millis().try_into().unwrap_or(u32::MAX);
@@ -209,6 +220,7 @@ impl Directory {
                 self.own_note = self.own_note(view).map(|note| (view.version, note));
             }
             ViewReply::NoGroup => {
+                self.pacing.set_workers(0);
                 self.schedule.handle_no_group(now);
                 self.suspects.handle_outage();
                 // The store may just have lost its data. The cached owners then keep working, so
@@ -224,6 +236,7 @@ impl Directory {
 
     /// Ends a refresh that has failed. Returns the number of consecutive failures.
     pub(super) fn handle_failure(&mut self, now: Instant) -> u32 {
+        self.pacing.handle_end(now);
         self.suspects.handle_outage();
         self.schedule.handle_refresh_failure(now)
     }
@@ -240,6 +253,9 @@ impl Directory {
 
     /// Returns the next request and its timeout. Report its outcome before you poll again.
     pub(super) fn poll_request(&mut self, now: Instant) -> Option<(ViewRequest, Duration)> {
+        if !self.is_refreshing() && now < self.pacing.rests_until() {
+            return None;
+        }
         let mut action = self.schedule.poll_action(now);
         if action == RefreshAction::CheckVersion && self.may_overlook_successor() {
             // Read the whole view instead of only its version.
@@ -247,11 +263,16 @@ impl Directory {
         }
         let request = match action {
             RefreshAction::CheckVersion => ViewRequest::Version,
-            RefreshAction::ReadView => ViewRequest::Read,
-            RefreshAction::Wait(_) => return None,
+            RefreshAction::ReadView if self.pacing.take_turn(now) => ViewRequest::Read,
+            RefreshAction::ReadView | RefreshAction::Wait(_) => return None,
         };
+        self.pacing.handle_sent(now);
         self.is_checking = request == ViewRequest::Version;
-        Some((request, self.schedule.timeout()))
+        let mut timeout = self.schedule.timeout();
+        if !self.is_checking {
+            timeout = timeout.max(self.pacing.read_timeout());
+        }
+        Some((request, timeout))
     }
 
     pub(super) fn poll_diagnostic(&mut self) -> Option<Diagnostic> {
@@ -259,7 +280,9 @@ impl Directory {
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        let deadlines = [self.schedule.poll_timeout(), self.suspects.poll_timeout()];
+        let next_refresh = self.schedule.poll_timeout().map(|at| at.max(self.pacing.rests_until()));
+        // No further refresh starts before a postponed read has ended the current one.
+        let deadlines = [self.pacing.read_at().or(next_refresh), self.suspects.poll_timeout()];
         deadlines.into_iter().flatten().min()
     }
 

@@ -14,6 +14,7 @@ mod outages;
 mod overload;
 mod placement;
 mod planner;
+mod reads;
 mod slow_links;
 mod spread_shapes;
 mod text;
