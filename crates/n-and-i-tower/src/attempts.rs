@@ -3,10 +3,19 @@
 //! A request can take several attempts. Suppose that the first breaks after it was sent, and the
 //! second finds no owner. The last error says that the request has not run, but the first attempt
 //! may have. So the error of an attempt that may have run is kept, and is reported instead.
+//!
+//! Such attempts are also counted, so that a request whose handler panics is not repeated until its
+//! deadline.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use n_and_i::WorkerId;
+
 use crate::error::{ForwardError, Miss};
+
+/// How often one request may run on one owner.
+const MAX_RUNS: u32 = 3;
 
 /// What the attempts of one request have come to.
 #[derive(Debug, Default)]
@@ -16,6 +25,8 @@ pub(crate) struct Attempts {
     is_in_flight: bool,
     /// The error of an earlier attempt that may have run.
     in_doubt: Option<ForwardError>,
+    /// How many attempts may have run on each owner.
+    runs: BTreeMap<WorkerId, u32>,
 }
 
 impl Attempts {
@@ -35,10 +46,17 @@ impl Attempts {
         self.last_miss = Some(miss);
     }
 
-    /// Records an attempt that may have run.
-    pub(crate) fn doubt(&mut self, error: ForwardError) {
+    /// Records an attempt that may have run on `owner`.
+    pub(crate) fn doubt(&mut self, owner: WorkerId, error: ForwardError) {
         self.is_in_flight = false;
         self.in_doubt = Some(error);
+        *self.runs.entry(owner).or_default() += 1;
+    }
+
+    /// Returns the latest error if the request must not be sent to `owner` again.
+    pub(crate) fn exhausted(&self, owner: WorkerId) -> Option<ForwardError> {
+        let runs = *self.runs.get(&owner)?;
+        if runs < MAX_RUNS { None } else { self.in_doubt.clone() }
     }
 
     /// Returns the error to report when the request is given up because of `error`.
@@ -73,7 +91,7 @@ mod tests {
     fn a_later_miss_does_not_hide_that_the_request_may_have_run() {
         let mut attempts = Attempts::default();
         attempts.begin();
-        attempts.doubt(ForwardError::TimedOut { timeout: Duration::ZERO });
+        attempts.doubt(WorkerId::from_u128(1), ForwardError::TimedOut { timeout: Duration::ZERO });
         attempts.begin();
         attempts.miss(Miss::Misdirected);
         assert_eq!(attempts.time_out(Duration::ZERO).status(), 504);

@@ -1,5 +1,6 @@
 //! A limit that concurrent requests share. A request that would exceed it does not wait.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 pub(crate) struct Budget {
@@ -17,24 +18,24 @@ impl Budget {
     }
 
     /// Returns an empty reservation.
-    pub(crate) fn reservation(&self) -> Reservation<'_> {
-        Reservation { budget: self, amount: 0 }
+    pub(crate) fn reservation(self: &Arc<Self>) -> Reservation {
+        Reservation { budget: Arc::clone(self), amount: 0 }
     }
 }
 
 /// One request's part of a budget. Dropping it releases that part.
-pub(crate) struct Reservation<'a> {
-    budget: &'a Budget,
+pub(crate) struct Reservation {
+    budget: Arc<Budget>,
     amount: usize,
 }
 
-impl Reservation<'_> {
+impl Reservation {
     /// Raises the reservation to `amount`. Returns false if the budget has no room for that.
     pub(crate) fn grow_to(&mut self, amount: usize) -> bool {
         if amount <= self.amount {
             return true;
         }
-        let Budget { limit, used } = self.budget;
+        let Budget { limit, used } = &*self.budget;
         let more = amount - self.amount;
         let mut current = used.load(Ordering::Relaxed);
         while more <= limit - current {
@@ -49,12 +50,18 @@ impl Reservation<'_> {
         }
         false
     }
-}
 
-impl Drop for Reservation<'_> {
-    fn drop(&mut self) {
+    /// Lowers the reservation to nothing.
+    pub(crate) fn release(&mut self) {
         if self.amount > 0 {
             self.budget.used.fetch_sub(self.amount, Ordering::Relaxed);
+            self.amount = 0;
         }
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.release();
     }
 }

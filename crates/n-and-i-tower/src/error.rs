@@ -16,7 +16,9 @@ use crate::body::Body;
 ///
 /// A gRPC call gets a `grpc-status` instead: `UNAVAILABLE` if it did not run, `DEADLINE_EXCEEDED`
 /// for [`TimedOut`](Self::TimedOut), `UNKNOWN` for [`Broken`](Self::Broken), `INTERNAL` for
-/// [`RequestBody`](Self::RequestBody), and `INVALID_ARGUMENT` for a negative id.
+/// [`RequestBody`](Self::RequestBody), and `INVALID_ARGUMENT` for a negative id. A caller
+/// cannot conclude from `UNAVAILABLE` alone that its call did not run. Its gRPC library reports
+/// that code too, when the connection to the replica breaks.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ForwardError {

@@ -1,7 +1,8 @@
 //! What the layer knows of gRPC: how to recognise a call, and how to end one with a status.
 //!
 //! A gRPC client treats 502, 503 and 504 alike as `UNAVAILABLE`, which the usual retry policy
-//! repeats. So a call gets a status of its own that tells whether it may have run.
+//! repeats. So a call gets a status of its own that tells whether it may have run. Clients also
+//! make `UNAVAILABLE` themselves, so that holds only for the statuses from this module.
 
 pub(crate) mod messages;
 pub(crate) mod timeout;

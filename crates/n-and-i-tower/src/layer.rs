@@ -127,6 +127,10 @@ impl ForwardLayer {
     ///
     /// Such a request is retried if its connection breaks before the response head, or if its
     /// partition gets another owner while the former one does not answer.
+    ///
+    /// It runs at most three times on one owner. If all three attempts break, as when its handler
+    /// panics, the layer pings that owner. If the owner answers, the request gets 502. Otherwise
+    /// the request waits for the next owner, because behind a TCP proxy a crash looks the same.
     #[doc(alias = "idempotent")]
     pub fn with_retry_if(
         mut self,
@@ -146,6 +150,12 @@ impl ForwardLayer {
 
     /// Sets how many requests may wait for an owner at a time, 10,000 by default. A further request
     /// that would have to wait gets 503 at once. Requests whose owner is available do not count.
+    ///
+    /// hyper's and tonic's servers close an HTTP/2 connection that holds about 2,000 small unread
+    /// messages. So the layer reads the uploads of waiting HTTP/2 requests, up to 1 MiB of each
+    /// and 64 MiB of all together. It always reads the first frame. If your callers can send more
+    /// in small messages during a wait, raise the server's connection window to a multiple of its
+    /// stream window.
     ///
     /// Later clones of the layer share the count.
     #[doc(alias("backpressure", "queue", "load_shed"))]

@@ -61,6 +61,7 @@ mod liveness;
 mod marker;
 mod outages;
 mod outgoing;
+mod prefetch;
 mod read_ahead;
 mod replay;
 mod route;

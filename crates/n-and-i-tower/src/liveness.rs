@@ -4,6 +4,8 @@
 //! group. Silence cannot either, because a healthy stream may be quiet. So once a partition has
 //! another owner, the former one is pinged with a request that its layer refuses at once. All
 //! streams from one worker share that ping.
+//!
+//! The same ping tells whether an owner is alive although a request to it keeps breaking.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -26,34 +28,52 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// How long after its start a ping is repeated.
 const PERIOD: Duration = Duration::from_secs(2);
 
-/// The latest ping to each former owner.
+/// The latest ping to each worker.
 #[derive(Default)]
 pub(crate) struct Pings(Mutex<BTreeMap<WorkerId, Ping>>);
 
 struct Ping {
     began: Instant,
     /// Empty while the ping is in flight.
-    is_unanswered: Arc<OnceLock<bool>>,
+    outcome: Arc<OnceLock<Outcome>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Answered,
+    /// The connection was refused or broke.
+    Closed,
+    Silent,
 }
 
 impl Pings {
     /// Returns whether `worker` has left a recent ping unanswered. Starts a ping if there is no
     /// recent one, so call it repeatedly.
     pub(crate) fn is_silent(&self, worker: &Peer, client: &Client, version: Version) -> bool {
+        self.outcome(worker, client, version) == Some(Outcome::Silent)
+    }
+
+    /// Returns whether `worker` has answered a recent ping. Call it repeatedly, like
+    /// [`is_silent`](Self::is_silent).
+    pub(crate) fn has_answered(&self, worker: &Peer, client: &Client, version: Version) -> bool {
+        self.outcome(worker, client, version) == Some(Outcome::Answered)
+    }
+
+    fn outcome(&self, worker: &Peer, client: &Client, version: Version) -> Option<Outcome> {
         let now = Instant::now();
         let mut pings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         pings.retain(|_, ping| now < ping.began + PERIOD);
         if let Some(ping) = pings.get(&worker.id()) {
-            return ping.is_unanswered.get() == Some(&true);
+            return ping.outcome.get().copied();
         }
         let outcome = Arc::new(OnceLock::new());
-        pings.insert(worker.id(), Ping { began: now, is_unanswered: Arc::clone(&outcome) });
+        pings.insert(worker.id(), Ping { began: now, outcome: Arc::clone(&outcome) });
         drop(pings);
         if let Some(request) = request(worker, client, version) {
             let client = client.clone();
-            tokio::spawn(async move { outcome.set(is_unanswered(&client, request).await) });
+            tokio::spawn(async move { outcome.set(send(&client, request).await) });
         }
-        false
+        None
     }
 }
 
@@ -71,13 +91,13 @@ fn request(worker: &Peer, client: &Client, version: Version) -> Option<Request<B
     Some(Request::from_parts(head, Body::default()))
 }
 
-async fn is_unanswered(client: &Client, request: Request<Body>) -> bool {
+async fn send(client: &Client, request: Request<Body>) -> Outcome {
     match timeout(TIMEOUT, client.send(request)).await {
-        Ok(Ok(_)) => false,
+        Ok(Ok(_)) => Outcome::Answered,
         // A server that shuts down gracefully refuses connections while it finishes its responses.
         // If the process had died instead, its host would have reset their connections too.
-        Ok(Err(error)) => is_connect_error(&*error) && !is_refused(&*error),
-        Err(_) => true,
+        Ok(Err(error)) if is_refused(&*error) || !is_connect_error(&*error) => Outcome::Closed,
+        Ok(Err(_)) | Err(_) => Outcome::Silent,
     }
 }
 

@@ -9,6 +9,7 @@
 
 use std::mem::take;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
@@ -23,7 +24,8 @@ use crate::error::ForwardError;
 
 /// The length of the longest body that is read ahead.
 const MAX_LENGTH: u64 = 64 << 10;
-/// How many bytes all unfinished bodies may take together. Beyond that, bodies are streamed.
+/// How many bytes all unfinished bodies may take together, including those of
+/// [`prefetch`](crate::prefetch). Beyond that, bodies are streamed.
 pub(crate) const MAX_TOTAL: usize = 64 << 20;
 
 /// Returns whether the body should be read before the guard is taken.
@@ -36,7 +38,7 @@ pub(crate) fn applies(head: &Parts, body: &Body) -> bool {
 }
 
 /// Reads `body` as far as `budget` allows, and returns a body with the same content.
-pub(crate) async fn read(mut body: Body, budget: &Budget) -> Result<Body, ForwardError> {
+pub(crate) async fn read(mut body: Body, budget: &Arc<Budget>) -> Result<Body, ForwardError> {
     let mut reservation = budget.reservation();
     // Frames are copied, because a tiny one can keep a large buffer of the server alive.
     let mut data = BytesMut::new();
@@ -109,7 +111,7 @@ mod tests {
     async fn a_body_that_exceeds_the_budget_is_streamed_and_loses_nothing() {
         let trailers = HeaderMap::from_iter([(http::header::ETAG, 1.into())]);
         for limit in [0, MAX_TOTAL] {
-            let budget = Budget::new(limit);
+            let budget = Arc::new(Budget::new(limit));
             let (mut sender, body) = Channel::<Bytes>::new(4);
             sender.send_data("ab".into()).await.unwrap();
             let mut reading = Box::pin(read(Body::new(body), &budget));

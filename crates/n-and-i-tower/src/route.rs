@@ -3,7 +3,7 @@
 //! After each miss, a request waits for fresh owners. That is no backoff, because refreshes are
 //! quick while partitions move. So a request goes to a new owner at once, but attempts to reach the
 //! same owner again are paced: by [`Outages`](crate::outages::Outages) if it was unreachable, and
-//! by [`Refusals`] if it refused.
+//! by [`Refusals`] if it refused. [`Attempts`] limits those that may have run.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -24,6 +24,7 @@ use crate::deadline::Deadline;
 use crate::error::{ForwardError, Miss};
 use crate::marker::{self, Refusal};
 use crate::outages::Admission;
+use crate::prefetch::Prefetch;
 use crate::replay::Replay;
 use crate::settings::Settings;
 use crate::source::{AnyKey, Location};
@@ -55,6 +56,7 @@ pub(crate) async fn find_owner(
     settings: &Arc<Settings>,
     key: AnyKey,
     request: Request<Body>,
+    prefetch: &Prefetch,
     deadline: Deadline,
     attempts: &mut Attempts,
 ) -> Result<Routed, ForwardError> {
@@ -79,6 +81,7 @@ pub(crate) async fn find_owner(
                 if let Some(response) = pending.forward(&owner, attempts).await? {
                     return Ok(Routed::Answered(pending.relay(response, owner)));
                 }
+                prefetch.resume();
             }
             // Give up only after a refresh. The cached view may lack a successor that has joined a
             // moment ago.
@@ -110,7 +113,7 @@ struct Pending<'a> {
     body: Replay,
     deadline: Deadline,
     /// The request's place among those that wait. It has none while an attempt is in flight.
-    place: Reservation<'a>,
+    place: Reservation,
     refusals: Option<Refusals>,
 }
 
@@ -135,6 +138,15 @@ impl Pending<'_> {
             attempts.miss(Miss::NoAddress);
             return Ok(None);
         };
+        if let Some(error) = attempts.exhausted(owner.id()) {
+            // If the owner is alive, the request itself breaks its attempts, as when its handler
+            // panics. Otherwise the owner may have crashed behind a TCP proxy, so wait for a
+            // successor.
+            if settings.pings.has_answered(owner, &settings.client, self.head.version) {
+                return Err(error);
+            }
+            return Ok(None);
+        }
         let refusals = self.refusals.filter(|refusals| refusals.worker == owner.id());
         let resent_at = refusals.map(|_| Instant::now());
         if resent_at < refusals.map(|refusals| refusals.retry_at) {
@@ -152,7 +164,7 @@ impl Pending<'_> {
         marker::address_to(request.headers_mut(), owner.id());
         self.deadline.pass_on(request.headers_mut());
         let may_repeat = (settings.may_repeat)(&self.head);
-        self.place = settings.waiting.reservation();
+        self.place.release();
         attempts.begin();
         let response = match self.send(request, owner, may_repeat).await {
             Ok(response) => response,
@@ -174,7 +186,7 @@ impl Pending<'_> {
                 // connection even if the owner has crashed, so behind one, every attempt to reach
                 // that owner ends here.
                 admission.failed(Miss::Unreachable(Arc::clone(&error)));
-                attempts.doubt(ForwardError::Broken(error));
+                attempts.doubt(owner.id(), ForwardError::Broken(error));
                 self.body.pause();
                 return Ok(None);
             }

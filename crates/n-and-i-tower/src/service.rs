@@ -14,6 +14,7 @@ use crate::attempts::Attempts;
 use crate::body::Body;
 use crate::deadline::Deadline;
 use crate::marker::{self, Refusal, Sender};
+use crate::prefetch::Prefetch;
 use crate::route::{self, Routed};
 use crate::settings::Settings;
 use crate::{grpc, read_ahead, stacking};
@@ -92,21 +93,33 @@ where
     };
 
     let deadline = Deadline::new(arrived_at, settings.timeout, &head.headers);
+    let reads_ahead = read_ahead::applies(&head, &body);
+    // Attach this before watching the upload. Otherwise prefetching a call's last message would
+    // start its timeout, and the wait for an owner would use up the handler's time.
+    let (body, prefetch) = if reads_ahead {
+        (body, Prefetch::default())
+    } else {
+        Prefetch::attach(body, head.version, &settings.read_ahead)
+    };
     let (mut body, upload_end) = deadline.watch_upload(body);
     let mut attempts = Attempts::default();
     let outcome = {
         let work = pin!(async {
-            if read_ahead::applies(&head, &body) {
+            if reads_ahead {
                 attempts.set_reading_body(true);
                 body = read_ahead::read(body, &settings.read_ahead).await?;
                 attempts.set_reading_body(false);
             }
             let request = Request::from_parts(head, body);
             let routed = if sender == Sender::Replica {
-                route::receive(&settings, &key, request).await
+                prefetch.during(pin!(route::receive(&settings, &key, request))).await
             } else {
-                route::find_owner(&settings, key, request, deadline, &mut attempts).await?
+                let routing =
+                    route::find_owner(&settings, key, request, &prefetch, deadline, &mut attempts);
+                prefetch.during(pin!(routing)).await?
             };
+            // A handler that drops its body must free the stream and the buffer.
+            drop(prefetch);
             Ok(match routed {
                 Routed::Answered(response) => Ok(response),
                 Routed::Local { mut request, guard } => {

@@ -27,7 +27,7 @@ pub(crate) struct Settings {
     pub(crate) stream_grace: Duration,
     /// Counts the requests that wait for an owner.
     pub(crate) waiting: Arc<Budget>,
-    /// Counts the bytes of the unfinished bodies that are being read ahead.
+    /// Counts the bytes of the unfinished bodies that are being read ahead or prefetched.
     pub(crate) read_ahead: Arc<Budget>,
     pub(crate) outages: Arc<Outages>,
     pub(crate) pings: Arc<Pings>,

@@ -9,16 +9,19 @@ use axum::Router;
 use axum::extract::Request;
 use bytes::Bytes;
 use futures_util::stream;
-use http::StatusCode;
+use http::{StatusCode, Version};
 use http_body_util::{BodyExt, Full};
 use n_and_i_test_support::{Port, eventually_async};
 use n_and_i_tower::Body;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::time::timeout;
 use tower::{Layer, ServiceExt};
 
-use crate::group::{Group, layer, status_and_text};
+use crate::group::{Group, hand_over, layer, status_and_text};
 use crate::servers::{client, front, listen, never_local};
+
+const MINUTE: Duration = Duration::from_secs(60);
 
 fn post(body: impl Into<Bytes>) -> Request<Body> {
     Request::post("/").body(Body::new(Full::new(body.into()))).unwrap()
@@ -56,6 +59,52 @@ async fn a_broken_connection_is_retried_only_if_the_user_allows_it() {
         let response = layer.layer(tower::service_fn(never_local)).oneshot(post("hello!")).await;
         assert_eq!(response.unwrap().status(), status);
     }
+}
+
+#[tokio::test]
+async fn a_request_whose_handler_panics_runs_three_times_and_fails_before_its_deadline() {
+    for version in [Version::HTTP_11, Version::HTTP_2] {
+        let (listener, address) = listen().await;
+        let (owner, forward) = Group::with_owner(&address).await;
+        let runs = Arc::new(AtomicUsize::new(0));
+        let counter = Arc::clone(&runs);
+        let router = Router::new().fallback(async move || -> StatusCode {
+            counter.fetch_add(1, Ordering::SeqCst);
+            panic!("the handler has a bug")
+        });
+        tokio::spawn(axum::serve(listener, router.layer(layer(&owner))).into_future());
+
+        let forward = forward.with_retry_if(|head| head.method.is_safe());
+        let service = forward.with_timeout(10 * MINUTE).layer(tower::service_fn(never_local));
+        let request = Request::get("http://shop/").version(version).body(Body::default()).unwrap();
+        let response = timeout(MINUTE, service.oneshot(request)).await.unwrap().unwrap();
+        assert_eq!(response.status(), StatusCode::BAD_GATEWAY);
+        assert_eq!(runs.load(Ordering::SeqCst), 3);
+    }
+}
+
+#[tokio::test]
+async fn a_request_that_keeps_breaking_at_a_proxy_waits_for_the_next_owner() {
+    // A TCP proxy whose server has crashed accepts each connection, and then closes it.
+    let (proxy, address) = listen().await;
+    let group = Group::new();
+    let owner = group.owner(&address).await;
+    let (listener, address) = listen().await;
+    let successor = group.join(&address);
+    successor.handle().force_drain().unwrap();
+    let router = Router::new().fallback(length).layer(layer(&successor));
+    tokio::spawn(axum::serve(listener, router).into_future());
+
+    let forward = layer(&group.bystander()).with_retry_if(|_| true);
+    let response = tokio::spawn(forward.layer(tower::service_fn(never_local)).oneshot(post("abc")));
+    for expected in [b"POST", b"POST", b"POST", b"OPTI"] {
+        let (mut stream, _) = timeout(MINUTE, proxy.accept()).await.unwrap().unwrap();
+        let mut method = [0; 4];
+        stream.read_exact(&mut method).await.unwrap();
+        assert_eq!(&method, expected);
+    }
+    hand_over(&owner, &successor).await;
+    assert_eq!(status_and_text(response.await.unwrap().unwrap()).await.1, "3");
 }
 
 #[tokio::test]

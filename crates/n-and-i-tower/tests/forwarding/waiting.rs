@@ -6,12 +6,16 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use axum::Router;
+use bytes::Buf;
 use futures_util::future::join_all;
-use http::{Request, Response};
-use http_body_util::{BodyExt, Channel};
+use futures_util::{StreamExt, stream};
+use http::{HeaderMap, Request, Response, Version};
+use http_body::Frame;
+use http_body_util::{BodyExt, Channel, StreamBody};
 use n_and_i_tower::{Body, ForwardError, ForwardLayer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tower::{Layer, ServiceExt, service_fn};
 
@@ -48,7 +52,7 @@ impl Network {
     }
 }
 
-fn spawn_request(layer: &ForwardLayer) -> tokio::task::JoinHandle<u16> {
+fn spawn_request(layer: &ForwardLayer) -> JoinHandle<u16> {
     let layer = layer.clone();
     tokio::spawn(async move { ask(&layer, "/key").await.0.as_u16() })
 }
@@ -211,6 +215,60 @@ async fn a_stalled_upload_does_not_delay_a_hand_off() {
         stream.read_to_string(&mut response).await.unwrap();
         assert!(response.ends_with("new abcd"), "{response}");
     }
+}
+
+/// Starts an HTTP/2 upload of `frames` times 16 KiB. Returns how many frames have been read.
+fn spawn_upload(layer: &ForwardLayer, frames: usize) -> (JoinHandle<usize>, Arc<AtomicUsize>) {
+    let read = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&read);
+    let data = stream::repeat_with(move || {
+        counter.fetch_add(1, Ordering::SeqCst);
+        Frame::data(bytes::Bytes::from_static(&[7; 16 << 10]))
+    });
+    let trailers = Frame::trailers(HeaderMap::from_iter([(http::header::ETAG, 1.into())]));
+    let body =
+        StreamBody::new(data.take(frames).chain(stream::iter([trailers])).map(io::Result::Ok));
+    let request = Request::post("/key").version(Version::HTTP_2).body(body).unwrap();
+    let echo = service_fn(async |request: Request<Body>| {
+        io::Result::Ok(Response::new(request.into_body()))
+    });
+    let response = layer.layer(echo).oneshot(request);
+    let length = tokio::spawn(async move {
+        let all = response.await.unwrap().into_body().collect().await.unwrap();
+        assert!(all.trailers().is_some());
+        all.aggregate().remaining()
+    });
+    (length, read)
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_uploads_are_read_within_a_budget_and_lose_nothing() {
+    const FRAMES_PER_MIB: usize = 64;
+    let group = Group::new();
+    let (owner, successor) = (group.owner("a:1").await, group.bystander());
+    let (forward, _) = Network::attach(layer(&successor), Duration::ZERO);
+
+    // Each upload stops at 1 MiB. After 64 of them, only the first frame is read.
+    let mut uploads = Vec::new();
+    for expected in [[FRAMES_PER_MIB; 64].as_slice(), &[1]].concat() {
+        let (upload, read) = spawn_upload(&forward, 2 * FRAMES_PER_MIB);
+        sleep(SECOND / 100).await;
+        assert_eq!(read.load(Ordering::SeqCst), expected);
+        uploads.push(upload);
+    }
+
+    // A cancelled request returns its part of the budget.
+    for upload in uploads.drain(1..) {
+        upload.abort();
+    }
+    sleep(SECOND / 100).await;
+    let (short, read) = spawn_upload(&forward, 3);
+    sleep(SECOND / 100).await;
+    assert_eq!(read.load(Ordering::SeqCst), 3);
+
+    hand_over(&owner, &successor).await;
+    assert_eq!(short.await.unwrap(), 48 << 10);
+    assert_eq!(uploads.remove(0).await.unwrap(), 2 << 20);
 }
 
 /// A body that announces its length and never arrives.

@@ -2,6 +2,7 @@
 
 mod replicas;
 mod service;
+mod waiting;
 
 use std::convert::identity;
 use std::time::Duration;

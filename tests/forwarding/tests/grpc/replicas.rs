@@ -10,6 +10,7 @@ use n_and_i_tower::ForwardLayer;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
@@ -21,6 +22,8 @@ pub(crate) struct Replica {
     pub(crate) address: String,
     pub(crate) worker: Handle,
     pub(crate) link: Link,
+    /// While this is `false`, a partition that the replica gets stays in the state of loading.
+    pub(crate) may_serve: watch::Sender<bool>,
     rooms: Rooms,
 }
 
@@ -35,13 +38,15 @@ impl Replica {
         let worker = peers.handle();
         let shards = Shards::<()>::new(worker.clone());
         let layer = configure(ForwardLayer::new(shards.clone(), |_| Some(0_u64)));
+        let (may_serve, mut gate) = watch::channel(true);
         tokio::spawn(peers.run_each(async move |partition| {
+            gate.wait_for(|is_open| *is_open).await.ok();
             shards.serve(&partition, (), async |_| Ok::<_, tower::BoxError>(())).await
         }));
         let rooms = Rooms::default();
         let server = Server::builder().layer(layer).add_service(rooms.clone());
         tokio::spawn(server.serve_with_incoming(TcpIncoming::from(listener)));
-        Self { address, worker, link, rooms }
+        Self { address, worker, link, may_serve, rooms }
     }
 
     /// Returns the owner, and a drained replica that forwards to it.

@@ -16,7 +16,7 @@ use tonic::body::Body;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::BoxFuture;
 use tonic::server::NamedService;
-use tonic::transport::Endpoint;
+use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status, Streaming};
 
 #[derive(Clone, Copy)]
@@ -114,8 +114,21 @@ pub(crate) async fn call(
     timeout: Option<Duration>,
     messages: impl Stream<Item = String> + Send + 'static,
 ) -> Result<Streaming<String>, Status> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
-    let mut client = tonic::client::Grpc::new(endpoint.connect().await.unwrap());
+    call_on(connect(address).await, method, timeout, messages).await
+}
+
+pub(crate) async fn connect(address: &str) -> Channel {
+    Endpoint::from_shared(format!("http://{address}")).unwrap().connect().await.unwrap()
+}
+
+/// Calls a method on an open connection, and returns once the response has begun.
+pub(crate) async fn call_on(
+    connection: Channel,
+    method: &str,
+    timeout: Option<Duration>,
+    messages: impl Stream<Item = String> + Send + 'static,
+) -> Result<Streaming<String>, Status> {
+    let mut client = tonic::client::Grpc::new(connection);
     client.ready().await.unwrap();
     let mut request = Request::new(messages);
     if let Some(timeout) = timeout {
@@ -142,10 +155,14 @@ pub(crate) struct Chat {
 
 impl Chat {
     pub(crate) async fn open(address: &str) -> Self {
+        Self::open_on(connect(address).await).await
+    }
+
+    pub(crate) async fn open_on(connection: Channel) -> Self {
         let (sender, mut receiver) = tokio::sync::mpsc::unbounded_channel();
         let messages = stream::poll_fn(move |cx| receiver.poll_recv(cx));
         let mut chat =
-            Self { sender, answers: call(address, "Echo", None, messages).await.unwrap() };
+            Self { sender, answers: call_on(connection, "Echo", None, messages).await.unwrap() };
         chat.assert_works().await;
         chat
     }
