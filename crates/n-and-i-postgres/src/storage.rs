@@ -35,6 +35,8 @@ const CONCURRENCY: u32 = 3;
 /// The most keys in one statement. The reply to so many saves fits into a socket's buffer, so the
 /// server can commit even if the client has frozen.
 const BATCH_SIZE: usize = 500;
+/// How long a batch gathers further keys, if another batch is under way.
+const GATHERING: Duration = Duration::from_millis(1);
 /// How long a save retries while another session locks its row.
 const ROW_LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The first pause between those retries. It doubles each time.
@@ -119,8 +121,8 @@ impl<K: PostgresKey, V> PostgresStorage<K, V> {
         let name = retry_while_transient(&template, set_up).await?;
         Ok(Self {
             table: Arc::new(Table { name, key_type: K::SQL_TYPE, connections }),
-            loads: Arc::new(Batcher::new(CONCURRENCY as usize, BATCH_SIZE)),
-            saves: Arc::new(Batcher::new(CONCURRENCY as usize, BATCH_SIZE)),
+            loads: batcher(),
+            saves: batcher(),
             types: PhantomData,
         })
     }
@@ -159,6 +161,11 @@ impl<K: PostgresKey, V> PostgresStorage<K, V> {
     fn about(&self, key: &str, problem: impl fmt::Display) -> BoxError {
         format!("key {key:?} of {}: {problem}", self.table.name).into()
     }
+}
+
+fn batcher<Request: Send + 'static, Response: Send + 'static>() -> Arc<Batcher<Request, Response>> {
+    let batcher = Batcher::new(CONCURRENCY as usize, BATCH_SIZE);
+    Arc::new(batcher.with_pause(|| Box::pin(async { _ = Timer::after(GATHERING).await })))
 }
 
 const NO_REPLY: &str = "the reply does not mention it";

@@ -24,6 +24,7 @@ type Run = BoxFuture<'static, ()>;
 pub struct Batcher<Request, Response> {
     turns: Arc<Semaphore>,
     max_size: usize,
+    pause: Option<fn() -> Run>,
     /// The newest batch, which further requests join until it starts or is full.
     newest: Mutex<Option<Batch<Request, Response>>>,
 }
@@ -36,7 +37,17 @@ struct Batch<Request, Response> {
 impl<Request: Send + 'static, Response: Send + 'static> Batcher<Request, Response> {
     /// Creates a batcher that runs up to `concurrency` batches of up to `max_size` requests.
     pub fn new(concurrency: usize, max_size: usize) -> Self {
-        Self { turns: Arc::new(Semaphore::new(concurrency)), max_size, newest: Mutex::new(None) }
+        let turns = Arc::new(Semaphore::new(concurrency));
+        Self { turns, max_size, pause: None, newest: Mutex::new(None) }
+    }
+
+    /// Makes a batch wait for `pause` before it takes a turn, unless it is the only batch.
+    ///
+    /// Requests come in bursts, because a batch answers many callers at once. Without a pause, the
+    /// first few of a burst take a turn each, and all others wait for a whole query.
+    #[must_use]
+    pub fn with_pause(self, pause: fn() -> BoxFuture<'static, ()>) -> Self {
+        Self { pause: Some(pause), ..self }
     }
 
     /// Adds a request to a batch, and returns its response, or `None` if the batch has sent none.
@@ -78,7 +89,11 @@ impl<Request: Send + 'static, Response: Send + 'static> Batcher<Request, Respons
             return run;
         }
         let requests = Arc::new(Mutex::new(Some(vec![pending])));
-        let run = run_in_turn(Arc::clone(&self.turns), Arc::clone(&requests), run).boxed().shared();
+        // Each batch that waits or runs holds a reference to `turns`.
+        let is_alone = Arc::strong_count(&self.turns) == 1;
+        let pause = if is_alone { None } else { self.pause };
+        let run = run_in_turn(pause, Arc::clone(&self.turns), Arc::clone(&requests), run);
+        let run = run.boxed().shared();
         let batch = run.downgrade().map(|run| Batch { requests, run });
         // The replaced batch may own cancelled requests, whose destructors are the user's code.
         let replaced = mem::replace(&mut *newest, batch);
@@ -89,10 +104,14 @@ impl<Request: Send + 'static, Response: Send + 'static> Batcher<Request, Respons
 }
 
 async fn run_in_turn<Request, Response, F: Future<Output = ()>>(
+    pause: Option<fn() -> Run>,
     turns: Arc<Semaphore>,
     requests: Requests<Request, Response>,
     run: impl FnOnce(Vec<Pending<Request, Response>>) -> F,
 ) {
+    if let Some(pause) = pause {
+        pause().await;
+    }
     let _turn = turns.acquire().await;
     let mut requests = lock(&requests).take().unwrap_or_default();
     requests.retain(|(_, response)| !response.is_canceled());
