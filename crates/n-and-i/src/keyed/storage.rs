@@ -14,6 +14,7 @@ use crate::registry::BoxError;
 ///   durable.
 /// - `load` sees every save that has succeeded. So read from the primary, not from a replica.
 /// - A key's version never repeats, not even after the key was deleted.
+/// - `load` reads the value and the version from one snapshot, such as one statement.
 ///
 /// A call that takes longer than the [timeout](super::KeyedState::with_storage_timeout) is
 /// cancelled, unless its key [keeps hanging](super::KeyedState#when-the-storage-is-slow). A call
