@@ -45,14 +45,6 @@ impl Body {
         }
         Self(body.map_or(Kind::Empty, |body| Kind::Boxed(body.map_err(Into::into).boxed_unsync())))
     }
-
-    /// Returns the same body, which now keeps `guard` alive.
-    pub(crate) fn holding(self, guard: impl Send + 'static) -> Self {
-        Self::new(self.map_err(move |error| {
-            let _held = &guard;
-            error
-        }))
-    }
 }
 
 impl http_body::Body for Body {

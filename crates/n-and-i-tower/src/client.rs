@@ -4,6 +4,7 @@
 //! [custom client](custom) is any tower service.
 
 mod custom;
+mod exchange;
 mod failure;
 mod frames;
 mod http1;
@@ -12,6 +13,8 @@ mod lanes;
 mod pool;
 mod resets;
 mod socket;
+mod task;
+mod tunnel;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -22,11 +25,11 @@ use tower::{BoxError, Service};
 
 use self::custom::Custom;
 pub(crate) use self::failure::{is_connect_error, is_unprocessed};
-pub(crate) use self::lanes::Lane;
 use self::pool::Pool;
-use crate::address;
+pub(crate) use self::tunnel::Tunnel;
 use crate::body::Body;
 use crate::error::ForwardError;
+use crate::{address, marker};
 
 #[derive(Clone)]
 pub(crate) enum Client {
@@ -55,7 +58,13 @@ impl Client {
     }
 
     /// Sends a request whose URI is from [`Client::uri_at`].
-    pub(crate) async fn send(&self, request: Request<Body>) -> Result<Response<Body>, BoxError> {
+    pub(crate) async fn send(
+        &self,
+        mut request: Request<Body>,
+    ) -> Result<Response<Body>, BoxError> {
+        if request.version() < Version::HTTP_2 {
+            marker::fit_header_limit(request.headers_mut());
+        }
         // The larger futures are boxed, because every request pays for the size of this one.
         match self {
             Self::Plain(pool) if request.version() == Version::HTTP_2 => {

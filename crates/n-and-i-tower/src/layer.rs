@@ -179,6 +179,16 @@ impl ForwardLayer {
     /// sources, is a connect error of `hyper-util`'s client or an I/O error of the kind
     /// `ConnectionRefused`. It also retries a request that the server has declined with GOAWAY or
     /// `REFUSED_STREAM`, and one that `hyper-util`'s client has cancelled before writing it.
+    ///
+    /// # Limits of hyper's client
+    ///
+    /// The built-in client has neither of these.
+    ///
+    /// - It cannot cancel a request whose response has begun while the upload waits for the owner
+    ///   to read. If such a caller leaves, its handler stays blocked, and keeps a graceful server
+    ///   from exiting. Give handlers that stream in both directions a timeout for sending.
+    /// - It accepts only 16 KiB of response headers or trailers by HTTP/2, which gRPC's error details
+    ///   can exceed. Raise `http2_max_header_list_size`.
     #[doc(alias("tls", "https"))]
     pub fn with_client<C, B>(mut self, client: C) -> Self
     where

@@ -8,7 +8,8 @@
 //! `n-and-i-recipient` holds the id of the worker that the request is meant for. An address alone
 //! does not identify a worker: after a crash, a process of another group may get it. The id has a
 //! header of its own, because older versions parse the marker as a URI. They send no id, so a
-//! request without one is accepted.
+//! request without one is accepted. Only if a request has no room for that header does the id go
+//! into the marker, as a query that older versions ignore.
 
 use http::header::CONNECTION;
 use http::request::Parts;
@@ -24,6 +25,10 @@ const NOBODY: HeaderValue = HeaderValue::from_static("nobody");
 const NOT_OWNER: HeaderValue = HeaderValue::from_static("not-owner");
 const NOT_SERVED: HeaderValue = HeaderValue::from_static("not-served");
 const OTHER_WORKER: HeaderValue = HeaderValue::from_static("other-worker");
+/// What comes between the origin and the id in a marker that holds both.
+const RECIPIENT_QUERY: &str = "/?recipient=";
+/// The most headers that hyper's HTTP/1 server accepts by default.
+const HEADER_LIMIT: usize = 100;
 
 /// Who has sent a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -58,18 +63,46 @@ pub(crate) fn address_to_nobody(headers: &mut HeaderMap) {
     headers.insert(RECIPIENT, NOBODY);
 }
 
+/// Joins the two headers of an HTTP/1.1 request, if that keeps it within the server's usual limit.
+pub(crate) fn fit_header_limit(headers: &mut HeaderMap) {
+    if headers.len() == HEADER_LIMIT + 1
+        && let Some(joined) = joined_marker(headers)
+    {
+        headers.insert(MARKER, joined);
+        headers.remove(RECIPIENT);
+    }
+}
+
+fn joined_marker(headers: &HeaderMap) -> Option<HeaderValue> {
+    let origin = headers.get(MARKER)?.to_str().ok()?;
+    let recipient = headers.get(RECIPIENT)?.to_str().ok()?;
+    // The bare authority of a `CONNECT` would be no URI with a query.
+    if !origin.contains('/') {
+        return None;
+    }
+    format!("{}{RECIPIENT_QUERY}{recipient}", origin.trim_end_matches('/')).try_into().ok()
+}
+
+/// Returns the text that names the intended worker. It is empty if the header is not text.
+fn recipient(headers: &HeaderMap) -> Option<&str> {
+    if let Some(recipient) = headers.get(RECIPIENT) {
+        return Some(recipient.to_str().unwrap_or_default());
+    }
+    let (_, recipient) = headers.get(MARKER)?.to_str().ok()?.split_once(RECIPIENT_QUERY)?;
+    Some(recipient)
+}
+
 /// Tells who has sent a request that `receiver` has got, and restores a forwarded request's URI.
 pub(crate) fn read(head: &mut Parts, receiver: &Handle) -> Sender {
     let Some(origin) = head.headers.get(MARKER) else { return Sender::Client };
     if let Some(uri) = restore(origin, &head.uri) {
         head.uri = uri;
     }
-    let Some(recipient) = head.headers.get(RECIPIENT) else { return Sender::Replica };
-    if recipient == NOBODY {
+    let Some(recipient) = recipient(&head.headers) else { return Sender::Replica };
+    if NOBODY == recipient {
         return Sender::Ping;
     }
-    let number = recipient.to_str().ok().and_then(|text| u128::from_str_radix(text, 16).ok());
-    let worker = number.map(WorkerId::from_u128);
+    let worker = u128::from_str_radix(recipient, 16).ok().map(WorkerId::from_u128);
     if worker.is_some() && worker == receiver.worker_id() {
         Sender::Replica
     } else {

@@ -16,7 +16,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, FutureExt, select, try_join};
+use futures_util::future::{self, BoxFuture, FutureExt, TryFutureExt, select, try_join};
 use http::header::CONTENT_LENGTH;
 use http::request::Parts;
 use http::{Method, Response, StatusCode, Version};
@@ -24,12 +24,12 @@ use http_body::{Body as _, Frame, SizeHint};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use n_and_i::Peer;
-use tokio::io::copy_bidirectional;
+use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
 use tower::BoxError;
 
 use self::progress::Watched;
 use crate::body::{Body, NextFrame};
-use crate::client::Lane;
+use crate::client::Tunnel;
 use crate::grpc::messages::Messages;
 use crate::grpc::{self, Code};
 use crate::headers::remove_hop_by_hop;
@@ -81,20 +81,18 @@ pub(crate) fn relay(
     let is_switching = response.status() == StatusCode::SWITCHING_PROTOCOLS;
     let is_tunnel = request.method == Method::CONNECT && response.status().is_success();
     remove_hop_by_hop(response.headers_mut(), is_switching);
-    let lane = response.extensions_mut().remove::<Arc<Lane>>();
+    let tunnel = Tunnel::take(response.extensions_mut());
     if (is_switching || is_tunnel)
         && let Some(caller) = request.extensions.remove()
-        && let Some(owner) = response.extensions_mut().remove()
     {
-        tokio::spawn(async move {
-            let grace_over = pin!(upstream.grace_over());
-            let has_progressed = AtomicBool::new(false);
-            let frozen = pin!(upstream.frozen_without(&has_progressed));
-            let spliced = pin!(splice(caller, owner, &has_progressed));
-            select(spliced, select(grace_over, frozen)).await;
-            drop(lane);
-        });
-        return response;
+        if let Some(tunnel) = tunnel {
+            tokio::spawn(splice(caller, future::ok(tunnel), upstream));
+            return response;
+        }
+        if let Some(owner) = response.extensions_mut().remove::<OnUpgrade>() {
+            tokio::spawn(splice(caller, owner.map_ok(TokioIo::new), upstream));
+            return response;
+        }
     }
     if response.body().is_end_stream() {
         return response;
@@ -116,13 +114,23 @@ pub(crate) fn relay(
     })
 }
 
-/// Copies between two upgraded connections. After an error both are closed, which is how their ends
-/// learn of it.
-async fn splice(caller: OnUpgrade, owner: OnUpgrade, has_progressed: &AtomicBool) {
-    if let Ok((caller, owner)) = try_join(caller, owner).await {
-        let mut owner = Watched { io: TokioIo::new(owner), has_progressed };
-        copy_bidirectional(&mut TokioIo::new(caller), &mut owner).await.ok();
-    }
+/// Copies between two upgraded connections until they end or are cut. After an error both are
+/// closed, which is how their ends learn of it.
+async fn splice<T: AsyncRead + AsyncWrite + Unpin>(
+    caller: OnUpgrade,
+    owner: impl Future<Output = hyper::Result<T>>,
+    upstream: Upstream,
+) {
+    let has_progressed = AtomicBool::new(false);
+    let copied = pin!(async {
+        if let Ok((caller, owner)) = try_join(caller, owner).await {
+            let mut owner = Watched { io: owner, has_progressed: &has_progressed };
+            copy_bidirectional(&mut TokioIo::new(caller), &mut owner).await.ok();
+        }
+    });
+    let grace_over = pin!(upstream.grace_over());
+    let frozen = pin!(upstream.frozen_without(&has_progressed));
+    select(copied, select(grace_over, frozen)).await;
 }
 
 /// Why the layer has cut a response short.

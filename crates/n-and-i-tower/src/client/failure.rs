@@ -73,6 +73,12 @@ pub(super) fn was_never_written(error: &(dyn Error + 'static)) -> bool {
     causes(error).any(|cause| cause.downcast_ref().is_some_and(is_canceled))
 }
 
+/// Returns the code with which to reset an upload that has failed. A caller's own code is passed on.
+pub(super) fn reset_reason(error: &(dyn Error + 'static)) -> h2::Reason {
+    let reason = causes(error).find_map(|cause| cause.downcast_ref::<h2::Error>()?.reason());
+    reason.unwrap_or(h2::Reason::INTERNAL_ERROR)
+}
+
 /// Returns the HTTP/2 error that the server has sent, if that is the cause.
 fn from_server<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a h2::Error> {
     // A user error comes from the request's body, so its cause is about the caller's connection.

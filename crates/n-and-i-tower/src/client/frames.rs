@@ -1,4 +1,4 @@
-//! Watches the frames of an HTTP/2 connection for what hyper does not tell: how many streams the
+//! Watches the frames of an HTTP/2 connection for what h2 does not tell: how many streams the
 //! server allows, how much of the connection's window is left, and whether the server is leaving.
 //!
 //! It validates nothing. If the server breaks the protocol, h2 closes the connection. It changes
@@ -11,10 +11,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
 use super::lanes::Capacity;
+use super::socket::Socket;
 
 // These are from RFC 9113, sections 3.4, 4.1 and 6.
 const PREFACE_LENGTH: usize = 24;
@@ -30,7 +30,7 @@ const SETTING_LENGTH: usize = 6;
 
 /// A socket that reports to the [`Capacity`] of its connection.
 pub(super) struct Observed {
-    stream: TcpStream,
+    stream: Socket,
     capacity: Arc<Capacity>,
     sent: Scanner,
     received: Scanner,
@@ -41,7 +41,7 @@ pub(super) struct Observed {
 
 impl Observed {
     pub(super) fn new(
-        stream: TcpStream,
+        stream: Socket,
         capacity: Arc<Capacity>,
         established: oneshot::Sender<()>,
     ) -> Self {
@@ -138,7 +138,7 @@ impl AsyncWrite for Observed {
 /// Lowers the window for each upload in the server's first frame, which holds its settings.
 ///
 /// hyper's server offers each stream the whole window of the connection, so one unread upload could
-/// block all others. A client may use less than it is offered, but hyper has no option for that.
+/// block all others. A client may use less than it is offered, but h2 has no option for that.
 /// The share cannot be much lower: servers refill a stream's window only after up to half of it has
 /// been read, so the upload would stop for good.
 fn narrow_stream_window(first_read: &mut [u8]) {

@@ -10,10 +10,12 @@ use std::mem::take;
 use std::pin::{Pin, pin};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::{Method, Request, Response, Uri};
+use http_body::{Body as _, Frame, SizeHint};
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1};
 use hyper_util::rt::TokioIo;
@@ -24,7 +26,11 @@ use super::failure::{ConnectError, Unprocessed};
 use super::lock;
 use super::pool::{MAX_IDLE_SWEEPS, Pool, Server};
 use super::socket::{Signals, Socket};
-use crate::body::Body;
+use super::task::AbortOnDrop;
+use crate::body::{Body, NextFrame};
+
+/// The most headers in a response. hyper's default of 100 is less than most callers accept.
+const MAX_HEADERS: usize = 1_000;
 
 type Outcome = Result<Response<Incoming>, TrySendError<Request<Body>>>;
 
@@ -47,10 +53,7 @@ pub(super) async fn send(
         };
         let mut outcome = pin!(unconstrained(connection.sender.try_send_request(request)));
         match poll_fn(|cx| connection.poll_outcome(outcome.as_mut(), cx)).await {
-            Ok(response) => {
-                connection.release(server);
-                return Ok(response.map(Body::new));
-            }
+            Ok(response) => return Ok(response.map(|body| connection.release(server, body))),
             Err(mut error) => match error.take_message() {
                 Some(_) if is_new => return Err(Unprocessed(error.into_error().into()).into()),
                 Some(unwritten) => request = unwritten,
@@ -106,7 +109,8 @@ impl Connection {
     async fn open(pool: &Arc<Pool>, server: &Server) -> Result<Self, ConnectError> {
         let signals = Arc::new(Signals::default());
         let socket = Socket::new(pool.connect(server).await?, Arc::clone(&signals));
-        let handshake = http1::handshake(TokioIo::new(socket));
+        let handshake =
+            http1::Builder::new().max_headers(MAX_HEADERS).handshake(TokioIo::new(socket));
         let (sender, io) = handshake.await.map_err(ConnectError::new)?;
         let waker = Waker::from(Arc::clone(&signals));
         Ok(Self { sender, io: Some(Box::pin(io.with_upgrades())), signals, waker, idle_sweeps: 0 })
@@ -138,22 +142,66 @@ impl Connection {
         self.io.is_some() && self.sender.is_ready()
     }
 
-    /// Returns the connection to the pool as soon as both bodies are complete.
-    fn release(mut self, server: Arc<Server>) {
+    /// Returns the connection to the pool as soon as both bodies are complete. Returns the
+    /// response's body for the caller.
+    fn release(mut self, server: Arc<Server>, body: Incoming) -> Body {
         if self.is_reusable() {
             server.http1.put(self);
-        } else if self.io.is_some() {
-            tokio::spawn(async move {
-                poll_fn(|cx| self.poll_bodies(cx)).await;
-                if self.is_reusable() {
-                    server.http1.put(self);
-                }
-            });
+            return Body::new(body);
         }
+        if self.io.is_none() {
+            return Body::new(body);
+        }
+        let driver = AbortOnDrop::spawn(async move {
+            poll_fn(|cx| self.poll_bodies(cx)).await;
+            if self.is_reusable() {
+                server.http1.put(self);
+            }
+        });
+        Body::new(Download { body, driver })
     }
 
     fn poll_bodies(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.drive(cx.waker());
         if self.io.is_none() || self.sender.is_ready() { Poll::Ready(()) } else { Poll::Pending }
+    }
+}
+
+/// A response body. Dropping it before its end closes the connection at once.
+///
+/// hyper would first flush the upload. That never ends if the owner has stopped reading because
+/// nobody reads its response.
+struct Download {
+    body: Incoming,
+    driver: AbortOnDrop,
+}
+
+impl http_body::Body for Download {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<NextFrame> {
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(cx)).transpose()?;
+        // `is_end_stream` does not show the end of a chunked body.
+        if frame.as_ref().is_none_or(Frame::is_trailers) {
+            self.driver.detach();
+        }
+        Poll::Ready(frame.map(Ok))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+impl Drop for Download {
+    fn drop(&mut self) {
+        if self.body.is_end_stream() {
+            self.driver.detach();
+        }
     }
 }

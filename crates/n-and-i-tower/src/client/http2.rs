@@ -5,85 +5,65 @@
 //! stays silent, has not received any request.
 
 use std::io::{self, ErrorKind};
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, join};
-use http::{Method, Request, Response};
-use hyper::client::conn::http2::{Builder, SendRequest};
-use hyper::rt::Executor;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use bytes::Bytes;
+use futures_util::future::select;
+use h2::Ping;
+use h2::client::{Builder, SendRequest};
+use http::{Request, Response};
 use tokio::sync::oneshot;
-use tokio::task::AbortHandle;
+use tokio::time::{sleep, timeout};
 use tower::BoxError;
 
-use super::failure::{self, ConnectError, Unprocessed};
+use super::failure::ConnectError;
 use super::frames::Observed;
 use super::lanes::{self, Capacity, Lane, MAX_STREAMS, Reservation, Upload};
-use super::lock;
 use super::pool::{KEEPALIVE, MAX_IDLE_SWEEPS, Pool, Server};
-use super::resets::PacedReset;
+use super::socket::Socket;
+use super::task::AbortOnDrop;
+use super::{exchange, lock};
 use crate::body::Body;
 use crate::marker::Refusal;
 
 /// How much of a response is buffered for a caller that does not read.
-const STREAM_WINDOW: u32 = 2 << 20;
+///
+/// h2 keeps each frame apart, so small events take about ten times their length in memory. A stream
+/// carries at most one window for each round trip, which is 130 MB/s at 1 ms.
+const STREAM_WINDOW: u32 = 128 << 10;
 /// The largest that HTTP/2 allows. The streams' windows bound the memory.
 const CONNECTION_WINDOW: u32 = u32::MAX >> 1;
 const _: () = assert!(STREAM_WINDOW * MAX_STREAMS <= CONNECTION_WINDOW / 2);
 /// How long a server may take to send its settings. A busy one needs longer than its kernel.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a server may take to answer a ping before its connection is closed.
+const PING_TIMEOUT: Duration = Duration::from_secs(20);
+/// The largest response head or trailers. The caller's own limit should be the one that decides,
+/// and h2 closes the whole connection if a head is far too large.
+const MAX_HEAD_SIZE: u32 = 16 << 20;
 
 pub(super) async fn send(
     pool: &Arc<Pool>,
-    mut request: Request<Body>,
+    request: Request<Body>,
 ) -> Result<Response<Body>, BoxError> {
     let server = pool.server(request.uri())?;
     let upload = Upload::of(&request);
-    let (mut sender, mut lane, reservation) = match server.http2.place(upload) {
+    let (sender, lane, reservation) = match server.http2.place(upload) {
         Some(place) => place,
         None => Box::pin(server.http2.place_on_new(pool, &server, upload)).await?,
     };
-
-    // hyper drops a body when it has queued the last frame, which is before the window shrinks. So
-    // this function holds the reservation too, until the response shows that the queue has moved.
-    let reservation = Arc::new(reservation);
-    let is_tunnel = request.method() == Method::CONNECT;
-    if is_tunnel {
-        lane.tunnel = Some(Arc::clone(&reservation));
+    let capacity = Arc::clone(&lane.capacity);
+    let response = exchange::run(sender, request, lane, reservation).await?;
+    // If the intended worker has taken the address over, only a new connection leads to it.
+    if Refusal::of(&response) == Some(Refusal::OtherWorker) {
+        capacity.close();
     }
-    let lane = Arc::new(lane);
-    if upload != Upload::None {
-        request = request.map(|body| body.holding((Arc::clone(&lane), Arc::clone(&reservation))));
-    }
-
-    match PacedReset::new(sender.try_send_request(request), Arc::clone(&lane)).await {
-        Ok(mut response) => {
-            if is_tunnel {
-                response.extensions_mut().insert(Arc::clone(&lane));
-            }
-            let response = response.map(Body::new);
-            // If the intended worker has taken the address over, only a new connection leads to it.
-            if Refusal::of(&response) == Some(Refusal::OtherWorker) {
-                lane.capacity.close();
-            }
-            Ok(response.map(|body| body.holding(lane)))
-        }
-        Err(error) => {
-            let was_never_written = error.message().is_some();
-            let error = error.into_error();
-            if was_never_written
-                || failure::is_refused_stream(&error)
-                || failure::is_go_away(&error)
-            {
-                return Err(Unprocessed(error.into()).into());
-            }
-            Err(error.into())
-        }
-    }
+    Ok(response)
 }
 
-type Place = (SendRequest<Body>, Lane, Reservation);
+type Place = (SendRequest<Bytes>, Lane, Reservation);
 
 /// The connections to one server.
 #[derive(Default)]
@@ -152,7 +132,7 @@ impl Connections {
 
 /// Dropping this closes the connection after its last stream.
 struct Connection {
-    sender: SendRequest<Body>,
+    sender: SendRequest<Bytes>,
     capacity: Arc<Capacity>,
     idle_sweeps: u32,
 }
@@ -161,26 +141,19 @@ impl Connection {
     async fn open(pool: &Arc<Pool>, server: &Server, first: Upload) -> Result<Self, ConnectError> {
         let capacity = Arc::new(Capacity::new(first));
         let (on_established, established) = oneshot::channel();
-        let stream = pool.connect(server).await?;
-        let socket = Observed::new(stream, Arc::clone(&capacity), on_established);
+        let socket = Socket::new(pool.connect(server).await?, Arc::default());
+        let socket = Observed::new(socket, Arc::clone(&capacity), on_established);
 
-        let (keep_first, first_task) = oneshot::channel();
-        let mut builder = Builder::new(KeepFirst(Arc::new(Mutex::new(Some(keep_first)))));
-        builder.timer(TokioTimer::new()).keep_alive_interval(KEEPALIVE);
-        builder.initial_stream_window_size(STREAM_WINDOW);
+        let mut builder = Builder::new();
+        builder.initial_window_size(STREAM_WINDOW);
         builder.initial_connection_window_size(CONNECTION_WINDOW);
-        let handshake = builder.handshake(TokioIo::new(socket));
-        let (sender, dispatcher) = handshake.await.map_err(ConnectError::new)?;
-        let io = async move {
-            if let Ok(io) = first_task.await {
-                io.await;
-            }
-        };
-        let task = tokio::spawn(join(dispatcher, io));
+        builder.max_header_list_size(MAX_HEAD_SIZE);
+        builder.enable_push(false);
+        let (sender, connection) = builder.handshake(socket).await.map_err(ConnectError::new)?;
 
-        let mut unless_established = AbortOnDrop(Some(task.abort_handle()));
-        match tokio::time::timeout(HANDSHAKE_TIMEOUT, established).await {
-            Ok(Ok(())) => unless_established.0 = None,
+        let mut task = AbortOnDrop::spawn(drive(connection));
+        match timeout(HANDSHAKE_TIMEOUT, established).await {
+            Ok(Ok(())) => task.detach(),
             Ok(Err(_)) => {
                 let reason = "the server closed the connection before its HTTP/2 settings";
                 return Err(ConnectError::new(io::Error::new(
@@ -200,33 +173,18 @@ impl Connection {
     }
 }
 
-/// An executor that hands over its first task, which does the connection's I/O, and spawns the
-/// rest.
-///
-/// hyper's dispatcher queues a request's head, and then checks the connection once more. If the I/O
-/// ran on another thread and read a GOAWAY in between, the request would get that error although
-/// the server may still accept it. With both in one task, a GOAWAY error proves that nothing ran.
-#[derive(Clone)]
-struct KeepFirst(Arc<Mutex<Option<oneshot::Sender<Task>>>>);
-
-type Task = BoxFuture<'static, ()>;
-
-impl<F: Future<Output = ()> + Send + 'static> Executor<F> for KeepFirst {
-    fn execute(&self, task: F) {
-        let keep_first = lock(&self.0).take();
-        match keep_first {
-            Some(keep_first) => drop(keep_first.send(Box::pin(task))),
-            None => drop(tokio::spawn(task)),
+/// Does a connection's I/O until it is closed, or the server leaves a ping unanswered.
+async fn drive(mut connection: h2::client::Connection<Observed>) {
+    // h2 hands this out once, so a new connection has it.
+    let Some(mut pings) = connection.ping_pong() else { return };
+    let unanswered = pin!(async {
+        loop {
+            sleep(KEEPALIVE).await;
+            if !matches!(timeout(PING_TIMEOUT, pings.ping(Ping::opaque())).await, Ok(Ok(_))) {
+                return;
+            }
         }
-    }
-}
-
-struct AbortOnDrop(Option<AbortHandle>);
-
-impl Drop for AbortOnDrop {
-    fn drop(&mut self) {
-        if let Some(task) = &self.0 {
-            task.abort();
-        }
-    }
+    });
+    // The connection's result can be ignored, because h2 also reports an error to each stream.
+    select(connection, unanswered).await;
 }

@@ -128,9 +128,7 @@ impl Capacity {
     }
 
     pub(super) fn limit_streams(&self, server_limit: u32) {
-        // One stream stays unused. hyper holds the last one back until it has been opened, and if
-        // the connection ends meanwhile, its error does not say whether the request has run.
-        lock(&self.load).max_streams = server_limit.saturating_sub(1).clamp(1, MAX_STREAMS);
+        lock(&self.load).max_streams = server_limit.clamp(1, MAX_STREAMS);
     }
 
     pub(super) fn change_window(&self, change: i64) {
@@ -161,7 +159,7 @@ impl Capacity {
             Upload::Sized(length) => load.reserved += i64::from(length),
             Upload::Open => load.open_uploads += 1,
         }
-        let lane = Lane { capacity: Arc::clone(self), tunnel: None };
+        let lane = Lane { capacity: Arc::clone(self) };
         (lane, Reservation { capacity: Arc::clone(self), upload })
     }
 }
@@ -193,10 +191,8 @@ pub(super) fn choose<'a>(
 }
 
 /// A stream's place on a connection. It is taken until this is dropped.
-pub(crate) struct Lane {
+pub(super) struct Lane {
     pub(super) capacity: Arc<Capacity>,
-    /// A tunnel has no request body that could hold its reservation.
-    pub(super) tunnel: Option<Arc<Reservation>>,
 }
 
 impl Drop for Lane {

@@ -1,12 +1,13 @@
-//! The socket of an HTTP/1.1 connection, which avoids two needless reports of "may have run".
+//! The socket of a connection, which avoids two needless reports of "may have run".
 //!
-//! A server may answer before it has read the upload, and close the connection. The next write then
-//! fails, and hyper would give up although the response is there to be read. So the rest of the
-//! upload is discarded, and the failure is reported only when the reading side has ended too.
+//! A server may close the connection while the client still writes: after an early answer to an
+//! upload, or after a GOAWAY. The next write then fails, and hyper and h2 would give up although the
+//! server's last words are there to be read. So further writes are discarded, and the failure is
+//! reported only when the reading side has ended too.
 //!
-//! A server may also close an idle connection. Tokio learns of that only at its next turn, and
-//! hyper would write a request into the closed connection. So the first read after a pause asks the
-//! operating system. hyper reads before it writes, and returns the request if that read fails.
+//! A server may also close an idle HTTP/1.1 connection. Tokio learns of that only at its next turn,
+//! and hyper would write a request into the closed connection. So the first read after a pause asks
+//! the operating system. hyper reads before it writes, and returns the request if that read fails.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::mem::MaybeUninit;
@@ -21,7 +22,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::task::coop;
 
-/// What the user of a connection shares with its socket, which hyper owns.
+/// What the user of an HTTP/1.1 connection shares with its socket, which hyper owns.
 #[derive(Default)]
 pub(super) struct Signals {
     /// The task that drives the connection. An idle connection wakes none.

@@ -5,6 +5,8 @@ mod decisions;
 mod group;
 mod identity;
 mod keyed;
+mod leaks;
+mod limits;
 mod mesh;
 mod mistakes;
 mod protocols;

@@ -33,9 +33,9 @@ use crate::group::{Group, hand_over, layer, status_and_text};
 use crate::servers::{front, in_front_of, listen, never_local};
 
 /// After this time, a request counts as blocked.
-const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 
-async fn send(layer: &ForwardLayer, request: Request<Body>) -> Response<Body> {
+pub(crate) async fn send(layer: &ForwardLayer, request: Request<Body>) -> Response<Body> {
     let response = layer.layer(tower::service_fn(never_local)).oneshot(request);
     timeout(PATIENCE, response).await.expect("the request is blocked").unwrap()
 }
@@ -44,17 +44,17 @@ fn post(path: &str, body: Body) -> Request<Body> {
     Request::post(path).header("host", "example.test").body(body).unwrap()
 }
 
-fn http2(method: Method, path: &str, body: Body) -> Request<Body> {
+pub(crate) fn http2(method: Method, path: &str, body: Body) -> Request<Body> {
     let request = Request::builder().method(method).uri(format!("http://example.test{path}"));
     request.version(Version::HTTP_2).body(body).unwrap()
 }
 
-fn sized(length: usize) -> Body {
+pub(crate) fn sized(length: usize) -> Body {
     Body::new(Full::from(vec![7; length]))
 }
 
 /// Serves `router` with axum, and returns the number of its connections so far.
-fn serve(listener: TcpListener, router: Router) -> Arc<AtomicUsize> {
+pub(crate) fn serve(listener: TcpListener, router: Router) -> Arc<AtomicUsize> {
     let connections = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&connections);
     let listener = listener.tap_io(move |stream| {
@@ -66,7 +66,7 @@ fn serve(listener: TcpListener, router: Router) -> Arc<AtomicUsize> {
 }
 
 /// `/hold` never reads or ends, `/endless` sends without end, and other paths echo the upload.
-fn streams() -> Router {
+pub(crate) fn streams() -> Router {
     let hold = async |request: Request| {
         axum::body::Body::from_stream(stream::once(async move {
             let _unread = request;
@@ -82,26 +82,26 @@ fn streams() -> Router {
 }
 
 /// A call that streams in both directions.
-struct Call {
+pub(crate) struct Call {
     upload: Sender<Bytes>,
     answers: Body,
 }
 
 impl Call {
-    async fn open(layer: &ForwardLayer, path: &str) -> Self {
+    pub(crate) async fn open(layer: &ForwardLayer, path: &str) -> Self {
         let (upload, body) = Channel::<Bytes>::new(1);
         let response = send(layer, http2(Method::POST, path, Body::new(body))).await;
         assert_eq!(response.status(), StatusCode::OK);
         Self { upload, answers: response.into_body() }
     }
 
-    async fn echo(&mut self, length: usize) {
+    pub(crate) async fn echo(&mut self, length: usize) {
         self.upload.send_data(vec![7; length].into()).await.unwrap();
         read(&mut self.answers, length).await;
     }
 }
 
-async fn read(body: &mut Body, length: usize) {
+pub(crate) async fn read(body: &mut Body, length: usize) {
     let mut received = 0;
     while received < length {
         let frame = timeout(PATIENCE, body.frame()).await.expect("the stream is blocked");

@@ -1,0 +1,222 @@
+//! Carries one request and its response over an HTTP/2 stream.
+//!
+//! This uses h2 without hyper, whose client cannot cancel a stream once the response has begun and
+//! the upload waits for window. h2 resets a stream when its last handle is dropped. So it is enough
+//! that the upload's task ends with an abandoned response.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use h2::client::SendRequest;
+use h2::{Reason, RecvStream, SendStream};
+use http::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING, UPGRADE};
+use http::request::Parts;
+use http::{Method, Request, Response};
+use http_body::{Body as _, Frame, SizeHint};
+use tower::BoxError;
+
+use super::failure::{self, Unprocessed};
+use super::lanes::{Lane, Reservation};
+use super::resets::PacedReset;
+use super::task::AbortOnDrop;
+use super::tunnel::Tunnel;
+use crate::body::{Body, NextFrame};
+
+/// Sends the request, and returns when the response head has arrived.
+pub(super) async fn run(
+    sender: SendRequest<Bytes>,
+    request: Request<Body>,
+    lane: Lane,
+    reservation: Reservation,
+) -> Result<Response<Body>, BoxError> {
+    let (head, body) = request.into_parts();
+    let is_tunnel = head.method == Method::CONNECT;
+    let is_head = head.method == Method::HEAD;
+    let has_ended = !is_tunnel && body.is_end_stream();
+
+    let mut sender = sender.ready().await.map_err(|error| {
+        // The connection may be healthy, but out of stream ids.
+        lane.capacity.close();
+        Unprocessed(error.into())
+    })?;
+    let (response, stream) =
+        sender.send_request(request_head(head, &body), has_ended).map_err(not_sent)?;
+
+    // An upload ends when it has queued its last frame, which is before the window shrinks. So this
+    // function holds the reservation too, until the response shows that the queue has moved.
+    let reservation = Arc::new(reservation);
+    let lane = Arc::new(lane);
+    let mut tunnel_stream = None;
+    let mut upload = AbortOnDrop::default();
+    if is_tunnel {
+        tunnel_stream = Some(stream);
+    } else if has_ended {
+        drop(stream);
+    } else {
+        upload = start_upload(body, stream, (Arc::clone(&lane), Arc::clone(&reservation)));
+    }
+
+    // The upload is part of this future, so that it lasts until a delayed reset.
+    let response = response.map(move |response| (response, upload));
+    let (response, upload) = PacedReset::new(response, Arc::clone(&lane)).await;
+    let (mut head, data) = response.map_err(not_answered)?.into_parts();
+
+    if let Some(stream) = tunnel_stream
+        && head.status.is_success()
+    {
+        Tunnel::new(stream, data, lane, reservation).attach(&mut head.extensions);
+        return Ok(Response::from_parts(head, Body::default()));
+    }
+    let length = head.headers.get(CONTENT_LENGTH).and_then(|text| text.to_str().ok()?.parse().ok());
+    let remaining = if is_head || data.is_end_stream() { Some(0) } else { length };
+    let download = Download { data, remaining, upload, _lane: lane };
+    Ok(Response::from_parts(head, Body::new(download)))
+}
+
+/// Returns the head in the form that h2 takes.
+fn request_head(mut head: Parts, body: &Body) -> Request<()> {
+    // An outer layer, such as one for gRPC-Web, may have made this request from an HTTP/1.1 one.
+    for name in [CONNECTION, TRANSFER_ENCODING, UPGRADE] {
+        head.headers.remove(name);
+    }
+    if let Some(length @ 1..) = body.size_hint().exact() {
+        head.headers.entry(CONTENT_LENGTH).or_insert_with(|| length.into());
+    }
+    if let Some(protocol) = head.extensions.remove::<hyper::ext::Protocol>() {
+        head.extensions.insert(h2::ext::Protocol::from(protocol.as_str()));
+    }
+    Request::from_parts(head, ())
+}
+
+/// Classifies h2's refusal to open a stream. A retry helps unless the request itself is at fault.
+fn not_sent(error: h2::Error) -> BoxError {
+    if error.is_io() || error.is_go_away() {
+        Unprocessed(error.into()).into()
+    } else {
+        error.into()
+    }
+}
+
+/// Classifies the failure of a stream before its response head.
+fn not_answered(error: h2::Error) -> BoxError {
+    if failure::is_refused_stream(&error) || failure::is_go_away(&error) {
+        Unprocessed(error.into()).into()
+    } else {
+        error.into()
+    }
+}
+
+/// Sends `body` in the background, and keeps `guard` alive meanwhile.
+fn start_upload(
+    body: Body,
+    mut stream: SendStream<Bytes>,
+    guard: impl Send + 'static,
+) -> AbortOnDrop {
+    let mut upload = Box::pin(async move {
+        let _guard = guard;
+        if let Err(error) = send_body(body, &mut stream).await {
+            // The owner must not take a part of the body for all of it. If the stream itself has
+            // failed, this does nothing.
+            stream.send_reset(failure::reset_reason(&*error));
+        }
+    });
+    // Most bodies are small and have arrived, so they need no task.
+    match upload.as_mut().now_or_never() {
+        Some(()) => AbortOnDrop::default(),
+        None => AbortOnDrop::spawn(upload),
+    }
+}
+
+async fn send_body(mut body: Body, stream: &mut SendStream<Bytes>) -> Result<(), BoxError> {
+    loop {
+        let next = poll_fn(|cx| match stream.poll_reset(cx) {
+            Poll::Ready(reset) => {
+                let error = reset.map_or_else(|error| error, h2::Error::from);
+                Poll::Ready(Some(Err(error.into())))
+            }
+            Poll::Pending => Pin::new(&mut body).poll_frame(cx),
+        });
+        let Some(frame) = next.await.transpose()? else {
+            return Ok(stream.send_data(Bytes::new(), true)?);
+        };
+        match frame.into_data() {
+            Ok(data) => {
+                if !data.is_empty() {
+                    poll_fn(|cx| poll_window(stream, cx)).await?;
+                }
+                let is_last = body.is_end_stream();
+                stream.send_data(data, is_last)?;
+                if is_last {
+                    return Ok(());
+                }
+            }
+            Err(frame) => {
+                if let Ok(trailers) = frame.into_trailers() {
+                    return Ok(stream.send_trailers(trailers)?);
+                }
+            }
+        }
+    }
+}
+
+/// Waits until the server has room for all that is queued, and for one more byte.
+///
+/// h2 queues any amount of data, so this is what passes the server's backpressure on. Call it only
+/// with data at hand, because the byte is taken from the window that all streams share.
+pub(super) fn poll_window(
+    stream: &mut SendStream<Bytes>,
+    cx: &mut Context<'_>,
+) -> Poll<Result<(), h2::Error>> {
+    stream.reserve_capacity(1);
+    while stream.capacity() == 0 {
+        ready!(stream.poll_capacity(cx)).ok_or(Reason::STREAM_CLOSED)??;
+    }
+    Poll::Ready(Ok(()))
+}
+
+/// A response body. Dropping it before its end cancels the stream.
+struct Download {
+    data: RecvStream,
+    /// How many bytes are still to come, if the owner has said so.
+    remaining: Option<u64>,
+    upload: AbortOnDrop,
+    _lane: Arc<Lane>,
+}
+
+impl http_body::Body for Download {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<NextFrame> {
+        let Some(data) = ready!(self.data.poll_data(cx)).transpose()? else {
+            let trailers = ready!(self.data.poll_trailers(cx))?;
+            return Poll::Ready(trailers.map(|trailers| Ok(Frame::trailers(trailers))));
+        };
+        self.data.flow_control().release_capacity(data.len())?;
+        if let Some(remaining) = &mut self.remaining {
+            *remaining = remaining.saturating_sub(data.len() as u64);
+        }
+        Poll::Ready(Some(Ok(Frame::data(data))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.data.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.remaining.map_or_else(SizeHint::default, SizeHint::with_exact)
+    }
+}
+
+impl Drop for Download {
+    fn drop(&mut self) {
+        // A handler may answer first, and read the upload afterwards.
+        if self.data.is_end_stream() {
+            self.upload.detach();
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! What works when the owner is called directly must work when forwarded, also near a limit.
+
+use std::convert::Infallible;
+use std::io::Write;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use axum::extract::{Path, Request};
+use axum::routing::any;
+use axum::{Extension, Router};
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use http::{HeaderMap, HeaderName, Method, Response, StatusCode};
+use http_body::Frame;
+use http_body_util::{BodyExt, Channel, StreamBody};
+use n_and_i::Shard;
+use n_and_i_tower::Body;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+
+use crate::group::{Group, layer, status_and_text};
+use crate::servers::{front, in_front_of, listen};
+use crate::transport::{Call, PATIENCE, http2, read, send, serve, sized, streams};
+
+/// The owner answers one request, declines the next with GOAWAY, and closes the connection.
+#[tokio::test]
+async fn a_failed_write_hides_neither_an_answer_nor_a_goaway() {
+    const HEADERS: u8 = 1;
+    const SETTINGS_AND_ACK: [u8; 18] = [0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0, 0, 4, 1, 0, 0, 0, 0];
+    const NO_CONTENT: [u8; 10] = [0, 0, 1, HEADERS, 5, 0, 0, 0, 1, 0x89];
+    const GOAWAY_AFTER_FIRST: [u8; 17] = [0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0];
+    let (listener, address) = listen().await;
+    let (_owner, forward) = Group::with_owner(&address).await;
+
+    let first = send(&forward, http2(Method::POST, "/", Body::default()));
+    let second = async {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        serve(listener, streams());
+        stream.read_exact(&mut [0; 24]).await.unwrap();
+        stream.write_all(&SETTINGS_AND_ACK).await.unwrap();
+        let mut header = [0; 9];
+        while header[3] != HEADERS {
+            stream.read_exact(&mut header).await.unwrap();
+            let length = u16::from_be_bytes([header[1], header[2]]);
+            stream.read_exact(&mut vec![0; length.into()]).await.unwrap();
+        }
+        // Tokio gets no turn to notice any of this, so the client writes before it reads.
+        let mut stream = stream.into_std().unwrap();
+        let socket = socket2::SockRef::from(&stream);
+        socket.set_tcp_nodelay(true).unwrap();
+        socket.set_linger(Some(Duration::ZERO)).unwrap();
+        stream.write_all(&[&NO_CONTENT[..], &GOAWAY_AFTER_FIRST].concat()).unwrap();
+        drop(stream);
+        send(&forward, http2(Method::POST, "/", sized(3))).await
+    };
+    let (first, second) = tokio::join!(first, second);
+    assert_eq!(first.status(), StatusCode::NO_CONTENT);
+    assert_eq!(status_and_text(second).await, (StatusCode::OK, "\x07".repeat(3)));
+}
+
+#[tokio::test]
+async fn large_heads_and_trailers_pass_and_cut_no_other_stream() {
+    const DETAILS: HeaderName = HeaderName::from_static("grpc-status-details-bin");
+    let details = async |Path(length): Path<usize>| {
+        let headers = HeaderMap::from_iter([(DETAILS, "A".repeat(length).parse().unwrap())]);
+        let trailers = Ok::<_, Infallible>(Frame::<Bytes>::trailers(headers.clone()));
+        (headers, Response::new(StreamBody::new(stream::iter([trailers]))))
+    };
+    let (listener, address) = listen().await;
+    let (_owner, forward) = Group::with_owner(&address).await;
+    let connections = serve(listener, streams().route("/details/{length}", any(details)));
+    let mut neighbour = Call::open(&forward, "/").await;
+    // 13 KB of details take 18 KB in Base64.
+    for length in [18_000, 70_000, 300_000] {
+        let request = http2(Method::GET, &format!("/details/{length}"), Body::default());
+        let response = send(&forward, request).await;
+        assert_eq!(response.status(), StatusCode::OK, "{length} bytes");
+        assert_eq!(response.headers()[DETAILS].len(), length);
+        let body = response.into_body().collect().await.unwrap();
+        assert_eq!(body.trailers().unwrap()[DETAILS].len(), length);
+        neighbour.echo(3).await;
+    }
+    assert_eq!(connections.load(Ordering::SeqCst), 1);
+}
+
+#[tokio::test]
+async fn few_small_events_are_buffered_for_a_caller_that_stops_reading() {
+    const EVENT: &[u8] = b"data: thirty-two bytes in all.\n\n";
+    let produced = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&produced);
+    let events = async move || {
+        axum::body::Body::from_stream(stream::repeat(EVENT).map(move |event| {
+            counter.fetch_add(1, Ordering::SeqCst);
+            Ok::<_, Infallible>(event)
+        }))
+    };
+    let (listener, address) = listen().await;
+    let (_owner, forward) = Group::with_owner(&address).await;
+    serve(listener, Router::new().fallback(events));
+
+    let mut body = send(&forward, http2(Method::GET, "/", Body::default())).await.into_body();
+    let mut buffered = 0;
+    while buffered == 0 || buffered < produced.load(Ordering::SeqCst) {
+        buffered = produced.load(Ordering::SeqCst);
+        // Each takes about 270 bytes of memory.
+        assert!(buffered < 5_000, "{buffered} events are buffered");
+        sleep(Duration::from_millis(200)).await;
+    }
+    read(&mut body, 2 * buffered * EVENT.len()).await;
+}
+
+#[tokio::test]
+async fn an_upload_goes_on_after_a_complete_response() {
+    let (lengths, mut received) = mpsc::unbounded_channel();
+    let accept = async move |request: Request| {
+        tokio::spawn(async move {
+            lengths.send(request.into_body().collect().await.unwrap().to_bytes().len()).unwrap();
+        });
+        (StatusCode::ACCEPTED, "later")
+    };
+    let (listener, address) = listen().await;
+    let (_owner, forward) = Group::with_owner(&address).await;
+    serve(listener, Router::new().fallback(accept));
+
+    let (mut upload, body) = Channel::<Bytes>::new(1);
+    let response = send(&forward, http2(Method::PUT, "/", Body::new(body))).await;
+    assert_eq!(status_and_text(response).await, (StatusCode::ACCEPTED, "later".to_owned()));
+    upload.send_data(vec![7; 3_000_000].into()).await.unwrap();
+    drop(upload);
+    assert_eq!(timeout(PATIENCE, received.recv()).await.unwrap(), Some(3_000_000));
+}
+
+/// Sends an HTTP/1.1 request with `count` headers, and returns the whole response.
+async fn with_headers(address: &str, target: &str, count: usize) -> String {
+    let filler: Vec<_> = (1..count).map(|number| format!("x-{number}: 1\r\n")).collect();
+    let request = format!("GET {target} HTTP/1.1\r\nhost: a\r\n{}\r\n", filler.concat());
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut response = Vec::new();
+    while !response.ends_with(b"\r\n\r\n") {
+        response.push(timeout(PATIENCE, stream.read_u8()).await.unwrap().unwrap());
+    }
+    String::from_utf8(response).unwrap()
+}
+
+#[tokio::test]
+async fn a_request_with_99_headers_and_a_response_with_more_pass() {
+    let describe = async |_: Extension<Shard<String>>, request: Request| {
+        let seen = format!("{} with {}", request.uri(), request.headers().len());
+        let mut response = Response::builder().header("seen", seen);
+        for number in 0..150 {
+            response = response.header("set-cookie", number);
+        }
+        response.body(String::new()).unwrap()
+    };
+    let address = in_front_of(Router::new().fallback(describe)).await;
+    for target in ["/a?b", "http://a/b?c"] {
+        for count in [98, 99] {
+            let response = with_headers(&address, target, count).await;
+            assert!(response.contains(&format!("seen: {target} with {count}\r\n")), "{response}");
+            assert_eq!(response.matches("set-cookie").count(), 150);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_request_with_99_headers_is_not_served_by_another_worker_at_the_address() {
+    let (listener, address) = listen().await;
+    let (_owner, forward) = Group::with_owner(&address).await;
+    let (stranger, _) = Group::with_owner(&address).await;
+    serve(listener, streams().layer(layer(&stranger)));
+    let address = front(forward.with_timeout(Duration::from_millis(500))).await;
+    let response = with_headers(&address, "/", 99).await;
+    // The timeout can also fall into an attempt, which gives 504.
+    assert!(matches!(&response[9..12], "503" | "504"), "{response}");
+}
