@@ -188,7 +188,8 @@ impl<'a> Call<'a> {
         let Service { worker, state, database, .. } = self.service;
         // After `unload`, a read must show all that was stored before, even by a late save.
         let mut stored_at_unload = None;
-        if worker.random().chance(0.1) {
+        let may_unload = !database.lock().must_stay_outdated(self.key, worker.time.true_time());
+        if worker.random().chance(0.1) && may_unload {
             worker.note(format_args!("unloads key {}", self.key));
             stored_at_unload = Some(database.lock().row(self.key).checker.stored().len());
             state.unload(&self.key);

@@ -113,7 +113,13 @@ impl Database {
     }
 
     pub(super) fn update_share(&mut self, key: u8, now: Duration) -> f64 {
-        if now < self.row(key).only_read_until { 0.0 } else { self.update_share }
+        if self.must_stay_outdated(key, now) { 0.0 } else { self.update_share }
+    }
+
+    /// Returns whether callers must neither update nor unload the key. Either would repair its
+    /// outdated value before a read can show it.
+    pub(super) fn must_stay_outdated(&mut self, key: u8, now: Duration) -> bool {
+        now < self.row(key).only_read_until
     }
 
     /// Returns whether a save of `key` is under way from another worker than `owner`.
