@@ -23,6 +23,10 @@ use crate::{read_ahead, stacking};
 ///
 /// It forwards the URI that it sees. With axum, add it to the outermost router, because `nest`
 /// strips a prefix.
+///
+/// A forwarded request has two more headers, which count against the limits of the owner's server.
+/// hyper's accepts 100 headers by HTTP/1.1. The layer joins its two to make room for 99 others, but
+/// a request with 100 gets 431 unless you raise the server's `max_headers`.
 #[derive(Clone)]
 #[must_use]
 #[doc(alias("proxy", "middleware", "router"))]
@@ -187,8 +191,8 @@ impl ForwardLayer {
     /// - It cannot cancel a request whose response has begun while the upload waits for the owner
     ///   to read. If such a caller leaves, its handler stays blocked, and keeps a graceful server
     ///   from exiting. Give handlers that stream in both directions a timeout for sending.
-    /// - It accepts only 16 KiB of response headers or trailers by HTTP/2, which gRPC's error details
-    ///   can exceed. Raise `http2_max_header_list_size`.
+    /// - It accepts only 16 KiB of response headers or trailers by HTTP/2, which gRPC's error
+    ///   details can exceed. Raise `http2_max_header_list_size`.
     #[doc(alias("tls", "https"))]
     pub fn with_client<C, B>(mut self, client: C) -> Self
     where

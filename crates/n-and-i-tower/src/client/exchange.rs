@@ -1,8 +1,8 @@
 //! Carries one request and its response over an HTTP/2 stream.
 //!
-//! This uses h2 without hyper, whose client cannot cancel a stream once the response has begun and
-//! the upload waits for window. h2 resets a stream when its last handle is dropped. So it is enough
-//! that the upload's task ends with an abandoned response.
+//! This uses h2 directly. Once a response has begun, hyper's client cannot cancel an upload that
+//! waits for window. Here, dropping an unfinished response aborts the upload's task. That drops the
+//! stream's last handle, and h2 resets the stream.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -145,10 +145,12 @@ async fn send_body(mut body: Body, stream: &mut SendStream<Bytes>) -> Result<(),
         };
         match frame.into_data() {
             Ok(data) => {
-                if !data.is_empty() {
+                // Waiting only keeps further frames away. So the last one is queued at once, and a
+                // small body leaves together with its head.
+                let is_last = body.is_end_stream();
+                if !is_last && !data.is_empty() {
                     poll_fn(|cx| poll_window(stream, cx)).await?;
                 }
-                let is_last = body.is_end_stream();
                 stream.send_data(data, is_last)?;
                 if is_last {
                     return Ok(());

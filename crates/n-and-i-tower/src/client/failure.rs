@@ -73,7 +73,7 @@ pub(super) fn was_never_written(error: &(dyn Error + 'static)) -> bool {
     causes(error).any(|cause| cause.downcast_ref().is_some_and(is_canceled))
 }
 
-/// Returns the code with which to reset an upload that has failed. A caller's own code is passed on.
+/// Returns the code with which to reset a failed upload. A caller's own code is passed on.
 pub(super) fn reset_reason(error: &(dyn Error + 'static)) -> h2::Reason {
     let reason = causes(error).find_map(|cause| cause.downcast_ref::<h2::Error>()?.reason());
     reason.unwrap_or(h2::Reason::INTERNAL_ERROR)

@@ -169,8 +169,8 @@ impl Connection {
 
 /// A response body. Dropping it before its end closes the connection at once.
 ///
-/// hyper would first flush the upload. That never ends if the owner has stopped reading because
-/// nobody reads its response.
+/// hyper would first flush the upload. An owner that is blocked on sending its response does not
+/// read, so that flush would never end.
 struct Download {
     body: Incoming,
     driver: AbortOnDrop,

@@ -1,9 +1,9 @@
 //! The socket of a connection, which avoids two needless reports of "may have run".
 //!
 //! A server may close the connection while the client still writes: after an early answer to an
-//! upload, or after a GOAWAY. The next write then fails, and hyper and h2 would give up although the
-//! server's last words are there to be read. So further writes are discarded, and the failure is
-//! reported only when the reading side has ended too.
+//! upload, or after a GOAWAY. The next write then fails, and hyper and h2 would give up although
+//! the answer or the GOAWAY is there to be read. So further writes are discarded, and the failure
+//! is reported only when the reading side has ended too.
 //!
 //! A server may also close an idle HTTP/1.1 connection. Tokio learns of that only at its next turn,
 //! and hyper would write a request into the closed connection. So the first read after a pause asks

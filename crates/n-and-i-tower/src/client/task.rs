@@ -1,4 +1,4 @@
-//! A background task that ends with whatever needs it.
+//! Ties a background task to the value that needs it.
 
 use tokio::task::JoinHandle;
 

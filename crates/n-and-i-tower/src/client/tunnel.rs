@@ -69,7 +69,7 @@ impl AsyncRead for Tunnel {
     }
 }
 
-/// Returns whether the owner has just dropped its end. What it sent before must still be delivered.
+/// Returns whether the owner has just dropped its end. Its earlier data must still be delivered.
 fn is_close(error: &h2::Error) -> bool {
     matches!(error.reason(), Some(Reason::NO_ERROR | Reason::CANCEL))
 }

@@ -1,4 +1,4 @@
-//! What works when the owner is called directly must work when forwarded, also near a limit.
+//! Requests near a limit of HTTP, which must work through the layer as they do without it.
 
 use std::convert::Infallible;
 use std::io::Write;

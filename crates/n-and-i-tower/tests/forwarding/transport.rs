@@ -319,6 +319,30 @@ async fn callers_that_give_up_on_a_stalled_owner_do_not_break_their_neighbours()
     neighbour.echo(3).await;
 }
 
+/// The owner keeps its partition, so only the connection's own pings can end the stream.
+#[tokio::test]
+async fn a_quiet_stream_lasts_until_its_server_stops_answering_pings() {
+    let (listener, address) = listen().await;
+    let (_owner, forward) = Group::with_owner(&address).await;
+    let (freeze, frozen) = oneshot::channel();
+    tokio::spawn(async move {
+        let io = TokioIo::new(listener.accept().await.unwrap().0);
+        let builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
+        let mut connection = builder.serve_connection(io, TowerToHyperService::new(streams()));
+        tokio::select! {
+            _ = &mut connection => {}
+            _ = frozen => pending().await,
+        }
+    });
+    let mut call = Call::open(&forward, "/").await;
+
+    tokio::time::pause();
+    timeout(Duration::from_secs(45), call.answers.frame()).await.unwrap_err();
+    freeze.send(()).unwrap();
+    let end = timeout(Duration::from_secs(31), call.answers.frame()).await;
+    end.expect("the stream is still open").unwrap().unwrap_err();
+}
+
 /// How a server ends the first request of a connection, before it closes the connection.
 #[derive(Clone, Copy, Debug)]
 enum Ending {
