@@ -6,10 +6,18 @@ use std::str::{FromStr, Split};
 use n_and_i::partitions::{
     Command, Note, Proposal, Stamped, Terms, View, ViewReply, ViewRequest, ViewVersion, WorkerView,
 };
-use n_and_i::{Group, ServerTime, wire};
+use n_and_i::{Group, ServerTime, WorkerId, wire};
 use sqlx::Error;
 
 use crate::request::{Format, literal, partitions, stored_name};
+
+// The columns that `view/read.sql` selects from a schema with notes.
+const VERSION: &str = "n_and_i.version_1(mine.era, mine.shape, mine.token, mine.note_stamp, mine.free || mine.unknown)";
+const PLAN: &str = "coalesce(mine.command_stamp, 0), mine.plan_stamp, \
+    encode(convert_to(mine.plan_header, 'UTF8'), 'hex')";
+const PLAN_BODY: &str = "encode(convert_to(mine.plan_body, 'UTF8'), 'hex')";
+const NOTE: &str = "concat(own.note_number, ' ', encode(own.note, 'hex'), ' ', own.command), \
+    own.part_stamp, encode(convert_to(own.part, 'UTF8'), 'hex')";
 
 /// Returns the SQL for a request, or `None` for an unknown kind. It selects null or no row if the
 /// group does not exist.
@@ -34,6 +42,7 @@ pub(crate) fn statement(group: &Group, request: &ViewRequest) -> Option<String> 
         }
         ViewRequest::Read => read(group, Format::Annotated),
         ViewRequest::Version => format!("SELECT 'version ' || n_and_i.read_version_1({name})"),
+        ViewRequest::ReadChanges { token, workers, .. } => read_changes(&name, *token, workers),
         _ => return None,
     })
 }
@@ -60,23 +69,60 @@ fn bigint(stamp: u64) -> i64 {
 /// every answer.
 pub(crate) fn read(group: &Group, format: Format) -> String {
     let (version, plan, note) = match format {
-        Format::Basic => ("mine.era || '/' || mine.answers", "NULL", "NULL"),
-        Format::Annotated => (
-            "n_and_i.version_1(mine.era, mine.shape, mine.token, mine.note_stamp, mine.free || mine.unknown)",
-            "coalesce(mine.command_stamp, 0), mine.plan_stamp, encode(convert_to(mine.plan_header, 'UTF8'), 'hex'), \
-             encode(convert_to(mine.plan_body, 'UTF8'), 'hex')",
-            "concat(own.note_number, ' ', encode(own.note, 'hex'), ' ', own.command), \
-             own.part_stamp, encode(convert_to(own.part, 'UTF8'), 'hex')",
-        ),
+        Format::Basic => ("mine.era || '/' || mine.answers", "NULL".into(), "NULL"),
+        Format::Annotated => (VERSION, format!("{PLAN}, {PLAN_BODY}"), NOTE),
     };
     let name = literal(stored_name(group));
-    format!(include_str!("view/read.sql"), version = version, plan = plan, note = note, name = name)
+    let workers = "n_and_i.workers_1";
+    format!(
+        include_str!("view/read.sql"),
+        version = version,
+        plan = plan,
+        note = note,
+        name = name,
+        workers = workers
+    )
+}
+
+/// Returns the SQL that reads the number of workers, and then the view with only the `named`
+/// workers and those with a greater fencing token than `token`.
+fn read_changes(name: &str, token: i64, named: &[WorkerId]) -> String {
+    let named: Vec<_> = named.iter().map(WorkerId::to_string).collect();
+    let named = named.join(",");
+    // One more than a reply may have, to show that there are too many.
+    let limit = ViewRequest::MAX_CHANGED + 1;
+    // Each half has its own index. With `OR`, the planner may scan the whole group instead.
+    let all = format!("SELECT * FROM n_and_i.workers_1 WHERE group_name = {name}");
+    let workers = format!(
+        "({all} AND token > {token} UNION ALL \
+         {all} AND worker = ANY ('{{{named}}}') AND (token > {token}) IS FALSE LIMIT {limit})"
+    );
+    let version = format!("mine.slots, {VERSION}");
+    format!(
+        include_str!("view/read.sql"),
+        version = version,
+        plan = PLAN,
+        note = NOTE,
+        name = name,
+        workers = workers
+    )
 }
 
 /// Parses the reply to `request`.
 pub(crate) fn parse(request: &ViewRequest, reply: &str) -> sqlx::Result<ViewReply> {
     match request {
         ViewRequest::Read => Ok(ViewReply::View(Box::new(parse_view(reply)?))),
+        ViewRequest::ReadChanges { era, token, .. } => {
+            let (workers, rest) = reply.split_once(' ').ok_or_else(|| malformed(reply))?;
+            let workers = workers.parse().map_err(|_| malformed(reply))?;
+            let view = Box::new(parse_view(rest)?);
+            let is_known = view.era == *era && view.token >= Some(*token);
+            if is_known && view.workers.len() <= ViewRequest::MAX_CHANGED {
+                Ok(ViewReply::Changes { view, workers })
+            } else {
+                Ok(ViewReply::Version(view.version))
+            }
+        }
         _ => wire::parse_view_reply(reply).ok_or_else(|| malformed(reply)),
     }
 }
@@ -108,7 +154,10 @@ pub(crate) fn parse_view(reply: &str) -> sqlx::Result<View> {
 type Words<'a> = Split<'a, char>;
 
 fn parse_group(words: &mut Words<'_>) -> Option<View> {
-    let mut view = View::new(ViewVersion::of(words.next()?), terms(words)?, time(words)?);
+    let version = words.next()?;
+    let mut view = View::new(ViewVersion::of(version), terms(words)?, time(words)?);
+    // The version starts with `<era>/<shape>/<token>`, except in the basic format.
+    view.token = version.split('/').nth(2).and_then(|token| token.parse().ok());
     view.last_request = time(words)?;
     view.vacancies = number(words)?;
     view.free = partitions(words.next()?)?;

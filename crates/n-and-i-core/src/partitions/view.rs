@@ -66,12 +66,32 @@ pub enum ViewRequest {
     Read,
     /// Reads only the view's version.
     Version,
+    /// Reads the part of the view that has changed since an earlier one. It is only sent to a
+    /// registry whose views have a [token](View::token).
+    ///
+    /// The reply is [`ViewReply::Changes`]. It is [`ViewReply::Version`] if the registry cannot
+    /// tell what has changed, or would have to list more than [`MAX_CHANGED`](Self::MAX_CHANGED)
+    /// workers. The reader then asks for the whole view.
+    ReadChanges {
+        /// The [era](View::era) of the earlier view.
+        era: Era,
+        /// The [token](View::token) of the earlier view. Workers with a greater one are listed.
+        token: i64,
+        /// Further workers to list, as far as they are in the lease table.
+        workers: Vec<WorkerId>,
+    },
 }
 
 impl ViewRequest {
+    /// The most workers that the reply to [`ReadChanges`](Self::ReadChanges) lists.
+    pub const MAX_CHANGED: usize = 100;
+
     /// Returns whether the request can change stored data.
     pub const fn is_write(&self) -> bool {
-        !matches!(self, Self::ReadPart { .. } | Self::Read | Self::Version)
+        !matches!(
+            self,
+            Self::ReadPart { .. } | Self::Read | Self::Version | Self::ReadChanges { .. }
+        )
     }
 }
 
@@ -103,6 +123,14 @@ pub enum ViewReply {
     Version(ViewVersion),
     /// The registry has no lease table for the group.
     NoGroup,
+    /// The reply to [`ViewRequest::ReadChanges`].
+    Changes {
+        /// The view with only the workers that were asked for, in any order, and without the
+        /// plan's body.
+        view: Box<View>,
+        /// How many workers the whole view lists.
+        workers: u32,
+    },
 }
 
 /// A group's workers, their partitions and their notes. It is a hint: only a lease proves
@@ -143,6 +171,9 @@ pub struct View {
     pub plan_body: String,
     /// The stamp of the latest command to any worker; 0 for none.
     pub command_stamp: u64,
+    /// The group's greatest fencing token when the read began. A registry that does not serve
+    /// [`ViewRequest::ReadChanges`] leaves it `None`.
+    pub token: Option<i64>,
 }
 
 impl View {
@@ -163,6 +194,7 @@ impl View {
             plan: Stamped { stamp: 0, text: String::new() },
             plan_body: String::new(),
             command_stamp: 0,
+            token: None,
         }
     }
 

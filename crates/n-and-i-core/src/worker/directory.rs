@@ -12,26 +12,30 @@
 //! |---|---|
 //! | [`owners`] | keeps the owner of each partition |
 //! | [`schedule`] | decides when to ask the store |
+//! | [`cursor`] | lets a large group read only what has changed |
 //! | [`pacing`] | holds the requests of a large group back, so that they leave room for renewals |
 //! | [`conflicts`] | notices an address that several workers have published |
 //! | [`suspects`] | notices a peer that renews but cannot be reached |
 
 mod conflicts;
+mod cursor;
 mod owners;
 mod pacing;
 mod schedule;
 mod suspects;
 
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::GATEWAY_ID;
 use super::output::Diagnostic;
 use crate::partitions::guard::shows_guards;
 use crate::partitions::{Renewed, View, ViewReply, ViewRequest, ViewVersion};
-use crate::placement::Note;
+use crate::placement::{Note, SharedAddress};
 use crate::time::Instant;
 use crate::worker_id::WorkerId;
 use conflicts::AddressConflicts;
+use cursor::{Cursor, MAX_NAMED};
 use owners::CachedOwners;
 use pacing::Pacing;
 use schedule::{RefreshAction, RefreshSchedule};
@@ -44,6 +48,9 @@ pub use schedule::{MAX_WAIT, Ticket};
 /// A view of up to this many workers is cheap enough to be read with every refresh, as a worker
 /// does while it seems to be alone.
 const SMALL_VIEW: usize = 16;
+/// After this many failed refreshes in a row, a failed read of the changes is not repeated. A
+/// custom registry may pass on views with a token, but refuse that request.
+const MAX_FAILED_CHANGES: u32 = 3;
 
 /// What the cache knows about a partition, from
 /// [`cached_owner`](crate::partitions::Worker::cached_owner).
@@ -88,8 +95,18 @@ pub(super) struct Directory {
     /// The local worker's note in the latest view, with that view's version. The next renewal
     /// passes it on, so that the worker can publish it again if the stored address is wrong.
     own_note: Option<(ViewVersion, Note)>,
-    /// Whether the request in flight asks only for the version.
-    is_checking: bool,
+    /// Where to continue with the changes, or `None` if the next read must be a whole one.
+    cursor: Option<Cursor>,
+    asked: Asked,
+}
+
+/// What the latest request has asked for.
+#[derive(Debug)]
+enum Asked {
+    Version,
+    /// The changes, and these workers.
+    Changes(Vec<WorkerId>),
+    View,
 }
 
 impl Directory {
@@ -103,7 +120,8 @@ impl Directory {
             conflicts: AddressConflicts::default(),
             suspects: Suspects::new(interval),
             own_note: None,
-            is_checking: false,
+            cursor: None,
+            asked: Asked::View,
         }
     }
 
@@ -161,8 +179,8 @@ impl Directory {
     /// Records that a peer could not be reached, and starts a read if it is time to check on it.
     pub(super) fn handle_failed_attempt(&mut self, now: Instant, peer: &Peer) {
         if self.suspects.handle_failed_attempt(now, peer) {
-            // A crashed worker falls silent without changing the view's version, so only a full
-            // read shows whether the peer still renews.
+            // A crashed worker falls silent without changing the view's version, so only a read
+            // shows whether the peer still renews.
             self.schedule.forget_version();
             self.schedule.handle_possible_change();
         }
@@ -177,6 +195,7 @@ impl Directory {
         // Only a full read shows whether an address is still shared, so do not let this renewal
         // confirm the cache.
         if self.conflicts.take_recheck(now) {
+            self.cursor = None;
             self.schedule.forget_version();
         }
         // While a group moves from one store to another, this worker gets no partitions until the
@@ -198,28 +217,21 @@ impl Directory {
     pub(super) fn handle_reply(&mut self, now: Instant, reply: &ViewReply) -> bool {
         let are_recent = self.schedule.are_owners_recent(now);
         match reply {
-            ViewReply::Version(version) if self.is_checking => {
+            ViewReply::Version(version) if matches!(self.asked, Asked::Version) => {
                 self.pacing.handle_short_reply(now);
                 self.schedule.handle_version(now, *version);
             }
-            ViewReply::View(view) => {
-                self.pacing.handle_view(now, view.workers.len().try_into().unwrap_or(u32::MAX));
-                self.schedule.watch_for_changes(now, view);
-                self.schedule.handle_view(now, view.version, view.has_expired());
-                let interval_millis = self.interval.as_millis().try_into().unwrap_or(u32::MAX);
-                if shows_guards(view, interval_millis) {
-                    // The group has moved to another store. The members here are only *guards*:
-                    // placeholders that keep workers with the old configuration out and serve no
-                    // request. So none of them is an owner.
-                    self.owners = CachedOwners::default();
-                } else {
-                    self.owners.apply(view, self.local, are_recent);
-                }
-                self.conflicts.handle_view(now, view, self.local);
-                self.suspects.handle_view(now, view);
-                self.own_note = self.own_note(view).map(|note| (view.version, note));
+            // The store cannot tell what has changed, so the refresh goes on with a whole read.
+            ViewReply::Version(_) if matches!(self.asked, Asked::Changes(_)) => {
+                self.pacing.handle_short_reply(now);
+                self.cursor = None;
             }
+            ViewReply::Changes { view, workers } if matches!(self.asked, Asked::Changes(_)) => {
+                self.handle_changes(now, view, *workers);
+            }
+            ViewReply::View(view) => self.handle_view(now, view, are_recent),
             ViewReply::NoGroup => {
+                self.cursor = None;
                 self.pacing.set_workers(0);
                 self.schedule.handle_no_group(now);
                 self.suspects.handle_outage();
@@ -234,11 +246,76 @@ impl Directory {
         true
     }
 
+    /// Ends the refresh with a whole view. `are_recent` says whether the cached owners may still
+    /// hold their leases.
+    fn handle_view(&mut self, now: Instant, view: &View, are_recent: bool) {
+        let workers = view.workers.len().try_into().unwrap_or(u32::MAX);
+        self.pacing.handle_view(now, workers);
+        self.schedule.watch_for_changes(now, view);
+        self.schedule.handle_view(now, view.version, view.has_expired());
+        let interval_millis = self.interval.as_millis().try_into().unwrap_or(u32::MAX);
+        if shows_guards(view, interval_millis) {
+            // The group has moved to another store. The members here are only *guards*:
+            // placeholders that keep workers with the old configuration out and serve no request.
+            // So none of them is an owner.
+            self.owners = CachedOwners::default();
+            self.cursor = None;
+        } else {
+            self.owners.apply(view, self.local, are_recent);
+            self.cursor = Cursor::after(view, workers);
+        }
+        self.conflicts.handle_view(now, view, self.local);
+        self.suspects.handle_view(now, view, None);
+        self.own_note = self.own_note(view).map(|note| (view.version, note));
+    }
+
+    /// Ends the refresh with the changes of a group that has this many workers. If they are not
+    /// enough, the refresh goes on with a whole read.
+    fn handle_changes(&mut self, now: Instant, changes: &View, workers: u32) {
+        self.pacing.set_workers(workers);
+        self.pacing.handle_short_reply(now);
+        if self.cursor.take().is_some_and(|cursor| cursor.is_continued_by(changes)) {
+            self.cursor = Cursor::after(changes, workers);
+        }
+        if self.cursor.is_none() {
+            return;
+        }
+        self.schedule.handle_changes(now, changes, workers);
+        self.owners.apply_changes(changes, workers, self.local);
+        if let Asked::Changes(named) = &self.asked {
+            self.suspects.handle_view(now, changes, Some(named));
+        }
+        self.own_note = self.own_note(changes).map(|note| (changes.version, note));
+        if self.may_share_address(changes) {
+            // Only a whole view can confirm that, or show that it has ended.
+            self.cursor = None;
+            self.schedule.forget_version();
+            self.schedule.handle_possible_change();
+        }
+    }
+
+    /// Returns whether the changes suggest a shared address that this reader would report: its
+    /// own, or any if it is a gateway.
+    fn may_share_address(&self, changes: &View) -> bool {
+        match self.local_id() {
+            Some(local) => SharedAddress::all_in(changes)
+                .iter()
+                .any(|shared| shared.workers.iter().any(|worker| worker.id == local)),
+            None => {
+                changes.workers.iter().any(|worker| self.owners.has_other_at_address_of(worker))
+            }
+        }
+    }
+
     /// Ends a refresh that has failed. Returns the number of consecutive failures.
     pub(super) fn handle_failure(&mut self, now: Instant) -> u32 {
         self.pacing.handle_end(now);
         self.suspects.handle_outage();
-        self.schedule.handle_refresh_failure(now)
+        let attempt = self.schedule.handle_refresh_failure(now);
+        if attempt >= MAX_FAILED_CHANGES && matches!(self.asked, Asked::Changes(_)) {
+            self.cursor = None;
+        }
+        attempt
     }
 
     /// Returns whether the latest view showed no other worker that could take a partition.
@@ -261,17 +338,24 @@ impl Directory {
             // Read the whole view instead of only its version.
             action = self.schedule.start_read(now);
         }
-        let request = match action {
-            RefreshAction::CheckVersion => ViewRequest::Version,
-            RefreshAction::ReadView if self.pacing.take_turn(now) => ViewRequest::Read,
-            RefreshAction::ReadView | RefreshAction::Wait(_) => return None,
+        let (request, asked) = match (action, &self.cursor) {
+            (RefreshAction::CheckVersion, _) => (ViewRequest::Version, Asked::Version),
+            (RefreshAction::ReadView, Some(cursor)) => {
+                let suspects = self.suspects.most_urgent().take(MAX_NAMED);
+                let named: Vec<_> = suspects.chain(self.local_id()).collect();
+                (cursor.request(&named), Asked::Changes(named))
+            }
+            (RefreshAction::ReadView, None) if self.pacing.take_turn(now) => {
+                (ViewRequest::Read, Asked::View)
+            }
+            (RefreshAction::ReadView | RefreshAction::Wait(_), _) => return None,
         };
-        self.pacing.handle_sent(now);
-        self.is_checking = request == ViewRequest::Version;
         let mut timeout = self.schedule.timeout();
-        if !self.is_checking {
+        if request != ViewRequest::Version {
             timeout = timeout.max(self.pacing.read_timeout());
         }
+        self.pacing.handle_sent(now);
+        self.asked = asked;
         Some((request, timeout))
     }
 

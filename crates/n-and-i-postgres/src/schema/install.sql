@@ -42,3 +42,19 @@ EXCEPTION WHEN lock_not_available OR insufficient_privilege THEN
     RAISE WARNING 'n-and-i skipped the trigger mark_restored_1: %. Run this SQL again as the owner of the tables', SQLERRM;
 END
 $$;
+
+-- Finds the workers that have had a grant since a reader's previous view. Only a grant changes `token`, so renewals remain
+-- HOT updates. Without the index, such a read scans the group. Creating it locks the table, as above.
+DO $$
+DECLARE
+    previous_timeout text := current_setting('lock_timeout');
+BEGIN
+    IF to_regclass('n_and_i.workers_1_token') IS NULL THEN
+        PERFORM set_config('lock_timeout', '200ms', true);
+        CREATE INDEX IF NOT EXISTS workers_1_token ON n_and_i.workers_1 (group_name, token);
+        PERFORM set_config('lock_timeout', previous_timeout, true);
+    END IF;
+EXCEPTION WHEN lock_not_available OR insufficient_privilege THEN
+    RAISE WARNING 'n-and-i skipped the index workers_1_token: %. Run this SQL again as the owner of the tables', SQLERRM;
+END
+$$;

@@ -13,7 +13,7 @@ SELECT concat_ws(E'\n',
             substr(encode(varbit_send(own.partitions), 'hex'), 9), encode(convert_to(own.worker_name, 'UTF8'), 'hex'),
             {note}),
         E'\n' ORDER BY own.answer DESC)
-    FROM n_and_i.workers_1 AS own
+    FROM {workers} AS own
     -- A restore can add rows beside the live ones, in both tables.
     WHERE own.group_name = mine.name AND own.answer BETWEEN mine.oldest AND mine.answers
         AND length(own.partitions) = mine.partitions))

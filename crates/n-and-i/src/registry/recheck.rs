@@ -46,7 +46,10 @@ impl Recheck {
         reply: &ViewReply,
     ) -> bool {
         // A reply with only the version has no times, so it shows neither silence nor activity.
-        let is_read = matches!(request, ViewRequest::Read | ViewRequest::Version);
+        let is_read = matches!(
+            request,
+            ViewRequest::Read | ViewRequest::Version | ViewRequest::ReadChanges { .. }
+        );
         if !is_read || matches!(reply, ViewReply::Version(_)) {
             return false;
         }
@@ -70,7 +73,9 @@ impl Recheck {
         match reply {
             // `is_overdue` is meant for one worker, and allows a member one interval without a
             // request. Here it gets the latest request of any worker.
-            ViewReply::View(view) => view.is_overdue(Phase::Member, view.last_request),
+            ViewReply::View(view) | ViewReply::Changes { view, .. } => {
+                view.is_overdue(Phase::Member, view.last_request)
+            }
             ViewReply::NoGroup => true,
             _ => false,
         }

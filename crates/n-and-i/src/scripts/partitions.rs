@@ -26,7 +26,7 @@ pub(super) const LEASE: Script = Script {
         include_str!("partitions/expiry.lua"),
         include_str!("partitions/main.lua")
     ),
-    sha1: "ddc52b86c45658c56db045927f348bf77da3599d",
+    sha1: "386e22f9dd21ecea0509dfa275eb4e6bda28aa21",
 };
 
 impl Call {

@@ -29,7 +29,7 @@ pub(super) const VIEW: Script = Script {
         include_str!("view/read.lua"),
         include_str!("view/main.lua")
     ),
-    sha1: "94c99824fd33095f41ade94cb9e8b31b3f9d6755",
+    sha1: "bd3a5646ab8e2cdc2623cda923d0ffa1dce72423",
 };
 
 /// Builds the calls for one [`ViewRequest`] and parses their replies, without I/O. A script blocks
@@ -92,6 +92,9 @@ impl ViewExchange {
         // Every first reply except a page of a view parses here, and is the whole result.
         } else if let Some(result) = wire::parse_view_reply(reply) {
             return Ok(Some(result));
+        } else if let Some(page) = reply.strip_prefix("changes ") {
+            let page = Pages::start(page).ok_or_else(|| malformed(reply))?;
+            return Ok(Some(page.into_changes()));
         } else {
             Pages::start(reply).ok_or_else(|| malformed(reply))?
         };
@@ -158,6 +161,11 @@ fn arguments(request: &ViewRequest) -> Option<Vec<String>> {
         ViewRequest::ReadPart { worker } => vec!["part".into(), worker.to_string()],
         ViewRequest::Read => vec!["read".into()],
         ViewRequest::Version => vec!["version".into()],
+        ViewRequest::ReadChanges { era, token, workers } => {
+            let mut arguments = vec!["changes".into(), era.to_string(), token.to_string()];
+            arguments.extend(workers.iter().map(WorkerId::to_string));
+            arguments
+        }
         _ => return None,
     })
 }

@@ -109,6 +109,10 @@ impl<const MIXED: bool> Both<MIXED> {
             0 | 1 => Some(ViewRequest::Publish { worker: after.worker, note }),
             2 | 3 => Some(ViewRequest::Read),
             4 => Some(ViewRequest::Version),
+            8 | 9 => {
+                let workers = [after.worker].repeat(self.random.pick(&[0, 1]));
+                Some(ViewRequest::ReadChanges { era: after.era?, token: after.token, workers })
+            }
             5..=7 => {
                 let seed = self.random.below(1 << 32);
                 advice_request(&mut self.notes, self.table.as_ref(), after, seed)
@@ -124,7 +128,8 @@ impl<const MIXED: bool> Both<MIXED> {
             (ViewReply::Version(rust), ViewReply::Version(sql)) => {
                 self.versions.translate(rust, *sql);
             }
-            (ViewReply::View(rust), ViewReply::View(sql)) => {
+            (ViewReply::View(rust), ViewReply::View(sql))
+            | (ViewReply::Changes { view: rust, .. }, ViewReply::Changes { view: sql, .. }) => {
                 self.versions.translate(&mut rust.version, sql.version);
                 for worker in rust.workers.iter_mut().chain(&mut sql.workers) {
                     // The reference stores no names. A leaving worker's target is unused: only the

@@ -1,6 +1,7 @@
 //! Notes, views and the list of groups on a real server.
 
 mod blocking;
+mod changes;
 mod damage;
 
 use std::time::Duration;

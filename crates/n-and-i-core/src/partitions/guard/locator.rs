@@ -64,6 +64,9 @@ impl Locator {
                 // which is new to the reader and so makes it ask for the view.
                 _ => return Location::Old,
             },
+            // The registry knows the reader's era, so the reader's owners are from there. If that
+            // group has ended, the reader sees it in the changes, and asks for the whole view.
+            Some(ViewReply::Changes { .. }) => return Location::Old,
             _ => Occupant::Nobody,
         };
         match occupant {

@@ -103,7 +103,18 @@ impl Notes {
                 }
             }
             ViewRequest::ReadPart { worker } => ViewReply::Part(self.entry(*worker).part),
-            ViewRequest::Read => ViewReply::View(Box::new(self.view(table, at))),
+            ViewRequest::Read => ViewReply::View(Box::new(self.view(table, at, |_, _| true))),
+            ViewRequest::ReadChanges { era, token, workers } => {
+                let is_listed = |id, own_token| own_token > *token || workers.contains(&id);
+                let view = View { plan_body: String::new(), ..self.view(table, at, is_listed) };
+                let is_known = *era == table.era && *token <= table.token;
+                if is_known && view.workers.len() <= ViewRequest::MAX_CHANGED {
+                    let workers = u32::try_from(table.slots.len()).unwrap_or(u32::MAX);
+                    ViewReply::Changes { view: Box::new(view), workers }
+                } else {
+                    ViewReply::Version(view.version)
+                }
+            }
             ViewRequest::Version => ViewReply::Version(self.version(table)),
         }
     }
@@ -176,8 +187,13 @@ impl Notes {
     }
 
     /// Returns a snapshot of the group at time `at`: the table's workers, each with its note, its
-    /// part of the plan and its command.
-    fn view(&self, table: &Table, at: ServerTime) -> View {
+    /// part of the plan and its command. `is_listed` selects the workers by id and fencing token.
+    fn view(
+        &self,
+        table: &Table,
+        at: ServerTime,
+        is_listed: impl Fn(WorkerId, i64) -> bool,
+    ) -> View {
         let refused = table.refused.iter().filter(|(.., deadline)| at < *deadline);
         let view = View {
             last_request: table.last_request,
@@ -190,10 +206,11 @@ impl Notes {
             plan: self.plan.clone(),
             plan_body: self.plan_body.clone(),
             command_stamp: self.command_stamp,
+            token: Some(table.token),
             ..View::new(self.version(table), table.terms, at)
         };
         let workers = table.slots.iter().filter_map(|id| {
-            let record = table.records.get(id)?;
+            let record = table.records.get(id).filter(|record| is_listed(*id, record.token))?;
             let has_target = record.target.generation == table.generation;
             let WorkerNotes { note, part, command } = self.entry(*id);
             Some(WorkerView {

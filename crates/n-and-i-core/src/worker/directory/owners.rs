@@ -16,7 +16,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt;
 
-use crate::partitions::{Phase, View, WorkerView};
+use crate::partitions::{PartitionSet, Phase, View, WorkerView};
 use crate::placement::Note;
 use crate::worker_id::WorkerId;
 
@@ -135,5 +135,34 @@ impl CachedOwners {
             }
         }
         self.by_partition = owners;
+    }
+
+    /// Adopts the changes since the previous view, of a group that has this many workers.
+    pub(super) fn apply_changes(&mut self, changes: &View, workers: u32, local: WorkerId) {
+        self.is_alone = false;
+        self.worker_count = workers as usize;
+        self.assign(&changes.free, None);
+        for worker in &changes.workers {
+            let cached = |partition: u16| self.get(partition.into());
+            let known =
+                worker.partitions.iter().filter_map(cached).find(|peer| peer.id() == worker.id);
+            let peer = if worker.id == local { None } else { Some(Peer::new(worker, known)) };
+            self.assign(&worker.partitions, peer.as_ref());
+        }
+    }
+
+    /// Returns whether another owner has the address that this worker has published.
+    pub(super) fn has_other_at_address_of(&self, worker: &WorkerView) -> bool {
+        let peer = Peer::new(worker, None);
+        let is_other = |other: &Peer| other.id() != peer.id() && other.address() == peer.address();
+        peer.address().is_some() && self.by_partition.iter().flatten().any(is_other)
+    }
+
+    fn assign(&mut self, partitions: &PartitionSet, owner: Option<&Peer>) {
+        for partition in partitions.iter() {
+            if let Some(entry) = self.by_partition.get_mut(usize::from(partition)) {
+                *entry = owner.cloned();
+            }
+        }
     }
 }

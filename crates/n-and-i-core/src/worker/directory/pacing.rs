@@ -12,7 +12,8 @@ use crate::partitions::pace::RoundTrips;
 use crate::time::Instant;
 use crate::worker_id::WorkerId;
 
-/// A group of up to this many workers is not paced, because all its reads together are cheap.
+/// A group of up to this many workers is not paced, and always reads its whole view. All its reads
+/// together are cheap.
 pub(super) const SMALL_GROUP: u32 = 32;
 /// The longest time over which the group's reads are spread, in intervals.
 const MAX_SPREAD_INTERVALS: u32 = 12;

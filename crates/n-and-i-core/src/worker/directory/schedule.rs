@@ -235,6 +235,12 @@ impl RefreshSchedule {
         self.succeed(now);
     }
 
+    /// Ends the refresh with the changes of a live group that has this many workers.
+    pub(super) fn handle_changes(&mut self, now: Instant, changes: &View, workers: u32) {
+        self.changes.handle_changes(now, changes, workers);
+        self.handle_view(now, changes.version, false);
+    }
+
     /// Ends the refresh with the answer that the store has no such group. That counts as a success.
     pub(super) fn handle_no_group(&mut self, now: Instant) {
         self.version = None;

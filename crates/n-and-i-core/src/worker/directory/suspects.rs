@@ -63,6 +63,14 @@ impl Suspects {
         self.confirmed().map(|suspect| &suspect.peer)
     }
 
+    /// Returns the suspects' ids, beginning with those that await a sighting.
+    pub(super) fn most_urgent(&self) -> impl Iterator<Item = WorkerId> {
+        let select = |awaits| {
+            self.by_id.values().filter(move |one| one.awaits_sighting(self.interval) == awaits)
+        };
+        select(true).chain(select(false)).map(|suspect| suspect.peer.id())
+    }
+
     /// Records a failed attempt. Returns whether the view must be read for the next sighting.
     pub(super) fn handle_failed_attempt(&mut self, now: Instant, peer: &Peer) -> bool {
         // A peer without an address cannot have a wrong one.
@@ -86,13 +94,15 @@ impl Suspects {
     }
 
     /// Clears the suspects that are no longer active members, and counts a sighting of the others
-    /// if one is due.
-    pub(super) fn handle_view(&mut self, now: Instant, view: &View) {
+    /// if one is due. A partial view tells only about the workers that its request has `named`.
+    pub(super) fn handle_view(&mut self, now: Instant, view: &View, named: Option<&[WorkerId]>) {
+        let is_covered =
+            |suspect: &Suspect| named.is_none_or(|named| named.contains(&suspect.peer.id()));
         self.retain(|suspect| {
             let worker = view.workers.iter().find(|worker| worker.id == suspect.peer.id());
-            worker.is_some_and(is_active_member)
+            !is_covered(suspect) || worker.is_some_and(is_active_member)
         });
-        for suspect in self.by_id.values_mut() {
+        for suspect in self.by_id.values_mut().filter(|suspect| is_covered(suspect)) {
             suspect.start_over_after_pause(now, self.interval);
             if !suspect.awaits_sighting(self.interval) {
                 continue;

@@ -1,5 +1,5 @@
 //! What the cached owners of a large group cost the store, and that it recovers from every burst
-//! (rule 19).
+//! (rules 19 and 20).
 //!
 //! Forty workers stand for a thousand: their reads together take longer than a lease lasts.
 
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use n_and_i_store_tests::world::INTERVAL;
 
-use group::Group;
+use group::{Group, Reads};
 
 const WORKERS: u32 = 40;
 const COST_PER_WORKER: Duration = Duration::from_millis(7);
@@ -29,10 +29,34 @@ const BURSTS: [Burst; 4] = [
 
 #[test]
 fn costly_reads_of_the_whole_view_starve_no_renewal_and_end() {
-    let mut group = Group::settled(WORKERS, COST_PER_WORKER);
+    let intervals = 26;
+    survive_bursts(Reads::Whole, intervals);
+}
+
+#[test]
+fn reads_of_the_changes_starve_no_renewal_and_end_soon() {
+    let intervals = 4;
+    survive_bursts(Reads::Changes, intervals);
+}
+
+#[test]
+fn the_work_for_one_change_grows_in_proportion_to_the_group() {
+    for workers in [40, 120] {
+        let mut group = Group::settled(workers, Reads::Changes, Duration::from_micros(15));
+        group.replace(0..1);
+        group.run(INTERVAL);
+        group.assert_recovered();
+        // The newcomer reads the view. Each worker reads itself and the newcomer a few times.
+        assert!(group.tally.listed <= 8 * workers, "{workers} workers: {:?}", group.tally);
+    }
+}
+
+/// Checks that the group keeps its leases in each burst, and has recovered `intervals` later.
+fn survive_bursts(reads: Reads, intervals: u32) {
+    let mut group = Group::settled(WORKERS, reads, COST_PER_WORKER);
     for (name, burst) in BURSTS {
         burst(&mut group);
-        group.run(26 * INTERVAL);
+        group.run(intervals * INTERVAL);
         group.assert_recovered();
         let tally = std::mem::take(&mut group.tally);
         println!("{name}: {tally:?}");

@@ -103,8 +103,9 @@ local function grant(caller)
   -- continues an unbroken lease, and keeps its token.
   if not is_empty(granted) or request.revision == 0 and request.intent ~= 'claims' then
     -- Follow the clock, so that tokens rise even if the table is lost with all its workers.
-    state.token = max(floor(now / 1000), state.token + 1)
-    caller.token = state.token
+    caller.token = max(floor(now / 1000), state.token + 1)
+    changed_fields.grants = layout.append_grant(loaded and read_field('grants'), state.token, caller.id, caller.token)
+    state.token = caller.token
   end
 end
 

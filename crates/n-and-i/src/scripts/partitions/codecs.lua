@@ -130,6 +130,33 @@ function layout.encode_version(state, stamp, free, unknown)
   return join_version(state.era, format('%09.0f', state.generation), format('%.0f', state.token), stamp, free, unknown)
 end
 
+-- Returns the log of grants with one more, which has raised the fencing token from `previous` to
+-- `token`. The scripts of earlier releases log nothing. So if the log does not end with `previous`,
+-- it has a gap, and starts over.
+function layout.append_grant(log, previous, id, token)
+  -- The log keeps 100 grants.
+  local start, max_length = format(' %016.0f', previous), 17 + 100 * 50
+  log = log and sub(log, -#start) == start and log or start
+  return sub(log .. format(' %s %016.0f', id, token), -max_length)
+end
+
+-- Returns the ids of the workers whose grants have raised the fencing token from `since` to
+-- `token`, or nil if the log does not have them all.
+function layout.granted_since(log, since, token)
+  local ids = {}
+  if since == token then
+    return ids
+  end
+  local start = log and string.find(log, format(' %016.0f ', since), 1, true)
+  if not start or sub(log, -16) ~= format(PADDED, token) then
+    return nil
+  end
+  for id in string.gmatch(sub(log, start + 17), ' (%x+) %d+') do
+    ids[#ids + 1] = id
+  end
+  return ids
+end
+
 -- Returns the id of an era, which is one lifetime of the table: who started it, and when.
 function layout.encode_era(worker, started)
   return sub(worker, 1, 16) .. '-' .. format(PADDED, started)

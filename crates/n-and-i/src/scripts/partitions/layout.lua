@@ -10,6 +10,7 @@
 --   w<worker>  a worker's record
 --   s<slot>    a worker's id and name. Slots count from 0 without gaps, so a sweep can page through them.
 --   q<ticket>  the id of a worker in the standby queue
+--   grants     the latest grants: a fencing token, and then the worker and the token of each later one
 --   group      a constant that makes workers of the other protocols refuse the group
 --
 -- Only a group with notes, a plan or commands has the next fields. A *note* is a line that a worker

@@ -19,6 +19,8 @@ end
 local state = layout.decode_table(header, more)
 if ARGV[1] == 'version' then
   return 'version ' .. read_version(state)
+elseif ARGV[1] == 'changes' then
+  return ARGV[2] == state.era and read_changes(state, ARGV[3] + 0, 4) or 'version ' .. read_version(state)
 elseif ARGV[1] == 'command' then
   return command(ARGV[2] == state.era, ARGV[3], ARGV[4], ARGV[5] == 'true')
 end

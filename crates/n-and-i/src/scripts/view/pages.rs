@@ -11,7 +11,7 @@ use std::mem;
 use std::str::Lines;
 
 use n_and_i_core::partitions::{
-    Era, Note, PartitionSet, Phase, Stamped, Terms, View, ViewVersion, WorkerView,
+    Era, Note, PartitionSet, Phase, Stamped, Terms, View, ViewReply, ViewVersion, WorkerView,
 };
 use n_and_i_core::placement::may_poll_eagerly;
 use n_and_i_core::{ServerTime, WorkerId};
@@ -105,7 +105,9 @@ impl Pages {
         records.reverse();
         records.retain(|record| listed.insert(record.worker.id));
         let rates: Vec<_> = records.iter().map(|record| record.request_rate(&self.view)).collect();
-        let group_rate: u64 = rates.iter().sum();
+        // Only a page of changes leaves workers unread. Most of them just renew.
+        let unread_rate = STABLE_REQUEST_RATE * u64::from(self.remaining);
+        let group_rate = rates.iter().sum::<u64>() + unread_rate;
         for (mut record, own_rate) in records.into_iter().zip(rates) {
             record.worker.is_silent = self.is_silent(&record, group_rate - own_rate);
             self.view.workers.push(record.worker);
@@ -117,6 +119,13 @@ impl Pages {
             workers.iter_mut().map(|worker| &mut worker.partitions).chain([free, unknown]),
         );
         self.view
+    }
+
+    /// Returns the reply for a page that lists only the workers that have changed.
+    pub(super) fn into_changes(self) -> ViewReply {
+        let listed = u32::try_from(self.records.len()).unwrap_or(u32::MAX);
+        let workers = self.remaining.saturating_add(listed);
+        ViewReply::Changes { view: Box::new(self.finish()), workers }
     }
 
     /// Estimates whether a worker has stopped sending requests. `others_rate` is the assumed
@@ -197,9 +206,12 @@ fn split_page(page: &str) -> Option<(Era, u32, Lines<'_>)> {
 /// the number of the table's latest answer.
 fn parse_group(line: &str) -> Option<(View, u64)> {
     let words = &mut line.split(' ');
-    let version = ViewVersion::of(words.next()?);
+    let version = words.next()?;
     let terms = parse_terms(words)?;
-    let mut view = View::new(version, terms, ServerTime::from_micros(next(words)?));
+    let mut view =
+        View::new(ViewVersion::of(version), terms, ServerTime::from_micros(next(words)?));
+    // The version starts with `<era>/<generation>/<token>`.
+    view.token = next(&mut version.split('/').skip(2));
     view.last_request = ServerTime::from_micros(next(words)?);
     let answers = next(words)?;
     view.vacancies = next(words)?;

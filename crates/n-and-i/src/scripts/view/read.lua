@@ -18,13 +18,15 @@ local function read_part(worker)
   return 'part ' .. decode_receipt(record and receipt).part .. ' ' .. sanitize_text(record and part)
 end
 
--- Returns the line about the whole group, which only the first page has.
-local function describe_group(state)
+-- Returns the line about the whole group, which only the first page has. The plan's body grows with
+-- the group, so it is optional.
+local function describe_group(state, with_body)
   local version, free, unknown = read_version(state)
   local words = { version, layout.without_version(state.terms),
     format('%.0f %.0f %.0f %d', now, state.last_request, state.answers, #state.vacancies),
     state.server == NO_SERVER_ID and '0' or '1', free, unknown }
-  local refused, command_stamp, plan, body = unpack(call('HMGET', key, 'refused', 'command', 'plan', 'body'))
+  local refused, command_stamp, plan = unpack(call('HMGET', key, 'refused', 'command', 'plan'))
+  local body = with_body and call('HMGET', key, 'body')[1]
   for _, entry in ipairs(layout.decode_refused(refused or '')) do
     if now < entry.deadline then
       words[#words + 1] = entry.terms
@@ -52,7 +54,7 @@ end
 -- missed.
 local function read_page(state, below)
   -- The first line is filled in last, when the number of unread slots is known.
-  local lines = { '', not below and describe_group(state) or nil }
+  local lines = { '', not below and describe_group(state, true) or nil }
   local remaining, bytes, fields = math.min(below or state.slots, state.slots), 0, {}
   for at = 1, math.min(PAGE_WORKERS, remaining) do
     fields[at] = format('s%.0f', remaining - at)
@@ -65,6 +67,33 @@ local function read_page(state, below)
     end
   end
   lines[1] = format('page %s %.0f', state.era, remaining)
+  return table.concat(lines, '\n')
+end
+
+-- Returns one page with the workers that have had a grant since the fencing token `since`, and
+-- those in the arguments from `first_named` on. Returns nil if the log of grants does not reach
+-- back that far, or the workers do not fit on a page.
+local function read_changes(state, since, first_named)
+  local ids = layout.granted_since(call('HMGET', key, 'grants')[1], since, state.token)
+  if not ids then
+    return nil
+  end
+  for at = first_named, #ARGV do
+    ids[#ids + 1] = ARGV[at]
+  end
+  local lines, is_listed, listed, bytes = { '', describe_group(state, false) }, {}, 0, 0
+  for _, id in ipairs(ids) do
+    local record = not is_listed[id] and call('HMGET', key, 'w' .. id)[1]
+    if record then
+      if listed == PAGE_WORKERS or bytes >= PAGE_BYTES then
+        return nil
+      end
+      local slot = call('HMGET', key, format('s%.0f', layout.decode_record(id, record).slot))[1]
+      local line = describe_worker(state, slot)
+      lines[#lines + 1], is_listed[id], listed, bytes = line, true, listed + 1, bytes + #line
+    end
+  end
+  lines[1] = format('changes page %s %.0f', state.era, state.slots - listed)
   return table.concat(lines, '\n')
 end
 

@@ -55,13 +55,31 @@ pub(super) fn following(request: &Request) -> Option<ViewRequest> {
             Some(ViewRequest::Publish { worker: request.worker, note })
         }
         5 => Some(ViewRequest::Read),
+        1 | 9 => {
+            let workers = vec![request.worker, WorkerId::from_u128(0xdead)];
+            Some(ViewRequest::ReadChanges { era: request.era?, token: request.token, workers })
+        }
         _ => None,
     }
 }
 
 /// Compares the replies to the view request that followed `answer`.
 pub(super) fn compare(answer: &Answer, found: &ViewReply, mut expected: ViewReply) {
-    if let (ViewReply::View(found), ViewReply::View(expected)) = (found, &mut expected) {
+    let mut found = found.clone();
+    match (&mut found, &mut expected) {
+        // The script's log of grants need not reach back to the request's token.
+        (ViewReply::Version(_), ViewReply::Version(_) | ViewReply::Changes { .. }) => return,
+        (ViewReply::Changes { view: found, .. }, ViewReply::Changes { view: expected, .. }) => {
+            found.workers.sort_by_key(|worker| worker.id);
+            expected.workers.sort_by_key(|worker| worker.id);
+        }
+        _ => {}
+    }
+    let found = &found;
+    if let (ViewReply::View(found), ViewReply::View(expected))
+    | (ViewReply::Changes { view: found, .. }, ViewReply::Changes { view: expected, .. }) =
+        (found, &mut expected)
+    {
         if let Answer::Renewed(renewed) = answer {
             assert_eq!(renewed.version, Some(found.version));
         }

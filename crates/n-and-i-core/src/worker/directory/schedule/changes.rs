@@ -15,8 +15,8 @@ use core::time::Duration;
 
 use crate::partitions::pace::{Pace, RoundTrips};
 use crate::partitions::{Phase, View, ViewVersion, WorkerView};
-use crate::placement::Note;
 use crate::time::Instant;
+use crate::worker::directory::cursor::has_address;
 
 /// What the views have shown of changes.
 #[derive(Default, Debug)]
@@ -47,6 +47,17 @@ impl ChangeDetector {
         if has_changed {
             self.since = Some(now);
         }
+    }
+
+    /// Records a partial view of a group with this many workers. It does not show every standby, so
+    /// a hand-over may come at any time.
+    pub(super) fn handle_changes(&mut self, now: Instant, changes: &View, workers: u32) {
+        if self.version.replace(changes.version) != Some(changes.version) {
+            self.since = Some(now);
+        }
+        self.workers = workers;
+        self.has_addresses |= changes.workers.iter().any(has_address);
+        self.expects_hand_over = true;
     }
 
     /// Handles the start of a refresh, after nobody has asked for one for a while. If a hand-over
@@ -81,10 +92,6 @@ fn looks_unsettled(view: &View) -> bool {
     let is_newcomer =
         |worker: &WorkerView| worker.phase == Phase::Member && worker.partitions.is_empty();
     !view.free.is_empty() || view.workers.iter().any(is_newcomer)
-}
-
-fn has_address(worker: &WorkerView) -> bool {
-    worker.note.as_ref().is_some_and(|note| Note::decode(note.text()).address.is_some())
 }
 
 /// Returns whether the worker is about to take partitions over, or to give them up.

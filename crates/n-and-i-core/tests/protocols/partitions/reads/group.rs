@@ -16,6 +16,13 @@ const REQUEST_COST: Duration = Duration::from_micros(500);
 const LOOKUP_PAUSE: Duration = Duration::from_millis(500);
 const NEVER: Instant = Instant::from_nanos(u64::MAX);
 
+/// What the store can read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reads {
+    Whole,
+    Changes,
+}
+
 enum Queued {
     Lease(Request),
     View(u64, ViewRequest),
@@ -39,7 +46,7 @@ pub(super) struct Group {
     terms: Terms,
     random: Random,
     store: WithNotes,
-    pub(super) workers: Vec<Worker>,
+    workers: Vec<Worker>,
     /// The waiting requests, each with its worker and the time when it was sent. The store serves
     /// even those that their workers have given up, as Redis does.
     queue: VecDeque<(usize, Instant, Queued)>,
@@ -47,13 +54,14 @@ pub(super) struct Group {
     deadlines: Vec<Instant>,
     next_lookups: Instant,
     /// What each listed worker adds to the cost of a reply.
-    pub(super) cost_per_worker: Duration,
+    cost_per_worker: Duration,
+    reads: Reads,
     pub(super) tally: Tally,
 }
 
 impl Group {
     /// Returns a stable group with two partitions for each worker, and with warm caches.
-    pub(super) fn settled(workers: u32, cost_per_worker: Duration) -> Self {
+    pub(super) fn settled(workers: u32, reads: Reads, cost_per_worker: Duration) -> Self {
         let mut group = Self {
             now: Instant::ORIGIN,
             terms: terms(2 * workers),
@@ -64,6 +72,7 @@ impl Group {
             deadlines: Vec::new(),
             next_lookups: NEVER,
             cost_per_worker,
+            reads,
             tally: Tally::default(),
         };
         for _ in 0..workers {
@@ -160,9 +169,12 @@ impl Group {
                 self.workers[index].handle_answer(self.now, request.number, answer);
             }
             Queued::View(number, request) => {
-                let reply = self.store.view(&request, at).unwrap();
-                let listed = match &reply {
-                    ViewReply::View(view) => view.workers.len(),
+                let mut reply = self.store.view(&request, at).unwrap();
+                let listed = match &mut reply {
+                    ViewReply::View(view) | ViewReply::Changes { view, .. } => {
+                        view.token.take_if(|_| self.reads == Reads::Whole);
+                        view.workers.len()
+                    }
                     _ => 0,
                 };
                 self.work(listed.try_into().unwrap());
