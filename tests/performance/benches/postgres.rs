@@ -5,11 +5,11 @@
 //! growth part sends a week's requests of 100 workers, instead of an hour's.
 
 use std::env;
-use std::fs;
 use std::time::{Duration, Instant};
 
 use n_and_i::partitions::{Answer, Granted, PartitionSet, Renewed, Request, Says};
 use n_and_i::{Config, Group, Registry, WorkerId};
+use n_and_i_performance::cpu_seconds;
 use n_and_i_postgres::PostgresRegistry;
 use n_and_i_test_support::{Group as Workers, PostgresServer};
 use sqlx::postgres::PgPoolOptions;
@@ -98,9 +98,9 @@ async fn measure<F: Future<Output = ()>>(
     at_a_time: usize,
     tasks: impl Iterator<Item = F>,
 ) -> f64 {
-    let (before, start) = (used(server), Instant::now());
+    let (before, start) = (cpu_seconds(server.pid()), Instant::now());
     futures_util::future::join_all(tasks).await;
-    let micros = (used(server) - before) * 1e6 / 6_000.0;
+    let micros = (cpu_seconds(server.pid()) - before) * 1e6 / 6_000.0;
     let per_second = 6_000.0 / start.elapsed().as_secs_f64();
     println!("| {name} | {at_a_time} | {micros:.0} | {per_second:.0} |");
     micros
@@ -146,9 +146,9 @@ async fn workers(server: &PostgresServer, pool: &PgPool, registry: &PostgresRegi
 
 /// Returns the fraction of a core that the server uses over the next six intervals.
 async fn share(server: &PostgresServer) -> f64 {
-    let (before, start) = (used(server), Instant::now());
+    let (before, start) = (cpu_seconds(server.pid()), Instant::now());
     sleep(6 * INTERVAL).await;
-    (used(server) - before) / start.elapsed().as_secs_f64()
+    (cpu_seconds(server.pid()) - before) / start.elapsed().as_secs_f64()
 }
 
 /// Creates the table for the baseline updates.
@@ -189,26 +189,6 @@ async fn growth(pool: &PgPool, registry: &PostgresRegistry) {
             println!("| {asked} | {tables} kB | {indexes} kB |");
         }
     }
-}
-
-/// The processor time of all the server's processes in seconds.
-fn used(server: &PostgresServer) -> f64 {
-    let root = server.pid().to_string();
-    let processes = fs::read_dir("/proc").expect("Linux").flatten();
-    let ticks = processes.filter_map(|process| {
-        let line = fs::read_to_string(process.path().join("stat")).ok()?;
-        let (start, rest) = line.rsplit_once(')')?;
-        let fields: Vec<_> = rest.split_whitespace().collect();
-        let sum = |fields: &[&str]| {
-            fields.iter().filter_map(|field| field.parse::<f64>().ok()).sum::<f64>()
-        };
-        if start.split_whitespace().next()? == root {
-            // For the main process, include the time of its children that have exited.
-            return Some(sum(&fields[11..15]));
-        }
-        (fields[1] == root).then(|| sum(&fields[11..13]))
-    });
-    ticks.sum::<f64>() / 100.0
 }
 
 /// The workers of one group, without timers: each sends a request only when the benchmark says so.

@@ -2,6 +2,8 @@
 //! `docs/reference/performance.md`.
 #![allow(clippy::missing_panics_doc, reason = "a benchmark wants to fail")]
 
+use std::fs;
+
 use n_and_i::partitions::{Answer, PartitionSet, Request, Says};
 use n_and_i::scripts::{Call, parse_lease};
 use n_and_i::{Group, WorkerId};
@@ -145,4 +147,24 @@ pub fn load(group: &Group, connection: &mut Connection) {
     let any = Request::new(WorkerId::from_u128(1), Says::Stays);
     let text = Call::lease(group, &any).script.text;
     redis::cmd("SCRIPT").arg("LOAD").arg(text).exec(connection).expect("it is well-formed");
+}
+
+/// Returns the processor time of a server's process and its children, in seconds.
+pub fn cpu_seconds(pid: u32) -> f64 {
+    let root = pid.to_string();
+    let processes = fs::read_dir("/proc").expect("Linux").flatten();
+    let ticks = processes.filter_map(|process| {
+        let line = fs::read_to_string(process.path().join("stat")).ok()?;
+        let (start, rest) = line.rsplit_once(')')?;
+        let fields: Vec<_> = rest.split_whitespace().collect();
+        let sum = |fields: &[&str]| {
+            fields.iter().filter_map(|field| field.parse::<f64>().ok()).sum::<f64>()
+        };
+        if start.split_whitespace().next()? == root {
+            // For the main process, include the time of its children that have exited.
+            return Some(sum(&fields[11..15]));
+        }
+        (fields[1] == root).then(|| sum(&fields[11..13]))
+    });
+    ticks.sum::<f64>() / 100.0
 }
