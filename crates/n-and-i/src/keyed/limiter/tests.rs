@@ -44,8 +44,8 @@ impl Subject {
         self.add(Operation::Load, 1_000);
         for call in std::mem::take(&mut self.running) {
             self.limiter.handle_end(self.now, TIMEOUT, call, end);
+            self.pass(0);
         }
-        self.pass(0);
         self.running.len()
     }
 }
