@@ -35,7 +35,7 @@ pub(crate) struct Replay {
 /// invalid.
 pub(crate) fn run(replay: &Replay) -> io::Result<ExitCode> {
     let bytes = fs::read(&replay.file).map_err(|error| error.to_string());
-    let trace = match bytes.and_then(|bytes| Trace::parse(&bytes)) {
+    let mut trace = match bytes.and_then(|bytes| Trace::parse(&bytes)) {
         Ok(trace) => trace,
         Err(problem) => {
             let message = escape::line(format!("{}: {problem}", replay.file.display()));
@@ -43,7 +43,7 @@ pub(crate) fn run(replay: &Replay) -> io::Result<ExitCode> {
             return Ok(ExitCode::from(2));
         }
     };
-    for total in totals::find(&trace) {
+    for total in totals::remove(&mut trace) {
         let message = escape::line(format!("{}: {total}", replay.file.display()));
         writeln!(io::stderr(), "n-and-i: warning: {message}")?;
     }

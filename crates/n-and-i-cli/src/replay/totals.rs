@@ -1,38 +1,108 @@
-//! Finds the totals that spreadsheets add, which would count as load.
+//! Leaves out the totals that spreadsheets add, which would count as load.
+//!
+//! A real key can be named `total`, and a hot key can have as much load as all others together. So
+//! a row or column is left out only if both its label and its numbers say that it is a total. If
+//! only one of them does, it stays, with a warning.
 
 use crate::replay::trace::Trace;
 
 /// By this fraction a total may differ from the sum, because the cells are rounded.
 const TOLERANCE: f64 = 0.01;
+/// The usual labels of a total, in lower case.
+const LABELS: &[&str] = &[
+    "total",
+    "totals",
+    "grand total",
+    "sum",
+    "gesamt",
+    "gesamtergebnis",
+    "summe",
+    "somme",
+    "suma",
+    "totaal",
+    "totale",
+    "total general",
+    "total général",
+    "итого",
+    "合计",
+    "总计",
+    "合計",
+];
 
-/// Returns a warning for each row and each column that is the sum of the others.
-pub(super) fn find(trace: &Trace) -> Vec<String> {
-    let keys = trace.keys.len();
-    let minutes = trace.minutes;
-    let rows = sums(keys, minutes, |key, minute| trace.keys[key].loads[minute]).map(|key| {
-        let name = &trace.keys[key].name;
-        format!("the row \"{name:.40}\" is the sum of the others, but counts as a key: remove it if it is a total")
-    });
-    let columns = sums(minutes, keys, |minute, key| trace.keys[key].loads[minute]).map(|minute| {
-        let column = minute + 2;
-        format!("column {column} is the sum of the others, but counts as a minute: remove it if it is a total")
-    });
-    rows.chain(columns).collect()
+/// Removes a row and a column of totals. Returns a warning for each, and for each doubtful one.
+pub(super) fn remove(trace: &mut Trace) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let names: Vec<_> = trace.keys.iter().map(|key| key.name.as_str()).collect();
+    let rows = judge(&names, trace.minutes, |key, minute| trace.keys[key].loads[minute]);
+    for &(key, verdict) in &rows {
+        warnings.push(format!("the row \"{:.40}\" {}", names[key], verdict.explain("a key")));
+    }
+    if let Some(key) = total(&rows) {
+        trace.keys.remove(key);
+    }
+
+    let headings: Vec<_> = trace.headings.iter().map(String::as_str).collect();
+    let columns = judge(&headings, trace.keys.len(), |minute, key| trace.keys[key].loads[minute]);
+    for &(minute, verdict) in &columns {
+        warnings.push(format!("column {} {}", minute + 2, verdict.explain("a minute")));
+    }
+    if let Some(minute) = total(&columns) {
+        trace.remove_minute(minute);
+    }
+    warnings
 }
 
-/// Returns which of `count` lines, each with `length` cells, are the sum of at least two others
-/// with load.
-fn sums(
-    count: usize,
+/// Why a row or column looks like a total.
+#[derive(Clone, Copy, PartialEq)]
+enum Verdict {
+    Total,
+    OnlySum,
+    OnlyLabel,
+}
+
+impl Verdict {
+    fn explain(self, counts_as: &str) -> String {
+        let doubt = match self {
+            Self::Total => {
+                return "is the sum of the others, and is left out as a total".to_owned();
+            }
+            Self::OnlySum => "is the sum of the others, but is not labeled \"Total\"",
+            Self::OnlyLabel => "is labeled as a total, but is not the sum of the others",
+        };
+        format!("{doubt}, so it counts as {counts_as}: remove it if it is a total")
+    }
+}
+
+fn total(verdicts: &[(usize, Verdict)]) -> Option<usize> {
+    verdicts.iter().find(|(_, verdict)| *verdict == Verdict::Total).map(|&(line, _)| line)
+}
+
+/// Returns the lines (rows or columns) that look like totals. Each line has `length` cells.
+fn judge(
+    labels: &[&str],
     length: usize,
     cell: impl Fn(usize, usize) -> f64,
-) -> impl Iterator<Item = usize> {
-    let totals: Vec<f64> =
-        (0..length).map(|at| (0..count).map(|line| cell(line, at)).sum()).collect();
-    let loaded = (0..count).filter(|&line| (0..length).any(|at| cell(line, at) > 0.0)).count();
-    let allowed = TOLERANCE * totals.iter().sum::<f64>() / 2.0;
-    (0..count).filter(move |&line| {
-        let differences = totals.iter().enumerate().map(|(at, total)| total - 2.0 * cell(line, at));
-        loaded > 2 && differences.map(f64::abs).sum::<f64>() <= allowed
-    })
+) -> Vec<(usize, Verdict)> {
+    let lines = 0..labels.len();
+    let sums: Vec<f64> =
+        (0..length).map(|at| lines.clone().map(|line| cell(line, at)).sum()).collect();
+    let loaded = lines.clone().filter(|&line| (0..length).any(|at| cell(line, at) > 0.0)).count();
+    let allowed = TOLERANCE * sums.iter().sum::<f64>() / 2.0;
+    let judge_line = |line: usize| {
+        // The sums include this line, so a total is half of each.
+        let differences = sums.iter().enumerate().map(|(at, sum)| sum - 2.0 * cell(line, at));
+        let is_sum = loaded > 1 && differences.map(f64::abs).sum::<f64>() <= allowed;
+        // Two equal lines are each the sum of the other, which means nothing without a label.
+        let is_sum_of_several = is_sum && loaded > 2;
+        let label = labels[line].trim().trim_end_matches(':').trim_end().to_lowercase();
+        let has_label = LABELS.contains(&label.as_str());
+        if (has_label && is_sum) || (label.is_empty() && is_sum_of_several) {
+            Some((line, Verdict::Total))
+        } else if is_sum_of_several {
+            Some((line, Verdict::OnlySum))
+        } else {
+            has_label.then_some((line, Verdict::OnlyLabel))
+        }
+    };
+    lines.filter_map(judge_line).collect()
 }

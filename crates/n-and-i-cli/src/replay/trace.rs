@@ -8,6 +8,8 @@ use crate::replay::number;
 pub(super) struct Trace {
     pub(super) keys: Vec<Key>,
     pub(super) minutes: usize,
+    /// One heading per minute.
+    pub(super) headings: Vec<String>,
 }
 
 pub(super) struct Key {
@@ -23,6 +25,14 @@ struct Row {
 }
 
 impl Trace {
+    pub(super) fn remove_minute(&mut self, minute: usize) {
+        self.minutes -= 1;
+        self.headings.remove(minute);
+        for key in &mut self.keys {
+            key.loads.remove(minute);
+        }
+    }
+
     pub(super) fn parse(bytes: &[u8]) -> Result<Self, String> {
         let text = decode(bytes).replace("\r\n", "\n").replace('\r', "\n");
         // A title or a `sep=` line may precede the header. Commas come last, because they also
@@ -42,7 +52,8 @@ impl Trace {
         let mark = cells.find_map(|cell| number::decimal_mark(cell.trim())).or(default_mark);
         let width = header.width();
         let keys = rows.iter().map(|row| row.key(width, mark)).collect::<Result<_, _>>()?;
-        Ok(Self { keys, minutes: width - 1 })
+        let headings = header.cells.iter().take(width).skip(1).map(str::to_owned).collect();
+        Ok(Self { keys, minutes: width - 1, headings })
     }
 }
 

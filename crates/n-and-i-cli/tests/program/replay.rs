@@ -89,18 +89,36 @@ fn errors_name_the_row_and_the_column() {
     }
 }
 
+fn warnings(file: &str) -> String {
+    String::from_utf8(run(file).stderr).unwrap()
+}
+
 #[test]
-fn totals_are_warned_of_whatever_their_name() {
-    let warnings = |file: &str| {
-        let output = run(file);
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8(output.stderr).unwrap()
-    };
-    let both = warnings("key,1,2,Sum\na,10,30,40\nb,5.3,1.3,6.7\nGesamt,15.3,31.3,46.7");
-    assert!(both.contains("the row \"Gesamt\" is the sum of the others"), "{both}");
-    assert!(both.contains("column 4 is the sum of the others"), "{both}");
-    for plain in ["key,1,2\na,1,2\nb,1,2\nidle,0,0", "key,1,2\na,9,1\nb,1,9\nTotal,5,5", &skewed(0)]
-    {
+fn totals_are_left_out_with_a_warning() {
+    let expected = replay("key,1,2\na,10,30\nb,5.3,1.3").unwrap();
+    for (file, place) in [
+        ("key,1,2\na,10,30\nb,5.3,1.3\nTotal,15.3,31.3", "the row \"Total\""),
+        ("key,1,2\na,10,30\nb,5.3,1.3\n,15.3,31.3", "the row \"\""),
+        ("key,1,2\nSUM:,15.3,31.3\na,10,30\nb,5.3,1.3", "the row \"SUM:\""),
+        ("key,1,2,Sum\na,10,30,40\nb,5.3,1.3,6.7\nGesamt,15.3,31.3,46.7", "column 4"),
+    ] {
+        assert_eq!(replay(file).unwrap(), expected, "{file}");
+        let warning = format!("{place} is the sum of the others, and is left out");
+        assert!(warnings(file).contains(&warning), "{}", warnings(file));
+    }
+    assert_eq!(replay("key,1,2\na,1,3\nTotal,1,3").unwrap()["keys"], 1);
+}
+
+#[test]
+fn a_key_that_only_resembles_a_total_stays() {
+    for (file, warning) in [
+        ("key,1,2\na,9,1\nb,1,9\nacme,10,10", "\"acme\" is the sum of the others, but"),
+        ("key,1,2\na,9,1\nb,1,9\nTotal,5,5", "\"Total\" is labeled as a total, but"),
+    ] {
+        assert_eq!(replay(file).unwrap()["keys"], 3, "{file}");
+        assert!(warnings(file).contains(warning), "{}", warnings(file));
+    }
+    for plain in ["key,1,2\na,1,2\nb,1,2\nidle,0,0", &skewed(0)] {
         assert_eq!(warnings(plain), "", "{plain}");
     }
 }
