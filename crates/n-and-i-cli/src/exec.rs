@@ -20,7 +20,6 @@ mod each;
 mod files;
 mod health;
 mod keeper;
-mod known_failures;
 mod limits;
 mod lines;
 mod link;

@@ -73,7 +73,8 @@ pub(super) struct ExecArguments {
     ///
     /// With --socket, the program must have connected too. The file stays through outages. It is
     /// removed at the start, at the exit, and from the program's third crash in a row until it has
-    /// worked for a minute.
+    /// worked for a minute. An idle worker is ready again after a minute, or after 20 minutes with
+    /// --load-balancing.
     #[arg(long, value_name = "PATH", value_hint = ValueHint::FilePath)]
     ready_file: Option<PathBuf>,
     /// With --partitions, the program's grace period when partitions move; defaults to 20s
@@ -194,7 +195,7 @@ impl ExecArguments {
         let place = Place { store, old };
         let (_, stop) = self.stop_signal;
         let restart = self.restart;
-        let readiness = Readiness::new(self.ready_file);
+        let readiness = Readiness::new(self.ready_file, balances_load);
         Ok(Exec { group, balances_load, place, readiness, stop, restart, words: self.program })
     }
 

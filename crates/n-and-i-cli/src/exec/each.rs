@@ -37,7 +37,7 @@ pub(super) async fn run(exec: &Exec, config: Config<Partitions>) -> io::Result<E
     let processes = RefCell::new(Processes::adopt()?);
     let poll_interval = config.group().interval() / 16;
     let time_to_finish = config.group().time_to_finish();
-    let Some(peers) = exec.place.join(config, &exec.readiness, &mut orders).await? else {
+    let Some(peers) = exec.place.join(config, &mut orders).await? else {
         return Ok(ExitCode::SUCCESS);
     };
     exec.readiness.follow(peers.handle());

@@ -5,24 +5,25 @@
 //! programs has crashed three times in a row, and until one of them has run for a minute or has
 //! exited with code 0. Only `--each` has more than one program.
 //!
-//! Two things must not mislead this rule:
-//!
-//! - A broken program runs well while it has no partitions. After a crash on work, only a run with
-//!   work counts as recovery.
-//! - A poisonous partition crashes every release, and would stall every rollout. So a crash does
-//!   not count while the program has a partition that was [failing elsewhere] when the worker
-//!   joined.
-//!
-//! [failing elsewhere]: super::known_failures
+//! A broken program runs well while it has no partitions. So after a crash on work, only a run with
+//! work counts as recovery. But a standby may never get work again, so a worker also stops failing
+//! once it has been idle for a while.
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use n_and_i::Instant;
 use n_and_i::placement::{Failing, Streak};
+
+/// How long a failing worker must be idle to recover, if it balances load.
+///
+/// Load balancing takes the work away from a broken release, and offers it some again within 16
+/// minutes. If the worker became ready in between, the rollout would go on.
+const IDLE_RECOVERY_WITH_BALANCING: Duration = Duration::from_secs(20 * 60);
 
 /// The partition of a program of `--each`, or `None` for a worker's only program.
 pub(super) type ProgramId = Option<i32>;
@@ -43,10 +44,14 @@ pub(super) enum Input {
 }
 
 /// The health of the worker's programs, shared by all that report to it.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct SharedHealth(Arc<Mutex<Health>>);
 
 impl SharedHealth {
+    pub(super) fn new(balances_load: bool) -> Self {
+        Self(Arc::new(Mutex::new(Health { balances_load, ..Health::default() })))
+    }
+
     pub(super) fn lock(&self) -> MutexGuard<'_, Health> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -55,18 +60,15 @@ impl SharedHealth {
 #[derive(Debug, Default)]
 pub(super) struct Health {
     programs: BTreeMap<ProgramId, Program>,
-    /// The partitions that were failing on another worker, until they have run well here.
-    known_failures: BTreeSet<i32>,
-    /// The crashes of all programs so far.
-    crashes: u32,
+    balances_load: bool,
+    /// Since when the worker has been idle, without a start or a crash of a program.
+    idle_since: Option<Instant>,
     is_failing: bool,
 }
 
 #[derive(Debug, Default)]
 struct Program {
     partitions: BTreeSet<i32>,
-    /// When the program last gained a partition.
-    gained_at: Instant,
     is_running: bool,
     /// The consecutive crashes.
     crashes: u32,
@@ -83,7 +85,6 @@ impl Health {
         match input {
             Input::Gained(partition) => {
                 program.partitions.insert(partition);
-                program.gained_at = now;
             }
             Input::Lost(partition) => {
                 program.partitions.remove(&partition);
@@ -92,11 +93,8 @@ impl Health {
             Input::Stopped => program.is_running = false,
             Input::Crashed => {
                 program.is_running = false;
-                self.crashes = self.crashes.saturating_add(1);
-                if program.partitions.is_disjoint(&self.known_failures) {
-                    program.crashes = program.crashes.saturating_add(1);
-                    program.has_crashed_on_work |= !program.partitions.is_empty();
-                }
+                program.crashes = program.crashes.saturating_add(1);
+                program.has_crashed_on_work |= !program.partitions.is_empty();
             }
             Input::Succeeded => {
                 program.is_running = false;
@@ -109,17 +107,20 @@ impl Health {
             }
         }
         program.update_steady_since(now);
+        if matches!(input, Input::Running | Input::Crashed) {
+            self.idle_since = None;
+        }
         if matches!(input, Input::Crashed) {
             self.is_failing |= self.programs.values().all(Program::keeps_crashing);
         }
     }
 
-    /// Notes partitions whose work keeps failing on some worker of the group.
-    pub(super) fn handle_known_failures(&mut self, partitions: impl IntoIterator<Item = i32>) {
-        // A worker publishes its own failures from the third crash on. From then on, the reported
-        // partitions may be this worker's, and it must not excuse itself with them.
-        if self.crashes < Failing::PERSISTENT {
-            self.known_failures.extend(partitions);
+    /// Notes whether the worker reaches its store and has no work.
+    pub(super) fn set_idle(&mut self, now: Instant, is_idle: bool) {
+        if is_idle {
+            self.idle_since.get_or_insert(now);
+        } else {
+            self.idle_since = None;
         }
     }
 
@@ -128,16 +129,21 @@ impl Health {
         self.is_failing
     }
 
-    /// Ends the crash loops of the programs that have run for long enough.
+    /// Ends the crash loops of the programs that have run, or been idle, for long enough.
     fn handle_time(&mut self, now: Instant) {
-        let is_long_ago = |then| now.saturating_duration_since(then) >= Streak::RECOVERY;
+        let has_lasted = |since: Option<Instant>, duration| {
+            since.is_some_and(|since| now.saturating_duration_since(since) >= duration)
+        };
+        let idle_recovery =
+            if self.balances_load { IDLE_RECOVERY_WITH_BALANCING } else { Streak::RECOVERY };
+        if has_lasted(self.idle_since, idle_recovery) {
+            self.programs.values_mut().for_each(Program::forget_crashes);
+            self.is_failing = false;
+        }
         for program in self.programs.values_mut() {
-            if program.steady_since.is_some_and(is_long_ago) {
+            if has_lasted(program.steady_since, Streak::RECOVERY) {
                 program.forget_crashes();
                 self.is_failing = false;
-                if is_long_ago(program.gained_at) {
-                    self.known_failures.retain(|known| !program.partitions.contains(known));
-                }
             }
         }
     }

@@ -113,7 +113,7 @@ async fn hold_partitions(
             tracing::info!(target: NOTICE, group = group.name(), "worker joins when the program has connected to N_AND_I_SOCKET");
             shared.wait_until(|stage| stage.is_connected).await;
         }
-        exec.place.discover(config, &exec.readiness).await
+        exec.place.discover(config).await
     };
     let Some(peers) = shared.unless_stopping(join).await.transpose()? else { return Ok(()) };
     let handle = peers.handle();

@@ -1,7 +1,6 @@
 //! The group's store, and its previous store during a migration.
 
 use std::io;
-use std::sync::Arc;
 
 use n_and_i::{
     Config, ConfigError, Group, Moved, Partitions, Peers, PlainDuration, RegistrationError,
@@ -13,7 +12,6 @@ use n_and_i_tokio::discover;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::connection::{Database, Store};
-use crate::exec::Readiness;
 use crate::logging::NOTICE;
 
 /// The group's location.
@@ -37,14 +35,13 @@ impl Place {
     pub(super) async fn join<S>(
         &self,
         config: Config<S>,
-        readiness: &Readiness,
         orders: &mut (impl AsyncRead + Unpin),
     ) -> io::Result<Option<Peers<S>>> {
         self.explain_the_wait(config.group());
         tokio::select! {
             biased;
             _ = orders.read_u8() => Ok(None),
-            peers = self.discover(config, readiness) => peers.map(Some),
+            peers = self.discover(config) => peers.map(Some),
         }
     }
 
@@ -59,19 +56,15 @@ impl Place {
     }
 
     /// Joins the group. Waits while PostgreSQL is unreachable.
-    pub(super) async fn discover<S>(
-        &self,
-        config: Config<S>,
-        readiness: &Readiness,
-    ) -> io::Result<Peers<S>> {
+    pub(super) async fn discover<S>(&self, config: Config<S>) -> io::Result<Peers<S>> {
         match &self.store {
             Store::Redis(locator) => {
                 let registry = RedisRegistry::from_locator(locator.clone());
-                self.discover_in(registry, config, readiness).await
+                self.discover_in(registry, config).await
             }
             Store::Postgres(database) => {
                 let registry = postgres(database, config.group()).await?;
-                self.discover_in(registry, config, readiness).await
+                self.discover_in(registry, config).await
             }
         }
     }
@@ -80,10 +73,7 @@ impl Place {
         &self,
         registry: impl Registry,
         config: Config<S>,
-        readiness: &Readiness,
     ) -> io::Result<Peers<S>> {
-        let registry = Arc::new(registry);
-        readiness.look_for_known_failures(Arc::clone(&registry), config.group());
         let Some(old) = &self.old else {
             return discover(registry, config).map_err(io::Error::other);
         };

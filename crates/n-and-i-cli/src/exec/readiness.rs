@@ -11,13 +11,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use n_and_i::{Group, Handle, Registry, Status, boot_time};
+use n_and_i::{Handle, Status, WorkerState, boot_time};
 use tokio::time::sleep;
 
 use crate::exec::Place;
 use crate::exec::credentials::check_credentials;
 use crate::exec::health::SharedHealth;
-use crate::exec::known_failures::read_known_failures;
 
 /// How often the status and the health are read.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -33,10 +32,10 @@ pub(crate) struct Readiness {
 }
 
 impl Readiness {
-    pub(crate) fn new(file: Option<PathBuf>) -> Self {
+    pub(crate) fn new(file: Option<PathBuf>, balances_load: bool) -> Self {
         Self {
             file,
-            health: SharedHealth::default(),
+            health: SharedHealth::new(balances_load),
             worker: OnceCell::new(),
             is_program_away: Cell::new(false),
         }
@@ -50,13 +49,6 @@ impl Readiness {
     /// Follows the status of a worker that has just joined. A process joins only once.
     pub(super) fn follow(&self, worker: Handle) {
         self.worker.get_or_init(|| worker);
-    }
-
-    /// Starts to look for partitions that fail on other workers, if there is a file to keep.
-    pub(super) fn look_for_known_failures(&self, registry: impl Registry, group: &Group) {
-        if self.file.is_some() && group.partitions().is_some() {
-            tokio::spawn(read_known_failures(registry, group.clone(), self.health.clone()));
-        }
     }
 
     /// Keeps the file while the worker is ready. Fails if Redis refuses a worker that has never
@@ -77,20 +69,31 @@ impl Readiness {
             }
         }
         let Some(path) = &self.file else { return pending().await };
-        let is_failing = || self.health.lock().is_failing(boot_time());
         loop {
             // A worker that the supervisor has restarted finds the file of its predecessor, and may
             // be failing before it has ever been ready. So wait for either.
-            let is_present = || !self.is_program_away.get();
-            self.wait_until(|status| is_failing() || (status.is_ready && is_present())).await;
-            if is_failing() {
+            let is_ready = |status: &Status| status.is_ready && !self.is_program_away.get();
+            self.wait_until(|status| self.is_failing(&status) || is_ready(&status)).await;
+            if self.is(|status| self.is_failing(&status)) {
                 remove(path).await;
-                self.wait_until(|_| !is_failing()).await;
+                self.wait_until(|status| !self.is_failing(&status)).await;
             } else {
                 create(path).await;
-                self.wait_until(|_| is_failing()).await;
+                self.wait_until(|status| self.is_failing(&status)).await;
             }
         }
+    }
+
+    /// Tells the health whether the worker is idle, and returns its verdict.
+    fn is_failing(&self, status: &Status) -> bool {
+        // A worker also lacks work during an outage of the store, and while its program is away.
+        // Neither counts as idle, or a broken release would become ready and replace an old pod.
+        let is_idle = matches!(status.state, WorkerState::Idle | WorkerState::Drained)
+            && !self.is_program_away.get();
+        let now = boot_time();
+        let mut health = self.health.lock();
+        health.set_idle(now, is_idle);
+        health.is_failing(now)
     }
 
     fn is(&self, condition: impl Fn(Status) -> bool) -> bool {

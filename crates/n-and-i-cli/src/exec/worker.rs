@@ -26,7 +26,7 @@ pub(super) async fn run<S>(
     let (mut orders, notices) = socket.split();
     let is_stopping = Cell::new(false);
     let mut program = Program::new(exec, Notices::new(notices), &is_stopping)?;
-    let Some(mut peers) = exec.place.join(config, &exec.readiness, &mut orders).await? else {
+    let Some(mut peers) = exec.place.join(config, &mut orders).await? else {
         return Ok(ExitCode::SUCCESS);
     };
     let handle = peers.handle();

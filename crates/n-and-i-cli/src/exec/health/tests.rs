@@ -1,5 +1,3 @@
-use std::time::Duration;
-
 use super::Input::{Crashed, Gained, Lost, Removed, Running, Stopped, Succeeded};
 use super::*;
 
@@ -19,6 +17,11 @@ impl Worker {
     fn is_failing_after(&mut self, seconds: u64) -> bool {
         self.now = self.now.saturating_add(Duration::from_secs(seconds));
         self.health.is_failing(self.now)
+    }
+
+    fn is_failing_after_idling(&mut self, seconds: u64) -> bool {
+        self.health.set_idle(self.now, true);
+        self.is_failing_after(seconds)
     }
 
     /// Lets a program crash after each of several runs. Returns whether the worker is failing.
@@ -58,7 +61,7 @@ fn crashes_between_long_or_successful_runs_do_not_add_up() {
 }
 
 #[test]
-fn a_program_that_crashed_on_work_does_not_recover_without_work() {
+fn a_program_that_crashed_on_work_does_not_recover_by_running_without_work() {
     let mut worker = Worker::default();
     worker.tell(None, &[Gained(0)]);
     assert!(worker.crash(None, 3, 0));
@@ -70,25 +73,43 @@ fn a_program_that_crashed_on_work_does_not_recover_without_work() {
 }
 
 #[test]
-fn a_partition_that_failed_elsewhere_is_excused_until_it_has_run_here() {
-    let mut worker = Worker::default();
-    worker.health.handle_known_failures([7]);
-    worker.tell(None, &[Gained(0), Running]);
-    worker.is_failing_after(3_600);
-    worker.tell(None, &[Gained(7)]);
-    assert!(!worker.crash(None, 100, 1));
-    assert!(!worker.crash(None, 1, 60));
-    assert!(worker.crash(None, 2, 1));
+fn an_idle_worker_recovers_after_a_minute() {
+    for (id, end) in [(None, Lost(0)), (Some(0), Removed)] {
+        let mut worker = Worker::default();
+        worker.tell(id, &[Gained(0)]);
+        assert!(worker.crash(id, 3, 0));
+        worker.tell(id, &[end]);
+        assert!(worker.is_failing_after_idling(59));
+        assert!(!worker.is_failing_after_idling(1));
+        assert!(!worker.crash(id, 2, 0));
+        assert!(worker.crash(id, 1, 0));
+    }
 }
 
 #[test]
-fn neither_other_partitions_nor_its_own_report_excuse_a_worker() {
+fn a_program_that_keeps_crashing_on_an_idle_worker_does_not_recover() {
     let mut worker = Worker::default();
-    worker.health.handle_known_failures([7]);
-    worker.tell(None, &[Gained(0)]);
     assert!(worker.crash(None, 3, 0));
-    worker.health.handle_known_failures([0]);
-    assert!(worker.health.known_failures.iter().eq(&[7]));
+    for _ in 0..10 {
+        assert!(worker.is_failing_after_idling(30));
+        worker.tell(None, &[Running]);
+        assert!(worker.is_failing_after_idling(59));
+        worker.tell(None, &[Crashed]);
+    }
+}
+
+#[test]
+fn with_load_balancing_a_broken_release_keeps_failing_through_its_probations() {
+    let mut worker = Worker::default();
+    worker.health.balances_load = true;
+    for _ in 0..10 {
+        worker.health.set_idle(worker.now, false);
+        worker.tell(None, &[Gained(0)]);
+        assert!(worker.crash(None, 3, 0));
+        worker.tell(None, &[Lost(0), Running]);
+        assert!(worker.is_failing_after_idling(16 * 60));
+    }
+    assert!(!worker.is_failing_after_idling(4 * 60));
 }
 
 #[test]

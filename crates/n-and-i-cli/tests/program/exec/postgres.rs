@@ -31,6 +31,27 @@ fn workers_share_the_partitions() {
 }
 
 #[test]
+fn a_worker_with_a_ready_file_holds_one_connection() {
+    let (database, directory) = (Database::new(), tempfile::tempdir().unwrap());
+    let ready = directory.path().join("ready");
+    let url = format!("--postgres={}?application_name=worker", database.url());
+    // A late reply makes the worker open a spare connection, so the interval is long.
+    let group = ["exec", "--name=x", "--interval=4s", "--partitions=4", &url];
+    let file = ["--ready-file", ready.to_str().unwrap()];
+    let script = ["--", "sh", "-c", "echo started; exec sleep 600"];
+    let worker = Program::start(&[&group[..], &file, &script].concat());
+    worker.wait_for("started");
+    eventually("the worker is ready", || ready.exists().then_some(()));
+    let connections: i64 = database.runtime.block_on(async {
+        let pool = sqlx::PgPool::connect(&database.url()).await.unwrap();
+        let count = "SELECT count(*) FROM pg_stat_activity
+            WHERE datname = current_database() AND application_name = 'worker'";
+        sqlx::query_scalar(count).fetch_one(&pool).await.unwrap()
+    });
+    assert_eq!(connections, 1, "{:?}", worker.stderr());
+}
+
+#[test]
 fn a_gateway_finds_the_address_and_a_bad_one_is_refused() {
     let database = Database::new();
     let mut refused = start(&database.url(), &["--address=a\x1bb", "--", "true"]);

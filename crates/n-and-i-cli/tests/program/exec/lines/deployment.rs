@@ -63,6 +63,7 @@ impl Pod {
 pub(super) struct Deployment {
     pub(super) old: Vec<Pod>,
     pub(super) new: Vec<Pod>,
+    pub(super) max_unavailable: usize,
     terminated: Vec<Pod>,
     interval: Duration,
     options: Vec<&'static str>,
@@ -85,6 +86,7 @@ impl Deployment {
         let mut deployment = Self {
             old: Vec::new(),
             new: Vec::new(),
+            max_unavailable: manifest("maxUnavailable") as usize,
             terminated: Vec::new(),
             interval,
             options,
@@ -130,7 +132,7 @@ impl Deployment {
     fn reconcile(&mut self) {
         let Some(script) = self.release.clone() else { return };
         let most = REPLICAS + manifest("maxSurge") as usize;
-        let least = REPLICAS - manifest("maxUnavailable") as usize;
+        let least = REPLICAS - self.max_unavailable;
         if self.new.len() < REPLICAS && self.old.len() + self.new.len() < most {
             let pod = self.start_pod(&script);
             self.new.push(pod);

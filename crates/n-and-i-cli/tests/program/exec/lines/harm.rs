@@ -7,7 +7,7 @@ use n_and_i_test_support::{RedisServer, eventually, retry_after_stall};
 use super::count;
 use super::deployment::{Deployment, Pod, REPLICAS};
 use crate::child::Program;
-use crate::exec::start_shell;
+use crate::exec::{start_shell, words};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 const NOT_READY: &str = "worker is not ready";
@@ -94,22 +94,59 @@ fn a_release_that_crashes_on_work_stalls_with_pairs() {
 }
 
 #[test]
-fn a_poisonous_partition_does_not_stall_a_healthy_release() {
-    // When the owner leaves, the next one must crash three times within a new pod's standby period.
-    retry_after_stall("every new pod stays ready", Duration::from_secs(3), |interval| {
-        let mut deployment = Deployment::start(interval, &SOCKET, &crashes_on("5"));
-        deployment.run_until("the owner is not ready", |deployment| {
-            deployment.old.iter().any(|pod| crashes(&pod.worker) > 3 && !pod.is_ready())
-        });
-        deployment.roll_out(&crashes_on("5"));
-        for left in (0..REPLICAS).rev() {
-            deployment.run_until("an old pod is replaced, or a new one fails", |deployment| {
-                deployment.old.len() <= left || has_failing_pod(deployment)
-            });
-        }
-        deployment.run_until("the partition crashes a new pod too", |deployment| {
-            deployment.new.iter().any(|pod| crashes(&pod.worker) > 3) || has_failing_pod(deployment)
-        });
-        if has_failing_pod(&deployment) { Err(deployment.logs()) } else { Ok(()) }
+fn one_unavailable_pod_lets_a_rollout_pass_a_poisonous_partition() {
+    let mut deployment = Deployment::start(INTERVAL, &SOCKET, &crashes_on("5"));
+    deployment.run_until("the owner is not ready", |deployment| {
+        deployment.old.iter().any(|pod| crashes(&pod.worker) > 3 && !pod.is_ready())
     });
+    deployment.max_unavailable = 1;
+    deployment.roll_out(&crashes_on("5"));
+    for left in (0..REPLICAS).rev() {
+        deployment.run_until("an old pod is replaced", |deployment| deployment.old.len() <= left);
+    }
+}
+
+#[test]
+fn a_standby_becomes_ready_again_but_no_worker_that_may_still_be_broken() {
+    let (server, directory) = (RedisServer::start(), tempfile::tempdir().unwrap());
+    let allow = |user, commands| {
+        server.command::<()>(&["ACL", "SETUSER", user, "on", ">secret", "~*", commands]);
+    };
+    // Each worker is a singleton with a group and a Redis user of its own.
+    let start_failing = |name, more: &[&str]| {
+        allow(name, "+@all");
+        let url = server.url().replace("//", &format!("//{name}:secret@"));
+        let file = directory.path().join(name);
+        let options = ["--partitions=1", "--prefix", name, "--ready-file", file.to_str().unwrap()];
+        let options = [&options, more, &["--", "false"]].concat();
+        (Program::start(&words(&url, "2s", &options)), file)
+    };
+    let workers = [
+        start_failing("standby", &[]),
+        start_failing("balancing", &["--load-balancing"]),
+        start_failing("cut-off", &[]),
+        start_failing("owner", &[]),
+    ];
+    for (worker, _) in &workers {
+        worker.wait_for_error(NOT_READY);
+    }
+
+    // During an outage, others take over. The plain standby comes last, so that the other workers
+    // have been without work for longer when it becomes ready.
+    allow("cut-off", "-@all");
+    let _successors =
+        [("balancing", &["--load-balancing"][..]), ("standby", &[])].map(|(name, more)| {
+            allow(name, "-@all");
+            let options = [&["--partitions=1", "--prefix", name], more].concat();
+            let successor = start_shell(&server, "2s", &options, "echo started; exec sleep 600");
+            successor.wait_for("started");
+            allow(name, "+@all");
+            successor
+        });
+    let [(_, standby), others @ ..] = &workers;
+    assert!(!standby.exists());
+    eventually("the standby is ready", || standby.exists().then_some(()));
+    for (worker, file) in others {
+        assert!(!file.exists(), "{}: {:?}", file.display(), worker.stderr());
+    }
 }
