@@ -31,7 +31,7 @@ impl Cursor {
     /// Returns the cursor after a whole or partial view of a group with this many workers, or
     /// `None` if the next read must be a whole one.
     pub(super) fn after(view: &View, workers: u32) -> Option<Self> {
-        // Only a whole view shows whether anybody is left to take partitions over.
+        // Only a whole view shows whether any worker is left to take partitions over.
         let may_be_deserted = view.has_expired() || view.free.len() == view.terms.partitions;
         // After data loss, workers claim their partitions without getting a new token.
         if workers <= SMALL_GROUP || may_be_deserted || !view.unknown.is_empty() {
@@ -54,8 +54,8 @@ impl Cursor {
         ViewRequest::ReadChanges { era: self.era, token: self.token, workers }
     }
 
-    /// Returns whether the changes account for every partition that was free. A late claim after
-    /// data loss takes a free partition without a new token, and so does a rollback of the store.
+    /// Returns whether the changes account for every partition that was free. A rollback of the
+    /// store, or a late claim after data loss, takes a free partition without a new token.
     pub(super) fn is_continued_by(&self, changes: &View) -> bool {
         let mut missing = self.free.difference(&changes.free);
         for worker in &changes.workers {
