@@ -108,6 +108,11 @@ impl Locator {
         }
     }
 
+    /// Returns whether the URL names sentinels instead of a server.
+    pub fn has_sentinels(&self) -> bool {
+        matches!(&*self.0, Topology::Sentinels(_))
+    }
+
     /// Returns whether the URLs alone show that both lead to the same database.
     pub fn is_same(&self, other: &Self) -> bool {
         match (&*self.0, &*other.0) {

@@ -40,6 +40,9 @@ pub(super) struct Sentinels {
     waited: AtomicU32,
 }
 
+/// What each sentinel has answered, in words.
+type Claims = Vec<String>;
+
 /// The sentinels that gave no answer, with the reasons.
 type Failures<'a> = Vec<(&'a ConnectionAddr, RedisError)>;
 
@@ -53,7 +56,7 @@ impl Sentinels {
         &self,
         config: &AsyncConnectionConfig,
     ) -> Result<MultiplexedConnection, ConnectError> {
-        let primary = self.primary(config).await?;
+        let (primary, claims) = self.choose(config).await?;
         let opened = async {
             let mut connection = open(primary.clone(), config).await?;
             if limited(followed_by(&mut connection, primary.addr())).await?.is_some() {
@@ -61,7 +64,9 @@ impl Sentinels {
             }
             Ok(connection)
         };
-        opened.await.map_err(|error| ConnectError::at(primary.addr(), of_named_server(error)))
+        opened.await.map_err(|error| {
+            ConnectError::at(primary.addr(), with_claims(of_named_server(error), &claims))
+        })
     }
 
     /// Returns the primary's address, with the servers' credentials.
@@ -69,7 +74,18 @@ impl Sentinels {
         &self,
         config: &AsyncConnectionConfig,
     ) -> Result<ConnectionInfo, ConnectError> {
-        let (mut vote, failures) = self.ask_all(config).await;
+        Ok(self.choose(config).await?.0)
+    }
+
+    /// Returns the primary, and a text that says which sentinel names which server.
+    async fn choose(
+        &self,
+        config: &AsyncConnectionConfig,
+    ) -> Result<(ConnectionInfo, String), ConnectError> {
+        let (mut vote, mut claims, failures) = self.ask_all(config).await;
+        // Use a fixed order, so that a repeated error is logged only once.
+        claims.sort_unstable();
+        let claims = claims.join(", ");
         if vote.answers().is_empty()
             && let Some(error) = most_telling(failures)
         {
@@ -88,21 +104,27 @@ impl Sentinels {
         let problem = match vote.winner() {
             Ok(winner) => {
                 self.epoch.store(winner.epoch, Ordering::Relaxed);
-                return Ok(self.server_at(&winner.address));
+                return Ok((self.server_at(&winner.address), claims));
             }
-            Err(NoWinner::Outdated) => "the sentinels that answer have missed a failover".into(),
-            Err(NoWinner::Tie) => describe_tie(&vote),
+            Err(NoWinner::Outdated) => {
+                format!("the sentinels that answer have missed a failover ({claims})")
+            }
+            Err(NoWinner::Tie) => format!(
+                "the sentinels that answer name different primaries ({claims}), and none has a \
+                 majority: correct the sentinel that is wrong"
+            ),
         };
         Err(ConnectError::at(&self.url, unsettled(&problem)))
     }
 
     /// Asks all sentinels at once, and collects answers for as long as more are worth the wait.
-    async fn ask_all(&self, config: &AsyncConnectionConfig) -> (Vote, Failures<'_>) {
+    async fn ask_all(&self, config: &AsyncConnectionConfig) -> (Vote, Claims, Failures<'_>) {
         let mut pending = FuturesUnordered::new();
         for sentinel in &self.url.sentinels {
             pending.push(async move { (sentinel, limited(self.ask(sentinel, config)).await) });
         }
         let mut vote = Vote::new(pending.len(), self.epoch.load(Ordering::Relaxed));
+        let mut claims = Vec::new();
         let mut failures = Vec::new();
         loop {
             let next = if matches!(vote.winner(), Err(NoWinner::Outdated)) {
@@ -117,9 +139,12 @@ impl Sentinels {
                 continue;
             };
             match next {
-                Some((_, Ok(answer))) => vote.add(answer),
+                Some((sentinel, Ok(answer))) => {
+                    claims.push(format!("sentinel {} names {}", sentinel.addr(), answer.address));
+                    vote.add(answer);
+                }
                 Some((sentinel, Err(error))) => failures.push((sentinel.addr(), error)),
-                None => return (vote, failures),
+                None => return (vote, claims, failures),
             }
         }
     }
@@ -181,16 +206,19 @@ async fn followed_by(
     Ok(Some(sibling(address, field("master_host:"), field("master_port:").parse().unwrap_or(0))))
 }
 
-/// Lists the answers in a fixed order, so that a repeated error is logged only once.
-fn describe_tie(vote: &Vote) -> String {
-    let mut named: Vec<_> =
-        vote.answers().iter().map(|answer| answer.address.to_string()).collect();
-    named.sort_unstable();
-    format!(
-        "the sentinels that answer name different primaries ({}), and none has a majority: \
-         correct the sentinel that is wrong",
-        named.join(", ")
-    )
+/// Adds the sentinels' answers to a transient failure to reach the server that they have named.
+fn with_claims(error: RedisError, claims: &str) -> RedisError {
+    if !error.is_io_error() || !error::is_transient(&error) {
+        return error;
+    }
+    let kind = if error.is_timeout() {
+        io::ErrorKind::TimedOut
+    } else if error.is_connection_refusal() {
+        io::ErrorKind::ConnectionRefused
+    } else {
+        io::ErrorKind::HostUnreachable
+    };
+    io::Error::new(kind, format!("{error} ({claims})")).into()
 }
 
 /// Makes an unknown host transient, for a server that the sentinels have named. It is no mistake in

@@ -58,13 +58,15 @@ impl RedisSource {
     pub(super) async fn snapshot(&mut self, analyzer: &mut Analyzer, report: &mut Report) {
         let is_reused = self.connection.is_some();
         let mut fetched = self.fetch(analyzer, report).await;
-        if is_reused && fetched.as_ref().is_err_and(|error| error.redirect_node().is_some()) {
+        if is_reused
+            && fetched.as_ref().is_err_and(|failure| failure.error.redirect_node().is_some())
+        {
             // The group's hash slot has moved to another cluster node. The error has dropped the
             // old connection, so this retry connects to the new node.
             fetched = self.fetch(analyzer, report).await;
         }
-        if let Err(error) = fetched {
-            report.findings.push(self.unanswered(analyzer, &error));
+        if let Err(failure) = fetched {
+            report.findings.push(self.unanswered(analyzer, &failure));
         }
     }
 
@@ -78,7 +80,7 @@ impl RedisSource {
     pub(super) async fn all_tags(&mut self) -> Result<Vec<String>, Finding> {
         let opened = self.locator.connect_to_primaries(&redis_timeouts()).await;
         let mut tags = Vec::new();
-        for primary in opened.map_err(|error| self.unreachable(&cause(error)))? {
+        for primary in opened.map_err(|error| self.unreachable(&error.into()))? {
             tags.extend(self.tags_on(primary).await?);
         }
         Ok(tags)
@@ -90,16 +92,16 @@ impl RedisSource {
                 format!("Redis refuses to list the groups: {error}"),
                 "connect as a user who may run SCAN: ACL SETUSER with +scan",
             )),
-            tags => tags.map_err(|error| self.unreachable(&error)),
+            tags => tags.map_err(|error| self.unreachable(&error.into())),
         }
     }
 
-    async fn fetch(&mut self, analyzer: &mut Analyzer, report: &mut Report) -> RedisResult<()> {
+    async fn fetch(&mut self, analyzer: &mut Analyzer, report: &mut Report) -> Result<(), Failure> {
         let key = scripts::guard_key(analyzer.config.group());
         // An error drops the connection, so the next snapshot reconnects.
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => self.locator.connect(Some(&key), &redis_timeouts()).await.map_err(cause)?,
+            None => self.locator.connect(Some(&key), &redis_timeouts()).await?,
         };
         let notes = &mut report.unchecked;
         let script = ["EVAL", include_str!("redis.lua"), "1", &key];
@@ -143,7 +145,7 @@ impl RedisSource {
         report.unchecked.extend(trial.note());
         if trial.lacks_loss_detection()
             && protocol == Protocol::Partitions
-            && report.notes.is_empty()
+            && !report.notes.contains(&NO_LOSS_DETECTION)
         {
             report.notes.push(NO_LOSS_DETECTION);
         }
@@ -154,8 +156,9 @@ impl RedisSource {
         Ok(())
     }
 
-    fn unanswered(&self, analyzer: &Analyzer, error: &RedisError) -> Finding {
+    fn unanswered(&self, analyzer: &Analyzer, failure: &Failure) -> Finding {
         use ServerErrorKind::{NoPerm, ResponseError};
+        let error = &failure.error;
         if let Some((node, _)) = error.redirect_node() {
             let problem = format!("the group's slot is moving to the cluster node {node}");
             return Finding::new(problem, "let the migration or failover finish");
@@ -164,16 +167,20 @@ impl RedisSource {
             let remedy = permissions(analyzer.config.group(), analyzer.partitions.is_some());
             return Finding::new(format!("workers cannot register: {error}"), remedy);
         }
-        self.unreachable(error)
+        self.unreachable(failure)
     }
 
-    fn unreachable(&self, error: &RedisError) -> Finding {
+    fn unreachable(&self, Failure { address, error }: &Failure) -> Finding {
         if let (ErrorKind::InvalidClientConfig, Some(mistake)) = (error.kind(), error.detail()) {
             return Finding::new(mistake.to_owned(), "correct the URL of Redis");
         }
-        let address = &self.locator;
+        let address = address.clone().unwrap_or_else(|| self.locator.to_string());
         let remedy = match error.kind() {
             ErrorKind::AuthenticationFailed => "see that the user and the password are right",
+            _ if self.locator.has_sentinels() => {
+                "see that all sentinels run and name the same primary, and that this computer can reach it. If the \
+                 primary is down, SENTINEL CKQUORUM tells whether they can fail over"
+            }
             _ => {
                 "see that Redis runs there, and that this computer can reach it. For a group in PostgreSQL, use --postgres"
             }
@@ -182,11 +189,32 @@ impl RedisSource {
     }
 }
 
-/// Returns the client's error behind a failure to connect.
-fn cause(error: ConnectError) -> RedisError {
-    match error {
-        ConnectError::Refused { source, .. } | ConnectError::Unreachable { source, .. } => source,
-        mistake => (ErrorKind::InvalidClientConfig, "wrong URL", mistake.to_string()).into(),
+/// A failed connection or command.
+struct Failure {
+    /// The server that has failed, if known. Sentinels and cluster nodes lead to other servers than
+    /// those in the URL.
+    address: Option<String>,
+    error: RedisError,
+}
+
+impl From<RedisError> for Failure {
+    fn from(error: RedisError) -> Self {
+        Self { address: None, error }
+    }
+}
+
+impl From<ConnectError> for Failure {
+    fn from(error: ConnectError) -> Self {
+        match error {
+            ConnectError::Refused { address, source }
+            | ConnectError::Unreachable { address, source } => {
+                Self { address: Some(address), error: source }
+            }
+            mistake => {
+                let error = (ErrorKind::InvalidClientConfig, "wrong URL", mistake.to_string());
+                Self { address: None, error: error.into() }
+            }
+        }
     }
 }
 

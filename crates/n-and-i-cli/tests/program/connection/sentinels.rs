@@ -79,3 +79,28 @@ fn tls_covers_the_sentinel_and_the_server_that_it_names() {
     sentinel.watch_instead(server_port.number());
     worker.wait_for("working");
 }
+
+#[test]
+fn inspect_says_which_sentinel_names_which_server() {
+    let [mut primary, other] = [(); 2].map(|()| RedisServer::start());
+    let [right, wrong] = [&primary, &other].map(|server| Sentinel::watching(server.port(), ""));
+    right.await_contact();
+    wrong.await_contact();
+    let claims = [(&right, &primary), (&wrong, &other)].map(|(sentinel, server)| {
+        format!("sentinel {} names 127.0.0.1:{}", sentinel.address(), server.port())
+    });
+    let inspect = |sentinels: &[&Sentinel]| {
+        let (code, text) = run("inspect", &["--redis", &Sentinel::url_of(sentinels)]);
+        assert_eq!(code, Some(1), "{text}");
+        text.split_whitespace().collect::<Vec<_>>().join(" ")
+    };
+
+    let text = inspect(&[&right, &wrong]);
+    assert!(claims.iter().all(|claim| text.contains(claim)), "{text}");
+    assert!(text.contains("-> see that all sentinels run and name the same primary"), "{text}");
+
+    primary.kill();
+    let text = inspect(&[&right]);
+    let blame = format!("Redis at 127.0.0.1:{} cannot be asked", primary.port());
+    assert!(text.contains(&blame) && text.contains(&claims[0]), "{text}");
+}
