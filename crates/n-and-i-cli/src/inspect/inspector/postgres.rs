@@ -1,6 +1,7 @@
 //! Reads a snapshot from PostgreSQL.
 
 mod health;
+mod locks;
 
 use std::fmt::Write;
 
@@ -10,6 +11,7 @@ use sqlx::{AssertSqlSafe, Error, PgConnection, Row};
 use tokio::time::timeout;
 
 use self::health::Health;
+use self::locks::Locks;
 use super::SERVER_TIMEOUT;
 use crate::connection::{Database, code};
 use crate::inspect::analyzer::Analyzer;
@@ -63,29 +65,7 @@ impl PostgresSource {
                 "use the address of the primary",
             ));
         } else {
-            let health = fetch(&mut connection, Health::QUERY).await?.unwrap_or_default();
-            let health: Health =
-                serde_json::from_str(&health).map_err(|error| Error::Decode(error.into()))?;
-            report.findings.extend(health.findings());
-            let refusal = match PostgresRegistry::check(&mut connection).await {
-                // An error without a SQLSTATE is no refusal by the server: the connection was lost.
-                Err(ConnectError::Refused { source, .. }) if code(&source).is_empty() => {
-                    return Err(source);
-                }
-                checked => checked.err(),
-            };
-            let lacks_tables = matches!(&refusal, Some(ConnectError::Refused { source, .. }) if is_missing(source));
-            if lacks_tables || !health.explains_refusal() {
-                report.findings.extend(refusal.map(refused));
-            }
-            if lacks_tables {
-                report.state = Some(State::Absent);
-            } else {
-                read_group(&mut connection, analyzer, report).await?;
-            }
-            if report.state == Some(State::Absent) && has_recovered(&mut connection).await? {
-                report.notes.push(RECOVERED);
-            }
+            examine_primary(&mut connection, analyzer, report).await?;
         }
         self.connection = Some(connection);
         Ok(())
@@ -130,6 +110,50 @@ impl PostgresSource {
         };
         Finding::new(format!("PostgreSQL at {address} cannot be asked: {error}"), remedy)
     }
+}
+
+/// Fills in the report from a primary's health, and from the group's rows if they can be read.
+async fn examine_primary(
+    connection: &mut PgConnection,
+    analyzer: &mut Analyzer,
+    report: &mut Report,
+) -> Result<(), Error> {
+    let health = fetch(connection, Health::QUERY).await?.unwrap_or_default();
+    let health: Health =
+        serde_json::from_str(&health).map_err(|error| Error::Decode(error.into()))?;
+    report.findings.extend(health.findings());
+    let locks = Locks::watch(connection, &health.stuck_commits).await?;
+    if !locks.is_empty() {
+        report.findings.extend(locks.findings());
+        // Skip the trial request, which might wait for the lock.
+        if !locks.block_reads() {
+            read_group(connection, analyzer, report).await?;
+        }
+        // Workers that cannot renew look as if they were gone.
+        report.state.take_if(|state| *state == State::Absent);
+        return Ok(());
+    }
+    let refusal = match PostgresRegistry::check(connection).await {
+        // An error without a SQLSTATE is no refusal by the server: the connection was lost.
+        Err(ConnectError::Refused { source, .. }) if code(&source).is_empty() => {
+            return Err(source);
+        }
+        checked => checked.err(),
+    };
+    let lacks_tables =
+        matches!(&refusal, Some(ConnectError::Refused { source, .. }) if is_missing(source));
+    if lacks_tables || !health.explains_refusal() {
+        report.findings.extend(refusal.map(refused));
+    }
+    if lacks_tables {
+        report.state = Some(State::Absent);
+    } else {
+        read_group(connection, analyzer, report).await?;
+    }
+    if report.state == Some(State::Absent) && has_recovered(connection).await? {
+        report.notes.push(RECOVERED);
+    }
+    Ok(())
 }
 
 fn is_about_tls(error: &Error) -> bool {

@@ -6,6 +6,7 @@ use n_and_i_postgres::PostgresRegistry;
 use n_and_i_test_support::{PostgresServer, eventually};
 use rustix::process::Signal;
 use serde_json::json;
+use sqlx::{Connection, PgConnection};
 
 use super::{has_problems, look, report};
 use crate::child::Program;
@@ -177,4 +178,52 @@ fn a_missing_synchronous_standby_and_a_stuck_commit_are_named() {
     eventually("the commit is named", || look(&url, &[]).1.contains("(SyncRep)").then_some(()));
     server.kill();
     stuck.wait().unwrap();
+}
+
+#[test]
+fn a_session_that_keeps_a_lock_is_named_to_a_user_who_cannot_see_its_activity() {
+    let database = Database::new();
+    let user = database.url().rsplit_once('/').unwrap().1.to_owned();
+    database.execute(PostgresRegistry::SCHEMA);
+    database.execute(&format!(
+        "CREATE ROLE {user} LOGIN; GRANT USAGE ON SCHEMA n_and_i TO {user};
+        GRANT ALL ON ALL TABLES IN SCHEMA n_and_i TO {user}"
+    ));
+    let url = database.url_of(&user);
+    let options =
+        format!("exec --name x --interval 500ms --partitions 4 --postgres {url} -- sleep 600");
+    let _worker = Program::start(&options.split(' ').collect::<Vec<_>>());
+    let works = || {
+        eventually("the group works", || {
+            let seen = report(&url, &[]);
+            (seen["state"] == "settled" && seen["findings"] == json!([])).then_some(())
+        });
+    };
+    let hold = |sql: &'static str| {
+        database.runtime.block_on(async {
+            let mut session = PgConnection::connect(&database.url()).await.unwrap();
+            let pid: i32 = sqlx::query_scalar("SELECT pg_backend_pid()")
+                .fetch_one(&mut session)
+                .await
+                .unwrap();
+            sqlx::raw_sql(sql).execute(&mut session).await.unwrap();
+            (session, pid)
+        })
+    };
+    // A reader, such as a dump, blocks nobody.
+    let reader = hold("BEGIN; SELECT FROM n_and_i.groups_1");
+    works();
+    drop(reader);
+
+    for sql in ["BEGIN; SELECT FROM n_and_i.groups_1 FOR UPDATE", "BEGIN; LOCK n_and_i.groups_1"] {
+        let (_session, pid) = hold(sql);
+        // After twelve intervals without a renewal, the group's rows count as expired.
+        let seen = eventually("the state is unknown", || {
+            Some(report(&url, &[])).filter(|seen| seen["state"].is_null())
+        });
+        has_problems(&seen, &[&format!("process {pid} keeps a lock on the lease tables")]);
+        let remedy = seen["findings"][0]["remedy"].as_str().unwrap();
+        database.execute(&remedy[remedy.find("SELECT").unwrap()..]);
+        works();
+    }
 }

@@ -11,7 +11,7 @@ pub(super) struct Health {
     is_read_only: bool,
     lacks_standby: bool,
     /// The processes that hold locks on the lease tables while they wait for a standby.
-    stuck_commits: Vec<i32>,
+    pub(super) stuck_commits: Vec<i32>,
     /// The start of the installed `lease_1`.
     lease_source: Option<String>,
     forbidden_routines: Vec<String>,
@@ -37,7 +37,7 @@ impl Health {
         if self.lacks_standby {
             found.push(Finding::new(
                 "no synchronous standby is connected: commits that wait for one keep their locks",
-                "bring the standby back, or clear synchronous_standby_names",
+                "bring the standby back. Clearing synchronous_standby_names also helps, but a failover can then lose commits",
             ));
         }
         found.extend(self.stuck_commits.iter().map(|pid| Finding::new(
