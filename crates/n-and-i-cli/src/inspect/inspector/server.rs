@@ -50,8 +50,10 @@ pub(super) fn findings(info: &InfoDict, wanted_replicas: Option<u64>) -> Vec<Fin
             format!(
                 "maxmemory-policy is {policy}: when maxmemory is reached, Redis may evict the group's keys"
             ),
-            "CONFIG SET maxmemory-policy noeviction, and the same in the configuration file; or give groups a Redis \
-             of their own",
+            &format!(
+                "give groups a Redis of their own, or CONFIG SET maxmemory-policy noeviction {EVERYWHERE}. A full \
+                 Redis then refuses all writes, so do not do that to a cache"
+            ),
         );
     }
     if let (Some(limit @ 1..), Some(used)) = (number("maxmemory"), number("used_memory"))
@@ -88,25 +90,33 @@ pub(super) fn findings(info: &InfoDict, wanted_replicas: Option<u64>) -> Vec<Fin
         (None, None | Some(0)) => {}
         _ if ignores_min_replicas => wrong(
             format!("scripts do not obey min-replicas-to-write in this version: {TWO_PRIMARIES}"),
-            "use Redis 6.2.7 or later, or Valkey, and set min-replicas-to-write there; or do without replicas",
+            "use Redis 6.2.7 or later, or Valkey, with two replicas and min-replicas-to-write 1; or do without replicas",
         ),
-        (None, Some(_)) => wrong(
-            format!("there are replicas, but no min-replicas-to-write: {TWO_PRIMARIES}"),
-            "CONFIG SET min-replicas-to-write 1, and the same in the configuration file; min-replicas-max-lag is the \
-             number of seconds after which a replica does not count",
-        ),
+        (None, Some(count)) => {
+            let first = if count == 1 { SECOND_REPLICA } else { "" };
+            wrong(
+                format!("there are replicas, but no min-replicas-to-write: {TWO_PRIMARIES}"),
+                &format!("{first}CONFIG SET min-replicas-to-write 1 {EVERYWHERE}"),
+            );
+        }
         (Some(good), _) if good < wanted_replicas.unwrap_or(1) => wrong(
             format!(
                 "{good} of {} replicas keep up, fewer than min-replicas-to-write: Redis refuses registrations \
                  (NOREPLICAS)",
                 replicas.unwrap_or(0)
             ),
-            "repair the replicas",
+            "repair or add replicas. Run one more than min-replicas-to-write, because a failover uses one up",
         ),
         _ => {}
     }
     found
 }
+
+/// Settings are not replicated, so a failover would undo a change to the primary alone.
+const EVERYWHERE: &str = "on the primary and each replica, and in their configuration files";
+
+const SECOND_REPLICA: &str = "add a second replica first: with only one, this setting stops all writes after a \
+                              failover. Then ";
 
 const TWO_PRIMARIES: &str = "after a fail-over, a primary that was cut off still accepts registrations, and two \
                              workers may own the same tasks";

@@ -194,7 +194,7 @@ fn command_in(line: &str) -> Option<&str> {
 pub(super) fn permissions(group: &Group, has_partitions: bool) -> String {
     let more = if has_partitions { "+hmget" } else { "+hgetall +set +setrange +incr" };
     format!(
-        "let this user do what a worker needs: ACL SETUSER with ~{}* +eval +evalsha +time +info +get +hget +hset +hdel \
+        "let this user do what a worker needs, on the primary and each replica: ACL SETUSER with ~{}* +eval +evalsha +time +info +get +hget +hset +hdel \
          +pexpire {more}",
         group.tag()
     )

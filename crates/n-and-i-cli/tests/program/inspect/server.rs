@@ -2,7 +2,7 @@
 
 use n_and_i_test_support::{RedisCluster, RedisServer, eventually};
 
-use super::{has_problems, look, nothing_stays, report};
+use super::{has_problems, look, nothing_stays, report, settles, worker};
 
 #[test]
 fn settings_that_endanger_a_group_are_wrong() {
@@ -100,4 +100,47 @@ fn any_node_of_a_cluster_leads_to_the_one_with_the_group() {
     has_problems(&seen, &["no min-replicas-to-write"]);
     assert!(cluster.calls("incr") > 0 && cluster.calls("hset") > 0, "it did as workers do");
     (0..6).for_each(|node| nothing_stays(cluster.node(node)));
+}
+
+#[test]
+fn a_group_survives_a_failover_after_following_the_advice() {
+    let [mut primary, first, second] = [(); 3].map(|()| {
+        RedisServer::start_with(&[
+            "--repl-diskless-sync-delay",
+            "0",
+            "--maxmemory-policy",
+            "allkeys-lru",
+        ])
+    });
+    let follow = |replica: &RedisServer, primary: &RedisServer| {
+        replica.command::<String>(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]);
+        eventually("the replica follows", || {
+            let info: String = replica.command(&["INFO", "replication"]);
+            info.contains("master_link_status:up").then_some(())
+        });
+    };
+    let remedies = || {
+        let seen = report(&primary.url(), &[]);
+        has_problems(&seen, &["maxmemory-policy", "no min-replicas-to-write"]);
+        [0, 1].map(|index| seen["findings"][index]["remedy"].as_str().unwrap().to_owned())
+    };
+    follow(&first, &primary);
+    assert!(remedies()[1].starts_with("add a second replica first"));
+    follow(&second, &primary);
+    assert!(remedies()[1].starts_with("CONFIG SET"));
+    for remedy in remedies() {
+        let (before, _) = remedy.split_once(" on the primary and each replica").unwrap();
+        let command: Vec<_> = before.split(' ').skip_while(|word| *word != "CONFIG").collect();
+        for server in [&primary, &first, &second] {
+            server.command::<String>(&command);
+        }
+    }
+
+    primary.kill();
+    first.command::<String>(&["REPLICAOF", "NO", "ONE"]);
+    // This is all that a set-up with one replica would have left.
+    has_problems(&report(&first.url(), &[]), &["NOREPLICAS"]);
+    follow(&second, &first);
+    let _worker = worker(&first.url(), Some(4));
+    has_problems(&settles(&first, 1), &[]);
 }
