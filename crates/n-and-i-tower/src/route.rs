@@ -159,7 +159,10 @@ impl Pending<'_> {
                 return Ok(None);
             }
         };
-        let uri = settings.client.uri_at(address, &self.head)?;
+        // An address that the client cannot use fails the request at once. Record it, so that the
+        // worker warns of it as of any other address that it cannot reach.
+        let uri = settings.client.uri_at(address, &self.head);
+        let uri = uri.inspect_err(|_| settings.source.handle().record_unreachable(owner))?;
         let mut request = outgoing::request(uri, &self.head, self.rewind()?);
         marker::address_to(request.headers_mut(), owner.id());
         self.deadline.pass_on(request.headers_mut());

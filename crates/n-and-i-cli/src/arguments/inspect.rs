@@ -64,7 +64,7 @@ const MORE: &str = r"States:
   settled   every worker has its share of the partitions; with pairs, the last two intervals
             have the same count and no worker has joined since
   changing  a rebalance is in progress
-  flapping  the worker count changed direction at least twice in the last eight intervals
+  flapping  with pairs, the worker count changed direction at least twice in eight intervals
   moved     the workers run elsewhere and name this location in moved-from
 
 With --json:
@@ -79,6 +79,7 @@ With --json:
                (number of partitions to release), is_silent (no request for an interval) and
                is_drained; with load balancing also weight, load and fair_share (both per second),
                is_slow, lacks_load (only other workers have recorded load) and seems_hung
+               (deprecated, always false)
   failing      work that keeps failing: partition, worker, count, error and is_down
   placement    null without load balancing. by_count (null, or reason and text), hottest (partition,
                worker, load, is_too_hot) and moves (partition, from, to, ago_ms, reason, text)

@@ -94,9 +94,6 @@ pub(crate) fn trial_config(prefix: &str, name: &str) -> Result<Config, ConfigErr
     Config::new(name, Duration::from_millis(1))?.with_prefix(prefix)
 }
 
-pub(super) const FLAPPING_REMEDY: &str = "look for workers that restart, or whose registrations fail or come late; a longer interval helps \
-                        against slow answers";
-
 /// The note for servers that cannot report lost writes.
 pub(super) const NO_LOSS_DETECTION: &str = "this server does not tell scripts when it has lost writes: a partition has one owner if a \
                                  failover loses at most the last tenth of an interval, and takes longer than the \

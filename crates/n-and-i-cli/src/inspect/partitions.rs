@@ -3,7 +3,6 @@
 mod addresses;
 mod analysis;
 mod limits;
-mod no_load;
 mod silence;
 mod stalls;
 mod summary;
@@ -128,7 +127,7 @@ impl Leases {
             .map(|(place, worker)| Member {
                 place,
                 name: name(worker),
-                address: worker.note.as_ref().and_then(|note| Note::decode(note.text()).address),
+                address: address(worker),
                 for_ms: if worker.partitions.is_empty() {
                     None
                 } else {
@@ -185,6 +184,10 @@ fn is_drained(worker: &WorkerView) -> bool {
 
 fn name(worker: &WorkerView) -> String {
     worker.name.clone().unwrap_or_default()
+}
+
+fn address(worker: &WorkerView) -> Option<String> {
+    Note::decode(worker.note.as_ref()?.text()).address
 }
 
 /// Returns the time of the worker's latest grant, which its fencing token records.

@@ -13,6 +13,11 @@ const ROWS: usize = 5;
 /// The most failing partitions that a finding lists.
 const LISTED: usize = 8;
 
+/// The note for workers that lack load. It is no finding, because the store does not know how long
+/// a job takes.
+pub(super) const NO_LOAD: &str = "a worker with LOAD none has recorded no load, while others have. If it has had \
+    work for longer than a job takes, check whether that work hangs";
+
 /// The state of a group in which some worker balances by load. The field names are public, through
 /// `--json`.
 #[derive(Debug, Serialize)]
@@ -59,7 +64,7 @@ pub(super) struct Utilization {
     pub(super) is_slow: bool,
     /// Whether only other workers have recorded load, so that `load` is no measurement.
     pub(super) lacks_load: bool,
-    /// Whether neither a recent start nor idle partitions explain the lack of load.
+    /// Always false, because a hang looks like a long first job. It stays for readers of the JSON.
     pub(super) seems_hung: bool,
 }
 
@@ -117,14 +122,6 @@ pub(super) fn slowdown(worker: &str) -> Finding {
             "{worker} has slowed down: nearly all of its loads have fallen, and those of other workers have not"
         ),
         "check that worker for hung work or an overloaded machine; n-and-i drain moves its partitions away",
-    )
-}
-
-/// Returns the finding for a worker that seems hung.
-pub(super) fn no_load(worker: &str) -> Finding {
-    Finding::new(
-        format!("{worker} has never recorded load, while other workers do"),
-        "check whether its work hangs; n-and-i drain moves its partitions away",
     )
 }
 

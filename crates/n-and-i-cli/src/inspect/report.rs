@@ -93,10 +93,6 @@ impl Member {
     pub(super) fn count(&self) -> usize {
         self.partitions.as_ref().map_or(0, Vec::len)
     }
-
-    pub(super) fn seems_hung(&self) -> bool {
-        self.share.as_ref().is_some_and(|share| share.seems_hung)
-    }
 }
 
 /// Partitions without an owner.
@@ -201,7 +197,6 @@ impl Report {
         match self.state {
             Some(State::Settled) => format!("settled: {what}"),
             Some(State::Starting) => format!("starting: {what}"),
-            Some(State::Flapping) => format!("flapping: {what}"),
             _ => format!("changing: {what}"),
         }
     }

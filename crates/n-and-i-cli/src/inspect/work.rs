@@ -48,7 +48,7 @@ impl Work {
         let mut served = 0;
         for worker in &report.workers {
             total += worker.count();
-            if !worker.is_silent && !worker.seems_hung() {
+            if !worker.is_silent {
                 let owned = worker.partitions.iter().flatten();
                 served += owned.filter(|partition| !down.contains(partition)).count();
             }

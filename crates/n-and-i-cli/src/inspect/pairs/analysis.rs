@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::counters::{Guard, not_owned, state};
-use crate::inspect::analyzer::{Analyzer, FLAPPING_REMEDY};
+use crate::inspect::analyzer::Analyzer;
 use crate::inspect::finding::Finding;
 use crate::inspect::group::{RECENT, State};
 use crate::inspect::report::Report;
@@ -28,15 +28,13 @@ impl Analyzer {
                 "if the clock is right now, wait: the group settles by itself, some intervals later",
             ));
         }
-        let idle = not_owned(&report.closed, guard.partitions);
-        if state == State::Flapping || idle.is_some() {
-            let idle = idle.map_or_else(
-                || "they own little".to_owned(),
-                |what| format!("{what} had an owner for {} s", RECENT as u64 * guard.length / 1000),
-            );
+        // Flapping alone is no finding: a rolling update changes the count in the same way.
+        if let Some(what) = not_owned(&report.closed, guard.partitions) {
+            let seconds = RECENT as u64 * guard.length / 1000;
             report.findings.push(Finding::new(
-                format!("the number of workers keeps going up and down: {idle}"),
-                FLAPPING_REMEDY,
+                format!("the number of workers keeps going up and down: {what} had an owner for {seconds} s"),
+                "look for workers that restart, or whose registrations fail or come late; a longer interval helps \
+                 against slow answers",
             ));
         }
         report.state = Some(state);

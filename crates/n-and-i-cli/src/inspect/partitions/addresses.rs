@@ -2,24 +2,29 @@
 
 use std::collections::BTreeMap;
 
-use n_and_i::placement::{Note, SharedAddress, UnreachableAddress, is_wildcard_address};
+use n_and_i::partitions::Phase;
+use n_and_i::placement::{SharedAddress, UnreachableAddress, is_wildcard_address};
 
-use super::{Leases, name};
+use super::{Leases, address, granted_millis, name};
 use crate::inspect::finding::Finding;
 use crate::inspect::group::format_names;
 
 const REMEDY: &str = "give each worker an address at which others reach only that worker, such as its pod's IP \
     address and port (with_address, or --address)";
-const UNREACHABLE_REMEDY: &str = "check that the worker's server listens on this address and port, and that no \
-    firewall or network policy blocks it. Until then, drain the worker (n-and-i drain)";
+const UNREACHABLE_REMEDY: &str = "check that the address is like 10.0.0.7:80 or [fd00::7]:80 (https:// needs a \
+    client for it), that the worker's server listens there, and that no firewall or network policy blocks it. Until \
+    then, drain the worker (n-and-i drain)";
+
+/// For how many intervals workers with and without an address must have kept their partitions. A
+/// rollout that introduces addresses has both kinds too, but keeps moving partitions.
+const MIXED_INTERVALS: u64 = 12;
 
 impl Leases {
-    /// Returns a finding for each address that is a wildcard, is shared, or cannot be reached.
+    /// Returns a finding for each address that is a wildcard, is shared, is missing, or cannot be reached.
     pub(super) fn address_findings(&self) -> Vec<Finding> {
         let mut wildcards = BTreeMap::<_, Vec<_>>::new();
         for worker in self.view.workers.iter().filter(|worker| !worker.is_silent) {
-            let address = worker.note.as_ref().and_then(|note| Note::decode(note.text()).address);
-            if let Some(address) = address.filter(|address| is_wildcard_address(address)) {
+            if let Some(address) = address(worker).filter(|address| is_wildcard_address(address)) {
                 wildcards.entry(address).or_default().push(name(worker));
             }
         }
@@ -38,7 +43,25 @@ impl Leases {
             )
         });
         let unreachable = UnreachableAddress::all_in(&self.view);
-        wildcards.chain(shared).chain(unreachable.iter().map(unreachable_finding)).collect()
+        let unreachable = unreachable.iter().map(unreachable_finding);
+        wildcards.chain(shared).chain(unreachable).chain(self.missing_addresses()).collect()
+    }
+
+    /// Returns a finding for the owners that have no address, if others have one.
+    fn missing_addresses(&self) -> Option<Finding> {
+        let long_ago = self.now().saturating_sub(MIXED_INTERVALS * self.micros()) / 1000;
+        let steady = self.with(Phase::Member).filter(|worker| {
+            !worker.is_silent && !worker.partitions.is_empty() && granted_millis(worker) < long_ago
+        });
+        let (with, without): (Vec<_>, Vec<_>) =
+            steady.partition(|worker| address(worker).is_some());
+        if with.is_empty() || without.is_empty() {
+            return None;
+        }
+        let names = format_names(without.into_iter().map(name).collect());
+        let problem =
+            format!("only some workers have an address: requests cannot be forwarded to {names}");
+        Some(Finding::new(problem, REMEDY))
     }
 }
 

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use super::Leases;
-use crate::inspect::analyzer::{Analyzer, FLAPPING_REMEDY, NO_LOSS_DETECTION};
-use crate::inspect::finding::Finding;
-use crate::inspect::group::{Open, State, is_flapping};
+use crate::inspect::analyzer::{Analyzer, NO_LOSS_DETECTION};
+use crate::inspect::group::{Open, State};
 use crate::inspect::moving::Move;
 use crate::inspect::placement;
 use crate::inspect::report::Report;
@@ -34,13 +33,7 @@ impl Analyzer {
         report.closed = self.history.learn(length, open, known);
         report.open = Some(Open { interval: open, count: size, rests: None });
         report.size = Some(size);
-        report.state = Some(if is_flapping(&report.closed) {
-            report.findings.push(Finding::new(
-                "the number of workers keeps going up and down: partitions move all the time",
-                FLAPPING_REMEDY,
-            ));
-            State::Flapping
-        } else if leases.is_settled() {
+        report.state = Some(if leases.is_settled() {
             State::Settled
         } else if leases.is_starting() {
             State::Starting
@@ -69,8 +62,10 @@ impl Analyzer {
             .iter()
             .filter(|worker| worker.share.as_ref().is_some_and(|share| share.is_slow));
         report.findings.extend(slow.map(|worker| placement::slowdown(&worker.name)));
-        let hung = report.workers.iter().filter(|worker| worker.seems_hung());
-        report.findings.extend(hung.map(|worker| placement::no_load(&worker.name)));
+        let mut shares = report.workers.iter().filter_map(|worker| worker.share.as_ref());
+        if shares.any(|share| share.lacks_load) {
+            report.notes.push(placement::NO_LOAD);
+        }
         report.standing_by = leases.standing_by();
         report.ownerless = leases.ownerless();
     }

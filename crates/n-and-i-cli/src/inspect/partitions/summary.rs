@@ -48,10 +48,22 @@ impl Leases {
     }
 
     pub(super) fn share_of(&self, worker: &WorkerView) -> Option<Utilization> {
-        let &WorkerLoad { weight, load, fair_share, is_slow, .. } = self.load_of(worker.id)?;
-        let lacks_load = self.lacks_load(worker);
-        let seems_hung = lacks_load && self.should_have_load(worker);
-        Some(Utilization { weight: weight?, load, fair_share, is_slow, lacks_load, seems_hung })
+        let &WorkerLoad { weight, load, fair_share, is_slow, has_recorded_load, .. } =
+            self.load_of(worker.id)?;
+        let lacks_load = !has_recorded_load
+            && !worker.partitions.is_empty()
+            && self.summary.workers.iter().any(|other| other.has_recorded_load);
+        // As a precaution, the planner also treats a worker as slow that has inherited busy
+        // partitions and recorded nothing yet. That is no fault if its jobs are long.
+        let is_slow = is_slow && has_recorded_load;
+        Some(Utilization {
+            weight: weight?,
+            load,
+            fair_share,
+            is_slow,
+            lacks_load,
+            seems_hung: false,
+        })
     }
 
     /// Returns the partitions that the worker should own, if the group follows a plan.

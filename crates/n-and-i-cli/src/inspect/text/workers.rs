@@ -84,8 +84,6 @@ fn trouble(worker: &Member, report: &Report) -> Option<&'static str> {
         Some("SILENT")
     } else if report.failing.iter().any(|failure| failure.worker == worker.name) {
         Some("FAILING")
-    } else if worker.seems_hung() {
-        Some("NO-LOAD")
     } else if worker.share.as_ref().is_some_and(|share| share.is_slow) {
         Some("SLOW")
     } else {

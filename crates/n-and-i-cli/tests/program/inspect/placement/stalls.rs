@@ -199,7 +199,7 @@ fn renewing<T: Send>(mut request: impl FnMut(), observe: impl FnOnce() -> T + Se
 }
 
 #[test]
-fn a_worker_that_has_never_recorded_load_is_named() {
+fn a_worker_that_has_never_recorded_load_gets_a_note() {
     let server = RedisServer::start();
     let url = server.url();
     let start = |script| exec_at("500ms", &url, "--partitions=8 --load-balancing", script);
@@ -211,10 +211,19 @@ fn a_worker_that_has_never_recorded_load_is_named() {
             for p in ${N_AND_I_PARTITIONS//,/ }; do echo "$p 100"; done >> "$N_AND_I_LOAD_FILE"
         done"#,
     );
-    let text = wait_for_finding(&url, &format!("{name} has never recorded load, while other"));
-    let row = row_of(&text, name);
-    assert!(row.starts_with("NO-LOAD ") && row.contains(" none "));
-    assert!(text.starts_with("PARTLY WORKING: "));
+    wait_until(&url, "the other worker has recorded load", |report| {
+        is_healthy(report, 2) && report["notes"].to_string().contains("has recorded no load")
+    });
+    // The note outlasts a grant, and two report periods without one.
+    let third = start(IDLE);
+    wait_until(&url, "a third worker joins", |report| is_healthy(report, 3));
+    third.signal(Signal::TERM);
+    wait_until(&url, "it has left", |report| is_healthy(report, 2));
+    for options in [&[][..], &["--intervals=26"]] {
+        let (code, text) = look(&url, options);
+        assert!(code == Some(0) && text.contains("\nnote       a worker with LOAD none"), "{text}");
+        assert!(row_of(&text, name).contains(" none "), "{text}");
+    }
 }
 
 #[test]
