@@ -20,6 +20,10 @@ const MAX_SPREAD_INTERVALS: u32 = 12;
 /// How many times the usual timeout a read of a large view may take. The store has done most of
 /// the work for a read that is late, so giving up and starting over would only add to its load.
 const READ_TIMEOUTS: u32 = 12;
+/// The most that a reader believes a read to cost for each worker, until it has timed a second one.
+/// Redis and PostgreSQL take about half of this. A first read often includes opening a connection,
+/// or waiting behind the first reads of others.
+const MAX_UNCONFIRMED_COST: Duration = Duration::from_micros(30);
 /// 2³² divided by the golden ratio. Adding it over and over visits all of `u32` evenly.
 const GOLDEN_STEP: u32 = 0x9e37_79b9;
 
@@ -40,6 +44,8 @@ pub(super) struct Pacing {
     network_time: Option<Duration>,
     /// How long the latest reads of the whole view took; zero before the first.
     read_times: RoundTrips,
+    /// How many such reads there were, up to two.
+    reads: u8,
     /// Until when no refresh starts, because the store is slow.
     rests_until: Instant,
     /// When the postponed read of the whole view is due.
@@ -57,6 +63,7 @@ impl Pacing {
             round_trips: RoundTrips::default(),
             network_time: None,
             read_times: RoundTrips::default(),
+            reads: 0,
             rests_until: Instant::ORIGIN,
             read_at: None,
         }
@@ -109,11 +116,12 @@ impl Pacing {
     pub(super) fn handle_view(&mut self, now: Instant, workers: u32) {
         self.workers = workers;
         let read_time = now.saturating_duration_since(self.sent_at);
-        if self.read_times == RoundTrips::default() {
+        if self.reads == 0 {
             // The shorter of two times counts, and the first read is all that is known.
             self.read_times.record(read_time);
         }
         self.read_times.record(read_time);
+        self.reads = (self.reads + 1).min(2);
         self.handle_end(now);
     }
 
@@ -135,7 +143,11 @@ impl Pacing {
         if !self.is_large() {
             return Duration::ZERO;
         }
-        let cost = self.read_times.shorter().saturating_sub(self.network_time.unwrap_or_default());
+        let network_time = self.network_time.unwrap_or_default();
+        let mut cost = self.read_times.shorter().saturating_sub(network_time);
+        if self.reads < 2 {
+            cost = cost.min(MAX_UNCONFIRMED_COST * self.workers);
+        }
         let total = cost.saturating_mul(self.workers);
         total.saturating_mul(4).min(MAX_SPREAD_INTERVALS * self.interval)
     }

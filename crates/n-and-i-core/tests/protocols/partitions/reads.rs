@@ -9,10 +9,12 @@ use std::time::Duration;
 
 use n_and_i_store_tests::world::INTERVAL;
 
-use group::{Group, Reads};
+use group::{Group, Reads, WarmUp};
 
 const WORKERS: u32 = 40;
 const COST_PER_WORKER: Duration = Duration::from_millis(7);
+/// What each listed worker costs Redis or PostgreSQL.
+const REAL_COST: Duration = Duration::from_micros(15);
 
 /// A name, and what happens to the group.
 type Burst = (&'static str, fn(&mut Group));
@@ -42,7 +44,7 @@ fn reads_of_the_changes_starve_no_renewal_and_end_soon() {
 #[test]
 fn the_work_for_one_change_grows_in_proportion_to_the_group() {
     for workers in [40, 120] {
-        let mut group = Group::settled(workers, Reads::Changes, Duration::from_micros(15));
+        let mut group = Group::settled(workers, Reads::Changes, REAL_COST, WarmUp::Together);
         group.replace(0..1);
         group.run(INTERVAL);
         group.assert_recovered();
@@ -51,9 +53,17 @@ fn the_work_for_one_change_grows_in_proportion_to_the_group() {
     }
 }
 
+#[test]
+fn a_slow_first_read_does_not_postpone_the_next_one() {
+    let mut group = Group::settled(100, Reads::Whole, REAL_COST, WarmUp::Together);
+    group.replace(0..1);
+    group.run(INTERVAL);
+    group.assert_recovered();
+}
+
 /// Checks that the group keeps its leases in each burst, and has recovered `intervals` later.
 fn survive_bursts(reads: Reads, intervals: u32) {
-    let mut group = Group::settled(WORKERS, reads, COST_PER_WORKER);
+    let mut group = Group::settled(WORKERS, reads, COST_PER_WORKER, WarmUp::TwiceApart);
     for (name, burst) in BURSTS {
         burst(&mut group);
         group.run(intervals * INTERVAL);

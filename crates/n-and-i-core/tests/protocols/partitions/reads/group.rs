@@ -23,6 +23,15 @@ pub(super) enum Reads {
     Changes,
 }
 
+/// How the workers fill their caches.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum WarmUp {
+    /// All read at once, so that most of them time a queue instead of a read.
+    Together,
+    /// Each reads twice on an idle store, and so knows even an unusually high cost.
+    TwiceApart,
+}
+
 enum Queued {
     Lease(Request),
     View(u64, ViewRequest),
@@ -61,7 +70,12 @@ pub(super) struct Group {
 
 impl Group {
     /// Returns a stable group with two partitions for each worker, and with warm caches.
-    pub(super) fn settled(workers: u32, reads: Reads, cost_per_worker: Duration) -> Self {
+    pub(super) fn settled(
+        workers: u32,
+        reads: Reads,
+        cost_per_worker: Duration,
+        warm_up: WarmUp,
+    ) -> Self {
         let mut group = Self {
             now: Instant::ORIGIN,
             terms: terms(2 * workers),
@@ -80,16 +94,29 @@ impl Group {
             group.run(INTERVAL / workers);
         }
         group.run(3 * INTERVAL);
-        for index in 0..group.workers.len() {
-            group.workers[index].refresh_owners(group.now);
-            group.poll(index);
-            group.run(cost_per_worker * workers + 4 * REQUEST_COST);
-        }
+        group.warm_up(warm_up);
         group.next_lookups = group.now;
         group.run(INTERVAL);
         group.assert_recovered();
         group.tally = Tally::default();
         group
+    }
+
+    fn warm_up(&mut self, how: WarmUp) {
+        let rounds = if how == WarmUp::TwiceApart { 2 } else { 1 };
+        let read_time = self.cost_per_worker * self.terms.partitions / 2;
+        for index in (0..self.workers.len()).cycle().take(rounds * self.workers.len()) {
+            self.workers[index].refresh_owners(self.now);
+            self.poll(index);
+            if how == WarmUp::TwiceApart {
+                // The second refresh asks only for the version, but takes a whole view too.
+                if let Some((_, _, Queued::View(_, request))) = self.queue.back_mut() {
+                    *request = ViewRequest::Read;
+                }
+                self.run(read_time + 4 * REQUEST_COST);
+            }
+        }
+        self.run(INTERVAL);
     }
 
     pub(super) fn start(&mut self, standby: Duration) {
