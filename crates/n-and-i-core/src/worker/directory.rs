@@ -351,7 +351,7 @@ impl Directory {
             (RefreshAction::ReadView | RefreshAction::Wait(_), _) => return None,
         };
         let mut timeout = self.schedule.timeout();
-        if request != ViewRequest::Version {
+        if request == ViewRequest::Read {
             timeout = timeout.max(self.pacing.read_timeout());
         }
         self.pacing.handle_sent(now);
