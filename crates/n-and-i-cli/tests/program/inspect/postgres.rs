@@ -5,7 +5,7 @@ use std::process::Stdio;
 use n_and_i_postgres::PostgresRegistry;
 use n_and_i_test_support::{PostgresServer, eventually};
 use rustix::process::Signal;
-use serde_json::json;
+use serde_json::{Value, json};
 use sqlx::{Connection, PgConnection};
 
 use super::{has_problems, look, report};
@@ -20,6 +20,12 @@ fn worker(database: &Database, name: &str) -> Program {
         Program::start(&[&group[..], &["--postgres", &url, "--", "sleep", "600"]].concat());
     worker.wait_for_error("program starts when");
     worker
+}
+
+/// Returns the SQL at the end of a finding's remedy, which starts with `keyword`.
+fn advised<'a>(finding: &'a Value, keyword: &str) -> &'a str {
+    let remedy = finding["remedy"].as_str().unwrap();
+    &remedy[remedy.find(keyword).expect(remedy)..]
 }
 
 #[test]
@@ -78,9 +84,15 @@ fn what_is_wrong_with_a_database_is_named() {
     let seen = report(&database.url_of(&user), &[]);
     has_problems(&seen, &["PostgreSQL refuses what workers need: "]);
     assert_eq!(seen["state"], "absent");
+    database.execute(&remedy.replace("TO worker", &format!("TO {user}")));
+    has_problems(&report(&database.url_of(&user), &[]), &[]);
 
     database.execute("CREATE TABLE n_and_i.groups_2 ()");
-    has_problems(&report(&url, &[]), &["it has the table n_and_i.groups_2"]);
+    let seen = report(&url, &[]);
+    has_problems(&seen, &["it has the table n_and_i.groups_2"]);
+    database.execute(advised(&seen["findings"][0], "DROP"));
+    let _worker = worker(&database, "x");
+    has_problems(&report(&url, &[]), &[]);
     has_problems(&report(&format!("{url}x"), &[]), &["does not exist"]);
 }
 
@@ -134,11 +146,13 @@ fn damage_from_a_restore_is_named() {
         include_str!("../../../../../tests/released/schema/functions.sql"),
         &["have revision 1 instead of"],
     );
+    finds(PostgresRegistry::SCHEMA, &[]);
     finds(
         "ALTER TABLE n_and_i.workers_1 DROP CONSTRAINT workers_1_pkey",
-        &["outdated", "workers_1 has no primary key"],
+        &["workers_1 has no primary key"],
     );
     finds("DROP SCHEMA n_and_i CASCADE", &["lacks what workers need"]);
+    finds(PostgresRegistry::SCHEMA, &[]);
 }
 
 #[test]
@@ -161,6 +175,10 @@ fn revoked_execute_and_a_fence_are_named() {
 
     database.execute(&format!("ALTER DATABASE {name} SET default_transaction_read_only = on"));
     has_problems(&report(&url, &[]), &["fenced for a cut-over"]);
+    database.execute(&format!(
+        "BEGIN READ WRITE; ALTER DATABASE {name} RESET default_transaction_read_only; COMMIT"
+    ));
+    has_problems(&report(&url, &[]), &[]);
 }
 
 #[test]
@@ -175,9 +193,13 @@ fn a_missing_synchronous_standby_and_a_stuck_commit_are_named() {
     has_problems(&report(&url, &[]), &["no synchronous standby"]);
 
     let mut stuck = psql("UPDATE n_and_i.groups_1 SET token = 1; CREATE TABLE logged ()");
-    eventually("the commit is named", || look(&url, &[]).1.contains("(SyncRep)").then_some(()));
-    server.kill();
+    let seen = eventually("the commit is named", || {
+        Some(report(&url, &[])).filter(|seen| seen.to_string().contains("(SyncRep)"))
+    });
+    assert!(psql(advised(&seen["findings"][1], "SELECT")).wait().unwrap().success());
     stuck.wait().unwrap();
+    has_problems(&report(&url, &[]), &["no synchronous standby"]);
+    server.kill();
 }
 
 #[test]
@@ -222,8 +244,7 @@ fn a_session_that_keeps_a_lock_is_named_to_a_user_who_cannot_see_its_activity() 
             Some(report(&url, &[])).filter(|seen| seen["state"].is_null())
         });
         has_problems(&seen, &[&format!("process {pid} keeps a lock on the lease tables")]);
-        let remedy = seen["findings"][0]["remedy"].as_str().unwrap();
-        database.execute(&remedy[remedy.find("SELECT").unwrap()..]);
+        database.execute(advised(&seen["findings"][0], "SELECT"));
         works();
     }
 }

@@ -136,11 +136,23 @@ fn a_group_survives_a_failover_after_following_the_advice() {
         }
     }
 
+    let as_worker = |server: &RedisServer| server.url().replace("//", "//worker:secret@");
+    let create_user = ["ACL", "SETUSER", "worker", "on", ">secret"];
+    primary.command::<String>(&create_user);
+    let seen = report(&as_worker(&primary), &["--partitions=4"]);
+    let remedy = seen["findings"][0]["remedy"].as_str().unwrap();
+    let (_, rules) =
+        remedy.split_once("on the primary and each replica: ACL SETUSER with ").unwrap();
+    let command: Vec<_> = create_user.into_iter().chain(rules.split(' ')).collect();
+    for server in [&primary, &first, &second] {
+        server.command::<String>(&command);
+    }
+
     primary.kill();
     first.command::<String>(&["REPLICAOF", "NO", "ONE"]);
     // This is all that a set-up with one replica would have left.
     has_problems(&report(&first.url(), &[]), &["NOREPLICAS"]);
     follow(&second, &first);
-    let _worker = worker(&first.url(), Some(4));
+    let _worker = worker(&as_worker(&first), Some(4));
     has_problems(&settles(&first, 1), &[]);
 }

@@ -52,11 +52,18 @@ fn the_survivors_keep_working_while_half_of_the_workers_are_away() {
 fn unequal_limits_by_count_are_a_finding_that_names_load_balancing() {
     let server = n_and_i_test_support::RedisServer::start();
     let url = server.url();
-    let _workers = ["--max-partitions=2", ""]
-        .map(|limit| exec(&url, &format!("--partitions=8 {limit}"), IDLE));
+    let start = |options| {
+        ["--max-partitions=2", ""]
+            .map(|limit| exec(&url, &format!("--partitions=8 {limit} {options}"), IDLE))
+    };
+    let by_count = start("");
     let expected = "2 partitions have no owner: a worker's limit is below its share by count";
     let report = wait_until(&url, "the limit shows", |report| problem(report) == expected);
     assert!(list(&report["findings"])[0].to_string().contains("turn on load balancing"));
+
+    drop(by_count);
+    let _by_load = start("--load-balancing");
+    wait_until(&url, "the advice has helped", |report| is_healthy(report, 2));
 }
 
 #[test]
