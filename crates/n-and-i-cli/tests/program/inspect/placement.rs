@@ -3,6 +3,7 @@
 mod deployment;
 mod harm;
 mod limits;
+mod rollout;
 mod stalls;
 mod unsaved;
 
