@@ -464,7 +464,7 @@ impl Worker {
         // with this renewal.
         self.sample_if_due(now);
         self.placer.handle_renewal(now, renewed, self.steering.is_leaving());
-        // The directory may have read what the store has as this worker's published *note*. The
+        // The directory may have read what the store has as this worker's published note. The
         // placer publishes the note again if the address in it is wrong.
         if let Some(note) = self.directory.handle_renewal(now, renewed) {
             self.placer.handle_stored_note(&note);

@@ -24,9 +24,8 @@
 //! [`Worker`](n_and_i::partitions::Worker) or a pairs [`Machine`](n_and_i_core::Machine), without
 //! async code, use the test kit in [`embedding`].
 //!
-//! For a test without faults, let several workers share a `MemoryRegistry`. With a 100 ms interval,
-//! the test takes a second. With a paused runtime and `Tokio::with_tokio_clock`, it finishes
-//! immediately.
+//! For a test without faults, let several workers share an `n_and_i_tokio::TestRegistry`. It runs
+//! them on Tokio's clock, so with a paused runtime the test does not wait for real time to pass.
 //!
 //! # Draw a group
 //!

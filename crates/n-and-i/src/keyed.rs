@@ -1,7 +1,7 @@
 //! A value in memory for each key, whose updates are stored before they are acknowledged.
 //!
 //! [`Shards`] admits requests, and gives each a *guard*. While a guard exists, it delays the
-//! *hand-off* of a revoked partition to its next owner. This module adds the keys:
+//! hand-off of a revoked partition to its next owner. This module adds the keys:
 //!
 //! - `entry` has the rules for one key, as a pure state machine. Read it first.
 //! - `table` holds a worker's entries behind a lock, and unloads the idle ones.

@@ -1,5 +1,4 @@
-//! The interface between a shared store and a worker's *driver*, the background future that renews
-//! its lease.
+//! The interface between a shared store and a worker's driver.
 //!
 //! The driver names no database. It sends each request through [`Registry`], which the adapter
 //! crates implement. All request methods have defaults, so that a registry implements only the

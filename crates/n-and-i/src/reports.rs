@@ -2,8 +2,8 @@
 //! have not succeeded.
 //!
 //! Work reports often and from any thread. It must not contend for the lock on the protocol's state
-//! machine, which renewals need. So the reports are kept here, and the *driver*, which renews the
-//! lease, passes them to that state machine with a renewal.
+//! machine, which renewals need. So the reports are kept here, and the driver passes them to that
+//! state machine with a renewal.
 
 mod failure_report;
 mod failures;

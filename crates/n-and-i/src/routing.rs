@@ -1,8 +1,8 @@
 //! Finds the owner of a key, so that a request can be served here or forwarded.
 //!
 //! Whether this worker owns the key comes from its own lease, and is certain. Which other worker
-//! owns it comes from a cached *view*: the registry's list of workers and their partitions. That is
-//! only a hint, so the receiver of a forwarded request checks its own lease again.
+//! owns it comes from a cached view. That is only a hint, so the receiver of a forwarded request
+//! checks its own lease again.
 
 mod gateway;
 mod owner;

@@ -1,9 +1,8 @@
 //! The loops that run the user's work on what a worker owns.
 //!
-//! The *driver*, which renews the worker's lease in the background, only decides what the worker
-//! owns. A loop turns that into running futures. It starts work when tasks are granted. When they
-//! are revoked, it lets the work *drain*, that is finish what is in flight, and cancels it at the
-//! drain deadline. Then it tells the driver that the tasks can go to another worker.
+//! The driver only decides what the worker owns. A loop turns that into running futures. It starts
+//! work when tasks are granted. When they are revoked, it lets the work drain, and cancels it at
+//! the drain deadline. Then it tells the driver that the tasks can go to another worker.
 //!
 //! | loop | one future for each |
 //! |---|---|

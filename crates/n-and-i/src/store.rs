@@ -6,10 +6,9 @@
 //! protocol's data, and refuses it while another protocol's data is live. It has no clock. Each
 //! call gets the server's time as `at`, and expiry is a comparison with that.
 //!
-//! A group's *terms* are its interval and partition count. Pairs and the deprecated legacy protocol
-//! *count* the workers that register in each interval, and a *stamp* is a nonce that names one such
-//! counter. The partitions protocol keeps a *table* of leases instead, and beside it the *notes*
-//! that workers publish.
+//! Pairs and the deprecated legacy protocol *count* the workers that register in each interval, and
+//! a stamp is a nonce that names one such counter. The partitions protocol keeps a *table* of
+//! leases instead, and beside it the notes that workers publish.
 
 mod legacy;
 mod pairs;
@@ -184,8 +183,7 @@ impl Store {
         }
     }
 
-    /// Applies a message of a *hand-off*, in which a new worker stands by to take over the index of
-    /// a leaving one. `terms` and `timing` are the sender's.
+    /// Applies a message of a hand-off. `terms` and `timing` are the sender's.
     ///
     /// # Errors
     /// If a worker asks to stand by in a group with other terms. [`refused`](Store::refused) then

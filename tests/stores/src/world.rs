@@ -3,10 +3,6 @@
 //! A `World` is a discrete-event simulation of one group that shares by partitions. It runs the
 //! core's state machines in virtual time against a `Store`, which plays the registry. All
 //! randomness comes from one seed.
-//!
-//! A group's *terms* are its interval and partition count. An *era* is an epoch of the registry's
-//! data: a new one begins when data may have been lost. A *hold* keeps a partition with its worker
-//! while a job runs on it.
 
 mod checks;
 mod embedder;

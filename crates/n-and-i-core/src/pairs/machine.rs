@@ -8,8 +8,7 @@
 //! Inside the machine, a local time is a `u64` of nanoseconds, as in [`Instant::as_nanos`].
 //!
 //! A worker's *turn* is the time within an interval at which it registers. Its *place* is its
-//! index, share and lease. In a *hand-off*, a leaving worker passes its place to a *standby*, a new
-//! worker that has not registered yet.
+//! index, share and lease.
 
 mod hand_off;
 pub(crate) mod jobs;

@@ -3,9 +3,7 @@
 //! A worker may use a partition only while no other worker can, although requests get lost and the
 //! registry may lose its data. So the worker times its lease on its own clock, from when it sent
 //! the request, and drops every partition when that time is up. It releases a partition only after
-//! its *consumer*, the code that does the work, has *drained* it, that is, has finished the jobs on
-//! it. A drained *worker* is something else: one that was taken out of service, and keeps running
-//! without partitions.
+//! its consumer has drained it.
 //!
 //! This file has the inputs, outputs and getters. Each submodule keeps one part of the state, and
 //! `rules` has the transitions that involve several parts. "Rule 5" and the like refer to [the

@@ -8,10 +8,6 @@
 //! This file has the main routine, and the submodules have its steps. The *caller* is the worker
 //! whose request is being applied. The Redis script and the PostgreSQL functions have the same
 //! steps, with the same names, in the same order.
-//!
-//! The *terms* are the group's interval and partition count. An *era* is one lifetime of the table.
-//! A *revision* is the version of one worker's *assignment*, the set of its partitions. A *vacancy*
-//! is the share of a departed member, reserved for a successor.
 
 mod assignment;
 mod era;
@@ -157,9 +153,9 @@ impl Table {
         // Evict nobody in the grace period after an outage, while the workers are still
         // reconnecting.
         if !expiry::is_pending(self.grace_until, at, self.terms) {
-            // Put the caller's record back for the *sweep*, which evicts expired workers. An
-            // eviction may promote the caller from standby to member, or move it to another index
-            // in `slots`, and both would miss a record that is not in the table.
+            // Put the caller's record back for the sweep. An eviction may promote the caller from
+            // standby to member, or move it to another index in `slots`, and both would miss a
+            // record that is not in the table.
             self.records.insert(request.worker, caller);
             self.check_overdue(request, at);
             self.evict_expired(request.worker, at);

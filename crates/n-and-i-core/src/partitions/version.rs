@@ -1,5 +1,4 @@
-//! The version of a *view*, the registry's list of workers and their partitions. Every renewal
-//! reports the version.
+//! The version of a view. Every renewal reports the version.
 
 use core::fmt::{self, Write};
 

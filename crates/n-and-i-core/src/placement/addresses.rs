@@ -1,15 +1,12 @@
 //! Finds published addresses that cannot lead to their worker.
 //!
-//! Requests for a partition go to the address in its owner's *note*, the text that each worker
-//! publishes about itself. A wrong address does not affect the leases, so the group looks healthy
-//! while requests fail. Three mistakes can be detected: an address that names no host, one that
-//! several workers publish, and one that other workers report as unreachable. `n-and-i inspect`
-//! reports all three. The module also tells whether a worker polls faster because it has an
-//! address.
+//! Requests for a partition go to the address in its owner's note. A wrong address does not affect
+//! the leases, so the group looks healthy while requests fail. Three mistakes can be detected: an
+//! address that names no host, one that several workers publish, and one that other workers report
+//! as unreachable. `n-and-i inspect` reports all three. The module also tells whether a worker
+//! polls faster because it has an address.
 //!
-//! The *view* is the registry's snapshot of the group. A *member* is a worker that shares the
-//! partitions, and is neither a standby nor leaving. A *silent* worker is overdue with its requests
-//! to the registry, and may have crashed.
+//! A *silent* worker is overdue with its requests to the registry, and may have crashed.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;

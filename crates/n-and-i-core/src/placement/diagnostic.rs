@@ -1,8 +1,7 @@
 //! What placement tells operators.
 //!
-//! The *plan* assigns partitions to workers by load, and a worker's *part* lists its own. Without a
-//! plan, the group *shares by count*: each member gets equally many partitions. A worker's *fair
-//! share* is the group's load, divided in proportion to the workers' weights.
+//! Without a plan, the group *shares by count*: each member gets equally many partitions. A
+//! worker's *fair share* is the group's load, divided in proportion to the workers' weights.
 
 use core::fmt;
 

@@ -1,8 +1,7 @@
 //! The plan's header: the few fields that every reply to a lease renewal carries.
 //!
-//! Reading the whole *view*, the registry's snapshot of the group, is expensive. The header lets
-//! each worker see, without a further request, whether to follow its *part* (the partitions that
-//! the plan assigns to it), and whether the plan is outdated.
+//! Reading the whole view is expensive. The header lets each worker see, without a further request,
+//! whether to follow its part of the plan, and whether the plan is outdated.
 
 use alloc::string::String;
 

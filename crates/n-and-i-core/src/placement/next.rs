@@ -1,5 +1,4 @@
-//! The pure function from a view, the registry's snapshot of a group, to the next *plan*, which
-//! assigns partitions to workers by load.
+//! The pure function from a view to the next plan.
 //!
 //! All of its memory is in the stored plan, so it does not matter which worker runs it. The steps:
 //!

@@ -1,5 +1,4 @@
-//! The addressing fields of a worker's *note*, the text that it publishes to its group. Registries
-//! store a note without parsing it.
+//! The addressing fields of a worker's note. Registries store a note without parsing it.
 
 use alloc::string::String;
 use alloc::vec::Vec;

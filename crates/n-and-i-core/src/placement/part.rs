@@ -1,4 +1,4 @@
-//! One worker's part of the *plan*, which assigns partitions to workers by load.
+//! One worker's part of the plan.
 //!
 //! Parts are stored apart from the plan's body, which covers the whole group, so that a worker
 //! reads only what concerns it, and only when that has changed.

@@ -1,5 +1,4 @@
-//! The time scales of load balancing. They derive from the group's *interval*, the configured time
-//! on which its leases are based.
+//! The time scales of load balancing. They derive from the group's interval.
 
 use core::time::Duration;
 

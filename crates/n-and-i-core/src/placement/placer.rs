@@ -1,10 +1,9 @@
 //! One worker's side of placement, as a sans-IO state machine.
 //!
-//! The group's *plan* assigns partitions to workers by load. A worker publishes a *note* about
-//! itself ([`author`]) with the loads that it has measured ([`meter`]). It follows its *part* of
-//! the plan, which lists the partitions that it should own ([`follower`]). When the plan is stale,
-//! workers compete for the *turn* to compute the next one ([`planning`]), so that only the winner
-//! pays for reading the *view*, the snapshot of the whole group.
+//! A worker publishes a note about itself ([`author`]) with the loads that it has measured
+//! ([`meter`]). It follows its part of the plan ([`follower`]). When the plan is stale, workers
+//! compete for the *turn* to compute the next one ([`planning`]), so that only the winner pays for
+//! reading the view.
 //!
 //! Without a plan, a worker *shares by count*: each member gets equally many partitions.
 //!

@@ -1,9 +1,8 @@
-//! The body of the *plan*, which assigns partitions to workers by load. The body is all that one
-//! planner passes on to the next.
+//! The body of the plan. The body is all that one planner passes on to the next.
 //!
 //! Any worker may compute the next plan, so planners keep no state of their own. The body has a
-//! checksum, and a damaged body counts as missing: the next planner rebuilds it from the *notes*
-//! that the workers publish about themselves.
+//! checksum, and a damaged body counts as missing: the next planner rebuilds it from the workers'
+//! notes.
 //!
 //! A group that follows no plan *shares by count*: each member gets equally many partitions.
 

@@ -1,9 +1,7 @@
 //! The fields of a worker's note that planners read: its settings, loads and failures.
 //!
-//! A *planner* is whichever worker computes the next *plan*, which assigns partitions to workers by
-//! load. A *note* is the text that a worker stores about itself in the registry. It must fit in 64
-//! KiB however many partitions its worker owns. So it lists a bounded number of loads, failures and
-//! error messages.
+//! A note must fit in 64 KiB however many partitions its worker owns. So it lists a bounded number
+//! of loads, failures and error messages.
 
 use alloc::collections::BTreeMap;
 use alloc::format;

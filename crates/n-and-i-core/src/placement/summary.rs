@@ -1,8 +1,7 @@
 //! What a view, the registry's snapshot of a group, says about load, failures and moves.
 //! `n-and-i inspect` shows it.
 //!
-//! A *plan* assigns partitions to workers by load. Without one, the group *shares by count*: each
-//! member gets equally many partitions.
+//! Without a plan, the group *shares by count*: each member gets equally many partitions.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

@@ -2,11 +2,9 @@
 //! ownership.
 //!
 //! A lookup happens for every forwarded request, so it cannot ask the store. The directory answers
-//! from a copy of the *view*, the store's list of workers with their partitions and *notes*. A note
-//! is a line of text that a worker publishes, with its address among other things. The view has a
-//! version, so an unchanged copy is cheap to confirm. A *refresh* confirms or replaces the copy,
-//! and a *renewal* of the worker's lease carries the version too. Nothing is read until the first
-//! lookup.
+//! from a copy of the view. The view has a version, so an unchanged copy is cheap to confirm. A
+//! *refresh* confirms or replaces the copy, and a *renewal* of the worker's lease carries the
+//! version too. Nothing is read until the first lookup.
 //!
 //! | part | job |
 //! |---|---|
@@ -125,8 +123,7 @@ impl Directory {
         }
     }
 
-    /// Returns the local worker's id. A *gateway*, which only looks owners up and never joins the
-    /// group, has none.
+    /// Returns the local worker's id. A gateway has none.
     pub(super) fn local_id(&self) -> Option<WorkerId> {
         if self.local == GATEWAY_ID { None } else { Some(self.local) }
     }

@@ -7,8 +7,8 @@
 //! *draining*. The *machine* is the state machine of the lease, whose state the register follows.
 //!
 //! The register cannot reach the holds that it has handed out. To void them, it numbers each
-//! partition's *tenures*: the unbroken periods in which this worker owns it. A hold carries the
-//! number of its tenure, and counts for nothing once that has ended.
+//! partition's tenures. A hold carries the number of its tenure, and counts for nothing once that
+//! has ended.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;

@@ -3,7 +3,7 @@
 //! A job begins a [`Hold`] on its partition, which keeps the partition from moving to another
 //! worker, and ends the hold when it is done. In between, it asks [`Worker::is_live`] whether to
 //! start more work, and [`Worker::may_finish`] whether a side effect is still exclusive. When a
-//! partition is *revoked*, that is, due to move, its holds have the *drain timeout* to end.
+//! partition is revoked, its holds have the drain timeout to end.
 //!
 //! These methods run for every job, so they stay cheap and queue no output. They check the lease at
 //! the later of the caller's time and the latest time that the worker has seen, so that an old

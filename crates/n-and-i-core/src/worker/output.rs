@@ -1,9 +1,7 @@
 //! The values that the worker returns to its caller.
 //!
-//! A *hold* stands for one running job, and keeps the job's partition from moving. A *view request*
-//! reads or writes what the store keeps beside the leases: addresses, loads, and the *plan* by
-//! which load balancing assigns the partitions. The *drain timeout* is how long holds may delay a
-//! move.
+//! A *view request* reads or writes what the store keeps beside the leases: addresses, loads, and
+//! the plan.
 
 use alloc::string::String;
 use alloc::vec::Vec;

@@ -1,9 +1,9 @@
 //! Decides when to compute a plan for load balancing, the worker's only slow step.
 //!
 //! `poll_output` runs the computation, unless the caller takes it first to run it outside its lock.
-//! Its input is the *view*, the store's list of workers with their partitions and loads. The
-//! computation could delay a renewal of the lease. So in a large group it waits until there is time
-//! before the lease's next deadline, or at most until the next renewal has completed.
+//! Its input is the view. The computation could delay a renewal of the lease. So in a large group
+//! it waits until there is time before the lease's next deadline, or at most until the next renewal
+//! has completed.
 
 use core::time::Duration;
 

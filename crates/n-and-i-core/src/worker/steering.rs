@@ -5,10 +5,9 @@
 //! machine towards it step by step, so commands may follow each other at any speed.
 //!
 //! A drain that is not forced must not stop all work. It is refused if the worker knows that it is
-//! the only *member*, that is, the only worker that takes partitions. Two workers can still drain
-//! at once, each counting on the other, so the drain is also cancelled if it [turns
-//! out](last_worker) to have left no member. An operator's drain always counts as forced here,
-//! because the command line makes its own check.
+//! the only member. Two workers can still drain at once, each counting on the other, so the drain
+//! is also cancelled if it [turns out](last_worker) to have left no member. An operator's drain
+//! always counts as forced here, because the command line makes its own check.
 
 mod last_worker;
 

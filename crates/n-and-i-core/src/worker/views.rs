@@ -1,10 +1,9 @@
 //! Tracks the worker's view requests, and routes their replies.
 //!
-//! The *view* is the store's list of the group's workers, with their partitions and what they have
-//! published. Two parts of the worker need it: the *placer*, which balances the load, to publish
-//! and to plan, and the *directory* to refresh its cache of owners. Each may have one request in
-//! flight, so that neither waits for the other. A request that times out counts as failed, and its
-//! late reply is ignored.
+//! Two parts of the worker need the view: the *placer*, which balances the load, to publish and to
+//! plan, and the *directory* to refresh its cache of owners. Each may have one request in flight,
+//! so that neither waits for the other. A request that times out counts as failed, and its late
+//! reply is ignored.
 
 use alloc::boxed::Box;
 

@@ -1,10 +1,9 @@
 //! Deadlines for work that covers all of the worker's partitions, such as one query over them.
 //!
-//! A job on one partition takes a *hold*, which keeps that partition from moving and has its own
-//! deadline. Work on all partitions starts again whenever the set changes, and its previous run
-//! needs a single deadline by which to finish. A *drain window* is that deadline. It is computed
-//! from the same drain timeouts as the holds' deadlines, so it closes before the worker releases a
-//! partition on its own.
+//! A job on one partition takes a hold, which has its own deadline. Work on all partitions starts
+//! again whenever the set changes, and its previous run needs a single deadline by which to finish.
+//! A *drain window* is that deadline. It is computed from the same drain timeouts as the holds'
+//! deadlines, so it closes before the worker releases a partition on its own.
 
 use core::time::Duration;
 

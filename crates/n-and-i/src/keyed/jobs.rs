@@ -2,11 +2,11 @@
 //! the work of `run_each` that has called `KeyedState::serve`.
 //!
 //! A caller can be cancelled at any time, and several callers share one save. So callers only
-//! schedule *jobs*, and the partition's task runs them. The partition's *drain window* closes at
-//! the *drain deadline*, from which another worker may own the partition. The task checks the
-//! window before and after each job, so that no later result counts.
+//! schedule *jobs*, and the partition's task runs them. The partition's drain window closes at the
+//! *drain deadline*, from which another worker may own the partition. The task checks the window
+//! before and after each job, so that no later result counts.
 //!
-//! A *tenure* is one call of `serve`: a span in which this worker serves the keys of one partition.
+//! Each call of `serve` is one tenure.
 
 use std::future::poll_fn;
 use std::pin::pin;

@@ -4,7 +4,7 @@
 //! for bookkeeping. Closures, storage calls, wakers and the destructors of values run outside, so
 //! they may be slow, panic, or call the `KeyedState` again.
 //!
-//! The *partition's task* is the async task that calls `serve`, and one such call is a *tenure*. A
+//! The *partition's task* is the async task that calls `serve`, and one such call is a tenure. A
 //! *job* is a load, a save or a backoff, which that task runs for a key. A *user* of a key is a
 //! call or a watcher. A key is *idle* while it has no job and no user, and only then may it be
 //! unloaded.

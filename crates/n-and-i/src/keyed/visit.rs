@@ -5,7 +5,7 @@
 //! task that serves the partition to save it. So a handler can be cancelled at any `await` without
 //! harm to others.
 //!
-//! A *tenure* is one call of `serve`: a span in which this worker serves the keys of one partition.
+//! Each call of `serve` is one tenure.
 
 use std::sync::Arc;
 

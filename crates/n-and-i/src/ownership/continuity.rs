@@ -4,13 +4,12 @@
 //! could otherwise overwrite another owner's data.
 //!
 //! After its lease has expired, a worker may get the same partitions back. The new fencing token
-//! does not tell whether they had another owner in between, but the *revision* of the worker's
-//! record in the registry does. The registry raises it with every grant and every release. To give
-//! a silent worker's partitions to others, it *evicts* the worker, which deletes the record. A new
-//! record has a higher revision, apart from the cases that `as_proof` rules out. The *era* is the
-//! lifetime of the registry's data, which ends with a data loss. So if era and revision are what
-//! they were before the outage, the record has kept its partitions throughout, and nobody else was
-//! granted any.
+//! does not tell whether they had another owner in between, but the revision of the worker's record
+//! in the registry does. The registry raises it with every grant and every release. To give a
+//! silent worker's partitions to others, it evicts the worker, which deletes the record. A new
+//! record has a higher revision, apart from the cases that `as_proof` rules out. So if era and
+//! revision are what they were before the outage, the record has kept its partitions throughout,
+//! and nobody else was granted any.
 //!
 //! Any answer that does not show this counts as a *break*, before which any partition may have had
 //! another owner. The exception is the partitions that a live lease covers just then, because that

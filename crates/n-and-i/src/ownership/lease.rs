@@ -7,9 +7,6 @@
 //! A `false` must be final, because the work may have quit on it. So whoever sees the lease expired
 //! overwrites the time with [`REVOKED`], and a renewal never overwrites that. The driver then
 //! publishes a new lease, which restarts the work.
-//!
-//! The *consumer* is the user's code that works under the lease. A *lease table* is the registry's
-//! record of owners, which only the partitions protocol has.
 
 use std::fmt;
 use std::future::poll_fn;

@@ -1,7 +1,7 @@
 //! An in-memory store for pairs, without async code or a clock.
 //!
-//! The store counts the registrations of each interval. A *stamp* is a nonce that names one
-//! incarnation of a counter, so that workers notice when it was lost.
+//! The store counts the registrations of each interval. Each counter has a stamp, so that workers
+//! notice when it was lost.
 
 use n_and_i_core::{Failure, Reply, ServerTime, Stamp, Timing, WorkerId};
 

@@ -2,11 +2,11 @@
 //!
 //! During the rollout, old and new workers use different lease tables, so both could own the same
 //! tasks. To prevent that, each new worker also holds a *guard*: a lease under the old name in the
-//! old registry, with *terms* (interval and partition count) that no service uses. A registry
-//! refuses workers whose terms differ from those of the running group. So it refuses the guards
-//! while old workers run, and old workers while guards run. A worker renews its guard before each
-//! request to the new registry, and the guard's interval is a millisecond longer. So the guard
-//! outlasts the lease that the worker gets there.
+//! old registry, with terms that no service uses. A registry refuses workers whose terms differ
+//! from those of the running group. So it refuses the guards while old workers run, and old workers
+//! while guards run. A worker renews its guard before each request to the new registry, and the
+//! guard's interval is a millisecond longer. So the guard outlasts the lease that the worker gets
+//! there.
 //!
 //! The sans-IO [`Guard`] decides which request goes to which registry. This module sends them.
 
@@ -26,8 +26,7 @@ use crate::registry::{Registered, RegistrationError, Registry, Request, random, 
 use crate::runtime::{WorkerClock, boot_time};
 
 /// How many intervals the state of a worker without a driver is kept after its latest request. The
-/// user's code then calls the registry directly, so nothing shows when the worker has ended. (The
-/// *driver* is the background future that usually makes a worker's requests.)
+/// user's code then calls the registry directly, so nothing shows when the worker has ended.
 const KEPT_INTERVALS: u32 = 10;
 
 /// A registry that migrates a group from another registry or name: see [`Registry::moved_from`].
@@ -284,7 +283,7 @@ impl<R: Registry, O: Registry> Moved<R, O> {
     }
 }
 
-/// Returns the *era* of a scratch group's lease table, which says who created the table and when.
+/// Returns the era of a scratch group's lease table, which says who created the table and when.
 /// Creates the table if necessary. The request names no era, so the table answers with its own, and
 /// grants nothing. Returns `None` for any other answer.
 async fn era_of(

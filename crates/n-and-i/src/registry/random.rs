@@ -1,5 +1,4 @@
-//! Random numbers for workers' ids, idempotency keys and *stamps*, the nonces that name the
-//! counters of the pairs protocol.
+//! Random numbers for workers' ids, idempotency keys and the stamps of the pairs protocol.
 
 use super::error::RegistrationError;
 

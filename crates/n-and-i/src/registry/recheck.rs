@@ -1,9 +1,9 @@
 //! Decides when a reader checks that its connection still leads to the group's server.
 //!
 //! After a failover, a worker notices the former primary because its writes fail. A process that
-//! only reads the group's *view*, its list of workers and partitions, gets no error, and would see
-//! the same outdated view forever. So when a group looks silent, the adapter repeats the read on a
-//! new connection. If the group is active there, the adapter switches to that connection.
+//! only reads the group's view gets no error, and would see the same outdated view forever. So when
+//! a group looks silent, the adapter repeats the read on a new connection. If the group is active
+//! there, the adapter switches to that connection.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};

@@ -5,9 +5,7 @@
 //! words after it, and return `None` if a word is missing or malformed. `docs/internals/layouts.md`
 //! specifies the replies.
 //!
-//! *Terms* are a group's interval and partition count. The *view* is the list of its workers and
-//! their partitions, and the *plan* is the load balancer's choice of owners. A *stamp* is the
-//! version number of a stored plan, part of a plan, or command.
+//! A *stamp* is the version number of a stored plan, part of a plan, or command.
 
 use std::time::Duration;
 
@@ -234,9 +232,8 @@ fn parse_optional<'a>(
     Some(())
 }
 
-/// Parses the reply to a worker that does not know the current *era*, the lease table's lifetime
-/// between two data losses: `<era> <answer's number> <is_sure>`. The last word is 1 if the store
-/// detects its own data loss.
+/// Parses the reply to a worker that does not know the current era:
+/// `<era> <answer's number> <is_sure>`. The last word is 1 if the store detects its own data loss.
 fn parse_era<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Answer> {
     let era: Era = next(words)?;
     let number = next(words)?;

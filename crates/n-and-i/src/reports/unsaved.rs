@@ -1,8 +1,8 @@
 //! The record of the partitions whose state in a `Shards` cannot be saved at present.
 //!
 //! Moving such a partition to another worker would lose that state. So at each renewal the worker
-//! *pins* these partitions, which keeps a rebalance from revoking them. One failed save is enough
-//! for a pin. So is a save that hangs, because a rebalance could come before its timeout.
+//! pins these partitions, which keeps a rebalance from revoking them. One failed save is enough for
+//! a pin. So is a save that hangs, because a rebalance could come before its timeout.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

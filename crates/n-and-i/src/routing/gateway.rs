@@ -1,8 +1,7 @@
 //! Owner lookups for a process that is not a worker.
 //!
-//! A gateway reuses the worker's machinery for lookups. It has a *hub*, the state that it shares
-//! with its driver. The sans-IO worker in that hub only caches the group's owners, and never joins
-//! the group.
+//! A gateway reuses the worker's machinery for lookups. It has a hub. The sans-IO worker in that
+//! hub only caches the group's owners, and never joins the group.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,11 +1,8 @@
 //! Tells a request handler whether to serve a key or to forward it.
 //!
 //! A partition could move between that answer and the end of the request. So a local answer comes
-//! with a [`Permit`], which keeps a *hold* in the core. A revoked partition is released only when
-//! its last hold has ended, or the time for finishing its jobs has run out.
-//!
-//! The *core* is the sans-IO worker. It lives in the *hub*, the state that handles share with the
-//! driver.
+//! with a [`Permit`], which keeps a hold in the core. A revoked partition is released only when its
+//! last hold has ended, or the time for finishing its jobs has run out.
 
 use std::fmt;
 use std::pin::pin;

@@ -1,5 +1,5 @@
-//! Cooperative scheduling, so that the user's work does not starve the *driver*: the async task
-//! that renews the worker's lease, possibly on the same thread.
+//! Cooperative scheduling, so that the user's work does not starve the driver, which may run on the
+//! same thread.
 //!
 //! The loop of `run_each` or `run_tasks` runs thousands of futures inside one task of the executor.
 //! If it polled all that are ready before it yielded, the driver might not run until the lease has

@@ -1,14 +1,13 @@
-//! The loop that runs one *partition task*, a call of the user's work, for each owned partition.
+//! The loop that runs one partition task for each owned partition.
 //!
 //! A rebalance moves only a few partitions, and a failure usually affects only one, so the work on
 //! the others must not be interrupted. Each owned partition therefore has its own future,
 //! [`restart_while_owned`], which runs the user's work until the partition is gone. The loop itself
 //! only starts these futures, and tells the driver whether any work is running.
 //!
-//! The *driver* renews the lease in the background, and shares the worker's *hub* with the loop.
-//! Each partition task has a *life*, which tracks its lease on the partition. After a revocation
-//! the task *drains*: it finishes its in-flight jobs. The *budget* limits how many futures are
-//! polled before the loop yields, so that a driver on the same thread can renew.
+//! Each partition task has a *life*, which tracks its lease on the partition. The *budget* limits
+//! how many futures are polled before the loop yields, so that a driver on the same thread can
+//! renew.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Display;

@@ -6,9 +6,7 @@
 //! change, which tells the driver that the old tasks can be released, and start the work on the
 //! latest lease.
 //!
-//! The *driver* renews the lease in the background, and shares the worker's *hub* with the loop.
-//! Work *drains* while it finishes its in-flight tasks after its lease has ended. The *drain
-//! deadline* is the time after which another worker may be granted those tasks.
+//! The *drain deadline* is the time after which another worker may be granted those tasks.
 
 use std::future::{pending, poll_fn};
 use std::pin::{Pin, pin};

@@ -1,9 +1,8 @@
 //! Registrations and hand-offs of groups that share by pairs. This file writes the arguments that
 //! `pairs/register.lua` and `pairs/hand-off.lua` read.
 //!
-//! A *registration* counts a worker in the current interval. In a *hand-off*, a leaving worker
-//! passes its *place*, which is its index and its tasks, to a *standby*: a new worker that waits
-//! for one. Both scripts get the group's main key, the *guard key*.
+//! A *registration* counts a worker in the current interval. Both scripts get the group's main key,
+//! the *guard key*.
 
 mod answer;
 

@@ -1,7 +1,6 @@
 //! Requests for a group's view. `view/main.lua` reads the arguments that this file writes.
 //!
-//! The *view* lists the group's workers, their partitions and their *notes*: the line that each has
-//! published, such as its address. The same script stores notes, the load balancer's plan, and an
+//! The view script reads the view. It also stores notes, the load balancer's plan, and an
 //! operator's commands to take a worker out of service (drain) or to resume.
 
 mod pages;
@@ -170,9 +169,8 @@ fn arguments(request: &ViewRequest) -> Option<Vec<String>> {
     })
 }
 
-/// Adds a further page. It must be of the same *era*, one lifetime of the lease table, as the
-/// first. Otherwise the table was replaced in between, as after data loss, and the view would mix
-/// two tables.
+/// Adds a further page. It must be of the same era as the first. Otherwise the table was replaced
+/// in between, as after data loss, and the view would mix two tables.
 fn add_page(mut pages: Pages, page: &str) -> Result<Pages, RegistrationError> {
     if !pages.is_of_same_era(page) {
         let text = "the group's lease table was replaced while its view was read";

@@ -4,10 +4,6 @@
 //! sends their requests, sleeps until their deadlines, and feeds the results back. There is one
 //! driver for each protocol, [`pairs`] and [`partitions`]. Both pass their leases to the consumer
 //! through a [`Publisher`].
-//!
-//! The *consumer* is the user's code that reads the stream of changes, directly or through a loop
-//! such as `run_each`. The *hub* is the state that the driver shares with it. A *lease table* is
-//! the registry's record of which worker owns which partitions.
 
 mod pairs;
 mod partitions;
@@ -73,8 +69,7 @@ pub fn discover<R: Registry, T: Runtime, S>(
     let has_lease_table = is_partitioned && registry.keeps_leases();
     let settings = if has_lease_table { Some(config.settings()) } else { None };
     // The core's worker is created when the driver is first polled, but a handle can look up owners
-    // before that. Until then a *gateway* stands in for it: a state machine that only caches
-    // owners, and does not join the group.
+    // before that. Until then a gateway stands in for it, which only caches owners.
     let core = settings.clone().map(|settings| Worker::gateway(settings, time.now()));
     let loads = if config.profile.balancing.is_some() {
         Loads::new(&config.group)

@@ -1,10 +1,10 @@
 //! Controls a worker from outside its consumer loop.
 //!
-//! A handle only refers to the *hub*, the state that the worker's driver shares with the user's
-//! code. A command is left there, and the driver carries it out when it next runs.
+//! A handle only refers to the hub. A command is left there, and the driver carries it out when it
+//! next runs.
 //!
-//! To *drain* means here to take the whole worker out of service. That needs a *lease table*, the
-//! record of owners that a registry keeps for a partitioned group.
+//! To *drain* means here to take the whole worker out of service. That needs a lease table, which
+//! only a partitioned group has.
 
 use std::fmt::Display;
 use std::future::poll_fn;

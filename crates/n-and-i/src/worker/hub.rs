@@ -5,9 +5,7 @@
 //! published lease behind one lock. User code can run in a waker or a destructor and call back into
 //! the hub, so neither may run under that lock.
 //!
-//! The *core's worker* is the sans-IO state machine of the partitions protocol. The *consumer* is
-//! the user's code that reads the stream of changes. A *permit* is a request's right to serve a
-//! key, and a *partition task* is the future that `run_each` runs for one partition.
+//! The *core's worker* is the sans-IO state machine of the partitions protocol.
 
 mod claims;
 mod commands;
@@ -49,8 +47,7 @@ pub(crate) struct Hub {
     pub(crate) mailbox: Mailbox,
     /// Notified when a refresh of the cached owners has ended.
     pub(crate) refreshed: Event,
-    /// Notified when the deadline of a hold may have moved earlier. A *hold* keeps a revoked
-    /// partition from being released while a permit or a task uses it.
+    /// Notified when the deadline of a hold may have moved earlier.
     pub(crate) shortened: Event,
     /// Notified when the worker has stopped.
     pub(crate) stopped: Event,

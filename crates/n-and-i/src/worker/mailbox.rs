@@ -1,9 +1,8 @@
-//! The channel between the driver and the *consumer*, the user's code that reads the changes.
+//! The channel between the driver and the consumer.
 //!
 //! The driver must renew on time whatever the consumer does, so it can never wait for room in a
 //! queue. The mailbox therefore holds only the latest change. In the other direction it holds only
-//! the most urgent command, and the consumer's acknowledgement that its revoked tasks are
-//! *drained*: that no job runs on them any more.
+//! the most urgent command, and the consumer's acknowledgement that its revoked tasks are drained.
 
 use std::fmt;
 use std::mem;

@@ -1,8 +1,6 @@
 //! The stream of assignment changes.
 //!
-//! The *consumer* is the user's code that reads it. The changes come from the driver, through the
-//! mailbox in the *hub*: the state that the two share. Revoked tasks are *drained* once no job runs
-//! on them any more.
+//! The changes come from the driver, through the mailbox in the hub.
 
 use std::future::poll_fn;
 use std::pin::Pin;

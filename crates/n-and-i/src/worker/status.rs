@@ -1,6 +1,6 @@
 //! A snapshot of a worker's health.
 //!
-//! It is read from the *hub*, the state that the worker's driver shares with the user's code.
+//! It is read from the hub.
 
 use std::fmt;
 use std::sync::Arc;

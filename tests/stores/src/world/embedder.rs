@@ -1,8 +1,8 @@
 //! Runs random jobs on a `Worker`, and checks what one worker promises by itself: its deadlines,
 //! holds and tokens.
 //!
-//! An embedder is the event loop around a sans-IO `Worker`. Each job runs under a *hold*, which
-//! keeps its partition with the worker. A hold is *void* once its job may no longer finish.
+//! An embedder is the event loop around a sans-IO `Worker`. Each job runs under a hold. A hold is
+//! *void* once its job may no longer finish.
 
 use std::collections::BTreeMap;
 use std::mem;

@@ -3,17 +3,16 @@
 //! When a worker stops or starts, the count `n` changes and the whole group pauses. A rolling
 //! restart avoids that by passing on the *place* of the old worker: its index, share and lease.
 //!
-//! - The old worker announces its departure, keeps registering while its *consumer* (the code that
-//!   works on the tasks) drains, and finally stores its place in the registry.
-//! - The new worker is a *standby*: it polls for a place instead of registering. If it gets none in
+//! - The old worker announces its departure, keeps registering while its consumer drains, and
+//!   finally stores its place in the registry.
+//! - The new worker is a standby: it polls for a place instead of registering. If it gets none in
 //!   time, it joins like any new worker.
 //!
 //! A worker that does neither stays a [`HandOffPhase::Member`]. [`crate::rules::pairs`] explains
 //! when a successor may own the tasks at once.
 //!
-//! A worker's *turn* is the time within an interval at which it registers. The *gap* is the slack
-//! at each end of an interval, in which nobody has a turn. *Stage* `N` lasts from a worker's
-//! registration in interval `N` until its next one.
+//! A worker's *turn* is the time within an interval at which it registers. *Stage* `N` lasts from a
+//! worker's registration in interval `N` until its next one.
 //!
 //! Each registration can give the worker a pair `(i, n)`. Its *share* holds the latest two pairs,
 //! and covers only the tasks that belong to both, because workers learn of a new `n` at different

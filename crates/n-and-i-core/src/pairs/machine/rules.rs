@@ -4,9 +4,9 @@
 //! delay can only shorten it. And whenever leases may exist that the worker cannot account for (at
 //! its start, after a clock step, after a refusal), it owns nothing until they must have ended.
 //!
-//! `T` is the interval, `g` the *gap* (the slack at each of its ends) as a fraction of it, and
-//! local times are in nanoseconds. A worker's *turn* is the time within an interval at which it
-//! registers. The *drain* is the time after a lease in which running tasks may still finish.
+//! `T` is the interval, `g` the gap as a fraction of it, and local times are in nanoseconds. A
+//! worker's *turn* is the time within an interval at which it registers. The *drain* is the time
+//! after a lease in which running tasks may still finish.
 
 use super::hand_off::HandOffPhase;
 use super::{Machine, NEVER};

@@ -1,10 +1,9 @@
 //! The requests and answers of a worker that waits for the old group to end, while its group moves
 //! to another registry or name.
 //!
-//! The new registry assigns it partitions, but the worker is not told, and its *revision*, the
-//! version of the assignment that it holds, stays 0. The registry answers revision 0 with the whole
-//! assignment and a new fencing token, so the worker gets both with its first request after the
-//! wait.
+//! The new registry assigns it partitions, but the worker is not told, and its revision stays 0.
+//! The registry answers revision 0 with the whole assignment and a new fencing token, so the worker
+//! gets both with its first request after the wait.
 
 use crate::partitions::{Answer, PartitionSet, Request, Says, Terms};
 

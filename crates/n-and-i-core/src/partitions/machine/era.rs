@@ -12,8 +12,8 @@ use crate::partitions::messages::{Era, Renewed, Request};
 pub(super) struct KnownEra {
     id: Option<Era>,
     detects_data_loss: bool,
-    /// The *revision* that the worker holds: the version of its *assignment*, the set of its
-    /// partitions. The registry sends the assignment only if its own revision differs.
+    /// The revision of the assignment that the worker holds. The registry sends the assignment only
+    /// if its own revision differs.
     revision: Option<u64>,
     /// The number of the latest answer that renewed the lease.
     latest_renewal: Option<u64>,

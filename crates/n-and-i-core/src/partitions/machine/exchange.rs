@@ -33,7 +33,7 @@ pub(super) struct Exchange {
     is_outdated: bool,
     /// What the request asked for: to stand by, to stay, to claim partitions or to leave.
     sent_intent: Says,
-    /// The *revision* that the request named: the version of the worker's set of partitions.
+    /// The revision.
     sent_revision: u64,
     /// The partitions that the request released.
     sent_released: PartitionSet,

@@ -3,8 +3,7 @@
 //! The registry knows only which partitions are assigned to the worker. The worker must tell more
 //! apart, because it may not use every assigned partition: a grant may not be safe yet, or the
 //! partition may be on its way out. An answer can still list a partition that the worker has
-//! *drained* (finished its tasks on), and must not put it back to work. So the worker keeps one set
-//! for each stage.
+//! drained, and must not put it back to work. So the worker keeps one set for each stage.
 //!
 //! Some registries cannot detect that a failover has lost their latest writes. Their grants are
 //! *unconfirmed* until a later answer shows that they have survived. All other grants are active at
@@ -25,8 +24,7 @@ use crate::time::Instant;
 pub(super) struct Holdings {
     /// Grants that may yet be rolled back unnoticed, with their arrival times, oldest first.
     unconfirmed: VecDeque<(Instant, PartitionSet)>,
-    /// The *consumer*, the code that does the work, may start tasks on these until shortly before
-    /// the lease expires.
+    /// The consumer may start tasks on these until shortly before the lease expires.
     active: PartitionSet,
     /// Revoked. The consumer may finish its tasks until `drain_deadline` (rule 3 in
     /// `rules/partitions.md`).

@@ -1,12 +1,11 @@
 //! Chooses the partitions that a rebalance revokes, and spares the pinned ones (rule 17 in
 //! `rules/partitions.md`).
 //!
-//! A partition whose state cannot be saved would lose that state if it moved, so the *consumer*,
-//! the code that does the work, pins it. The registry never takes a partition from a live worker.
-//! It only repeats in every answer how many the worker should give up. With a plan of load
-//! balancing, the worker itself compares its partitions with the plan at every renewal. Either way,
-//! it can postpone a revocation without telling anyone, and the first renewal after the pin has
-//! ended makes up for it.
+//! A partition whose state cannot be saved would lose that state if it moved, so the consumer pins
+//! it. The registry never takes a partition from a live worker. It only repeats in every answer how
+//! many the worker should give up. With a plan of load balancing, the worker itself compares its
+//! partitions with the plan at every renewal. Either way, it can postpone a revocation without
+//! telling anyone, and the first renewal after the pin has ended makes up for it.
 
 use super::Machine;
 use crate::partitions::set::PartitionSet;

@@ -1,8 +1,8 @@
 //! The partitions that a plan assigns to the worker (rule 11 in `rules/partitions.md`).
 //!
 //! Without a plan, the registry gives each member an even share: the workers *share by count*. A
-//! *plan*, which load balancing computes, names each worker's partitions instead. The registry does
-//! not enforce it. The worker asks for the planned partitions, and gives up the others by itself.
+//! plan names each worker's partitions instead. The registry does not enforce it. The worker asks
+//! for the planned partitions, and gives up the others by itself.
 
 use crate::partitions::messages::Renewed;
 use crate::partitions::set::PartitionSet;
@@ -15,8 +15,7 @@ pub(super) struct OwnPlan {
     /// Whether the registry has lost data, and still waits for the leases from before to expire.
     /// Renewals report this as `is_filling`.
     is_recovering: bool,
-    /// Whether any renewal has carried the version of a *view*, the snapshot of the group from
-    /// which plans are computed.
+    /// Whether any renewal has carried the version of a view.
     had_view: bool,
     /// Whether the worker ignores the plan and shares by count. If the registry stops offering a
     /// view, its software was downgraded to a version that ignores plans. It would grant again

@@ -7,11 +7,10 @@
 //! then *claims* the partitions that it still leases, so that its work goes on. [The
 //! protocol](mod@crate::rules::partitions) states the numbered rules.
 //!
-//! The *consumer* is the code that does the work. A *standby* is a worker that waits to replace a
-//! member. A worker that follows no plan of load balancing shares *by count*, and its *surplus* is
-//! what it owns beyond an even share. A *drained worker* was taken out of service, and keeps
-//! running without partitions. A *drained partition* is a revoked one on which the consumer has
-//! finished its tasks.
+//! A worker that follows no plan of load balancing shares *by count*, and its *surplus* is what it
+//! owns beyond an even share. A *drained worker* was taken out of service, and keeps running
+//! without partitions. A *drained partition* is a revoked one on which the consumer has finished
+//! its tasks.
 
 use core::mem;
 use core::time::Duration;

@@ -2,10 +2,9 @@
 //! `rules/partitions.md`).
 //!
 //! Workers with other terms (another interval or partition count) are refused until the group has
-//! sent no request for a whole lease. A *drained* worker, one that was taken out of service, owns
-//! nothing but keeps renewing. If only drained workers were left, they would keep the new workers
-//! out forever, and nobody would do the work. So a drained worker that sees refused workers and no
-//! member pauses its renewals.
+//! sent no request for a whole lease. A drained worker owns nothing but keeps renewing. If only
+//! drained workers were left, they would keep the new workers out forever, and nobody would do the
+//! work. So a drained worker that sees refused workers and no member pauses its renewals.
 
 use core::time::Duration;
 

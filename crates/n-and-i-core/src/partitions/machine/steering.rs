@@ -2,7 +2,7 @@
 //! `rules/partitions.md`), drain and resume (rule 12), and announced departures (rule 14).
 //!
 //! To *drain* a worker is to take it out of service while it keeps running. To drain a partition is
-//! to let the *consumer*, the code that does the work, finish its jobs on it.
+//! to let the consumer finish its jobs on it.
 
 use super::notice::Notice;
 use super::output::Reason;

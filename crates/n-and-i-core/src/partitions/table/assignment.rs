@@ -50,9 +50,9 @@ impl Table {
         let base = self.terms.partitions / self.members;
         let remainder = self.terms.partitions % self.members;
         self.targets_assigned += 1;
-        // Count the members that will still get a target after this one. Leave out the *vacancies*
-        // (reserved places of departed members) whose target is outdated. They count as members,
-        // but send no requests, so they cannot be relied on to take an extra partition.
+        // Count the members that will still get a target after this one. Leave out the vacancies
+        // whose target is outdated. They count as members, but send no requests, so they cannot be
+        // relied on to take an extra partition.
         let outdated = self
             .vacancies
             .iter()

@@ -6,9 +6,9 @@
 //! their holders can claim them, but nobody is granted one until a whole lease has passed (rule 5
 //! in `rules/partitions.md`).
 //!
-//! The *terms* are the group's interval and partition count. A worker with other terms would time
-//! leases wrongly, or map tasks to other partitions. So it is refused until no lease on the old
-//! terms can be live (rule 10). The *caller* is the worker whose request is being applied.
+//! A worker with other terms would time leases wrongly, or map tasks to other partitions. So it is
+//! refused until no lease on the old terms can be live (rule 10). The *caller* is the worker whose
+//! request is being applied.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;

@@ -5,9 +5,8 @@
 //! expiry watermark. A *sweep*, a pass over all records, evicts every worker whose latest answer is
 //! at or below the watermark.
 //!
-//! The *caller* is the worker whose request is being applied. A *standby* is a worker that waits to
-//! replace a member. A *vacancy* is the share of a departed member, reserved for a successor. A
-//! *slot* is a worker's index in the table's list of workers.
+//! The *caller* is the worker whose request is being applied. A *slot* is a worker's index in the
+//! table's list of workers.
 
 use super::state::Table;
 use crate::partitions::messages::Request;

@@ -1,16 +1,14 @@
 //! Membership: which workers share the partitions.
 //!
-//! Whenever the number of members changes, every member's *target*, the number of partitions that
-//! it should own, changes too. A rolling deploy would so move partitions twice for each replaced
-//! worker. To avoid that, a new worker starts as a *standby*, and a departing member passes its
-//! target to one. If there is no standby, it leaves a *vacancy*, which keeps the target for the
-//! next newcomer for half an interval (rule 9 in `rules/partitions.md`).
+//! Whenever the number of members changes, every member's target changes too. A rolling deploy
+//! would so move partitions twice for each replaced worker. To avoid that, a new worker starts as a
+//! standby, and a departing member passes its target to one. If there is no standby, it leaves a
+//! *vacancy*, which keeps the target for the next newcomer for half an interval (rule 9 in
+//! `rules/partitions.md`).
 //!
-//! A *drained* worker, which is out of service but keeps running, stays in the leaving phase until
-//! it joins again.
+//! A drained worker stays in the leaving phase until it joins again.
 //!
-//! The *caller* is the worker whose request is being applied. A *revision* is the version of a
-//! worker's assignment.
+//! The *caller* is the worker whose request is being applied.
 
 use super::state::{MemberTarget, Table, WorkerRecord};
 use crate::partitions::messages::{Request, Says};
@@ -61,7 +59,7 @@ impl Table {
         caller.last_request = at;
     }
 
-    /// Moves the caller to the phase that it asks for. Its *intent* is in `request.says`, where
+    /// Moves the caller to the phase that it asks for. Its intent is in `request.says`, where
     /// `Stays` asks to join or to remain a member. A worker that asks to stand by joins at once if
     /// there is a vacancy or no member, or if it cannot be queued. `is_queued` says whether it
     /// already has an entry in the queue.
@@ -158,7 +156,7 @@ impl Table {
         false
     }
 
-    /// Changes the member count, and starts a new *generation*. That outdates all targets, and each
+    /// Changes the member count, and starts a new generation. That outdates all targets, and each
     /// member gets a new one with its next request.
     pub(super) fn resize(&mut self, change: i32) {
         self.members = self.members.saturating_add_signed(change);

@@ -81,8 +81,7 @@ pub struct Table {
     pub(super) grace_until: ServerTime,
 
     pub(super) records: BTreeMap<WorkerId, WorkerRecord>,
-    /// The workers with a record. A *sweep*, which looks for expired leases, pages through them in
-    /// this order over several requests.
+    /// The workers with a record. A sweep pages through them in this order over several requests.
     pub(super) slots: Vec<WorkerId>,
     /// No record's latest answer is before this one. So no sweep is needed until the watermark
     /// reaches it.
@@ -90,17 +89,15 @@ pub struct Table {
     /// How many slots the current sweep has yet to check, and the oldest answer that it has found,
     /// which becomes `oldest_answer` at its end. `None` between sweeps.
     pub(super) sweep: Option<(usize, u64)>,
-    /// The queue of *standbys*, the workers that wait to replace a member. It may still list
-    /// workers that have joined or gone.
+    /// The queue of standbys. It may still list workers that have joined or gone.
     pub(super) standbys: VecDeque<WorkerId>,
 
     /// How many workers share the partitions, vacancies included.
     pub(super) members: u32,
-    /// The membership generation. It rises when `members` changes, which invalidates all *targets*,
-    /// the numbers of partitions that the members should own.
+    /// The membership generation. It rises when `members` changes, which invalidates all targets.
     pub(super) generation: u64,
     /// How many members have a target in this generation, and how many of those targets include an
-    /// *extra* partition, one of those left over when the partitions are divided by `members`.
+    /// extra partition.
     pub(super) targets_assigned: u32,
     pub(super) extras_assigned: u32,
     /// The targets of members that left gracefully, each reserved for a successor until a deadline.

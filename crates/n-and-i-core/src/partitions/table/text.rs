@@ -209,8 +209,7 @@ impl Table {
     }
 
     /// Recomputes the member and target counters, which the text omits. Fails unless each current
-    /// *target*, the number of partitions that a member should own, is the even share or one more,
-    /// with no more extras than the division leaves over.
+    /// target is the even share or one more, with no more extras than the division leaves over.
     fn recount_members(&mut self) -> Result<(), InvalidTable> {
         let members = self.records.values().filter(|record| record.phase == Phase::Member);
         let targets = members.map(|record| record.target);

@@ -1,4 +1,4 @@
-//! The next *plan*, which assigns partitions to workers by load, while it is being made.
+//! The next plan, while it is being made.
 //!
 //! The numeric planner knows workers only by index, and nothing of their history. A draft
 //! translates in both directions, and carries the previous plan over so that few partitions move:
@@ -6,8 +6,7 @@
 //! - A member keeps its *share*, which is its set of partitions in the plan.
 //! - A new member inherits the whole share of one departed member. So a rolling update moves each
 //!   partition once.
-//! - A *vacancy* is the place of a departed member that is kept for a successor. It keeps its share
-//!   too.
+//! - A vacancy keeps its share too.
 //!
 //! A *closed* worker receives no further partitions unless nobody else can take them. The planner
 //! does not move a *pinned* partition.

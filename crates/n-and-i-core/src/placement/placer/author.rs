@@ -1,10 +1,9 @@
 //! Decides what the worker's note says, and when to publish it.
 //!
-//! A *note* is the text that a worker stores about itself in the registry. Others read it in the
-//! *view*, the snapshot of the whole group. A note that changes the view's version makes the other
-//! workers read the view again, to look up the owners of partitions or to compute a new *plan*,
-//! which assigns partitions by load. That is right for an address or a new failure, but too
-//! expensive for every load report. So a note is published with one of two urgencies.
+//! Other workers read a note in the view. A note that changes the view's version makes them read
+//! the view again, to look up the owners of partitions or to compute a new plan. That is right for
+//! an address or a new failure, but too expensive for every load report. So a note is published
+//! with one of two urgencies.
 //!
 //! The registry may also lose a note, as when a replica takes over from its server. So notes are
 //! numbered, each reply to a lease renewal has the number of the stored note, and the worker

@@ -1,12 +1,10 @@
-//! The computation of a *plan*, which assigns partitions to workers by load, as a job that borrows
-//! nothing.
+//! The computation of a plan as a job that borrows nothing.
 //!
 //! Planning takes milliseconds in a large group. Code that keeps the worker behind a lock can run
 //! the job outside that lock, so that the renewals of the worker's lease do not wait for it.
 //!
-//! The job starts from the *view*, the registry's snapshot of the group. Its result is a
-//! *proposal*, the request to store the plan, with a *part* (a list of partitions to own) for each
-//! worker whose part changes.
+//! The job starts from the view. Its result is a *proposal*, the request to store the plan, with a
+//! part for each worker whose part changes.
 
 use alloc::string::String;
 

@@ -1,5 +1,4 @@
-//! Notices an address that several workers share. It checks each *view*, the store's list of
-//! workers, that is read for lookups.
+//! Notices an address that several workers share. It checks each view that is read for lookups.
 //!
 //! Requests for one of those workers reach the other, so this is worth a warning. But a restarted
 //! worker shares its address with its crashed predecessor until the store evicts that. So a shared

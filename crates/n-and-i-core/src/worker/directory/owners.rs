@@ -1,9 +1,8 @@
 //! The cached owner of each partition.
 //!
-//! Each *view*, the store's list of workers with their partitions, replaces the cache, with one
-//! exception. After the store has lost its data, the workers still hold their leases and serve
-//! requests, while the view lists neither their partitions nor their addresses yet. The cache keeps
-//! what it knew of both, so that requests keep flowing.
+//! Each view replaces the cache, with one exception. After the store has lost its data, the workers
+//! still hold their leases and serve requests, while the view lists neither their partitions nor
+//! their addresses yet. The cache keeps what it knew of both, so that requests keep flowing.
 
 use alloc::borrow::ToOwned;
 use alloc::collections::BTreeMap;

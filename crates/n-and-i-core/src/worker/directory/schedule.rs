@@ -1,5 +1,4 @@
-//! Decides when to read the *view*, the store's list of workers with their partitions, for the
-//! cache of owners.
+//! Decides when to read the view for the cache of owners.
 //!
 //! Lookups need current owners, but a view is large, and every process that looks owners up reads
 //! it from one store. So a *refresh* first asks only for the view's version, and reads the view if

@@ -2,9 +2,9 @@
 //!
 //! Code that forwards requests sees the same failed connection in all these cases, but only the
 //! first lasts: the peer renews its lease, so it keeps its partitions. A failed attempt therefore
-//! only makes the peer a *suspect*. While attempts keep failing, the *view*, the store's list of
-//! workers, is read once per interval. The peer counts as unreachable once [`SIGHTINGS`] reads in a
-//! row have shown it as a member that is not *silent*, that is, not overdue with its renewals.
+//! only makes the peer a *suspect*. While attempts keep failing, the view is read once per
+//! interval. The peer counts as unreachable once [`SIGHTINGS`] reads in a row have shown it as a
+//! member that is not *silent*, that is, not overdue with its renewals.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use core::time::Duration;

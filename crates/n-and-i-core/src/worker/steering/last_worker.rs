@@ -26,8 +26,8 @@ pub(super) enum LastWorkerCheck {
     /// The request in flight announces the drain.
     Announced,
     /// The store has an outdated PostgreSQL schema, which predates drains. It keeps a drained
-    /// worker's share for a successor for half an interval, and counts that *vacancy* as a member.
-    /// So the count falls to 0 only once the vacancies have expired. The check goes on reading
+    /// worker's share for a successor for half an interval, and counts that vacancy as a member. So
+    /// the count falls to 0 only once the vacancies have expired. The check goes on reading
     /// renewals up to `until`, a whole interval after the announcement was answered.
     AwaitsVacancies { until: Instant },
 }

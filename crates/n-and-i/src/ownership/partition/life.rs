@@ -6,9 +6,7 @@
 //!
 //! A lease that expires in an outage often comes back, and restarting the work would lose its
 //! state. So the work is kept through such a *lapse*, for as long as no job of it could overlap
-//! with another owner. A *tenure* is a span in which no other worker can have owned the partition.
-//! It ends when the *drain window* closes: the time after the lease in which running jobs may
-//! finish.
+//! with another owner. A tenure ends when the drain window closes.
 //!
 //! | state | the lease expires | the partition is granted | is revoked | the deadline passes |
 //! |---|---|---|---|---|

@@ -9,8 +9,7 @@ use n_and_i_core::partitions::worker::Hold;
 use super::shared::SharedLife;
 
 /// The tasks by partition number. A task's *life* tracks its lease on the partition. When the
-/// partition is revoked, the task gets a *hold*, which keeps the partition from going to another
-/// worker until the work has ended.
+/// partition is revoked, the task gets a hold.
 #[derive(Default)]
 pub(crate) struct Running {
     lives: BTreeMap<i32, Arc<SharedLife>>,

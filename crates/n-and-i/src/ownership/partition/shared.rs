@@ -4,9 +4,8 @@
 //! present. So an expired lease is noticed by whoever asks next, even if the driver is stalled.
 //!
 //! The *life* is the state machine of one *run*, which is one call of the user's work on the
-//! partition. A *tenure* is a span in which no other worker can have owned the partition. A
-//! *holder* is a clone of the `Partition`, or a supervisor of the work: anyone who could be in the
-//! middle of a job.
+//! partition. A *holder* is a clone of the `Partition`, or a supervisor of the work: anyone who
+//! could be in the middle of a job.
 
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -61,9 +61,8 @@ impl<R: Registry, O: Registry> Moved<R, O> {
     ///
     /// A gateway may still run after the old server was shut down. A request that hangs there would
     /// use up the lookup's time, and the new registry would never be asked. So this first tests the
-    /// server with a short timeout, by asking only for the version of the *view*, the list of
-    /// workers and their partitions. Reading the view itself has no timeout here, because a large
-    /// one may take longer.
+    /// server with a short timeout, by asking only for the version of the view. Reading the view
+    /// itself has no timeout here, because a large one may take longer.
     async fn ask_old_as_gateway(
         &self,
         old: &Group,

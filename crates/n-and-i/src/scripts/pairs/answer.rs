@@ -3,10 +3,6 @@
 //! A reply is one line of words, of which the first names its kind. The private parsers take the
 //! words after it, and return `None` if a word is missing or malformed. `docs/internals/layouts.md`
 //! specifies the replies.
-//!
-//! In a *hand-off*, a leaving worker passes its *place*, which is its index and its tasks, to a new
-//! one. A *stamp* is a nonce that names an interval's counter, and *terms* are a group's interval
-//! and partition count.
 
 use std::time::Duration;
 

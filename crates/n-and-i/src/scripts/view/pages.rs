@@ -1,5 +1,4 @@
-//! Assembles a *view*, the list of a group's workers and their partitions, from the pages in which
-//! `read.lua` returns the lease table.
+//! Assembles a view from the pages in which `read.lua` returns the lease table.
 //!
 //! A script blocks the server, so a large group is read in several calls. The table keeps its
 //! workers in numbered *slots*, and the pages run from the last slot down. The group can change
@@ -77,8 +76,8 @@ impl Pages {
         self.remaining
     }
 
-    /// Returns whether a page is from the same *era*, one lifetime of the table, as the first. If
-    /// not, the table was replaced between them, as after data loss.
+    /// Returns whether a page is from the same era as the first. If not, the table was replaced
+    /// between them, as after data loss.
     pub(super) fn is_of_same_era(&self, page: &str) -> bool {
         split_page(page).is_some_and(|(era, ..)| era == self.era)
     }

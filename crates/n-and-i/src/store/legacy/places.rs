@@ -5,9 +5,9 @@
 //! next, as long as the index is below the previous interval's count. Any other worker gets the
 //! lowest index that nobody has or may still keep.
 //!
-//! A *stamp* is a nonce that names one interval's count. A reply has the previous interval's stamp
-//! only if that count cannot have lost writes. Without it, the worker does not base a lease on the
-//! count, because two workers may have had the same index.
+//! A reply has the previous interval's stamp only if that interval's count cannot have lost writes.
+//! Without it, the worker does not base a lease on the count, because two workers may have had the
+//! same index.
 
 use std::collections::BTreeMap;
 

@@ -5,8 +5,8 @@
 //! queue. A leaving worker announces its stop, finishes its work, and releases its place. The first
 //! standby then gets the place, and registers under the old worker's id.
 //!
-//! A *place* is a worker's index with its tasks. It is valid only under the *stamp* of its
-//! interval: the nonce that names that interval's counter, and changes if the counter loses writes.
+//! A *place* is a worker's index with its tasks. It is valid only under the stamp of its interval,
+//! which changes if that interval's counter loses writes.
 
 use std::collections::{BTreeMap, VecDeque};
 

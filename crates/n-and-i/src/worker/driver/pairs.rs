@@ -1,15 +1,14 @@
 //! The driver of the pairs protocol, on which the [legacy protocol](crate::legacy) also runs.
 //!
 //! Each worker registers once per interval, and the registry counts the registrations. The core's
-//! [`Machine`] derives the worker's pair `(i, n)` from the replies. In a *hand-off*, a worker that
-//! shuts down passes its *place*, which is its index and its tasks, to a *standby*: a new worker
-//! that waits for one. The other workers' pairs then stay as they are. The *consumer* is the user's
-//! code that reads the worker's changes.
+//! [`Machine`] derives the worker's pair `(i, n)` from the replies. In a hand-off, a worker that
+//! shuts down passes its *place*, which is its index and its tasks, to a standby. The other
+//! workers' pairs then stay as they are.
 //!
 //! This future is most of an idle worker's memory. So it pins its request and its timer in place
 //! instead of boxing them, and uses blocks to drop values before it waits.
 //!
-//! In a shutdown, the worker *drains*: it waits for the consumer's running jobs, at most until the
+//! In a shutdown, the worker drains: it waits for the consumer's running jobs, at most until the
 //! drain deadline.
 
 mod exchange;

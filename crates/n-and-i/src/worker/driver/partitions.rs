@@ -4,8 +4,7 @@
 //! core, and carries out the core's outputs. [`io`] has the requests and the timer, [`leases`] what
 //! the consumer sees, and [`reports`] the load reports and the telemetry.
 //!
-//! The *core* is the sans-IO worker of `n-and-i-core`. It lives behind the lock of the *hub*, the
-//! state that the driver shares with the user's code, the *consumer*.
+//! The core lives behind the hub's lock.
 
 mod io;
 mod leases;
@@ -230,9 +229,8 @@ impl<R: Registry, T: Runtime> Driver<'_, '_, R, T> {
                 return;
             }
             let planned = planning.map(Planning::run);
-            // A *hold* keeps a revoked partition from being released while work may run on it. Tell
-            // the core which holds have ended, and give it the load-balancing plan that it asked to
-            // have computed. Both can cause new outputs, hence the loop.
+            // Tell the core which holds have ended, and give it the load-balancing plan that it
+            // asked to have computed. Both can cause new outputs, hence the loop.
             outputs = self.io.feed(|worker| {
                 for hold in ended {
                     worker.end_hold(now, hold);

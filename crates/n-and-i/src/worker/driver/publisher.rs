@@ -4,8 +4,7 @@
 //! changes. The [`Publisher`] remembers what it published last. It extends that lease in place
 //! while the tasks stay the same, and otherwise revokes it and posts a [`Change`].
 //!
-//! The *consumer* is the user's code that reads those changes. They reach it through the *hub*, the
-//! state that it shares with the driver.
+//! The changes reach the consumer through the hub.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -153,8 +152,7 @@ impl Publisher {
         Poll::Ready(())
     }
 
-    /// Logs and counts this worker's part in a *hand-off*, in which a leaving worker passes its
-    /// tasks to a new one that has waited for them.
+    /// Logs and counts this worker's part in a hand-off.
     pub(super) fn hand_off(&mut self, role: HandOffRole) {
         self.meter.handed_off(role);
         self.reporter().handed_off(role);

@@ -6,9 +6,8 @@
 //! owner meanwhile. The driver reviews the claims after every event. Each claim is *settled*
 //! exactly once: redeemed for a save, or rejected and logged as lost.
 //!
-//! The *hub* is the state that the driver shares with the user's code. Its `Continuity` collects
-//! the proof from the answers. A *break* is a moment before which another worker may have owned a
-//! partition.
+//! The hub's `Continuity` collects the proof from the answers. A *break* is a moment before which
+//! another worker may have owned a partition.
 
 use std::sync::Arc;
 

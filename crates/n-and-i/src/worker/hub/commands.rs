@@ -4,8 +4,7 @@
 //! because its first request and its wait for a leaving worker to replace are timed from then. A
 //! handle can be used earlier, so the hub keeps what it was asked until the start.
 //!
-//! The *hub* is the state that the driver shares with handles. Until the start it has a *gateway*,
-//! a core that only caches owners, in the worker's place. A *drain* takes the worker out of
+//! Until the start, the hub has a gateway in the worker's place. A *drain* takes the worker out of
 //! service: it gives up all partitions until it resumes.
 
 use n_and_i_core::Instant;

@@ -4,9 +4,7 @@
 //! the core's cache of owners under the lock. If the cache needs a refresh, the core returns a
 //! [`Ticket`] for it. The lookup then wakes the driver, and waits until that refresh has ended.
 //!
-//! The *hub* is the state that the driver shares with the user's code, including the *core*, the
-//! sans-IO worker. A *permit* is a request's right to serve a key here. It keeps a *hold* in the
-//! core, which delays the release of a revoked partition.
+//! A permit keeps a hold in the core, which delays the release of a revoked partition.
 
 use std::future::poll_fn;
 use std::pin::pin;

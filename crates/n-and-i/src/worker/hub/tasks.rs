@@ -2,12 +2,10 @@
 //! `run`.
 //!
 //! A revoked partition must not go to another worker while its task still runs. So the core emits a
-//! *hold* for each revoked partition, and releases the partition when that hold ends. The hub keeps
+//! hold for each revoked partition, and releases the partition when that hold ends. The hub keeps
 //! each hold with the partition's task, and ends it when the task ends.
 //!
-//! The *core* is the sans-IO worker, the *consumer* is the user's loop, and the *hub* is the state
-//! that the consumer shares with the driver. A *partition task* is one call of the user's work on
-//! one partition. Its *life* tracks its lease on the partition, across the worker's successive
+//! A partition task's *life* tracks its lease on the partition, across the worker's successive
 //! leases.
 
 use std::sync::Arc;

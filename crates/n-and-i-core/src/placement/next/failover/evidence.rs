@@ -1,9 +1,8 @@
-//! What the members say about failing work in their *notes*, the texts that they publish.
+//! What the members say about failing work in their notes.
 //!
 //! A failure says something about a worker only if other workers do better. So members are compared
-//! by the proportion of their partitions that fail. Notes lag behind the *plan*, which assigns
-//! partitions to members, so a failure counts only while the plan leaves the partition with the
-//! member that reports it.
+//! by the proportion of their partitions that fail. Notes lag behind the plan, so a failure counts
+//! only while the plan leaves the partition with the member that reports it.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

@@ -8,9 +8,8 @@
 //! Meanwhile the other workers carry its share, perhaps beyond their capacity. So the wait is
 //! bounded, and a probation that seems to make the others fail is lifted.
 //!
-//! A probe is a *trial*: a move that is undone if the work fails on its target. Trials also move
-//! failing work away from a worker, and one that is undone then is a *miss*. A `member` is a
-//! worker's index in the group.
+//! A probe is a trial. Trials also move failing work away from a worker, and one that is undone
+//! then is a *miss*. A `member` is a worker's index in the group.
 
 use alloc::vec::Vec;
 use core::time::Duration;

@@ -1,7 +1,4 @@
 //! One request to the registry: a registration, or a part of a hand-off.
-//!
-//! A *registration* counts the worker in the current interval. In a *hand-off*, a leaving worker
-//! passes its index to a new one.
 
 use n_and_i_core::{HandOff, HandOffReply, ServerTime, Stamp, WorkerId};
 

@@ -5,9 +5,7 @@
 //! load balancing, and several can be in flight. [`Io`] starts both, and turns whatever completes
 //! next into a [`DriverEvent`].
 //!
-//! The *core* is the sans-IO worker, behind the lock of the *hub*: the state that the driver shares
-//! with the user's code. A *gateway* is a process that only looks up owners, and sends only view
-//! requests.
+//! A gateway sends only view requests.
 
 use std::future::poll_fn;
 use std::task::{Context, Poll};

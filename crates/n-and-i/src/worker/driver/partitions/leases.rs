@@ -1,15 +1,12 @@
 //! Keeps the consumer's [`Lease`] in step with the lease of the core's worker.
 //!
-//! The *consumer* is the user's code that reads the stream of changes, and the *core* is the
-//! sans-IO worker. The core is behind a lock, but `Lease::is_live` and `may_finish` must not wait
-//! for one. So the consumer's lease has copies of the deadlines, which this module updates after
-//! every input. A superseded lease still needs updates while its *drain window* is open, in which
-//! jobs that have started may finish.
+//! The core is behind a lock, but `Lease::is_live` and `may_finish` must not wait for one. So the
+//! consumer's lease has copies of the deadlines, which this module updates after every input. A
+//! superseded lease still needs updates while its drain window is open.
 //!
-//! The core releases a revoked partition when the last *hold* on it ends. A hold stands for work
-//! that may still run on the partition. This module keeps the holds until that work has ended, or
-//! passes them to the tasks of `run_each`. It reaches the core and those tasks through the *hub*,
-//! the state that the driver shares with the consumer.
+//! The core releases a revoked partition when the last hold on it ends. This module keeps the holds
+//! until that work has ended, or passes them to the tasks of `run_each`. It reaches the core and
+//! those tasks through the hub.
 
 use std::mem;
 use std::sync::Arc;
@@ -267,8 +264,7 @@ impl Leases {
     }
 }
 
-/// Converts a group's *terms*, its interval and partition count, to the public type. A partition
-/// count of zero means pairs.
+/// Converts a group's terms to the public type. A partition count of zero means pairs.
 fn public_terms(terms: partitions::Terms) -> Terms {
     let interval = Duration::from_millis(terms.interval_millis.into());
     Terms::new(interval, i32::try_from(terms.partitions).ok().filter(|&count| count > 0))

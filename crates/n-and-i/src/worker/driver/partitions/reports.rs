@@ -1,10 +1,9 @@
 //! Passes loads and failures to the core's worker, and turns its diagnostics about placement and
 //! drains into log events and metrics.
 //!
-//! The *core* is the sans-IO worker, which decides where partitions go. The user's work leaves its
-//! reports in the *hub*, the state that it shares with the driver. A *drain* takes the whole worker
-//! out of service. Only `DrainTimedOut` uses the word in its other sense: the jobs on a revoked
-//! partition have not finished in time.
+//! The user's work leaves its reports in the hub. A *drain* takes the whole worker out of service.
+//! Only `DrainTimedOut` uses the word in its other sense: the jobs on a revoked partition have not
+//! finished in time.
 
 use n_and_i_core::Instant;
 use n_and_i_core::partitions::worker::{Diagnostic, DrainStep, Purpose};
@@ -46,10 +45,10 @@ impl<'a> Reporting<'a> {
 
     /// Passes what the work has reported to the core. Call this before the core handles a renewal.
     ///
-    /// The renewal may revoke partitions. So those whose state could not be saved are *pinned*
-    /// first, which means that a rebalance leaves them here. Their save fails or hangs (`unsaved`),
-    /// or their lease expired before the save, which is still to come (`pinned_by_claims`). Loads
-    /// and failures are passed on only if the core is about to take a sample of them.
+    /// The renewal may revoke partitions. So those whose state could not be saved are pinned first.
+    /// Their save fails or hangs (`unsaved`), or their lease expired before the save, which is
+    /// still to come (`pinned_by_claims`). Loads and failures are passed on only if the core is
+    /// about to take a sample of them.
     pub(super) fn flush(&self, now: Instant) {
         let hub = self.hub;
         let pinned = hub.unsaved.pinned(now).union(&hub.pinned_by_claims(now));
