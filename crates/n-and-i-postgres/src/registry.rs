@@ -37,6 +37,51 @@ use eras::SeenEras;
 ///
 /// Clones share connections. Concurrent requests open more, up to the pool's `max_connections`
 /// clamped to 2 to 8. Addresses and owner lookups use one further connection.
+///
+/// # Connections
+///
+/// Spare connections close after a minute without use, and so does the one for addresses and
+/// lookups.
+///
+/// The pool's `after_connect` runs on these connections too, so `SET ROLE` applies. Closing the
+/// pool closes the registry's connections and fails further requests.
+///
+/// Connecting, setup and each request time out after 10 seconds, and a worker abandons a request
+/// after half an interval. A silent, broken or read-only connection is replaced.
+///
+/// On a slow or silent server, allow for four times the limit, so at most 32 connections for
+/// renewals. An abandoned request keeps its connection, in case the server was only slow, and
+/// retries open further ones. That connection closes when a later request is answered first, or
+/// after its timeout. Once the leases have expired, retries open only up to twice the limit. They
+/// then wait, which can delay recovery by up to 10 seconds.
+///
+/// **Wrong credentials do not end a working connection.** After the pool's `max_lifetime`, 30
+/// minutes by default, the registry opens a new connection and sends a trial request. Only if that
+/// succeeds does it close the old one. Otherwise it logs `PostgreSQL connection cannot be
+/// replaced`, and retries every minute. Alert on this warning, because the worker may be unable to
+/// reconnect after a restart of the server. A replacement needs one free slot on the server, and
+/// delays a request by at most an eighth of an interval.
+///
+/// # Load
+///
+/// In a group with addresses, workers that expect partitions poll eagerly for about half an
+/// interval. Each poll costs as much as a renewal. PostgreSQL serves a group's requests one at a
+/// time, so workers poll less often when its answers get slow.
+///
+/// # Restoring a dump
+///
+/// `pg_restore` is safe under running workers: plain, with `--data-only` or with `--clean`. The
+/// registry treats restored rows as data loss, and workers reclaim the partitions that they hold.
+/// There are three limits:
+///
+/// - The protection needs the current functions of the schema.
+/// - `pg_restore` reports an error if workers have already created the schema, or if `--clean` with
+///   a dump of an older release cannot drop it. That aborts `--single-transaction` and
+///   `--exit-on-error`. Remove the lines with `n_and_i` from the output of `pg_restore --list`, and
+///   pass the rest with `--use-list`. Its `--exclude-schema` does not help: it still tries to drop
+///   the schema.
+/// - If you `DELETE` the live rows and then load a dump that is under six intervals old, only a
+///   trigger detects it. If the restore disables triggers, use `TRUNCATE`.
 #[derive(Clone)]
 pub struct PostgresRegistry {
     shared: Arc<Shared>,
@@ -76,6 +121,10 @@ impl PostgresRegistry {
     /// Retries and logs a warning while the server is unreachable, read-only or starting. Wrap the
     /// call in a timeout to bound the wait. Create the pool with `connect_lazy`, because
     /// `PgPool::connect` fails while the server is down.
+    ///
+    /// Neon's proxy and Supabase's pooler, Supavisor, use SQLSTATE `XX000` for outages and refusals
+    /// alike. This fails on the known refusals, such as `Tenant or user not found`, and waits out
+    /// all other such errors. That is tested against a mock.
     ///
     /// # Errors
     /// If the server returns a permanent error, or if an incompatible version of this crate uses

@@ -31,18 +31,26 @@ use crate::route::Route;
 ///
 /// Parts that the URL omits come from the service file, the `PG*` variables, the password file and
 /// `~/.postgresql`, as in libpq. Unlike sqlx's parser, this honours or refuses every setting that
-/// asks for security. `docs/operations/postgres.md` has the table.
+/// asks for security. [`DatabaseUrl`](crate::DatabaseUrl) has the table.
 /// `postgres://user:password@/database?host=/directory` names a Unix socket.
 ///
 /// A `+` in the parameter `password` is a space here, as in sqlx. Write `%2B` for a plus sign.
 ///
+/// If sqlx's own parser builds your pool, suppress the target `sqlx_postgres::options::pgpass`: its
+/// warnings quote malformed lines of the password file.
+///
 /// sqlx's options cannot express all that libpq does, so prefer [`DatabaseUrl`](crate::DatabaseUrl)
 /// where you need no pool:
 ///
-/// - `verify-ca`, and `require` with a root certificate, also trust the system's roots, so they
-///   accept a public certificate for any name. The first such URL in a process logs a warning.
-/// - sqlx cannot use TLS while `PGSSLCERT` or `PGSSLKEY` is set but gives no client certificate.
-///   That is an error here if TLS is required.
+/// - **`verify-ca`, and `require` with a root certificate, accept a public certificate for any
+///   name.** The first such URL logs `PostgreSQL server is only weakly verified`. Use `verify-full`
+///   if you can. Or trust only your file: set `SSL_CERT_FILE` to the same path, and unset
+///   `SSL_CERT_DIR`. That needs the feature `rustls`, and affects all TLS connections of the
+///   process and its children.
+/// - A certificate that is marked as a CA, as `openssl req -x509` does by default, cannot be
+///   verified. Issue it again with `-addext basicConstraints=CA:FALSE`.
+/// - TLS fails while `PGSSLCERT` or `PGSSLKEY` is set but gives no client certificate. That is an
+///   error here if TLS is required. Unset the variable.
 ///
 /// # Errors
 /// If the URL is malformed, or a setting names an unreadable file or asks for something that sqlx

@@ -24,6 +24,8 @@ use crate::{read_ahead, stacking};
 /// It forwards the URI that it sees. With axum, add it to the outermost router, because `nest`
 /// strips a prefix.
 ///
+/// You can stack the layers of several groups, if at most one of them finds a key in each request.
+///
 /// A forwarded request has two more headers, which count against the limits of the owner's server.
 /// hyper's accepts 100 headers by HTTP/1.1. The layer joins its two to make room for 99 others, but
 /// a request with 100 gets 431 unless you raise the server's `max_headers`.
@@ -44,6 +46,10 @@ impl ForwardLayer {
     /// a clone of the guard until the inner service has returned the response head. It reads a body
     /// with a known length of up to 64 KiB before it takes the guard, so that a stalled upload does
     /// not delay a hand-off.
+    ///
+    /// It answers `Expect: 100-continue` for such a body. It streams all other bodies, including
+    /// gRPC's, so limit how long your handler waits for those. It also streams while the unfinished
+    /// small bodies take 64 MiB together.
     ///
     /// For a [`KeyedState`], prefer [`for_state`](Self::for_state), which checks the key's type.
     ///
@@ -155,6 +161,8 @@ impl ForwardLayer {
     /// Sets how many requests may wait for an owner at a time, 10,000 by default. A further request
     /// that would have to wait gets 503 at once. Requests whose owner is available do not count.
     ///
+    /// Each waiting request keeps its client's connection open, so check your limit on descriptors.
+    ///
     /// hyper's and tonic's servers close an HTTP/2 connection that holds about 2,000 small unread
     /// messages. So the layer reads the uploads of waiting HTTP/2 requests, up to 1 MiB of each
     /// and 64 MiB of all together. It always reads the first frame. If your callers can send more
@@ -171,6 +179,10 @@ impl ForwardLayer {
     /// Sets how long forwarded responses and upgraded connections may go on after the worker has
     /// stopped, 10 seconds by default. Then they are aborted, so that the server can finish its
     /// graceful shutdown. A response that starts after the stop gets this time from its start.
+    ///
+    /// axum does not wait for upgraded connections, so those end earlier if the process exits. A
+    /// client that has stopped reading still keeps a graceful server waiting until the process is
+    /// killed. No partition waits for that.
     pub fn with_stream_grace(mut self, grace: Duration) -> Self {
         self.settings.stream_grace = grace;
         self
@@ -186,13 +198,18 @@ impl ForwardLayer {
     ///
     /// # Limits of hyper's client
     ///
-    /// The built-in client has neither of these.
+    /// The built-in client has none of these.
     ///
     /// - It cannot cancel a request whose response has begun while the upload waits for the owner
     ///   to read. If such a caller leaves, its handler stays blocked, and keeps a graceful server
     ///   from exiting. Give handlers that stream in both directions a timeout for sending.
     /// - It accepts only 16 KiB of response headers or trailers by HTTP/2, which gRPC's error
     ///   details can exceed. Raise `http2_max_header_list_size`.
+    /// - With TLS, it uses HTTP/2 whenever the owner offers it, but a WebSocket that came by
+    ///   HTTP/1.1 needs an HTTP/1.1 connection. To pass both, let your service choose between two
+    ///   clients by the request's version.
+    /// - It puts all HTTP/2 callers on one connection to an owner, so raise the server's limits on
+    ///   streams and its flow-control window if you have many long streams.
     #[doc(alias("tls", "https"))]
     pub fn with_client<C, B>(mut self, client: C) -> Self
     where

@@ -45,6 +45,142 @@
 //! While a partition moves, its requests wait for the new owner. By default, the layer retries only
 //! requests that cannot have run. If it gives up, it answers with the status of a [`ForwardError`].
 //! It needs a Tokio runtime with the I/O and time drivers.
+//!
+//! # Owners that fail
+//!
+//! The requests for an unreachable owner share one connection attempt: one request at a time tries,
+//! with a backoff of up to 250 ms, and the others wait. A new owner gets them at once. If an owner
+//! keeps renewing but stays unreachable, or its address is malformed or needs another client, the
+//! worker logs a warning, and `n-and-i inspect` names the address. An address that accepts
+//! connections and then hangs or closes them is not reported that way: its requests get 504 or 502.
+//!
+//! A request is also retried if the owner's server declines it with GOAWAY or `REFUSED_STREAM`, or
+//! has closed an idle connection before the request was written. A request that crosses that close
+//! on the wire gets 502.
+//!
+//! A response that has begun is aborted about two seconds after its partition has another owner, if
+//! the former owner neither sends data nor answers a ping. A healthy former owner may finish its
+//! streams.
+//!
+//! # gRPC
+//!
+//! Add the layer with tonic's `Server::builder().layer(forward)`. The key must be in the path or
+//! the metadata, and the guard is in the call's extensions. When the layer ends a call, it sends a
+//! `grpc-status` and a message:
+//!
+//! | case | status |
+//! |---|---|
+//! | the call has not run | `UNAVAILABLE`, or `INVALID_ARGUMENT` for a negative id |
+//! | it timed out, and may have run | `DEADLINE_EXCEEDED` |
+//! | the connection broke or the owner froze before the response began, so it may have run | `UNKNOWN` |
+//! | a forwarded response has begun, and a replica stops, dies, or freezes and is replaced | `UNAVAILABLE` |
+//!
+//! **A client that retries `UNAVAILABLE` can run a call twice.** The table holds only for the
+//! statuses that the layer sends. If the replica that a client is connected to dies, the client
+//! reports `UNAVAILABLE` itself, even if the call has run. So give each call that changes something
+//! an idempotency key.
+//!
+//! A stream that is cut inside a message of over 4 MiB is reset instead, which clients report as
+//! `INTERNAL`.
+//!
+//! A call waits for an owner for at most the layer's timeout. It then runs until its
+//! `grpc-timeout`, which the handler receives with the time that is left. If it has none, the
+//! layer's timeout begins when the caller has sent its last message. A handler that reads a
+//! client's stream holds its guard meanwhile, so it should end on `Shard::revoked`.
+//!
+//! Put a gRPC-Web layer outside this one, so that this one sees plain gRPC.
+//!
+//! # What passes
+//!
+//! The method, URI, `Host` or `:authority`, headers, bodies and trailers arrive unchanged. The
+//! layer removes the hop-by-hop headers, including those that `Connection` names. It adds no
+//! `X-Forwarded-For`, and does not forward request extensions.
+//!
+//! | traffic | forwarded |
+//! |---|---|
+//! | HTTP/1.0 and HTTP/1.1 | by HTTP/1.1 |
+//! | HTTP/2 | by HTTP/2, with prior knowledge unless your client has TLS. Requests share connections |
+//! | streamed responses, such as server-sent events | frame by frame |
+//! | WebSocket connections, by HTTP/1.1 or HTTP/2 | by splicing the two connections. The server must be built on hyper |
+//! | gRPC | with trailers, `te: trailers` and bidirectional streaming. Responses pass in whole messages |
+//!
+//! A forwarded request carries two headers, which the receiving layer removes. `n-and-i-forwarded`
+//! marks it, and `n-and-i-recipient` names the intended worker by its id. A receiver that is
+//! another worker, is not the owner, or has never served its `KeyedState` answers 421 with the
+//! first header. It never forwards again, so there are no loops. A layer that finds no key passes a
+//! request inward if it names another worker with a layer in the same process. A handler's own 421
+//! reaches the client.
+//!
+//! The id matters when a crashed replica's address passes to another process, such as a staging
+//! replica that owns the same key in its own group. The check needs a current layer on both sides.
+//! Older replicas forward to current ones and back, but they neither send an id nor check one.
+//!
+//! The headers are not authenticated, and grant no access: the receiver always checks its own
+//! lease. A client that sends them can get that 421, and can choose the scheme and authority of the
+//! URI that the handler sees. Remove them at your ingress if you rely on those.
+//!
+//! The layer's ping is `OPTIONS /.n-and-i-ping`. Outer layers see it, and any response will do.
+//!
+//! # Beside a service mesh
+//!
+//! A mesh's proxy breaks two things that forwarding relies on. It may route by `Host` and ignore
+//! the owner's address, as Istio does for HTTP. And it turns a refused connection into a response,
+//! which the layer passes on instead of waiting for the next owner.
+//!
+//! **Let forwarded requests bypass the proxy.** Serve the same router on a second port, publish
+//! that port in `with_address`, and exclude it from the mesh in both directions:
+//!
+//! | mesh | pod annotations that list the port |
+//! |---|---|
+//! | Istio with sidecars | `traffic.sidecar.istio.io/excludeInboundPorts` and `traffic.sidecar.istio.io/excludeOutboundPorts` |
+//! | Linkerd | `config.linkerd.io/skip-inbound-ports` and `config.linkerd.io/skip-outbound-ports` |
+//!
+//! The mesh then neither encrypts nor authorizes that traffic. Restrict the port with a network
+//! policy, and use [TLS](ForwardLayer::with_client) if you need it. Declaring the port as opaque
+//! TCP is not enough: the proxy accepts the connection for a crashed owner and then closes it, so
+//! requests get 502.
+//!
+//! If forwarded requests must pass the proxy, it has to route them by address. Then pass
+//! `with_client` a client that turns the proxy's response for a failed connect into an `io::Error`
+//! of the kind `ConnectionRefused`. Do so only for a response that proves that nothing was sent, or
+//! requests can run twice. The tests check both ways with a small proxy, not with a real mesh.
+//!
+//! **The proxy must outlive the worker.** A stopping worker needs its store to hand its partitions
+//! over, and its server goes on for some seconds. If the proxy exits first, the stop looks like a
+//! crash. Run the proxy as a native Kubernetes sidecar, which stops after your container. Otherwise
+//! set Istio's `terminationDrainDuration`, 5 s by default, or Linkerd's
+//! `config.alpha.linkerd.io/proxy-wait-before-exit-seconds` to the pod's grace period.
+//!
+//! # Connections
+//!
+//! The built-in client speaks plain HTTP, with a connect timeout of 1 s. It keeps its connections
+//! until they have been idle for 90 s. An HTTP/1.1 request needs one to itself. If the owner
+//! answers without reading the upload, as with 401 or 413, the caller gets that answer. Both layers
+//! read on for up to 2 s, so that the connection is not reset.
+//!
+//! Up to 100 HTTP/2 streams share a connection, or fewer if the owner's server says so. 2,000
+//! streams need a few dozen connections. A caller that stops reading blocks nobody else, and at
+//! most 128 KiB of its response wait in the client. A caller that leaves cancels its handler.
+//! Uploads share the server's flow-control window, so the client keeps them apart:
+//!
+//! | upload | shares a connection |
+//! |---|---|
+//! | known length | with uploads that fit into the window together. A larger one shares with no other upload while it lasts |
+//! | unknown length, as in gRPC and WebSocket connections | with no other upload, until 32 are open to one owner. Further ones share those connections, and each may fill only 9/16 of the window |
+//!
+//! So with over 32 open uploads, two that their handlers leave unread can delay the other uploads
+//! on their connection. And hyper's server closes a connection that holds about 2,000 small unread
+//! messages. If your handlers may fall that far behind, raise the server's connection window to a
+//! multiple of its stream window.
+//!
+//! hyper's server also closes a connection if over 20 streams are reset before it has accepted
+//! them, as when callers give up on a stalled owner. So the client resets at most 16 new,
+//! unanswered streams of a connection in 2 s. Further ones stay open until they are 2 s old, and
+//! their handlers are cancelled only then. That does not cover a longer stall, or uploads that
+//! break off. For those, raise the server's `max_pending_accept_reset_streams` to 100.
+//!
+//! A connection on which another worker answers gets no further requests. With your own client and
+//! HTTP/2, that works only if the client is built on `hyper-util`'s.
 
 mod address;
 mod attempts;

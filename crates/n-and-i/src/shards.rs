@@ -1,14 +1,12 @@
 //! Serves requests from state in memory, and saves that state before its partition moves.
 //!
 //! Keeping other workers out while a request runs is not enough. The request could still write
-//! after the *partition's task*, the work of `run_each` that loads and saves the state, has saved
-//! it, and that write would be lost. So requests reach the state only through guards. After a
-//! revocation, the final save waits for the guards or makes them expire, and only then reads the
-//! state.
+//! after the partition's task has saved the state, and that write would be lost. So requests reach
+//! the state only through guards. After a revocation, the final save waits for the guards or makes
+//! them expire, and only then reads the state.
 //!
-//! A *tenure* is the life of one partition's state, from its load to its final save. [`tenure`] has
-//! the rules for guards. [`saver`] runs the saves, [`deadlines`] times them, and [`served`] holds
-//! the states of all partitions.
+//! [`tenure`] has the rules for guards. [`saver`] runs the saves, [`deadlines`] times them, and
+//! [`served`] holds the states of all partitions.
 
 mod deadlines;
 mod error;
@@ -65,6 +63,59 @@ const MAX_LOAD_WAIT: Duration = Duration::from_secs(30);
 ///     shards.local(key).await?.with(|count| *count += 1)
 /// }
 /// ```
+///
+/// # When the lease store is away
+///
+/// An expired lease leaves a short drain window, too short for hundreds of saves. So `Shards` saves
+/// before and after it:
+///
+/// 1. When renewals have failed for 5/8 of an interval, every partition is saved, again and again.
+///    Requests go on.
+/// 2. When the lease expires, requests end and the final saves start.
+/// 3. State that is still unsaved stays in memory. It answers no request, and no save starts,
+///    because another worker may own the partition.
+/// 4. If the store then proves that the partition had no other owner, the partition's next task
+///    saves the kept state, and logs `state saved late`. Then the task restarts and loads it.
+///    Requests wait meanwhile. A rebalance waits for the save to begin, for up to 12 intervals
+///    after the expiry. This save is retried for 30 seconds, or for the drain timeout if that is
+///    longer.
+///
+/// A custom registry without a lease table gives neither the warning of step 1 nor the proof of
+/// step 4. A process that was frozen beyond its lease starts at step 3. The late save runs the new
+/// task's `save` on the old state. So take the token from the `Shard` that `save` receives, and
+/// keep no copy of it in the state.
+///
+/// The proof is that the store still has the worker's record, unchanged. Without proof, the worker
+/// drops the state and logs `state not saved`. That happens if
+///
+/// - the store has evicted the worker, or changes the worker's assignment with its first answer;
+/// - the store has restarted, failed over or lost data, or cannot detect that;
+/// - the partition is not back within six intervals, or the worker is stopped first. A stop does
+///   not wait for the store;
+/// - the registry has `moved_from`, or the worker's requests got lost just before it joined, within
+///   the last 16 minutes.
+///
+/// The proof assumes that the network delays no request for more than 16 minutes, and that nothing
+/// replays an answered request more than a lease later.
+///
+/// # When the storage is away
+///
+/// A rebalance waits for a partition whose latest periodic save has failed, or has hung for half an
+/// interval. The partition keeps serving, retries the save at least once per interval, and moves
+/// soon after a save succeeds. Other partitions still move. The worker logs `rebalance waits for
+/// saves`, and `handle.status()` counts the `postponed_moves`. `n-and-i inspect` shows the error
+/// after three failures in a row.
+///
+/// The partition moves all the same, and its final save has only the drain timeout, if
+///
+/// - its worker is stopped or drained;
+/// - it is revoked before a periodic save has noticed the outage. Without `with_save_interval`,
+///   that is the usual case. A new replica first stands by for 1.5 intervals, so choose a save
+///   interval below one interval;
+/// - load balancing needs its room under the worker's limit for another partition.
+///
+/// A failed load restarts its task with backoff, and requests wait meanwhile. To recover sooner,
+/// retry the load in your task while `partition.is_live()`.
 #[doc(alias("state", "actor", "entity"))]
 pub struct Shards<S> {
     handle: Handle,
@@ -116,7 +167,8 @@ impl<S> Shards<S> {
     ///    timeout](crate::Config::with_time_to_finish), or less if the lease is not renewed. Then
     ///    their [`with`](Shard::with) fails.
     /// 3. The final `save` starts when no guard is left, or they have expired. It is retried with
-    ///    backoff until shortly before the drain deadline. The next owner waits meanwhile.
+    ///    a backoff of up to 0.4 seconds, until shortly before the drain deadline. The next owner
+    ///    waits meanwhile.
     ///
     /// `save` also runs while requests are served: at the [save
     /// interval](Shards::with_save_interval), and while the lease's renewals fail. Such a save is

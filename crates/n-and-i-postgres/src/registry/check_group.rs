@@ -16,6 +16,12 @@ impl PostgresRegistry {
     /// Call this at startup to fail fast. Otherwise the worker logs the same error and retries.
     /// Only a name that is longer than 2,600 bytes or not ASCII costs a round trip.
     ///
+    /// | field | limit |
+    /// |---|---|
+    /// | name and prefix | 2,600 bytes together, without NUL. A longer name works only if PostgreSQL can compress it to fit an index entry |
+    /// | name, prefix and worker name | characters of the database's encoding |
+    /// | interval | 2,147,483,647 ms, about 24.8 days; 1 ms less for a group that moves away |
+    ///
     /// # Errors
     /// [`RegistrationError::Configuration`] names the field, its value and the limit. Other
     /// variants are transient.

@@ -1,5 +1,4 @@
-//! The lease as a *partition task* sees it: the user's work on one partition, which `run_each`
-//! runs.
+//! The lease as a partition task sees it.
 //!
 //! The driver replaces the worker's lease whenever any partition moves, but the task of a retained
 //! partition must not notice. So each task has its own [`Life`](life::Life), which follows the
@@ -7,8 +6,7 @@
 //!
 //! Work that waits in [`Partition::live`] may outlast an expired lease. That is safe only if none
 //! of it is in the middle of a job. [`holders`] and [`probe`] find that out. If a job may be
-//! running, the [`Supervisor`] drops the work at the *drain deadline*, after which another worker
-//! may own the partition.
+//! running, the [`Supervisor`] drops the work at the drain deadline.
 
 mod holders;
 mod life;
@@ -159,7 +157,7 @@ impl Partition {
     /// Returns whether the lease is still valid. Check it before you start a job.
     ///
     /// It stays true through an outage of the registry that the lease outlasts. `false` is final,
-    /// unless you wait with [`live`](Partition::live).
+    /// unless you wait with the deprecated [`live`](Partition::live).
     pub fn is_live(&self) -> bool {
         self.holder.is_live()
     }
@@ -210,8 +208,9 @@ impl Partition {
         self.holder.shared.drain_window(self.holder.ask(|life| life.tenure()))
     }
 
-    /// Advanced: keeps the work's state through an outage that outlasts the lease. Most work needs
-    /// only [`is_live`](Partition::is_live).
+    /// Deprecated: use [`is_live`](Partition::is_live), and reconnect when the task restarts. This
+    /// keeps the work's state through an outage that outlasts the lease, but a mistake in its use
+    /// can give the partition two owners.
     ///
     /// Waits until the lease is valid, and returns `true`, usually at once. Returns `false` if the
     /// partition is lost, which is final for all clones. It yields only if it waits, so a loop with
@@ -222,19 +221,39 @@ impl Partition {
     /// waits here keeps its state, such as a connection. If only this worker was cut off, another
     /// worker may have owned the partition meanwhile, so reload any shared state.
     ///
-    /// The work outlives its [drain window](Partition::drain_window) only if it does nothing but
-    /// wait here: on every clone, and in every branch of a `join!` or `select!`. Otherwise it is
-    /// dropped, and restarts when the partition is back. So that the library can tell who may be in
-    /// the middle of a job:
+    /// That worker may have connected too, so do not use this for a device that accepts only one
+    /// connection.
     ///
-    /// - Finish your job before you wait.
-    /// - Give each concurrent loop and each background job its own clone. Without one, the library
-    ///   cannot see a job that you spawn, or put in a `FuturesUnordered`, a buffered stream or a
-    ///   large `join_all`.
-    /// - In those three combinators, a loop counts as waiting only if it has its own clone and
-    ///   never calls `is_live`, `remaining` or `ended` on it.
-    /// - A parent that only hands out clones and awaits its tasks need not wait, and must run no
-    ///   job.
+    /// The partition task survives only if **all of its loops wait in `live()`** at the drain
+    /// deadline: on every clone, and in every branch of a `join!` or `select!`. So finish your job
+    /// before you wait. A parent that only hands out clones and awaits its tasks need not wait, and
+    /// must run no job.
+    ///
+    /// If a loop may be in a job, the library drops the whole task, and restarts it later. It tells
+    /// waiting loops from busy ones by watching the clones of the `Partition`. So follow three
+    /// rules:
+    ///
+    /// 1. Give each loop and each background job its own clone.
+    /// 2. Let every loop check only `live()`, until that returns false. A loop that returns earlier
+    ///    is not restarted. For example, if one loop quits on `is_live()` while another waits in
+    ///    `live()` on the same handle, the work resumes without the first.
+    /// 3. In a `FuturesUnordered`, a buffered stream or a `join_all` of over 30 futures, never call
+    ///    `is_live()`, `remaining()` or `ended()`. These combinators hide their futures from the
+    ///    library. Loops that make such calls there, or share a clone, count as busy.
+    ///
+    /// A job that breaks rule 1 can be invisible to the library. It then keeps running after
+    /// another worker has taken the partition, which **gives the partition two owners**. These are
+    /// the known cases:
+    ///
+    /// - You spawn a job without a clone, or put it in a combinator beside loops that have their
+    ///   own clones.
+    /// - A parent that only hands out clones runs a job itself, and never asks about the lease.
+    /// - A loop starts a job, stops polling it and waits in `live()`, as with an item of a buffered
+    ///   stream.
+    /// - Spawned loops share one clone, and one of them does not await `live()`, or boxes the call
+    ///   as `async_trait` does.
+    /// - A job in a combinator borrows the clone of one other loop, and calls none of `live`,
+    ///   `is_live` and `ended`.
     ///
     /// Work that has outlived the window and then gets `false` has 10 seconds to clean up.
     ///

@@ -1,8 +1,8 @@
 //! Decides when saves start and how long they may take, as pure functions of time.
 //!
-//! After a revocation, two things must fit before the *drain deadline*, from which another worker
-//! may own the partition. First the running requests finish, which hold *guards* on the state. Then
-//! the state is *sealed*, so that the remaining guards expire, and the final save runs.
+//! After a revocation, two things must fit before the drain deadline. First the running requests
+//! finish, which hold guards on the state. Then the state is sealed, so that the remaining guards
+//! expire, and the final save runs.
 
 use std::time::Duration;
 

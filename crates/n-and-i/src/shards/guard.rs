@@ -1,7 +1,6 @@
 //! The guard through which requests and saves reach a partition's state. There is no other way.
 //!
-//! A *tenure* is the life of one partition's state, from its load to its final save. It counts the
-//! guards of requests, so that the final save can wait for them.
+//! The tenure counts the guards of requests, so that the final save can wait for them.
 
 use std::fmt;
 use std::sync::Arc;
@@ -53,7 +52,8 @@ impl<S> Shard<S> {
     /// - [`ShardError::Expired`] if the final save has begun, or another worker may own the
     ///   partition.
     /// - [`ShardError::Nested`] if this call is inside another `with`, and would deadlock. Two keys
-    ///   may share a partition, so check [`owns`](Shard::owns) and use one call for both.
+    ///   may share a partition, so check [`owns`](Shard::owns) and use one call for both. One of
+    ///   two threads that nest two partitions in opposite order fails in the same way.
     pub fn with<T>(&self, access: impl FnOnce(&mut S) -> T) -> Result<T, ShardError> {
         self.tenure.access(self.role, access)
     }

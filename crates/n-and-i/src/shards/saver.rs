@@ -3,11 +3,9 @@
 //! While the partition is live, saves follow the user's interval. They also start when the lease's
 //! renewals fail, because an expired lease leaves too little time to save all partitions at once.
 //!
-//! A *tenure* is the life of one partition's state, from its load to its final save. Requests reach
-//! the state only through *guards*. *Sealing* the tenure makes the remaining guards expire, so that
-//! no write follows the final save. That save must end by the *drain deadline*, from which another
-//! worker may own the partition. Failed saves are reported through the worker's *hub*, so that the
-//! group leaves the partition on this worker.
+//! Sealing the tenure makes the remaining guards expire, so that no write follows the final save.
+//! That save must end by the drain deadline. Failed saves are reported through the worker's hub, so
+//! that the group leaves the partition on this worker.
 
 use std::fmt::Display;
 use std::panic::AssertUnwindSafe;
@@ -94,7 +92,7 @@ impl<'a, S> Saver<'a, S> {
         let interval = self.hub.group.interval();
         let mut failures = 0_u32;
         let mut streak = None::<FailureStreak>;
-        // The record that *pins* the partition while a save fails or hangs, so that no rebalance
+        // The record that pins the partition while a save fails or hangs, so that no rebalance
         // moves it. It is kept through all retries.
         let mut pending = None;
         loop {
@@ -136,9 +134,9 @@ impl<'a, S> Saver<'a, S> {
         let partition = &self.tenure.partition;
         let has_lease_table = self.hub.lock().worker.is_some();
         if !has_lease_table {
-            // Only the deprecated legacy protocol has partitions but no *lease table*, the
-            // registry's record of their owners. It renews even a healthy lease only just before it
-            // expires. So a lease that is nearly over is no sign of risk there.
+            // Only the deprecated legacy protocol has partitions but no lease table. It renews even
+            // a healthy lease only just before it expires. So a lease that is nearly over is no
+            // sign of risk there.
             return match pause {
                 Some(pause) => partition.pause(pause).await,
                 None => partition.ended().await,

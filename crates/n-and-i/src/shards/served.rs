@@ -1,17 +1,13 @@
 //! The partitions' states in one `Shards`: those that are being served, and those that still wait
 //! to be saved after an expired lease.
 //!
-//! A *tenure* is the life of one partition's state, from its load to its final save. Requests reach
-//! the state only through *guards*.
-//!
 //! State whose lease expired before its final save succeeded is *kept*. No guard reaches it. If the
 //! partition comes back with proof that it had no other owner, its next task saves the kept state,
 //! which is a *late save*. Otherwise the worker reports the state as lost, and [`Served::sweep`]
 //! frees it.
 //!
-//! The worker's *hub*, the state that it shares with its driver, has that proof. It tracks each
-//! kept state by a *claim*, which is *settled* once the state is taken for saving or reported as
-//! lost.
+//! The worker's hub has that proof. It tracks each kept state by a *claim*, which is *settled* once
+//! the state is taken for saving or reported as lost.
 //!
 //! States are the user's values, so their destructors run outside the locks.
 
@@ -92,7 +88,7 @@ impl<S> Served<S> {
     /// place of the tenure's own, which lacks its writes. The result's usage is then `LateSave`.
     ///
     /// Fails if the partition is being served already by the same task, or by a later one. Each
-    /// task that the worker starts has a greater *generation* than the last.
+    /// task that the worker starts has a greater generation than the last.
     pub(super) fn open<'a>(
         &'a self,
         hub: &'a Hub,
