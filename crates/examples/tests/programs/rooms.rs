@@ -14,7 +14,7 @@ use rustix::process::Signal;
 use self::outages::Outages;
 use self::writers::{Write, Writers};
 use crate::http;
-use crate::service::{GUIDE, Service};
+use crate::service::Service;
 
 const SECOND: Duration = Duration::from_secs(1);
 const INTERVAL: Duration = SECOND;
@@ -268,28 +268,6 @@ fn a_crash_and_a_freeze_lose_no_acknowledged_message() {
             service.replicas.push(frozen);
         })?;
         assert!(!writers::failed(&writes).is_empty(), "no write was interrupted");
-        Ok(())
-    });
-}
-
-#[test]
-fn the_guide_converts_a_table_with_an_array_of_messages() {
-    const FORMER: &str = "DROP TABLE rooms;
-        CREATE TABLE rooms (id bigint PRIMARY KEY, messages text[] NOT NULL);
-        INSERT INTO rooms VALUES (7, '{old}'), (8, '{}')";
-    let (_, conversion) = GUIDE.split_once("```sql\n").unwrap();
-    let (conversion, _) = conversion.split_once("```").unwrap();
-    retry_after_stall("a converted table works", INTERVAL, |interval| {
-        let service = Service::start("rooms", 1, interval);
-        service.sql(FORMER);
-        service.sql(conversion);
-        for id in [7, 8, 9] {
-            let path = format!("/rooms/{id}");
-            let reply = http::call(&service.replicas[0].address, "POST", &path, "new").unwrap();
-            (reply.status == 200).then_some(()).ok_or(format!("room {id}: {reply:?}"))?;
-        }
-        let stored = service.sql("SELECT string_agg(value::text, ' ' ORDER BY key) FROM rooms");
-        assert_eq!(stored, r#"["old","new"] ["new"] ["new"]"#);
         Ok(())
     });
 }

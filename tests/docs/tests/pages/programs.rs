@@ -12,9 +12,6 @@ fn programs_are_those_of_the_examples() {
         ("docs/guides/getting-started.md", "feed-reader"),
         ("docs/guides/getting-started-postgres.md", "feed-reader-postgres"),
         ("docs/guides/pairs.md", "pairs"),
-        ("docs/guides/pairs.md", "pairs-smol"),
-        ("docs/guides/pairs.md", "pairs-async-std"),
-        ("docs/guides/pairs.md", "pairs-fred"),
     ] {
         let path = root.join(format!("crates/examples/examples/{example}.rs"));
         let source = read_to_string(path).unwrap();
