@@ -122,8 +122,7 @@ impl Store {
         answer
     }
 
-    /// Reads the group's view, the list of its workers and their partitions, or stores a note, a
-    /// plan or an operator's command.
+    /// Reads the group's view, or stores a note, a plan or an operator's command.
     pub fn view(&mut self, at: ServerTime, request: &ViewRequest) -> ViewReply {
         self.notes.answer(self.table.as_ref(), request, at)
     }

@@ -43,8 +43,8 @@ impl Requests {
             let request = Request::new(WorkerId::from_u128((number as u128) << 64), Says::Stays);
             requests.workers.push(Worker { latest: request, has: PartitionSet::new() });
         }
-        // The first request learns the era (the group's epoch). All workers then join before the
-        // expiry watermark frees the partitions, so that no partition has to move.
+        // The first request learns the era. All workers then join before the expiry watermark frees
+        // the partitions, so that no partition has to move.
         requests.ask(0, connection, |_| {});
         let era = requests.workers[0].latest.era;
         for over in 0..2 {

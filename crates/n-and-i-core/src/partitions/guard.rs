@@ -3,11 +3,11 @@
 //!
 //! The new workers must own nothing while an old worker still can, although the old workers know
 //! nothing of the move. So each new worker keeps a stand-in, its *guard*, under the old name. The
-//! guards form a group with parameters (*terms*) that no service uses, so the old registry admits
-//! either the guards or the old workers, never both. Each [`Guard`] holds a lease there, and the
-//! old workers are refused while it lasts. A worker renews that lease before each of its own
-//! requests, so it outlasts the lease that the request earns in the new registry. A [`Locator`]
-//! tells owner lookups which registry to believe.
+//! guards form a group with terms that no service uses, so the old registry admits either the
+//! guards or the old workers, never both. Each [`Guard`] holds a lease there, and the old workers
+//! are refused while it lasts. A worker renews that lease before each of its own requests, so it
+//! outlasts the lease that the request earns in the new registry. A [`Locator`] tells owner lookups
+//! which registry to believe.
 //!
 //! Wrap each request of the worker in a [`Check`], and perform [steps](Step) until one ends the
 //! check:

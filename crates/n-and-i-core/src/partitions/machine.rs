@@ -339,8 +339,8 @@ impl Machine {
             // announce that it leaves: the registry may have made it a member since the latest
             // answer, and would keep its place until it is evicted.
             _ if self.era.id().is_some() => self.start_leaving(now),
-            // The registry admits only workers that name its era, the epoch of its lease table.
-            // This worker knows none, so there is nothing to hand over.
+            // The registry admits only workers that name its era. This worker knows none, so there
+            // is nothing to hand over.
             _ => self.stop(),
         }
     }

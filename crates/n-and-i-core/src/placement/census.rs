@@ -1,4 +1,4 @@
-//! A view, the registry's snapshot of a group, with its notes and its plan decoded.
+//! A view with its notes and its plan decoded.
 //!
 //! The registry stores notes and plans as opaque texts. The planner and the operator's summary both
 //! start from this one decoding, so that they agree on the members, the unit and the loads.

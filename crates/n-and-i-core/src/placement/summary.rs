@@ -1,5 +1,4 @@
-//! What a view, the registry's snapshot of a group, says about load, failures and moves.
-//! `n-and-i inspect` shows it.
+//! What a view says about load, failures and moves. `n-and-i inspect` shows it.
 //!
 //! Without a plan, the group *shares by count*: each member gets equally many partitions.
 

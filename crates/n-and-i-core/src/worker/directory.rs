@@ -252,9 +252,8 @@ impl Directory {
         self.schedule.handle_view(now, view.version, view.has_expired());
         let interval_millis = self.interval.as_millis().try_into().unwrap_or(u32::MAX);
         if shows_guards(view, interval_millis) {
-            // The group has moved to another store. The members here are only *guards*:
-            // placeholders that keep workers with the old configuration out and serve no request.
-            // So none of them is an owner.
+            // The group has moved to another store. The members here are only guards, which serve
+            // no request. So none of them is an owner.
             self.owners = CachedOwners::default();
             self.cursor = None;
         } else {

@@ -51,8 +51,7 @@ impl Worker {
         self.report_reachability();
     }
 
-    /// Passes changes in the set of unreachable peers on to the caller, and to the worker's note,
-    /// the line of text that it publishes for the rest of the group.
+    /// Passes changes in the set of unreachable peers on to the caller, and to the worker's note.
     pub(super) fn report_reachability(&mut self) {
         let mut has_changed = false;
         while let Some(diagnostic) = self.directory.suspects.poll_diagnostic() {

@@ -7,7 +7,7 @@
 //! as that proof can no longer come.
 //!
 //! A *late save* is that save, made by the partition's next task after the partition has come back
-//! to this worker. A *lease table* is the registry's record of owners.
+//! to this worker.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,7 +1,7 @@
 //! The tasks that a lease covers.
 //!
-//! With pairs, these follow from `(i, n)`. With partitions, they come from the *lease table*, the
-//! registry's record of owners, or are computed from the pair in the deprecated *legacy protocol*.
+//! With pairs, these follow from `(i, n)`. With partitions, they come from the lease table, or are
+//! computed from the pair in the deprecated *legacy protocol*.
 
 use std::fmt;
 

@@ -256,9 +256,8 @@ impl<R: Registry, O: Registry> Moved<R, O> {
             return Ok(false);
         }
         let scratch = group.scratch(random()?);
-        // An era, one lifetime of a lease table, names the worker that started it. Ask the old
-        // registry under another id, so that the era names `worker` only if the new registry's
-        // request created it.
+        // An era names the worker that started it. Ask the old registry under another id, so that
+        // the era names `worker` only if the new registry's request created it.
         let other = WorkerId::from_u128(!worker.as_u128());
         let compare = async {
             let created = era_of(&self.new, &scratch, worker).await?;

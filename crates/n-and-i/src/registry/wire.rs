@@ -130,8 +130,7 @@ pub(crate) fn parse_stamped(stored: &str) -> Stamped {
 /// The versions of what the store holds for one worker. Each renewal carries them, so that the
 /// worker notices when to publish its note again, or to read its part of the plan again.
 pub(crate) struct Receipt {
-    /// The sequence number of the worker's stored note: the line of text that it has published,
-    /// such as its address.
+    /// The sequence number of the worker's stored note.
     pub(crate) note: u64,
     /// The stamp of the worker's part of the load-balancing plan.
     pub(crate) part: u64,

@@ -4,8 +4,6 @@
 //! ownership from any thread. They meet in the [`Hub`], which keeps the core's worker and the
 //! published lease behind one lock. User code can run in a waker or a destructor and call back into
 //! the hub, so neither may run under that lock.
-//!
-//! The *core's worker* is the sans-IO state machine of the partitions protocol.
 
 mod claims;
 mod commands;

@@ -1,4 +1,4 @@
-//! Tests workers whose terms (interval or partition count) differ from those of their group.
+//! Tests workers whose terms differ from those of their group.
 
 use std::time::Duration;
 

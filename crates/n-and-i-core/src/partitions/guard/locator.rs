@@ -1,8 +1,8 @@
 //! Decides which registry answers owner lookups during a *move* of a group to another registry or
 //! name.
 //!
-//! A lookup reads the view. Under the old name, that may list the old workers, or *guards*:
-//! stand-ins of the new workers, which only keep the old ones out.
+//! A lookup reads the view. Under the old name, that may list the old workers or the new workers'
+//! guards.
 
 use crate::partitions::{Terms, View, ViewReply, ViewVersion};
 

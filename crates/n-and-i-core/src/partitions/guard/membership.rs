@@ -1,10 +1,10 @@
 //! One worker's membership in the old registry.
 //!
-//! While a group moves to another registry or name, each new worker keeps a stand-in, its *guard*,
-//! under the old name. The guards form a group with parameters that no service uses. So the guards
-//! and the old workers refuse each other, and a guard with a lease proves that no old worker has
-//! one. The exception is data loss, after which the registry admits a guard without knowing of the
-//! old leases. The guard then waits them out on its own clock.
+//! While a group moves, the guards of its new workers form a group under the old name, with terms
+//! that no service uses. So the guards and the old workers refuse each other, and a guard with a
+//! lease proves that no old worker has one. The exception is data loss, after which the registry
+//! admits a guard without knowing of the old leases. The guard then waits them out on its own
+//! clock.
 
 use core::time::Duration;
 

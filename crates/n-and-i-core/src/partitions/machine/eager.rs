@@ -67,9 +67,9 @@ impl Machine {
         Some(pace.pause(self.durations.poll(self.members)))
     }
 
-    /// Returns how long a departing worker keeps working after a standby, a worker that waits to
-    /// replace a member, has inherited its share (rule 14). This is zero for a worker without an
-    /// address, for which no forwarded requests wait.
+    /// Returns how long a departing worker keeps working after a standby has inherited its share
+    /// (rule 14). This is zero for a worker without an address, for which no forwarded requests
+    /// wait.
     ///
     /// A standby may wait for long, so it does not poll eagerly until it learns that it has become
     /// a member. That takes up to one of its usual polls. A second one allows for slow answers and

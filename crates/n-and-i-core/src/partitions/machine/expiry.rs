@@ -5,9 +5,9 @@
 //! later by this worker's clock, they have all expired. The worker then reports N as the *expiry
 //! watermark*, and the registry evicts the workers that have had no later answer.
 //!
-//! A group with other terms (interval or partition count) under the same name is timed likewise.
-//! Each refusal carries a *fingerprint* of that group's data, which changes with every renewal.
-//! Once the fingerprint has been the same for a lease, the worker may take the name over.
+//! A group with other terms under the same name is timed likewise. Each refusal carries a
+//! *fingerprint* of that group's data, which changes with every renewal. Once the fingerprint has
+//! been the same for a lease, the worker may take the name over.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
@@ -84,8 +84,7 @@ impl ExpiryTracker {
         }
     }
 
-    /// Forgets all answers, whose numbers mean nothing outside their era, one lifetime of the
-    /// registry's table.
+    /// Forgets all answers, whose numbers mean nothing outside their era.
     pub(super) fn reset_watermark(&mut self) {
         self.watermark = None;
         self.answers.clear();

@@ -90,8 +90,8 @@ impl Holdings {
         !self.is_in_use() && !self.has_pending_release()
     }
 
-    /// Adopts an *assignment*: the registry's list of all partitions that the worker owns. New
-    /// partitions await confirmation unless the registry detects data loss.
+    /// Adopts an assignment. New partitions await confirmation unless the registry detects data
+    /// loss.
     pub(super) fn accept(&mut self, now: Instant, granted: &Granted, detects_data_loss: bool) {
         let usable = self.reconcile(&granted.partitions);
         self.token = granted.token;

@@ -3,9 +3,8 @@
 //! Every input first calls `advance`, so that no answer is applied to a lease that should have
 //! expired. Every answer ends by queueing or scheduling the next request, unless the worker stops.
 //!
-//! An *era* is one lifetime of the registry's table, and data loss starts a new one. The worker
-//! then *claims* the partitions that it still leases, so that its work goes on. [The
-//! protocol](mod@crate::rules::partitions) states the numbered rules.
+//! When data loss starts a new era, the worker *claims* the partitions that it still leases, so
+//! that its work goes on. [The protocol](mod@crate::rules::partitions) states the numbered rules.
 //!
 //! A worker that follows no plan of load balancing shares *by count*, and its *surplus* is what it
 //! owns beyond an even share. A *drained worker* was taken out of service, and keeps running

@@ -1,10 +1,10 @@
 //! A drained worker's silence, which lets refused workers take the group's name over (rule 12 in
 //! `rules/partitions.md`).
 //!
-//! Workers with other terms (another interval or partition count) are refused until the group has
-//! sent no request for a whole lease. A drained worker owns nothing but keeps renewing. If only
-//! drained workers were left, they would keep the new workers out forever, and nobody would do the
-//! work. So a drained worker that sees refused workers and no member pauses its renewals.
+//! Workers with other terms are refused until the group has sent no request for a whole lease. A
+//! drained worker owns nothing but keeps renewing. If only drained workers were left, they would
+//! keep the new workers out forever, and nobody would do the work. So a drained worker that sees
+//! refused workers and no member pauses its renewals.
 
 use core::time::Duration;
 

@@ -1,7 +1,7 @@
 //! The inputs that change what a running worker should own: plans (rule 11 in
 //! `rules/partitions.md`), drain and resume (rule 12), and announced departures (rule 14).
 //!
-//! To *drain* a worker is to take it out of service while it keeps running. To drain a partition is
+//! To drain a worker is to take it out of service while it keeps running. To drain a partition is
 //! to let the consumer finish its jobs on it.
 
 use super::notice::Notice;
@@ -63,11 +63,10 @@ impl Machine {
     /// renewed and poll for the partitions, so those are unowned only briefly. A worker that owns
     /// nothing, or is the only member, drains at once.
     ///
-    /// If a standby (a worker that waits to replace a member) takes over instead, this worker
-    /// revokes as soon as it learns of that. The exception is a
-    /// [`Worker`](crate::partitions::Worker) with an address, because requests that are forwarded
-    /// to it would stall while its partitions have no owner. It keeps working for two of the
-    /// standby's polls, so that the standby is ready first.
+    /// If a standby takes over instead, this worker revokes as soon as it learns of that. The
+    /// exception is a [`Worker`](crate::partitions::Worker) with an address, because requests that
+    /// are forwarded to it would stall while its partitions have no owner. It keeps working for two
+    /// of the standby's polls, so that the standby is ready first.
     pub fn handle_announced_drain(&mut self, now: Instant) {
         let now = self.advance(now);
         if !self.give_notice(now) {

@@ -29,7 +29,7 @@ impl Table {
     }
 
     /// Frees the partitions that the caller releases, which its request lists in `returns`. Raising
-    /// the revision, the version of its assignment, makes the reply list what it still owns.
+    /// the revision makes the reply list what it still owns.
     pub(super) fn release(&mut self, caller: &mut WorkerRecord, request: &Request) {
         let released = caller.assigned.intersection(&request.returns);
         if !released.is_empty() {

@@ -157,7 +157,7 @@ impl Table {
     ///
     /// - `over`, the number of an answer that the caller got over a lease ago, is not below that of
     ///   the answer which the table is about to give.
-    /// - The caller's revision, the version of its assignment, is later than its record has.
+    /// - The caller's revision is later than its record has.
     /// - The caller's `latest` renewal is later than its record has.
     pub(super) fn is_rolled_back(&self, caller: Option<&WorkerRecord>, request: &Request) -> bool {
         // Only a registry that cannot detect data loss by its server's identity compares renewals.

@@ -1,11 +1,10 @@
 //! The workers' notes, the plan and the commands, and the view that joins them with the lease
 //! table.
 //!
-//! A *note* is a line that a worker publishes, such as its address. The *plan* says which worker
-//! should own which partitions, with one *part* for each worker, and an operator's *command* takes
-//! a worker out of service or puts it back. No lease depends on any of them, and workers of earlier
-//! releases update the table without them. So they are stored apart, and each use first drops what
-//! belongs to a departed worker or to an earlier table.
+//! An operator's *command* takes a worker out of service or puts it back. No lease depends on
+//! commands, notes or the plan, and workers of earlier releases update the table without them. So
+//! they are stored apart, and each use first drops what belongs to a departed worker or to an
+//! earlier table.
 
 mod text;
 

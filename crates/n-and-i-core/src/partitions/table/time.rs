@@ -17,9 +17,8 @@ use crate::time::ServerTime;
 /// When a request is applied.
 #[derive(Clone, Copy)]
 pub(super) struct RequestTimes {
-    /// The clock as the caller has read it. Eras (the table's epochs), answer numbers and fencing
-    /// tokens derive from it, because they must not repeat after data loss, which also loses the
-    /// table's time.
+    /// The clock as the caller has read it. Eras, answer numbers and fencing tokens derive from it,
+    /// because they must not repeat after data loss, which also loses the table's time.
     pub(super) clock: ServerTime,
     /// The table's time, for deadlines such as the end of a suspension of evictions.
     pub(super) table: ServerTime,

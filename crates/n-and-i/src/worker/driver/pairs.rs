@@ -148,8 +148,7 @@ pub(super) fn drive<R: Registry, T: Runtime>(
         }
         if let Some((id, left)) = state.id().zip(left) {
             // Leave the place in the registry for a successor. This is best effort, so a forced
-            // stop cancels it, and so does a short timeout: the *gap*, the part of an interval that
-            // is reserved for slow replies.
+            // stop cancels it, and so does a short timeout: the gap.
             let mut release = pin!(parts.registry.release(&hub.group, id, left));
             let mut limit = pin!(parts.runtime.sleep(hub.group.timing().gap_length()));
             poll_fn(|cx| poll_release(cx, &mut parts.publisher, release.as_mut(), limit.as_mut()))

@@ -1,11 +1,10 @@
 //! Starts the core's worker, and passes drain and resume commands to it.
 //!
-//! The *core's worker* is the sans-IO state machine. It is created when the driver first runs,
-//! because its first request and its wait for a leaving worker to replace are timed from then. A
-//! handle can be used earlier, so the hub keeps what it was asked until the start.
+//! The core's worker is created when the driver first runs, because its first request and its wait
+//! for a leaving worker to replace are timed from then. A handle can be used earlier, so the hub
+//! keeps what it was asked until the start.
 //!
-//! Until the start, the hub has a gateway in the worker's place. A *drain* takes the worker out of
-//! service: it gives up all partitions until it resumes.
+//! Until the start, the hub has a gateway in the worker's place.
 
 use n_and_i_core::Instant;
 use n_and_i_core::partitions::Worker;

@@ -7,7 +7,7 @@
 //! they stay unowned.
 //!
 //! A worker's *fair count* is the number of partitions that it would have by weight alone. A
-//! *vacancy* stands for the expected successor of a departed member.
+//! vacancy stands for the expected successor of a departed member.
 
 use alloc::vec::Vec;
 

@@ -60,8 +60,8 @@ pub(super) struct CoreSnapshot {
     pub(super) in_flight: Option<u64>,
     /// The number of the view request that refreshes the cache of owners, which lookups read.
     lookup_in_flight: Option<u64>,
-    /// Counts the times that the deadline of a permit, a request's right to serve a key, may have
-    /// moved earlier. When it changes, those who sleep until such a deadline are woken.
+    /// Counts the times that the deadline of a permit may have moved earlier. When it changes,
+    /// those who sleep until such a deadline are woken.
     shortenings: u64,
 }
 
