@@ -2,6 +2,9 @@
 tests/released/interfaces.txt: the public items of the published crates, metrics and events. Reads docs/reference/events-and-metrics.md,
 and what `cargo doc --workspace --no-deps` has made.
 
+Rustdoc makes no page for a hidden path. Such a path is followed, through the `pub use` in its crate's lib.rs, to the
+page that the same item has under another path. So a released item must keep a page somewhere.
+
     python3 .ci/interfaces.py            fails if something is missing or different; what is new is all right
     python3 .ci/interfaces.py release    also adds what is new to the list, for the next release
 """
@@ -99,10 +102,45 @@ def monitoring(page):
             yield from (f"{kind} {first} {second}: {name}" for name in re.findall("`.*?`", names))
 
 
+def crates(checkout):
+    """The name of each published library, and the text of its lib.rs."""
+    for root in (checkout / "crates").glob("n-and-i*/src/lib.rs"):
+        yield root.parts[-3].replace("-", "_"), root.read_text()
+
+
+def item_of(line):
+    return line.partition(": ")[0]
+
+
+def hidden_exports(crate, source, lines):
+    """The lines about the items that a crate's root re-exports from its modules with `#[doc(hidden)]`."""
+    exports = re.findall(r"^#\[doc\(hidden\)\]\npub use ([\w:]+)::(\w+|\{[\w\s,]*\});", source, re.MULTILINE)
+    paths = {
+        f"{crate}::{module}::{name}": f"{crate}::{name}"
+        for module, names in exports
+        for name in re.findall(r"\w+", names)
+    }
+    return {line.replace(item_of(line), paths[item_of(line)], 1) for line in lines if item_of(line) in paths}
+
+
+def compared_elsewhere(checkout, released, today):
+    """The released lines about hidden items in a module that is re-exported whole from another crate.
+
+    Rustdoc words a signature differently there, so the other crate's lines cannot stand in for these. But they are
+    about the same item, and are compared themselves.
+    """
+    listed, shown = set(map(item_of, released)), set(map(item_of, today))
+    hidden = set()
+    for crate, source in crates(checkout):
+        for origin, module in re.findall(r"^pub use (n_and_i\w*)::([a-z_]+);", source, re.MULTILINE):
+            originals = (item for item in listed if item.startswith(f"{origin}::{module}::"))
+            hidden |= {item.replace(origin, crate, 1) for item in originals} - shown
+    return {line for line in released if item_of(line) in hidden}
+
+
 def interfaces(checkout):
     lines = set(monitoring((checkout / "docs/reference/events-and-metrics.md").read_text()))
-    for crate in (checkout / "crates").glob("n-and-i*/src/lib.rs"):
-        crate = crate.parts[-3].replace("-", "_")
+    for crate, source in crates(checkout):
         pages = checkout / "target/doc" / crate
         for link in re.findall(r'<li><a href="([^"#]*)"', (pages / "all.html").read_text()):
             *modules, name = link.removesuffix(".html").split("/")
@@ -113,6 +151,7 @@ def interfaces(checkout):
             path = "::".join([crate, *index.relative_to(pages).parts[:-1]])
             for export in re.findall(r'id="reexport[^>]*><code>(.*?)</code>', index.read_text()):
                 lines.add(f"{path}: {plain(re.sub('<.*?>', '', export))}")
+        lines |= hidden_exports(crate, source, lines)
     return lines
 
 
@@ -130,7 +169,7 @@ def missing(released, today):
 
 if __name__ == "__main__":
     released, today = set(LIST.read_text().splitlines()), interfaces(ROOT)
-    if lost := missing(released, today):
+    if lost := missing(released - compared_elsewhere(ROOT, released, today), today):
         sys.exit("Programs may use these, which are missing now or have changed:\n" + "\n".join(sorted(lost)))
     if sys.argv[1:] == ["release"]:
         LIST.write_text("".join(f"{line}\n" for line in sorted(released | today)))
