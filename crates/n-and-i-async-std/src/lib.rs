@@ -44,17 +44,37 @@
 //!
 //! [RUSTSEC-2025-0052]: https://rustsec.org/advisories/RUSTSEC-2025-0052.html
 
+pub mod leases;
+pub mod operations;
+pub mod routing;
+pub mod state;
+pub mod tasks;
+
 use std::time::Duration;
 
 use n_and_i::Runtime;
 
 pub use n_and_i::{
-    BoxError, Change, Config, ConfigError, DrainError, DrainWindow, Failure, FailureReport,
-    Gateway, Handle, Key, KeyedState, Lease, Load, LookupError, MemoryRegistry, MemoryStorage,
-    Moved, Owner, Pairs, Partition, Partitions, Peer, Peers, Permit, Reason, RegistrationError,
-    Registry, ReloadError, Reloader, Save, SaveError, Shard, ShardError, Shards, StateError,
-    Status, Storage, StorageFault, Task, TaskSource, Watch, WorkerState,
+    Config, ConfigError, Handle, MemoryRegistry, Partition, Partitions, Peers, Registry,
 };
+
+// Released programs import these from the root. The documentation shows them in their modules.
+#[doc(hidden)]
+pub use leases::{Change, DrainWindow, Lease, Pairs, Reason};
+#[doc(hidden)]
+pub use operations::{
+    BoxError, DrainError, Failure, FailureReport, Load, Moved, RegistrationError, Status,
+    WorkerState,
+};
+#[doc(hidden)]
+pub use routing::{Gateway, Key, LookupError, Owner, Peer, Permit, gateway};
+#[doc(hidden)]
+pub use state::{
+    KeyedState, MemoryStorage, Save, SaveError, Shard, ShardError, Shards, StateError, Storage,
+    StorageFault, Watch,
+};
+#[doc(hidden)]
+pub use tasks::{ReloadError, Reloader, Task, TaskSource};
 
 /// Joins a group and spawns the worker's driver on async-std's executor, which needs no set-up.
 ///
@@ -67,14 +87,6 @@ pub fn discover<R: Registry, S>(registry: R, config: Config<S>) -> Peers<S> {
     // Dropping the handle leaves the task running.
     drop(async_std::task::spawn(driver));
     peers
-}
-
-/// Creates a [`Gateway`], which looks up owners without joining the group. Spawns its driver on
-/// async-std's executor.
-pub fn gateway<R: Registry>(registry: R, config: Config<Partitions>) -> Gateway {
-    let (gateway, driver) = n_and_i::gateway(registry, AsyncStd::new(), config);
-    drop(async_std::task::spawn(driver));
-    gateway
 }
 
 /// async-std's timer and the clock that counts through suspend, [`boot_time`](n_and_i::boot_time).

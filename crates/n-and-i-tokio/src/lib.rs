@@ -36,7 +36,7 @@
 //! | [`Partition`] | [`owns`](Partition::owns), [`number`](Partition::number), [`is_live`](Partition::is_live) and [`pause`](Partition::pause) |
 //! | [`TestRegistry`] | tests all that in virtual time |
 //!
-//! The other items serve one guide each, and are re-exported from `n-and-i`.
+//! Each [module](#modules) adds one thing that only some services need, and opens with an example.
 //!
 //! # Runtimes
 //!
@@ -52,25 +52,41 @@
 //! reorder hundreds of workers in every interval, so that they lose their leases. Use partitions or
 //! a current-thread runtime.
 
+pub mod leases;
+pub mod operations;
+pub mod routing;
+pub mod state;
+pub mod tasks;
 mod test_registry;
 
 use std::future::pending;
-use std::panic::resume_unwind;
-use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use n_and_i::{Instant, Runtime, boot_time};
 use tokio::runtime::Handle as TokioHandle;
-use tokio::task::JoinSet;
 
 pub use n_and_i::{
-    BoxError, Change, Config, ConfigError, DrainError, DrainWindow, Failure, FailureReport,
-    Gateway, Handle, Key, KeyedState, Lease, Load, LookupError, MemoryRegistry, MemoryStorage,
-    Moved, Owner, Pairs, Partition, Partitions, Peer, Peers, Permit, Reason, RegistrationError,
-    Registry, ReloadError, Reloader, Save, SaveError, Shard, ShardError, Shards, StateError,
-    Status, Storage, StorageFault, Task, TaskSource, Watch, WorkerState,
+    Config, ConfigError, Handle, MemoryRegistry, Partition, Partitions, Peers, Registry,
 };
 pub use test_registry::TestRegistry;
+
+// Released programs import these from the root. The documentation shows them in their modules.
+#[doc(hidden)]
+pub use leases::{Change, DrainWindow, Lease, Pairs, Reason};
+#[doc(hidden)]
+pub use operations::{
+    BoxError, DrainError, Failure, FailureReport, Load, Moved, RegistrationError, Status,
+    WorkerState,
+};
+#[doc(hidden)]
+pub use routing::{Gateway, Key, LookupError, Owner, Peer, Permit, gateway};
+#[doc(hidden)]
+pub use state::{
+    KeyedState, MemoryStorage, Save, SaveError, Shard, ShardError, Shards, StateError, Storage,
+    StorageFault, Watch,
+};
+#[doc(hidden)]
+pub use tasks::{ReloadError, Reloader, Task, TaskSource, spawned};
 
 /// Joins a group and spawns the worker's driver on the current Tokio runtime.
 ///
@@ -102,71 +118,6 @@ pub fn discover_on<R: Registry, S>(
     let (peers, driver) = n_and_i::discover(registry, runtime, config);
     handle.spawn(driver);
     Ok(peers)
-}
-
-/// Creates a [`Gateway`], which looks up owners without joining the group. Spawns its driver on
-/// the current Tokio runtime.
-///
-/// # Errors
-/// Outside a Tokio runtime.
-///
-/// # Panics
-/// If the runtime's time driver is not enabled.
-pub fn gateway<R: Registry>(registry: R, config: Config<Partitions>) -> Result<Gateway, NoRuntime> {
-    let mut runtime = Tokio::new();
-    let handle = runtime.attach()?;
-    let (gateway, driver) = n_and_i::gateway(registry, runtime, config);
-    handle.spawn(driver);
-    Ok(gateway)
-}
-
-/// Makes [`run_each`](Peers::run_each) spawn a Tokio task per partition, so that the work uses all
-/// runtime threads.
-///
-/// Cancelling a partition's work aborts its task at the next await point.
-///
-/// ```
-/// # async fn poll(partition: i32) {}
-/// # async fn example(peers: n_and_i_tokio::Peers<n_and_i_tokio::Partitions>) -> Result<(), std::io::Error> {
-/// # use std::time::Duration;
-/// use n_and_i_tokio::spawned;
-///
-/// peers
-///     .run_each(spawned(async move |partition| {
-///         while partition.is_live() {
-///             poll(partition.number()).await;
-///             partition.pause(Duration::from_secs(1)).await;
-///         }
-///         Ok(())
-///     }))
-///     .await
-/// # }
-/// ```
-///
-/// # Panics
-/// The returned function panics outside a Tokio runtime, and propagates panics from `work`.
-pub fn spawned<W, F>(
-    work: W,
-) -> impl FnOnce(Partition) -> Pin<Box<dyn Future<Output = F::Output> + Send>> + Clone + use<W, F>
-where
-    W: FnOnce(Partition) -> F + Clone,
-    F: Future<Output: Send + 'static> + Send + 'static,
-{
-    move |partition| {
-        let mut task = JoinSet::new();
-        let supervisor = partition.supervisor();
-        let work = work(partition);
-        task.spawn(async move { supervisor.run(pin!(work)).await });
-        Box::pin(async move {
-            match task.join_next().await {
-                Some(Ok(Some(output))) => output,
-                Some(Err(error)) if error.is_panic() => resume_unwind(error.into_panic()),
-                // The task was cancelled: either the runtime shuts down, or `run_each` is about to
-                // drop this future. There is no result to return.
-                _ => pending().await,
-            }
-        })
-    }
 }
 
 /// Completes on SIGTERM or SIGINT, or on Ctrl-C on other platforms. Pass it to

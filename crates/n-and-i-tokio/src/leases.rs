@@ -1,0 +1,19 @@
+//! Follows a worker's leases in a loop of your own, with partitions or with [`Pairs`].
+//!
+//! Each [`Change`] ends the previous [`Lease`], and may bring a new one.
+//!
+//! ```
+//! use n_and_i_tokio::{Partitions, Peers};
+//!
+//! # async fn work(lease: n_and_i_tokio::leases::Lease<Partitions>) {}
+//! async fn follow(mut peers: Peers<Partitions>) {
+//!     while let Some(change) = peers.next().await {
+//!         peers.finished(); // no work runs here
+//!         if let Some(lease) = change.lease() {
+//!             work(lease).await; // until the lease is over
+//!         }
+//!     }
+//! }
+//! ```
+
+pub use n_and_i::{Change, DrainWindow, Lease, Pairs, Reason};

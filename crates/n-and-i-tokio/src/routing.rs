@@ -1,0 +1,38 @@
+//! Finds the worker that owns a key, so that a request can go there.
+//!
+//! A worker asks its [`Handle`](crate::Handle::owner_of). A process outside the group asks a
+//! [`Gateway`]. For HTTP and gRPC, n-and-i-tower does the forwarding for you.
+//!
+//! ```
+//! use n_and_i_tokio::Handle;
+//! use n_and_i_tokio::routing::{LookupError, Owner};
+//!
+//! async fn locate(handle: &Handle, key: &str) -> Result<(), LookupError> {
+//!     match handle.owner_of(key).await? {
+//!         Owner::Local(permit) => println!("serve it here, with token {}", permit.token()),
+//!         Owner::Remote(peer) => println!("forward it to {:?}", peer.address()),
+//!         Owner::Unassigned => println!("try again soon"),
+//!     }
+//!     Ok(())
+//! }
+//! ```
+
+use crate::{Config, NoRuntime, Partitions, Registry, Tokio};
+
+pub use n_and_i::{Gateway, Key, LookupError, Owner, Peer, Permit};
+
+/// Creates a [`Gateway`], which looks up owners without joining the group. Spawns its driver on
+/// the current Tokio runtime.
+///
+/// # Errors
+/// Outside a Tokio runtime.
+///
+/// # Panics
+/// If the runtime's time driver is not enabled.
+pub fn gateway<R: Registry>(registry: R, config: Config<Partitions>) -> Result<Gateway, NoRuntime> {
+    let mut runtime = Tokio::new();
+    let handle = runtime.attach()?;
+    let (gateway, driver) = n_and_i::gateway(registry, runtime, config);
+    handle.spawn(driver);
+    Ok(gateway)
+}
