@@ -28,12 +28,16 @@ mod part;
 mod periods;
 mod placer;
 mod plan;
+#[cfg_attr(any(docsrs, not(doc)), doc(hidden))]
 pub mod planner;
 mod report;
 mod streak;
 mod summary;
 
 pub(crate) use addresses::is_active_member;
+// Items that no public signature needs have a `cfg_attr` on their definition. It hides them on
+// docs.rs, and in the crates that re-export this module. A local `cargo doc` of this crate still
+// shows them, so that .ci/interfaces.py can compare them with the released version.
 pub use addresses::{SharedAddress, UnreachableAddress, is_wildcard_address, may_poll_eagerly};
 pub use diagnostic::{ByCount, Cause, Diagnostic};
 pub use load::Load;

@@ -18,6 +18,7 @@ const MATURE_HISTORY: f64 = 0.75;
 /// carries its own standard error. Both belong to the partition, and move with it to the next
 /// owner.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[cfg_attr(any(docsrs, not(doc)), doc(hidden))]
 pub struct Load {
     rate: f32,
     /// The standard error of `rate`. Its lowest byte is zero, to leave room for `history` in the

@@ -37,6 +37,7 @@ pub(super) const fn is_too_large(members: u32, partitions: u32) -> bool {
 /// A change of a partition's planned owner.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
+#[cfg_attr(any(docsrs, not(doc)), doc(hidden))]
 pub struct Move {
     /// The partition.
     pub partition: u16,
