@@ -191,7 +191,7 @@ fn wrong_arguments_are_usage_errors() {
         (&["--gap", "-0.1"], &["gap is -0.1, must be greater than 0"]),
         (&["--gap", "0.1,"], &["'' for '--gap <FRACTION>'", "must be a number, such as 0.2"]),
         (&["--delay", "50days"], &["delay is 4320000s, must be at most"]),
-        (&["--interval=40days", "--workers=1000"], &["make up 110964 years", "at most 100"]),
+        (&["--interval=40days", "--workers=1000"], &["make up 110990 years", "at most 100"]),
         (&["--faults", "crsh"], &["no fault is called \"crsh\"", "slow-message", "all or none"]),
         (&["--faults", "crash,all"], &["no fault is called \"all\"", "can only come first"]),
         (&["--faults", "crash=x"], &["the rate of crash is \"x\", must be from 0 to 100"]),

@@ -92,7 +92,11 @@ fn what_is_wrong_with_a_database_is_named() {
     has_problems(&seen, &["it has the table n_and_i.groups_2"]);
     database.execute(advised(&seen["findings"][0], "DROP"));
     let _worker = worker(&database, "x");
-    has_problems(&report(&url, &[]), &[]);
+    // The worker logs its start before it has connected.
+    let seen = eventually("the worker has installed the schema, and joined", || {
+        Some(report(&url, &[])).filter(|seen| seen["state"] == "settled")
+    });
+    has_problems(&seen, &[]);
     has_problems(&report(&format!("{url}x"), &[]), &["does not exist"]);
 }
 
