@@ -28,11 +28,12 @@ const RECOVERED: &str = "this server was promoted or recovered from a crash: if 
 pub(in crate::inspect) struct PostgresSource {
     database: Database,
     connection: Option<PgConnection>,
+    locks: Locks,
 }
 
 impl PostgresSource {
     pub(super) fn new(database: Database) -> Self {
-        Self { database, connection: None }
+        Self { database, connection: None, locks: Locks::default() }
     }
 
     pub(super) async fn snapshot(&mut self, analyzer: &mut Analyzer, report: &mut Report) {
@@ -65,7 +66,7 @@ impl PostgresSource {
                 "use the address of the primary",
             ));
         } else {
-            examine_primary(&mut connection, analyzer, report).await?;
+            examine_primary(&mut connection, &mut self.locks, analyzer, report).await?;
         }
         self.connection = Some(connection);
         Ok(())
@@ -115,6 +116,7 @@ impl PostgresSource {
 /// Fills in the report from a primary's health, and from the group's rows if they can be read.
 async fn examine_primary(
     connection: &mut PgConnection,
+    locks: &mut Locks,
     analyzer: &mut Analyzer,
     report: &mut Report,
 ) -> Result<(), Error> {
@@ -122,7 +124,7 @@ async fn examine_primary(
     let health: Health =
         serde_json::from_str(&health).map_err(|error| Error::Decode(error.into()))?;
     report.findings.extend(health.findings());
-    let locks = Locks::watch(connection, &health.stuck_commits).await?;
+    locks.watch(connection, &health.stuck_commits).await?;
     if !locks.is_empty() {
         report.findings.extend(locks.findings());
         // Skip the trial request, which might wait for the lock.

@@ -15,8 +15,8 @@ const UNREACHABLE_REMEDY: &str = "check that the address is like 10.0.0.7:80 or 
     client for it), that the worker's server listens there, and that no firewall or network policy blocks it. Until \
     then, drain the worker (n-and-i drain)";
 
-/// For how many intervals workers with and without an address must have kept their partitions. A
-/// rollout that introduces addresses has both kinds too, but keeps moving partitions.
+/// For how many intervals a group must have had no grant before a missing address counts. A rollout
+/// that introduces addresses also mixes workers with and without one, but each step is a grant.
 const MIXED_INTERVALS: u64 = 12;
 
 impl Leases {
@@ -50,11 +50,14 @@ impl Leases {
     /// Returns a finding for the owners that have no address, if others have one.
     fn missing_addresses(&self) -> Option<Finding> {
         let long_ago = self.now().saturating_sub(MIXED_INTERVALS * self.micros()) / 1000;
-        let steady = self.with(Phase::Member).filter(|worker| {
-            !worker.is_silent && !worker.partitions.is_empty() && granted_millis(worker) < long_ago
-        });
+        if self.view.workers.iter().any(|worker| granted_millis(worker) >= long_ago) {
+            return None;
+        }
+        let owners = self
+            .with(Phase::Member)
+            .filter(|worker| !worker.is_silent && !worker.partitions.is_empty());
         let (with, without): (Vec<_>, Vec<_>) =
-            steady.partition(|worker| address(worker).is_some());
+            owners.partition(|worker| address(worker).is_some());
         if with.is_empty() || without.is_empty() {
             return None;
         }

@@ -10,6 +10,7 @@ use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{RedisServer, eventually};
 use n_and_i_tokio::discover;
 use n_and_i_tower::{Body, ForwardLayer};
+use serde_json::Value;
 use tokio::runtime::Builder;
 use tower::{Layer, ServiceExt, service_fn};
 
@@ -78,13 +79,23 @@ fn wait_for_finding(url: &str, parts: &[&str]) {
 }
 
 #[test]
-fn a_worker_without_an_address_is_a_finding_if_others_have_one() {
+fn a_worker_without_an_address_is_a_finding_if_others_have_one_and_no_rollout_goes_on() {
     let server = RedisServer::start();
     let url = server.url();
     let _without = exec_with(&url, "");
     let name = settles(&server, 1)["workers"][0]["name"].as_str().unwrap().to_owned();
     let _with = exec_with(&url, "--address 127.0.0.1:80");
     wait_for_finding(&url, &["requests cannot be forwarded to", &name]);
+
+    // As in a step of a rollout, only the newcomer gets a grant.
+    let _newcomer = exec_with(&url, "--address 127.0.0.1:81");
+    let seen = eventually("the newcomer has partitions", || {
+        let seen = report(&url, &[]);
+        let workers = seen["workers"].as_array()?;
+        let is_new = |worker: &Value| worker["for_ms"].as_u64().is_some_and(|age| age < 5_000);
+        workers.iter().any(is_new).then_some(seen)
+    });
+    has_problems(&seen, &[]);
 }
 
 #[test]

@@ -16,7 +16,7 @@ use crate::inspect::finding::Finding;
 const LONGEST_HOLD: Duration = Duration::from_secs(2);
 const POLL_PERIOD: Duration = Duration::from_millis(50);
 
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Lock {
     pid: i32,
     transaction: String,
@@ -24,24 +24,30 @@ struct Lock {
 }
 
 /// The locks that have outlasted [`LONGEST_HOLD`].
+#[derive(Debug, Default)]
 pub(super) struct Locks(BTreeSet<Lock>);
 
 impl Locks {
     /// Watches the current locks until they are released or count as lasting. Ignores those of the
     /// `explained` processes.
+    ///
+    /// A lock that an earlier call has found needs no more watching. Otherwise `--list` would wait
+    /// for it once for each group.
     pub(super) async fn watch(
+        &mut self,
         connection: &mut PgConnection,
         explained: &[i32],
-    ) -> Result<Self, Error> {
+    ) -> Result<(), Error> {
         let mut lasting = current(connection).await?;
         lasting.retain(|lock| !explained.contains(&lock.pid));
         let end = Instant::now() + LONGEST_HOLD;
-        while !lasting.is_empty() && Instant::now() < end {
+        while !lasting.is_subset(&self.0) && Instant::now() < end {
             sleep(POLL_PERIOD).await;
             let held = current(connection).await?;
             lasting.retain(|lock| held.contains(lock));
         }
-        Ok(Self(lasting))
+        self.0 = lasting;
+        Ok(())
     }
 
     pub(super) fn is_empty(&self) -> bool {
