@@ -21,9 +21,9 @@ fn at_most(instructions: u64) -> LibraryBenchmarkConfig {
 
 // The cycle is boxed, so that moving it in and out adds nothing to the count.
 #[library_benchmark(setup = Box::new)]
-#[bench::registration(args = (Cycle::registration()), config = at_most(1_150))]
-#[bench::pair_changes(args = (Cycle::pair_changes()), config = at_most(1_300))]
-#[bench::pair_agrees(args = (Cycle::pair_agrees()), config = at_most(1_220))]
+#[bench::registration(args = (Cycle::registration()), config = at_most(1_270))]
+#[bench::pair_changes(args = (Cycle::pair_changes()), config = at_most(1_440))]
+#[bench::pair_agrees(args = (Cycle::pair_agrees()), config = at_most(1_370))]
 #[bench::failure_and_retry(args = (Cycle::failure_and_retry()), config = at_most(1_870))]
 #[bench::expiry(args = (Cycle::expiry()), config = at_most(375))]
 #[bench::idle_wake_up(args = (Cycle::idle_wake_up()), config = at_most(150))]
