@@ -23,7 +23,7 @@ use n_and_i::placement::{Failing, Streak};
 ///
 /// Load balancing takes the work away from a broken release, and offers it some again within 16
 /// minutes. If the worker became ready in between, the rollout would go on.
-const IDLE_RECOVERY_WITH_BALANCING: Duration = Duration::from_secs(20 * 60);
+const IDLE_RECOVERY_WITH_BALANCING: Duration = Duration::from_mins(20);
 
 /// The partition of a program of `--each`, or `None` for a worker's only program.
 pub(super) type ProgramId = Option<i32>;
