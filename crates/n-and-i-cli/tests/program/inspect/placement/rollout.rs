@@ -85,6 +85,7 @@ impl<'a> Deployment<'a> {
     fn new(url: &'a str, options: &'a str, job: Duration) -> Self {
         // The first worker creates the schema, whose absence is a finding.
         let workers = vec![worker(url, options, job)];
+        eventually("the group exists", || (report(url, &[])["state"] != "absent").then_some(()));
         let watch = Program::start(&["inspect", "--name=x", store(url), url, "--watch", "--json"]);
         let mut group = Self { url, options, job, workers, watch };
         group.start(REPLICAS - 1);
