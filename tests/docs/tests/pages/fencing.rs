@@ -12,7 +12,8 @@ const PAGE: &str = include_str!("../../../../docs/guides/partitions.md");
 /// The SQL about late writes: it changes the table, claims a task, and marks it as done.
 fn statements() -> [&'static str; 3] {
     let (_, page) = PAGE.split_once("\n## Refuse late writes\n").expect("a part about late writes");
-    let blocks = page.split("```sql\n").skip(1).map(|block| block.split("```").next().unwrap());
+    let section = page.split_once("\n## ").map_or(page, |(section, _)| section);
+    let blocks = section.split("```sql\n").skip(1).map(|block| block.split("```").next().unwrap());
     let statements: Vec<_> = blocks.flat_map(|block| block.split_inclusive(";\n")).collect();
     statements.try_into().expect("three statements")
 }
