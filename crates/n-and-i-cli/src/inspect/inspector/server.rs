@@ -66,16 +66,17 @@ pub(super) fn findings(info: &InfoDict, wanted_replicas: Option<u64>) -> Vec<Fin
             "raise maxmemory, or delete what is not needed",
         );
     }
-    for (status, what) in [
-        ("rdb_last_bgsave_status", "background save"),
-        ("aof_last_write_status", "write to the append-only file"),
+    // Redis retries a failed write by itself, but a failed save only when the next one is due.
+    for (status, what, then) in [
+        ("rdb_last_bgsave_status", "background save", ", then run BGSAVE"),
+        ("aof_last_write_status", "write to the append-only file", ""),
     ] {
         if text(status).is_some_and(|status| status != "ok") {
             wrong(
                 format!(
                     "the last {what} failed: by default, Redis then refuses registrations (MISCONF)"
                 ),
-                "make room on the server's disk; the server's log has the reason",
+                &format!("make room on the server's disk{then}; the server's log has the reason"),
             );
         }
     }

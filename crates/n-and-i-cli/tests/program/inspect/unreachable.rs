@@ -131,3 +131,23 @@ fn the_address_is_escaped_and_a_leaving_worker_is_no_finding() {
         has_problems(&report(&store.url(), &[]), &[]);
     }
 }
+
+#[test]
+fn the_advised_drain_ends_the_finding() {
+    let store = Store::Redis(n_and_i_test_support::RedisServer::start());
+    let socket = bind((Ipv4Addr::LOCALHOST, 0).into());
+    let address = socket.local_addr().unwrap();
+    let start = |command: String| Program::start(&command.split(' ').collect::<Vec<_>>());
+    let group = format!("--name x --redis {}", store.url());
+    let _owner = start(format!(
+        "exec {group} --interval 1s --partitions 2 --address {address} -- sleep 600"
+    ));
+    let forwarder = Forwarder::start(&store);
+    eventually("inspect finds the address", || findings(&store).contains(FINDING).then_some(()));
+
+    assert_eq!(start(format!("drain {address} {group}")).end().code(), Some(0));
+    eventually("the forwarder has all partitions, and the finding is gone", || {
+        let has_all = forwarder.handle.status().partitions.len() == 2;
+        (has_all && !findings(&store).contains(FINDING)).then_some(())
+    });
+}

@@ -37,7 +37,8 @@ impl Health {
         if self.lacks_standby {
             found.push(Finding::new(
                 "no synchronous standby is connected: commits that wait for one keep their locks",
-                "bring the standby back. Clearing synchronous_standby_names also helps, but a failover can then lose commits",
+                "bring the standby back. Clearing synchronous_standby_names and reloading the configuration also helps, \
+                 but a failover can then lose commits",
             ));
         }
         found.extend(self.stuck_commits.iter().map(|pid| Finding::new(
