@@ -59,7 +59,9 @@ impl GroupList {
 
 impl Entry {
     fn new(name: GroupName, report: Report) -> Self {
-        let text = escape::line(format_args!("{}: {}", report.title(), report.describe()));
+        // The summary adds the findings, which say why the state is unknown.
+        let description = if report.state.is_none() { report.summary() } else { report.describe() };
+        let text = escape::line(format_args!("{}: {description}", report.title()));
         let members = report.size.or(report.closed.last().map(|closed| closed.count));
         let Report { state, sharing, interval_ms, .. } = report;
         Self { name, state, sharing, interval_ms, members, text }

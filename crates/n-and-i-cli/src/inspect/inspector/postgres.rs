@@ -23,6 +23,11 @@ use crate::inspect::report::{Report, Server};
 const RECOVERED: &str = "this server was promoted or recovered from a crash: if workers of the group are running, \
                          they may still be connected to the former primary";
 
+const ACTIVE: &str = "SELECT name FROM n_and_i.groups_1
+    WHERE slots > 0 AND n_and_i.clock_1() - asked < interval_millis * 6000::bigint";
+/// Includes expired groups, because a lock may be what keeps their workers from renewing.
+const WITH_WORKERS: &str = "SELECT name FROM n_and_i.groups_1 WHERE slots > 0";
+
 /// A database and its cached connection.
 #[derive(Debug)]
 pub(in crate::inspect) struct PostgresSource {
@@ -75,13 +80,13 @@ impl PostgresSource {
     /// Returns the tags of the active groups, or none if the server does not tell.
     pub(super) async fn some_tags(&mut self) -> Vec<String> {
         let Some(connection) = &mut self.connection else { return Vec::new() };
-        in_time(tags(connection)).await.unwrap_or_default()
+        in_time(tags(connection, ACTIVE)).await.unwrap_or_default()
     }
 
-    /// Connects, and returns the tags of the active groups.
+    /// Connects, and returns the tags of the groups that may be active.
     pub(super) async fn all_tags(&mut self) -> Result<Vec<String>, Finding> {
         let connection = self.database.connect().await.map_err(|error| self.unanswered(&error))?;
-        match in_time(tags(self.connection.insert(connection))).await {
+        match in_time(tags(self.connection.insert(connection), WITH_WORKERS)).await {
             Err(error) if is_missing(&error) => Ok(Vec::new()),
             Err(Error::Database(error)) => Err(Finding::new(
                 format!("PostgreSQL refuses to list the groups: {}", error.message()),
@@ -124,7 +129,7 @@ async fn examine_primary(
     let health: Health =
         serde_json::from_str(&health).map_err(|error| Error::Decode(error.into()))?;
     report.findings.extend(health.findings());
-    locks.watch(connection, &health.stuck_commits).await?;
+    locks.watch(connection, analyzer.config.group(), &health.stuck_commits).await?;
     if !locks.is_empty() {
         report.findings.extend(locks.findings());
         // Skip the trial request, which might wait for the lock.
@@ -172,10 +177,8 @@ async fn in_time<T>(query: impl Future<Output = Result<T, Error>>) -> Result<T, 
         .map_err(|_| Error::Io(std::io::ErrorKind::TimedOut.into()))?
 }
 
-async fn tags(connection: &mut PgConnection) -> Result<Vec<String>, Error> {
-    const ACTIVE: &str = "SELECT name FROM n_and_i.groups_1
-        WHERE slots > 0 AND n_and_i.clock_1() - asked < interval_millis * 6000::bigint";
-    sqlx::raw_sql(ACTIVE).fetch_all(connection).await?.iter().map(|row| row.try_get(0)).collect()
+async fn tags(connection: &mut PgConnection, sql: &'static str) -> Result<Vec<String>, Error> {
+    sqlx::raw_sql(sql).fetch_all(connection).await?.iter().map(|row| row.try_get(0)).collect()
 }
 
 /// Returns whether the server was promoted or recovered from a crash since it started, if it tells.

@@ -225,24 +225,13 @@ fn a_session_that_keeps_a_lock_is_named_to_a_user_who_cannot_see_its_activity() 
             (seen["state"] == "settled" && seen["findings"] == json!([])).then_some(())
         });
     };
-    let hold = |sql: &'static str| {
-        database.runtime.block_on(async {
-            let mut session = PgConnection::connect(&database.url()).await.unwrap();
-            let pid: i32 = sqlx::query_scalar("SELECT pg_backend_pid()")
-                .fetch_one(&mut session)
-                .await
-                .unwrap();
-            sqlx::raw_sql(sql).execute(&mut session).await.unwrap();
-            (session, pid)
-        })
-    };
     // A reader, such as a dump, blocks nobody.
-    let reader = hold("BEGIN; SELECT FROM n_and_i.groups_1");
+    let reader = hold(&database, "BEGIN; SELECT FROM n_and_i.groups_1");
     works();
     drop(reader);
 
     for sql in ["BEGIN; SELECT FROM n_and_i.groups_1 FOR UPDATE", "BEGIN; LOCK n_and_i.groups_1"] {
-        let (_session, pid) = hold(sql);
+        let (_session, pid) = hold(&database, sql);
         // After twelve intervals without a renewal, the group's rows count as expired.
         let seen = eventually("the state is unknown", || {
             Some(report(&url, &[])).filter(|seen| seen["state"].is_null())
@@ -251,4 +240,63 @@ fn a_session_that_keeps_a_lock_is_named_to_a_user_who_cannot_see_its_activity() 
         database.execute(advised(&seen["findings"][0], "SELECT"));
         works();
     }
+}
+
+/// Runs `sql` in a session that stays open. Returns the session and its process id.
+fn hold(database: &Database, sql: &'static str) -> (PgConnection, i32) {
+    database.runtime.block_on(async {
+        let mut session = PgConnection::connect(&database.url()).await.unwrap();
+        let pid =
+            sqlx::query_scalar("SELECT pg_backend_pid()").fetch_one(&mut session).await.unwrap();
+        sqlx::raw_sql(sql).execute(&mut session).await.unwrap();
+        (session, pid)
+    })
+}
+
+#[test]
+fn a_row_lock_is_reported_only_for_the_group_that_it_blocks() {
+    let database = Database::new();
+    let url = database.url();
+    let _workers = ["x", "shared"].map(|name| worker(&database, name));
+    // A short interval makes the locked group expire soon.
+    let options =
+        format!("exec --name locked --interval 500ms --partitions 4 --postgres {url} -- sleep 600");
+    let _locked = Program::start(&options.split(' ').collect::<Vec<_>>());
+    let inspect = |option: &str| {
+        let command = std::process::Command::new(env!("CARGO_BIN_EXE_n-and-i"))
+            .args(["inspect", "--postgres", &url, option])
+            .output();
+        let output = command.unwrap();
+        (output.status.code(), String::from_utf8(output.stdout).unwrap())
+    };
+    eventually("all groups have rows to lock", || {
+        (inspect("--list").1.matches("settled").count() == 3).then_some(())
+    });
+    let (_session, pid) = hold(
+        &database,
+        "BEGIN; SELECT FROM n_and_i.groups_1 WHERE name LIKE '%locked%' FOR UPDATE",
+    );
+    // Sessions that queue up for a row hold locks of their own, which are no table locks.
+    for _ in 0..2 {
+        let (mut waiter, _) = hold(&database, "BEGIN");
+        let wait = "SELECT FROM n_and_i.groups_1 WHERE name LIKE '%locked%' FOR UPDATE";
+        database.runtime.spawn(async move { sqlx::raw_sql(wait).execute(&mut waiter).await });
+    }
+    let share = "BEGIN; SELECT FROM n_and_i.groups_1 WHERE name LIKE '%shared%' FOR SHARE";
+    let sharers = [hold(&database, share), hold(&database, share)];
+    let finding = |pid| format!("process {pid} keeps a lock");
+
+    has_problems(&report(&url, &[]), &[]);
+    assert_eq!(inspect("--name=misspelt").0, Some(3));
+    let (code, text) = inspect("--name=locked");
+    assert!(text.contains(&finding(pid)) && !text.contains(&finding(sharers[0].1)), "{text}");
+    assert_eq!(code, Some(1));
+    let (_, text) = inspect("--name=shared");
+    assert!(sharers.iter().all(|(_, pid)| text.contains(&finding(*pid))), "{text}");
+
+    drop(sharers);
+    eventually("the list names the lock of the expired group", || {
+        let (_, text) = inspect("--list");
+        text.contains(&format!("500ms: unknown; WRONG: {}", finding(pid))).then_some(())
+    });
 }

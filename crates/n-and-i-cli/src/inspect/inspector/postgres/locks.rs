@@ -1,15 +1,17 @@
-//! Finds sessions that keep the lease tables locked.
+//! Finds sessions that keep the lease tables or a group's rows locked.
 //!
 //! Each request of a worker holds locks for a moment, so only their age tells a fault. PostgreSQL
 //! shows every lock to every user, but hides the age of other users' transactions. So this module
 //! times the locks itself.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use sqlx::{Error, PgConnection, Row};
+use n_and_i::Group;
+use sqlx::{AssertSqlSafe, Error, PgConnection, Row};
 use tokio::time::{Instant, sleep};
 
+use super::literal;
 use crate::inspect::finding::Finding;
 
 /// Twice the time after which a worker gives up waiting for a lock.
@@ -21,6 +23,7 @@ struct Lock {
     pid: i32,
     transaction: String,
     blocks_reads: bool,
+    blocks_all_groups: bool,
 }
 
 /// The locks that have outlasted [`LONGEST_HOLD`].
@@ -28,22 +31,27 @@ struct Lock {
 pub(super) struct Locks(BTreeSet<Lock>);
 
 impl Locks {
-    /// Watches the current locks until they are released or count as lasting. Ignores those of the
-    /// `explained` processes.
+    /// Watches the locks that block `group` until they are released or count as lasting. Ignores
+    /// those of the `explained` processes.
     ///
     /// A lock that an earlier call has found needs no more watching. Otherwise `--list` would wait
     /// for it once for each group.
     pub(super) async fn watch(
         &mut self,
         connection: &mut PgConnection,
+        group: &Group,
         explained: &[i32],
     ) -> Result<(), Error> {
-        let mut lasting = current(connection).await?;
+        let Blockers { locks: mut lasting, is_exact } = blockers(connection, group).await?;
         lasting.retain(|lock| !explained.contains(&lock.pid));
         let end = Instant::now() + LONGEST_HOLD;
+        if !is_exact {
+            // The earlier call may have been for another group.
+            self.0.clear();
+        }
         while !lasting.is_subset(&self.0) && Instant::now() < end {
             sleep(POLL_PERIOD).await;
-            let held = current(connection).await?;
+            let held = blockers(connection, group).await?.locks;
             lasting.retain(|lock| held.contains(lock));
         }
         self.0 = lasting;
@@ -70,14 +78,54 @@ impl Locks {
     }
 }
 
-async fn current(connection: &mut PgConnection) -> Result<BTreeSet<Lock>, Error> {
+/// The locks that block a group at one moment.
+struct Blockers {
+    locks: BTreeSet<Lock>,
+    /// If false, `locks` may include locks on the rows of other groups.
+    is_exact: bool,
+}
+
+async fn blockers(connection: &mut PgConnection, group: &Group) -> Result<Blockers, Error> {
+    let mut held = current(connection).await?;
+    let mut is_exact = true;
+    if held.keys().any(|lock| lock.blocks_all_groups) {
+        // Asking for the locked rows would wait for the table.
+        held.retain(|lock, _| lock.blocks_all_groups);
+    } else if !held.is_empty() {
+        // The id on a row matches no session if the lock is shared, or was taken in a savepoint
+        // that is now released. Any of the sessions may then hold it.
+        let is_known = |id: &String| held.values().any(|ids| ids.contains(id));
+        match row_lockers(connection, group).await?.filter(|lockers| lockers.iter().all(is_known)) {
+            Some(lockers) => held.retain(|_, ids| ids.iter().any(|id| lockers.contains(id))),
+            None => is_exact = false,
+        }
+    }
+    Ok(Blockers { locks: held.into_keys().collect(), is_exact })
+}
+
+/// Returns the locks of all groups, each with the transaction ids of its session.
+async fn current(connection: &mut PgConnection) -> Result<BTreeMap<Lock, Vec<String>>, Error> {
     let rows = sqlx::raw_sql(include_str!("locks.sql")).fetch_all(connection).await?;
     let locks = rows.iter().map(|row| {
-        Ok(Lock {
+        let lock = Lock {
             pid: row.try_get(0)?,
             transaction: row.try_get(1)?,
             blocks_reads: row.try_get(2)?,
-        })
+            blocks_all_groups: row.try_get(3)?,
+        };
+        Ok((lock, row.try_get(4)?))
     });
     locks.collect()
+}
+
+/// Returns the transaction ids on the group's locked rows, or `None` if the server refuses to tell.
+async fn row_lockers(
+    connection: &mut PgConnection,
+    group: &Group,
+) -> Result<Option<Vec<String>>, Error> {
+    let sql = include_str!("locked_rows.sql").replace("$name", &literal(group));
+    match sqlx::raw_sql(AssertSqlSafe(sql)).fetch_all(connection).await {
+        Err(Error::Database(_)) => Ok(None),
+        rows => rows?.iter().map(|row| row.try_get(0).map(Some)).collect(),
+    }
 }
