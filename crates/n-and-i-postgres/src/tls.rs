@@ -47,9 +47,13 @@ pub(crate) async fn open(route: Route) -> sqlx::Result<PgConnection> {
     with_fallback(route, |options| async move { options.connect().await }).await
 }
 
-/// Calls `connect`, again through the route's tunnel if sqlx's TLS fails, and again without TLS if
-/// TLS is optional and the certificate has X.509 version 1. rustls refuses those even if it need
-/// not verify them, and libpq goes without TLS after any failed handshake.
+/// Calls `connect`, with two fallbacks.
+///
+/// If sqlx's TLS fails, it retries through the route's tunnel.
+///
+/// If the certificate has X.509 version 1 and TLS is optional, it retries without TLS. rustls
+/// refuses such a certificate even if it need not verify it. libpq goes without TLS after any
+/// failed handshake.
 pub(crate) async fn with_fallback<F>(
     route: Route,
     connect: impl Fn(PgConnectOptions) -> F,

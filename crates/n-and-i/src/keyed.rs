@@ -68,7 +68,8 @@ const DEFAULTS: KeyedSettings = KeyedSettings {
 /// [storage timeout](Self::with_storage_timeout), and are those for its default.
 ///
 /// - 50 loads and saves run at a time. That rises to 500 while more calls do not slow the storage
-///   down, unless they take over 2.5 seconds. A timeout halves it, down to 4.
+///   down, unless they take over 2.5 seconds. A timeout halves it, down to 4, unless later calls
+///   were quick. One save may always run.
 /// - Saves go before loads, which keep an eighth of the places. A load or a save whose callers have
 ///   all been cancelled is not started.
 /// - One that cannot start within 5 seconds fails with [`StateError::Overloaded`]. From then on the

@@ -61,8 +61,9 @@ fn classify(error: &Error) -> Kind {
     if matches!(routine(error), Some("ExecWithCheckOptions" | "exec_stmt_raise")) {
         return Kind::RowRefused;
     }
-    // A trigger can raise any SQLSTATE, so list those that are not about a row: a read-only server,
-    // a missing schema, table or privilege, a lack of resources, and the statement timeout.
+    // A trigger can raise any SQLSTATE, so an unknown class counts as a refused row. The classes
+    // below concern the whole statement. They cover a read-only server, a missing schema, table or
+    // privilege, a lack of resources, and the statement timeout.
     if has_class(error, &["0A", "25", "3F", "42", "53", "55", "57"]) {
         Kind::NotExecuted
     } else {

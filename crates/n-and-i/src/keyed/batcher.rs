@@ -1,7 +1,7 @@
 //! Lets calls that have to wait share one query.
 //!
-//! Nothing is spawned. Every call in a batch polls the batch's future, so it runs for as long as one
-//! of them waits, and is cancelled with the last.
+//! Nothing is spawned. Every call in a batch polls the batch's future, so it runs for as long as
+//! one of them waits, and is cancelled with the last.
 
 use std::fmt;
 use std::mem;
@@ -20,7 +20,7 @@ type Requests<Request, Response> = Arc<Mutex<Option<Vec<Pending<Request, Respons
 type Run = BoxFuture<'static, ()>;
 
 /// Runs a bounded number of batches at a time. A request starts at once if there is room. Otherwise
-/// it joins the others that wait, so batching adds no delay of its own.
+/// it joins the others that wait. Only a [pause](Self::with_pause) adds a delay of its own.
 pub struct Batcher<Request, Response> {
     turns: Arc<Semaphore>,
     max_size: usize,

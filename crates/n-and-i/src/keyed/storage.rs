@@ -36,8 +36,8 @@ pub trait Storage: Send + Sync + 'static {
         key: &Self::Key,
     ) -> impl Future<Output = Result<(Self::Value, Self::Version), BoxError>> + Send;
 
-    /// Loads several keys in one query, and returns them in any order. Implement it so that a worker
-    /// whose keys are all cold, as after a deployment, warms up quickly.
+    /// Loads several keys in one query, and returns them in any order. Implement it so that a
+    /// worker whose keys are all cold, as after a deployment, warms up quickly.
     ///
     /// The loads that wait at one time share a call. Each key that the result lacks is then loaded
     /// with [`load`](Self::load). By default, or if the call fails or panics, that is every key. If
