@@ -78,17 +78,22 @@ local function read_changes(state, since, first_named)
   if not ids then
     return nil
   end
+  local is_named = {}
   for at = first_named, #ARGV do
     ids[#ids + 1] = ARGV[at]
+    is_named[ARGV[at]] = true
   end
   local lines, is_listed, listed, bytes = { '', describe_group(state, false) }, {}, 0, 0
   for _, id in ipairs(ids) do
-    local record = not is_listed[id] and call('HMGET', key, 'w' .. id)[1]
-    if record then
+    local text = not is_listed[id] and call('HMGET', key, 'w' .. id)[1]
+    local record = text and layout.decode_record(id, text)
+    -- The log also names a worker that was evicted after its grant. If that worker has joined again,
+    -- its new record has had no grant.
+    if record and (record.token > since or is_named[id]) then
       if listed == PAGE_WORKERS or bytes >= PAGE_BYTES then
         return nil
       end
-      local slot = call('HMGET', key, format('s%.0f', layout.decode_record(id, record).slot))[1]
+      local slot = call('HMGET', key, format('s%.0f', record.slot))[1]
       local line = describe_worker(state, slot)
       lines[#lines + 1], is_listed[id], listed, bytes = line, true, listed + 1, bytes + #line
     end
