@@ -9,8 +9,7 @@
 //! | registration | a worker's one request per interval, which the registry counts |
 //! | turn | the time within an interval at which a worker registers, in the order of the indices |
 //! | stage `k` | the time from a worker's registration in interval `k` until its next one |
-//! | stamp | a random id of an interval's counter, which changes if counts may have been lost |
-//! | place | a worker's index, pairs and lease, which it can hand to a successor |
+//! | implied pair | the final count of the previous interval, with the worker's index in it |
 
 mod clock;
 pub(crate) mod hand_off;

@@ -1,12 +1,12 @@
 //! The partitions protocol: its messages, and the state machines of the worker and the registry.
 //!
-//! The *registry*, the store that the workers share, keeps a lease [`Table`] that assigns
-//! partitions to workers. Each worker's [`Machine`] sends a [`Request`] four times per interval,
-//! and its lease lasts two intervals from when the last successful request was sent. So work goes
-//! on through an outage of 1.4 intervals. That is less than the lease, because the outage may begin
-//! a quarter of an interval into it. Also, no task may start in the lease's last quarter of an
-//! interval, so a retry must succeed shortly before. [The rules](mod@crate::rules::partitions)
-//! explain why no partition has two owners.
+//! The shared store, or registry, keeps a lease [`Table`] that assigns partitions to workers. Each
+//! worker's [`Machine`] sends a [`Request`] four times per interval, and its lease lasts two
+//! intervals from when the last successful request was sent. So work goes on through an outage of
+//! 1.4 intervals. That is less than the lease, because the outage may begin a quarter of an
+//! interval into it. Also, no task may start in the lease's last quarter of an interval, so a retry
+//! must succeed shortly before. [The rules](mod@crate::rules::partitions) explain why no partition
+//! has two owners.
 //!
 //! To embed a worker, use [`Worker`]. Beyond what the `Machine` does, it tracks the running jobs,
 //! balances load, obeys an operator's commands and looks up owners. A caller that drives the

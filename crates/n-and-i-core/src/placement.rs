@@ -3,16 +3,28 @@
 //! Sharing by count gives each worker equally many partitions, however busy they are, and leaves
 //! work on a worker where it keeps failing. Placement improves on that without a leader:
 //!
-//! 1. Each worker stores a *note* in the registry (Redis or PostgreSQL), with its address, loads
-//!    and failures.
-//! 2. Any worker may read the *view*, which is a snapshot of the group's leases, notes and plan,
-//!    and compute the next *plan*. A compare-and-set decides whose plan counts.
-//! 3. Each worker reads its *part* of the plan, and asks for those partitions when it renews its
+//! 1. Each worker stores a note in the registry, with its address, loads and failures.
+//! 2. Any worker may read the group's view, and compute the next plan. A compare-and-set decides
+//!    whose plan counts.
+//! 3. Each worker reads its part of the plan, and asks for those partitions when it renews its
 //!    lease.
 //!
-//! All of this is advice. Only the *lease table*, the registry's record of who owns what, grants
-//! ownership, so a wrong or damaged plan never gives a partition two owners. [`Placer`] is one
-//! worker's side, and `docs/internals/placement-rules.md` lists the rules.
+//! All of this is advice. Only the lease table grants ownership, so a wrong or damaged plan never
+//! gives a partition two owners. [`Placer`] is one worker's side, and
+//! `docs/internals/placement-rules.md` lists the rules.
+//!
+//! | word | meaning |
+//! |---|---|
+//! | fair share | the group's load, divided in proportion to the workers' weights |
+//! | fair count | the number of partitions that a worker would have by weight alone |
+//! | period | the time between two load reports |
+//! | baseline | a partition's average load over the last hours |
+//! | turn | the right to compute the next plan, for which the workers compete |
+//! | closed | a worker that gets further partitions only if nobody else can take them |
+//! | pinned | a partition that the planner leaves with its owner, for example during a trial |
+//! | failover | moving failing work to healthy workers |
+//! | suspect | a worker whose work fails, and which trials test |
+//! | probe | a trial that moves healthy work to a worker on probation |
 
 mod addresses;
 mod baselines;

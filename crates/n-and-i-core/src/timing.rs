@@ -1,10 +1,10 @@
 //! The interval and the gap, from which the pairs protocol derives its deadlines.
 //!
-//! Time is cut into intervals of length `T`, and each worker *registers* once in each: it sends a
-//! request that the registry counts, and gets its position in that count as its *index*. Nobody
+//! Time is cut into intervals of length `T`, and each worker registers once in each. Nobody
 //! registers in the *gaps*, the first and last `g · T` of an interval, so that network delay and
 //! clock drift cannot carry a registration into the wrong interval. The time between the gaps is
-//! divided into one slot per worker. A worker registers in the middle of its slot, its *turn*.
+//! divided into one slot per worker. A worker registers in the middle of its slot, which is its
+//! turn.
 
 use core::error::Error;
 use core::fmt;

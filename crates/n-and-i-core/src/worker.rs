@@ -1,15 +1,14 @@
 //! The state machine of a whole worker, which composes the partitions protocol and placement.
 //!
 //! The lease [`Machine`] knows what the worker owns, but not which jobs are running. The [`Placer`]
-//! balances the load: it knows the *plan* of where partitions should be, but owns nothing. Without
-//! a plan, workers share *by count*, so that each gets equally many partitions. Neither of the two
-//! knows of this module, which connects them with each other and with three more parts:
+//! knows where partitions should be, but owns nothing. Neither of the two knows of this module,
+//! which connects them with each other and with three more parts:
 //!
 //! | part | decides |
 //! |---|---|
-//! | [`holds`] | when a revoked partition is released. A *hold* stands for one running job |
-//! | [`steering`] | whether the worker drains, that is, gives up all its partitions |
-//! | [`directory`] | which other worker owns a partition, from the store's list of workers, the *view* |
+//! | [`holds`] | when a revoked partition is released |
+//! | [`steering`] | whether the worker drains |
+//! | [`directory`] | which other worker owns a partition, from the view |
 //!
 //! Every input that can change ownership goes through `Worker::input`. It applies the deadlines
 //! that have passed, then the input, and then lets the parts catch up with each other. So a caller

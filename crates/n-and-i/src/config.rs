@@ -189,7 +189,7 @@ impl Config<Partitions> {
         self
     }
 
-    /// Sets the time to finish, or *drain timeout*: how long in-flight tasks may run after a
+    /// Sets the time to finish, or drain timeout: how long in-flight tasks may run after a
     /// rebalance or a shutdown revokes their partition. The next owner waits for at most this long.
     ///
     /// The default is 20 seconds. A loop that calls [`next`](crate::Peers::next) itself has to

@@ -1,15 +1,17 @@
 //! A value in memory for each key, whose updates are stored before they are acknowledged.
 //!
-//! [`Shards`] admits requests, and gives each a *guard*. While a guard exists, it delays the
-//! hand-off of a revoked partition to its next owner. This module adds the keys:
+//! [`Shards`] admits requests, and gives each a guard. This module adds the keys:
 //!
 //! - `entry` has the rules for one key, as a pure state machine. Read it first.
 //! - `table` holds a worker's entries behind a lock, and unloads the idle ones.
 //! - `visit` and `watch` run in the user's request handlers. They change entries, and wait.
-//! - `jobs` runs in the *partition's task*, the work of `run_each` that calls `serve`. It alone
-//!   calls the storage, through `backend`.
+//! - `jobs` runs in the partition task that calls `serve`. It alone calls the storage, through
+//!   `backend`.
 //! - `limiter` decides when such a call may start, as a pure state machine. `turns` waits for it.
 //! - `health` reports a storage that fails for every key.
+//!
+//! Here a *job* is a load, a save or the backoff after a failure, which the partition task runs for
+//! one key. Each call of `serve` is one tenure.
 
 mod backend;
 pub mod batcher;

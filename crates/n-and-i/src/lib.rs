@@ -32,7 +32,7 @@
 //! # }
 //! ```
 //!
-//! [`discover`] returns the worker's [`Peers`], which run your work, and its *driver*: the future
+//! [`discover`] returns the worker's [`Peers`], which run your work, and its driver: the future
 //! that talks to the registry. The driver renews the lease in the background. The worker checks
 //! expiry on its own clock, so it stops in time even when the registry is unreachable.
 //!

@@ -53,7 +53,7 @@ pub(crate) use random::random;
 ///
 /// # The contract for pairs
 ///
-/// Each worker *registers* once per interval, and the registry keeps one counter per group and
+/// Each worker registers once per interval, and the registry keeps one counter per group and
 /// interval. A worker's position in the count becomes its `i`, and the final count its `n`.
 /// Exclusivity depends on each registration doing these steps atomically:
 ///
@@ -64,14 +64,14 @@ pub(crate) use random::random;
 ///    [terms](Group::terms). A group stays in use for three of its own intervals after the first
 ///    registration of its latest interval.
 /// 3. It returns the counter of `N` as `index` and increments it, so indices are unique within an
-///    interval. (In the [legacy protocol](Registry::keeps_places) they are unique per *worker*.)
+///    interval. (In the [legacy protocol](Registry::keeps_places) they are unique per worker.)
 /// 4. It returns the final count of `N - 1` as `replicas`, and the stamps of `N` and `N - 1`.
 ///
-/// A *stamp* is a nonce that names one incarnation of a counter, so that workers notice when
-/// indices may have been handed out twice. The registry makes [`Request::stamp`] the stamp of `N`
-/// if the counter is new, was lost or rolled back, or if the clock has stepped back into `N`. It
-/// leaves the stamp of `N - 1` out of the reply if that counter may have lost writes, or if the
-/// last registration before those of `N` was not in `N - 1`.
+/// A stamp is a nonce that names one incarnation of a counter, so that workers notice when indices
+/// may have been handed out twice. The registry makes [`Request::stamp`] the stamp of `N` if the
+/// counter is new, was lost or rolled back, or if the clock has stepped back into `N`. It leaves
+/// the stamp of `N - 1` out of the reply if that counter may have lost writes, or if the last
+/// registration before those of `N` was not in `N - 1`.
 ///
 /// Times are in microseconds since the Unix epoch. Do not cache replies, and disable retries in the
 /// transport. The worker retries when the [error](RegistrationError) allows it.
@@ -129,7 +129,7 @@ pub trait Registry: Send + Sync + 'static {
     }
 
     /// Returns whether the registry supports the legacy protocol. In it, workers register as with
-    /// pairs, but keep their indices (*places*), and compute their partitions from them.
+    /// pairs, but keep their indices (places), and compute their partitions from them.
     ///
     /// **Deprecated:** implement [`LeaseStore`] instead. Existing implementations keep working.
     ///
@@ -169,7 +169,7 @@ pub trait Registry: Send + Sync + 'static {
 
     /// Reads the group's [view](partitions::View), which lists the workers and their partitions for
     /// owner lookups and load balancing. Or stores something that the view shows, such as a
-    /// worker's *note*: a line of text with its address and loads. [`Notes`](partitions::Notes) is
+    /// worker's note: a line of text with its address and loads. [`Notes`](partitions::Notes) is
     /// the reference implementation.
     ///
     /// Any process may read, also one that is no worker: the interval and partition count in

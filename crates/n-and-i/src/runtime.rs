@@ -1,5 +1,4 @@
-//! A clock and a timer: all that a worker's *driver*, the background future that renews its lease,
-//! needs from an async runtime.
+//! A clock and a timer: all that a worker's driver needs from an async runtime.
 //!
 //! The crate names no runtime, so adapters implement [`Runtime`]. Leases and handles hold it as a
 //! type-erased [`Time`], which keeps a type parameter out of the user's code. The module also has

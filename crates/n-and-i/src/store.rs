@@ -1,14 +1,10 @@
 //! An in-memory model of the Redis [scripts](crate::scripts), for `MemoryRegistry` and for
 //! simulations that inject data loss, clock steps and failovers. Not a stable interface.
 //!
-//! In Redis, all protocols keep a group's terms under one key, the *guard key*, so only one
-//! protocol can have the group at a time. [`Store`] models that: it passes each request to its
-//! protocol's data, and refuses it while another protocol's data is live. It has no clock. Each
-//! call gets the server's time as `at`, and expiry is a comparison with that.
-//!
-//! Pairs and the deprecated legacy protocol *count* the workers that register in each interval, and
-//! a stamp is a nonce that names one such counter. The partitions protocol keeps a *table* of
-//! leases instead, and beside it the notes that workers publish.
+//! In Redis, all protocols keep a group's terms under the guard key, so only one protocol can have
+//! the group at a time. [`Store`] models that: it passes each request to its protocol's data, and
+//! refuses it while another protocol's data is live. It has no clock. Each call gets the server's
+//! time as `at`, and expiry is a comparison with that.
 
 mod legacy;
 mod pairs;

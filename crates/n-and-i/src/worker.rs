@@ -1,7 +1,7 @@
 //! A running worker: its driver, the user's `Peers` and `Handle`, and what they share.
 //!
-//! The *driver* is the future that renews the lease. It meets the user's code in the *hub*, which
-//! has the worker's state and the mailbox for changes and commands.
+//! The driver meets the user's code in the hub, which has the worker's state and the mailbox for
+//! changes and commands.
 
 mod driver;
 mod handle;

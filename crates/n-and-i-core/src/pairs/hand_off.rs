@@ -1,9 +1,8 @@
 //! The messages of a hand-off, in which a standby replaces a leaving worker.
 //!
 //! A worker that simply stopped would change the count `n`, and every other worker would pause. So
-//! a leaving worker stores its [`Place`] in the registry, and a *standby*, a new worker that has
-//! not registered yet, continues from there with the same index. To *register* is to be counted,
-//! once per interval.
+//! a leaving worker stores its [`Place`] in the registry, and a standby continues from there with
+//! the same index.
 
 use crate::pairs::registration::Stamp;
 use crate::pairs::share::Share;

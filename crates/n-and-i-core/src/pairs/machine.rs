@@ -1,14 +1,11 @@
 //! The state machine of the pairs protocol: its inputs, outputs and getters.
 //!
 //! A worker registers once per interval. Each reply gives the final count of the previous interval,
-//! which together with the worker's index there *implies* a pair. The worker owns its *share*, the
-//! tasks that belong to both of its latest two pairs, until its next registration is overdue. Rule
-//! numbers in comments refer to [`crate::rules::pairs`].
+//! which together with the worker's index there implies a pair. The worker owns the tasks that
+//! belong to both of its latest two pairs, until its next registration is overdue. Rule numbers in
+//! comments refer to [`crate::rules::pairs`].
 //!
 //! Inside the machine, a local time is a `u64` of nanoseconds, as in [`Instant::as_nanos`].
-//!
-//! A worker's *turn* is the time within an interval at which it registers. Its *place* is its
-//! index, share and lease.
 
 mod hand_off;
 pub(crate) mod jobs;
@@ -166,9 +163,8 @@ pub struct Machine {
     index: u32,
     /// The final count of the interval before, or 0 if it is unknown.
     replicas: u32,
-    /// The stamp (the random id) of the counter that issued `index`. It is `None` once the
-    /// registration has expired, and `index` and `implied` then no longer count towards a lease
-    /// (rule 5).
+    /// The stamp of the counter that issued `index`. It is `None` once the registration has
+    /// expired, and `index` and `implied` then no longer count towards a lease (rule 5).
     stamp: Option<Stamp>,
     /// The pair that the last reply implied.
     implied: Option<Pair>,

@@ -1,9 +1,4 @@
 //! The values that the machine returns to its caller.
-//!
-//! A worker *registers* once per interval, and the registry counts the registrations. A reply
-//! *implies* a pair: the final count of the previous interval, with the worker's index in that
-//! interval. The worker owns the tasks that belong to both of its latest two pairs. To *drain* is
-//! to finish running tasks without starting new ones.
 
 use core::time::Duration;
 

@@ -1,7 +1,7 @@
-//! The replies and failures of a *registration*, the one request that a worker sends per interval.
+//! The replies and failures of a registration.
 //!
 //! The registry keeps a counter for each interval. A registration increments it, and the value
-//! before is the worker's *index*. With the *closing count*, the counter's value when its interval
+//! before is the worker's index. With the *closing count*, the counter's value when its interval
 //! has ended, that index makes the worker's pair `(i, n)`.
 
 use core::error::Error;

@@ -1,12 +1,11 @@
 //! The *advice* that a registry stores for workers to follow: the plan of load balancing, each
 //! worker's part of it, and operators' commands that take a worker out of service or put it back.
 //!
-//! Each write gets a *stamp*: the registry's time in microseconds, or the previous stamp plus one
-//! if that is greater. So a stamp does not repeat after data loss, unless the clock is behind. The
+//! Each write's stamp is the registry's time in microseconds, or the previous stamp plus one if
+//! that is greater. So a stamp does not repeat after data loss, unless the clock is behind. The
 //! registry parses no text, and exclusivity depends on none of this.
 //!
-//! The *plan* says which worker should own which partitions. It has a short *header*, a *body* for
-//! the next planner, and for each worker a *part* with that worker's partitions.
+//! The plan has a short *header*, a *body* for the next planner, and a part for each worker.
 
 use alloc::string::String;
 use alloc::vec::Vec;

@@ -1,8 +1,7 @@
-//! The rules of a *move*, the migration of a group to another registry or name, which
-//! `Registry::moved_from` follows.
+//! The rules of a group's move to another registry or name, which `Registry::moved_from` follows.
 //!
 //! The new workers must own nothing while an old worker still can, although the old workers know
-//! nothing of the move. So each new worker keeps a stand-in, its *guard*, under the old name. The
+//! nothing of the move. So each new worker keeps a stand-in, its guard, under the old name. The
 //! guards form a group with terms that no service uses, so the old registry admits either the
 //! guards or the old workers, never both. Each [`Guard`] holds a lease there, and the old workers
 //! are refused while it lasts. A worker renews that lease before each of its own requests, so it
@@ -106,8 +105,7 @@ pub struct Guard {
 /// How far the move has come for this worker. It never goes back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum MoveStage {
-    /// The caller has not yet said whether the old and the new *place*, that is, the registry and
-    /// the group's name in it, are the same.
+    /// The caller has not yet said whether the old and the new place are the same.
     New,
     /// They are the same. The group needs no guard, and would be blocked by one.
     SamePlace,

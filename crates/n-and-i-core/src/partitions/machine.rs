@@ -237,8 +237,8 @@ impl Machine {
         self.holdings.drain_deadline().map(|deadline| deadline.min(self.leased_until()))
     }
 
-    /// Returns the partitions that the worker is giving up: they are *revoked*, but the consumer
-    /// has not drained them yet.
+    /// Returns the partitions that the worker is giving up: they are revoked, but the consumer has
+    /// not drained them yet.
     #[doc(alias("draining", "revoked"))]
     pub const fn giving(&self) -> &PartitionSet {
         self.holdings.draining()

@@ -2,8 +2,7 @@
 //!
 //! There is one kind of [`Request`], which joins, renews, releases and leaves. Each repeats all
 //! that the registry has not acknowledged, so a lost request needs no special retry. An [`Answer`]
-//! carries the *assignment*, the set of partitions that the worker owns, only if the worker's
-//! *revision*, the version of its assignment, is outdated.
+//! carries the assignment only if the worker's revision is outdated.
 
 use core::fmt;
 use core::num::ParseIntError;
@@ -70,8 +69,8 @@ pub struct Request {
     /// The revision of the assignment that the worker holds; 0 for none.
     pub revision: u64,
     /// The [number of the answer](Renewed::number) up to which all leases are over; 0 for none.
-    /// This is the *expiry watermark*. The sender has waited out a whole lease since it received
-    /// that answer, so the registry evicts the workers that have had no later one.
+    /// This is the expiry watermark. The sender has waited out a whole lease since it received that
+    /// answer, so the registry evicts the workers that have had no later one.
     #[doc(alias = "watermark")]
     pub over: u64,
     /// The number of the latest answer that renewed the sender's lease. If the registry has only
@@ -81,11 +80,11 @@ pub struct Request {
     /// The greatest fencing token that the worker has seen; 0 if the registry cannot have lost it.
     /// The registry issues only greater ones, so that tokens keep rising after data loss.
     pub token: i64,
-    /// What the worker says that it wants to do: its *intent*.
+    /// What the worker says that it wants to do: its intent.
     #[doc(alias = "intent")]
     pub says: Says,
-    /// The partitions that the worker returns to the registry, or *releases*, because no work runs
-    /// on them any more.
+    /// The partitions that the worker returns to the registry, or releases, because no work runs on
+    /// them any more.
     #[doc(alias = "released")]
     pub returns: PartitionSet,
     /// The partitions that the worker had before the registry lost its data, or before its own
@@ -102,11 +101,11 @@ pub struct Request {
     /// registry grants those that are free and no others, and revokes none. `None` asks for an even
     /// share of the partitions instead.
     pub planned: Option<PartitionSet>,
-    /// Whether a worker that [leaves](Says::Leaves) is *drained*: it is out of service, but keeps
+    /// Whether a worker that [leaves](Says::Leaves) is drained: it is out of service, but keeps
     /// running. The registry then keeps its record, and does not reserve its share for a successor.
     pub is_drained: bool,
     /// The number of an answer since which every healthy worker has renewed; 0 for none. A worker
-    /// that has not is *overdue*, and may have crashed.
+    /// that has not is overdue, and may have crashed.
     ///
     /// A [standby](Says::StandsBy) sends this when its wait is about to end. While any worker is
     /// overdue, the registry keeps the standby waiting even if it asks to [join](Says::Stays), so
@@ -164,8 +163,8 @@ pub enum Says {
 }
 
 /// What a refused worker has seen of a *conflicting group*, one that uses the same name with other
-/// parameters or another protocol. It is a *fingerprint* of that group's data, and changes while
-/// the group is active, so the worker can tell when the group has stopped.
+/// parameters or another protocol. It is a fingerprint of that group's data, and changes while the
+/// group is active, so the worker can tell when the group has stopped.
 #[doc(alias = "fingerprint")]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Seen(pub u128);
@@ -199,7 +198,7 @@ pub enum Answer {
     Occupied {
         /// The parameters of the conflicting group.
         terms: Terms,
-        /// Whether that group runs the older, deprecated *legacy protocol*, which derives each
+        /// Whether that group runs the older, deprecated legacy protocol, which derives each
         /// worker's partitions from its index instead of leasing them.
         is_older: bool,
         /// The fingerprint of that group's data.
@@ -263,15 +262,15 @@ pub struct Renewed {
     /// Whether the worker is a standby, which waits to replace a member.
     #[doc(alias = "standby")]
     pub waits: bool,
-    /// Whether the table is *recovering* from data loss, and still filling up with the workers'
+    /// Whether the table is recovering from data loss, and still filling up with the workers'
     /// [claims](Says::Claims). Unclaimed partitions stay unowned until the leases of earlier eras
     /// have expired. A new group starts in this state too, because a missing table may have been
     /// lost.
     #[doc(alias = "recovering")]
     pub is_filling: bool,
-    /// The number of members in the group, including *vacancies*: shares of departed members that
-    /// are reserved for a successor. A [drained](Request::is_drained) worker gets 0 if only
-    /// vacancies are left, so that it can tell that nobody does the work.
+    /// The number of members in the group, including vacancies: shares of departed members that are
+    /// reserved for a successor. A [drained](Request::is_drained) worker gets 0 if only vacancies
+    /// are left, so that it can tell that nobody does the work.
     pub members: u32,
     /// The number of workers recently refused for conflicting parameters, and the parameters of one
     /// of them.

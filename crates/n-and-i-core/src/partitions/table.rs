@@ -6,8 +6,9 @@
 //! that.
 //!
 //! This file has the main routine, and the submodules have its steps. The *caller* is the worker
-//! whose request is being applied. The Redis script and the PostgreSQL functions have the same
-//! steps, with the same names, in the same order.
+//! whose request is being applied, and a *slot* is a worker's index in the table's list of workers.
+//! The Redis script and the PostgreSQL functions have the same steps, with the same names, in the
+//! same order.
 
 mod assignment;
 mod era;
@@ -178,9 +179,8 @@ impl Table {
     }
 
     /// Builds the reply to a renewal, which carries the assignment only if the caller's revision is
-    /// outdated. It demands no *surplus* (partitions beyond the caller's even share) back while the
-    /// table recovers from data loss, nor from a worker that follows a plan of load balancing,
-    /// which rebalances by itself.
+    /// outdated. It demands no surplus back while the table recovers from data loss, nor from a
+    /// worker that follows a plan of load balancing, which rebalances by itself.
     fn build_reply(&self, caller: &WorkerRecord, request: &Request) -> Answer {
         let is_recovering = !self.unknown.is_empty();
         let target = if caller.phase == Phase::Member { caller.target.count } else { 0 };

@@ -1,8 +1,8 @@
 //! The view of a group, and the messages that read it and publish notes.
 //!
 //! A lease tells a worker only its own partitions. To forward a request or to balance load, it also
-//! needs the *view*: all workers, their partitions, and the *note* that each has published, such as
-//! its address. A view is outdated as soon as it is read, so exclusivity depends on none of this.
+//! needs the view. A view is outdated as soon as it is read, so exclusivity depends on none of
+//! this.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -39,8 +39,8 @@ pub enum ViewRequest {
         /// The note.
         note: Note,
     },
-    /// Changes the *plan*, which says which worker should own which partitions. This is a
-    /// compare-and-set on the plan's *stamp*, which identifies its latest write. Keeps the view's
+    /// Changes the plan, which says which worker should own which partitions. This is a
+    /// compare-and-set on the plan's stamp, which identifies its latest write. Keeps the view's
     /// version.
     Propose(Proposal),
     /// Stores an operator's command to a worker, by compare-and-set on the group's latest command.
@@ -57,7 +57,7 @@ pub enum ViewRequest {
         /// `true` takes the worker out of service, and `false` puts it back.
         drain: bool,
     },
-    /// Reads one worker's *part* of the plan, which lists the partitions that it should own.
+    /// Reads one worker's part of the plan, which lists the partitions that it should own.
     ReadPart {
         /// The worker.
         worker: WorkerId,
@@ -164,8 +164,7 @@ pub struct View {
     pub workers: Vec<WorkerView>,
     /// The current lifetime, or epoch, of the lease table. Data loss starts a new one.
     pub era: Era,
-    /// The header of the *plan*, which says which worker should own which partitions. The header is
-    /// short, and every renewal carries it.
+    /// The header of the load balancer's plan. The header is short, and every renewal carries it.
     pub plan: Stamped,
     /// The rest of the plan, for the worker that computes the next one. No renewal carries it.
     pub plan_body: String,

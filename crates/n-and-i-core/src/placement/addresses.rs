@@ -5,8 +5,6 @@
 //! address that names no host, one that several workers publish, and one that other workers report
 //! as unreachable. `n-and-i inspect` reports all three. The module also tells whether a worker
 //! polls faster because it has an address.
-//!
-//! A *silent* worker is overdue with its requests to the registry, and may have crashed.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;

@@ -1,9 +1,8 @@
 //! The plan's memory of what the loads used to be, and of the workers whose loads have fallen.
 //!
 //! A slow worker records less load, so it looks idle and would get more work. Only a comparison
-//! with each partition's earlier load, its *baseline*, tells a slow worker from an idle one. Any
-//! worker may compute the next plan, so the baselines are stored in the plan. `next/slowdown.rs`
-//! maintains them.
+//! with each partition's baseline tells a slow worker from an idle one. Any worker may compute the
+//! next plan, so the baselines are stored in the plan. `next/slowdown.rs` maintains them.
 
 use alloc::collections::BTreeMap;
 use alloc::format;

@@ -3,8 +3,8 @@
 //! The registry stores notes and plans as opaque texts. The planner and the operator's summary both
 //! start from this one decoding, so that they agree on the members, the unit and the loads.
 //!
-//! The plan lists each member's *share* of the partitions, and stores it again as the member's
-//! part, which that member reads.
+//! The plan lists each member's share, and stores it again as the member's part, which that member
+//! reads.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;

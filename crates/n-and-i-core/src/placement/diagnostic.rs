@@ -1,7 +1,4 @@
 //! What placement tells operators.
-//!
-//! Without a plan, the group *shares by count*: each member gets equally many partitions. A
-//! worker's *fair share* is the group's load, divided in proportion to the workers' weights.
 
 use core::fmt;
 
@@ -91,7 +88,7 @@ pub enum ByCount {
     /// The group exceeds [`MAX_WORKERS`](super::MAX_WORKERS) or
     /// [`MAX_PARTITIONS`](super::MAX_PARTITIONS).
     TooLarge,
-    /// The registry offers no *view*, or snapshot of the group, and so stores no plans.
+    /// The registry offers no view, or snapshot of the group, and so stores no plans.
     NoView,
     /// No plan was written in time, or a member could not read its part.
     NoPlan,

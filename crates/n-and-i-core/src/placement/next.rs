@@ -4,10 +4,10 @@
 //!
 //! 1. [`mode`] decides whether the group can follow a plan at all.
 //! 2. A [`Draft`] starts from the previous plan, adjusted to the present members.
-//! 3. [`slowdown`] and [`failover`] deal with slow workers and failing work. They may *close* a
-//!    worker to further partitions, move partitions, or *pin* them to their owners.
+//! 3. [`slowdown`] and [`failover`] deal with slow workers and failing work. They may close a
+//!    worker, and move or pin partitions.
 //! 4. The numeric planner places the unowned partitions, and balances those that are not pinned.
-//! 5. [`parts`] finds the workers whose *part*, their own section of the plan, has changed.
+//! 5. [`parts`] finds the workers whose part has changed.
 
 mod draft;
 mod failover;

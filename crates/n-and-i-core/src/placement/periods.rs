@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use crate::partitions::Terms;
 
-/// The group's interval, and the *period* in which loads are measured.
+/// The group's interval, and the period in which loads are measured.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Periods {
     pub(super) interval: Duration,

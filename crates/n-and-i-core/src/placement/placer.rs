@@ -2,10 +2,8 @@
 //!
 //! A worker publishes a note about itself ([`author`]) with the loads that it has measured
 //! ([`meter`]). It follows its part of the plan ([`follower`]). When the plan is stale, workers
-//! compete for the *turn* to compute the next one ([`planning`]), so that only the winner pays for
+//! compete for the turn to compute the next one ([`planning`]), so that only the winner pays for
 //! reading the view.
-//!
-//! Without a plan, a worker *shares by count*: each member gets equally many partitions.
 //!
 //! This module orders the requests that all this takes, sends one at a time, and backs off after
 //! failures.

@@ -3,8 +3,6 @@
 //! Any worker may compute the next plan, so planners keep no state of their own. The body has a
 //! checksum, and a damaged body counts as missing: the next planner rebuilds it from the workers'
 //! notes.
-//!
-//! A group that follows no plan *shares by count*: each member gets equally many partitions.
 
 use alloc::collections::BTreeMap;
 use alloc::format;

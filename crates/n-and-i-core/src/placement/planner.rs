@@ -3,8 +3,8 @@
 //!
 //! 1. Partitions that need an owner go, heaviest first, to the worker that then has the least load
 //!    per unit of weight.
-//! 2. A worker outside a tolerance band around its *fair share*, a part of the group's load in
-//!    proportion to its weight, sheds or takes partitions, unless noise explains the difference.
+//! 2. A worker outside a tolerance band around its fair share sheds or takes partitions, unless
+//!    noise explains the difference.
 //! 3. If no single move helps such a worker, it exchanges a heavy partition for lighter ones.
 //! 4. Among a worker's equally heavy partitions, those that move have evenly spaced numbers, so
 //!    that tasks with consecutive ids stay spread over the workers.
@@ -12,6 +12,10 @@
 //! Steps 2 and 3 only ever lower the sum of `load² / weight` over the workers, so under constant
 //! load the moves come to an end. Their work per plan is bounded, and the next plan continues from
 //! the result.
+//!
+//! A partition's *cost* is its load as the planner counts it. A worker is as *busy* as the cost of
+//! its partitions per unit of weight, and the *level* is how busy all workers would be if they were
+//! even.
 
 mod assignment;
 mod balance;

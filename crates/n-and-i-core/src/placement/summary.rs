@@ -1,6 +1,4 @@
 //! What a view says about load, failures and moves. `n-and-i inspect` shows it.
-//!
-//! Without a plan, the group *shares by count*: each member gets equally many partitions.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

@@ -3,8 +3,8 @@
 //!
 //! A lookup happens for every forwarded request, so it cannot ask the store. The directory answers
 //! from a copy of the view. The view has a version, so an unchanged copy is cheap to confirm. A
-//! *refresh* confirms or replaces the copy, and a *renewal* of the worker's lease carries the
-//! version too. Nothing is read until the first lookup.
+//! refresh confirms or replaces the copy, and a renewal of the worker's lease carries the version
+//! too. Nothing is read until the first lookup.
 //!
 //! | part | job |
 //! |---|---|

@@ -2,7 +2,7 @@
 //!
 //! Load balancing moves a failing partition to another worker, but a move interrupts all of its
 //! tasks. So a partition counts as failing only if its work fails as a whole, or most of its tasks
-//! do. A *streak* is a series of consecutive failures of one piece of work.
+//! do.
 
 use alloc::format;
 use alloc::string::String;

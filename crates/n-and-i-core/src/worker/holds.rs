@@ -2,9 +2,8 @@
 //!
 //! When the store revokes a partition, jobs may still run on it, and the next owner must not start
 //! before they end. So each job runs under a [`Hold`], and the register counts the holds of each
-//! partition. A revoked partition is released with its last hold, or at its *drain deadline*, one
-//! drain timeout after the revocation, if a hold never ends. In between, the partition is
-//! *draining*. The *machine* is the state machine of the lease, whose state the register follows.
+//! partition. A revoked partition is released with its last hold, or at its drain deadline, one
+//! drain timeout after the revocation, if a hold never ends.
 //!
 //! The register cannot reach the holds that it has handed out. To void them, it numbers each
 //! partition's tenures. A hold carries the number of its tenure, and counts for nothing once that
@@ -48,7 +47,7 @@ impl Hold {
         self.partition
     }
 
-    /// Returns the fencing token. Send it with each write, so that your database can *fence off* a
+    /// Returns the fencing token. Send it with each write, so that your database can fence off a
     /// former owner: refuse writes with a lower token than it has seen.
     ///
     /// All holds on a partition have the same one until the worker loses the partition. Only

@@ -3,7 +3,6 @@
 //! A request for a key must reach the worker that owns the key's partition. Only the lease can say
 //! that this worker is the owner. For the other workers there is a cache of the store's list of
 //! owners, which may be outdated. A wrong hint is safe, because the receiver checks its own lease.
-//! A *refresh* updates the cache from the store.
 
 use super::Worker;
 use super::directory::{Lookup, Peer, Ticket};

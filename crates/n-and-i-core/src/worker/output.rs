@@ -1,7 +1,4 @@
 //! The values that the worker returns to its caller.
-//!
-//! A *view request* reads or writes what the store keeps beside the leases: addresses, loads, and
-//! the plan.
 
 use alloc::string::String;
 use alloc::vec::Vec;

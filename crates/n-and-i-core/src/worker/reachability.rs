@@ -1,5 +1,5 @@
-//! The worker's interface for code that forwards requests to *peers*, the other workers: this
-//! worker's id, and which peers cannot be reached.
+//! The worker's interface for code that forwards requests to other workers: this worker's id, and
+//! which peers cannot be reached.
 //!
 //! That code records the outcome of each attempt here. The [directory](super::directory) keeps the
 //! peers whose latest attempt has failed as `suspects`, and decides when one of them runs at an

@@ -1,10 +1,8 @@
 //! Collects the loads and failures of jobs, and turns them into the placer's samples.
 //!
-//! Jobs report at any rate, but the placer, which balances the partitions, wants a *sample* only
-//! now and then: the load of each owned partition since the previous sample, and its worst failure.
-//! So the reports are summed up here, and passed on with a renewal when the placer asks. If the
-//! caller records no loads, the numbers of tasks serve as loads. A *streak* is a series of
-//! consecutive failures.
+//! Jobs report at any rate, but the placer wants a sample only now and then, with each partition's
+//! load and worst failure. So the reports are summed up here, and passed on with a renewal when the
+//! placer asks. If the caller records no loads, the numbers of tasks serve as loads.
 
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};

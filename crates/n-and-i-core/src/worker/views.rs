@@ -1,9 +1,8 @@
 //! Tracks the worker's view requests, and routes their replies.
 //!
-//! Two parts of the worker need the view: the *placer*, which balances the load, to publish and to
-//! plan, and the *directory* to refresh its cache of owners. Each may have one request in flight,
-//! so that neither waits for the other. A request that times out counts as failed, and its late
-//! reply is ignored.
+//! Two parts of the worker need the view: the placer to publish and to plan, and the directory to
+//! refresh its cache of owners. Each may have one request in flight, so that neither waits for the
+//! other. A request that times out counts as failed, and its late reply is ignored.
 
 use alloc::boxed::Box;
 

@@ -2,8 +2,8 @@
 //!
 //! A job on one partition takes a hold, which has its own deadline. Work on all partitions starts
 //! again whenever the set changes, and its previous run needs a single deadline by which to finish.
-//! A *drain window* is that deadline. It is computed from the same drain timeouts as the holds'
-//! deadlines, so it closes before the worker releases a partition on its own.
+//! That is the end of its drain window. The window is computed from the same drain timeouts as the
+//! holds' deadlines, so it closes before the worker releases a partition on its own.
 
 use core::time::Duration;
 

@@ -24,7 +24,7 @@ const HANDLERS: usize = 2;
 struct State {
     loaded_at: Duration,
     /// The partition's generation when the state was loaded. A save under a later generation is a
-    /// *late save*: the lease had expired, and the partition has come back to this worker.
+    /// late save: the lease had expired, and the partition has come back to this worker.
     generation: i64,
     /// The latest write of each task that this state has acknowledged. It is shared, so that the
     /// check for lost writes can read it after the state is gone.

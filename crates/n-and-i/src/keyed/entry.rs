@@ -9,10 +9,9 @@
 //! | *saving*: in the save that is running | updates | when that save ends |
 //! | *queued*: the updates since that save began | updates | when the next save ends |
 //!
-//! At most one *job* runs for a key: a load, a save, or the backoff after a failure. The entry only
-//! asks for jobs, and the async task that serves the key's partition runs them. When a job fails,
-//! all three values are discarded, because the storage may hold something else by now. A save that
-//! never starts discards only the queued value.
+//! At most one job runs for a key. The entry only asks for jobs, and the partition task runs them.
+//! When a job fails, all three values are discarded, because the storage may hold something else by
+//! now. A save that never starts discards only the queued value.
 //!
 //! An *edit* is the run of an update's closure. It happens outside of any lock, between
 //! [`KeyEntry::begin_edit`] and [`KeyEntry::end_edit`]. Other updates of the key wait for their

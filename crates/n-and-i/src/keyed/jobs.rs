@@ -1,12 +1,8 @@
-//! Runs the loads and saves of one partition's keys concurrently, inside the *partition's task*:
-//! the work of `run_each` that has called `KeyedState::serve`.
+//! Runs the loads and saves of one partition's keys concurrently, inside the partition task.
 //!
 //! A caller can be cancelled at any time, and several callers share one save. So callers only
-//! schedule *jobs*, and the partition's task runs them. The partition's drain window closes at the
-//! *drain deadline*, from which another worker may own the partition. The task checks the window
-//! before and after each job, so that no later result counts.
-//!
-//! Each call of `serve` is one tenure.
+//! schedule jobs, and the partition task runs them. It checks the drain window before and after
+//! each job, so that no later result counts.
 
 use std::future::poll_fn;
 use std::pin::pin;

@@ -4,10 +4,8 @@
 //! for bookkeeping. Closures, storage calls, wakers and the destructors of values run outside, so
 //! they may be slow, panic, or call the `KeyedState` again.
 //!
-//! The *partition's task* is the async task that calls `serve`, and one such call is a tenure. A
-//! *job* is a load, a save or a backoff, which that task runs for a key. A *user* of a key is a
-//! call or a watcher. A key is *idle* while it has no job and no user, and only then may it be
-//! unloaded.
+//! A *user* of a key is a call or a watcher. A key is *idle* while it has no job and no user, and
+//! only then may it be unloaded.
 
 use std::collections::{BTreeMap, HashMap};
 use std::mem;
@@ -154,8 +152,7 @@ impl<S: Storage> KeyTable<S> {
     }
 
     /// Starts a tenure. Returns `false` if the partition is being served already by the same task,
-    /// or by a later one. Each task that the worker starts has a greater *generation* than the
-    /// last.
+    /// or by a later one. Each task that the worker starts has a greater generation than the last.
     pub(super) fn open(&self, tenure: &Arc<KeyedTenure>) -> bool {
         let number = tenure.partition.number();
         let served = PartitionKeys {

@@ -4,8 +4,6 @@
 //! A handler never calls the storage. It leaves its change in the table of keys, and waits for the
 //! task that serves the partition to save it. So a handler can be cancelled at any `await` without
 //! harm to others.
-//!
-//! Each call of `serve` is one tenure.
 
 use std::sync::Arc;
 

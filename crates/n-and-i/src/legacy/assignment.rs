@@ -5,8 +5,8 @@
 //! when `n` changes. This mapping instead adds one worker at a time, and moves only the partitions
 //! that the new worker needs.
 //!
-//! A *share* is the worker's pairs `(i, n)` of the last two intervals. They differ while the
-//! group's size changes, and the worker then owns only the partitions that both give it.
+//! The two pairs of a share differ while the group's size changes, and the worker then owns only
+//! the partitions that both give it.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};

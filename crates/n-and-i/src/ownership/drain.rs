@@ -1,9 +1,9 @@
 //! The grace period for in-flight work.
 //!
-//! When a lease ends, jobs may still be running. They may finish until the *drain deadline*, before
-//! which no other worker is granted their tasks. That deadline moves, so a [`DrainWindow`] reads it
-//! anew each time. Waiters are woken only when it moves earlier. When it moves later, a waiter
-//! wakes at the old deadline and sleeps again, so a renewal wakes nobody.
+//! When a lease ends, jobs may still be running. They may finish until the drain deadline. That
+//! deadline moves, so a [`DrainWindow`] reads it anew each time. Waiters are woken only when it
+//! moves earlier. When it moves later, a waiter wakes at the old deadline and sleeps again, so a
+//! renewal wakes nobody.
 
 use std::fmt;
 use std::future::poll_fn;

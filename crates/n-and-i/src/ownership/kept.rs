@@ -5,9 +5,6 @@
 //! owned the partition, because the save could otherwise overwrite newer data. The worker does not
 //! know the state's type, so it holds only a [`Claim`] for it. It reports the state as lost as soon
 //! as that proof can no longer come.
-//!
-//! A *late save* is that save, made by the partition's next task after the partition has come back
-//! to this worker.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

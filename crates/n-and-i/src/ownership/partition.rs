@@ -7,6 +7,10 @@
 //! Work that waits in [`Partition::live`] may outlast an expired lease. That is safe only if none
 //! of it is in the middle of a job. [`holders`] and [`probe`] find that out. If a job may be
 //! running, the [`Supervisor`] drops the work at the drain deadline.
+//!
+//! A *holder* is anyone who could be in the middle of a job: a clone of the `Partition`, or a
+//! supervisor that polls the work. A *lapse* lasts from the lease's expiry until the partition is
+//! back or the drain window closes.
 
 mod holders;
 mod life;
@@ -44,7 +48,7 @@ pub use supervisor::Supervisor;
 /// [`pause`](Partition::pause) between jobs.
 #[doc(alias = "shard")]
 pub struct Partition {
-    /// Registers this clone as a *holder*: someone who could be in the middle of a job.
+    /// Registers this clone as a holder.
     holder: Arc<HolderGuard>,
 }
 

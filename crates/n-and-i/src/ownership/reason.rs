@@ -63,7 +63,7 @@ impl fmt::Display for Reason {
     }
 }
 
-/// Why the driver, the future that renews the worker's lease, ends.
+/// Why the driver ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum StopReason {
     /// A shutdown was requested. A worker with a lease emits one last idle change.

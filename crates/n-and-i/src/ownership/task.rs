@@ -1,8 +1,8 @@
 //! One run of a task, and its view of the partition's lease.
 //!
 //! Many tasks share one partition, and one of them can be removed or changed while the partition
-//! stays. So each *run*, which is one call of the user's work on a task, has a [`TaskLease`], which
-//! adds a deadline of its own to the partition's lease. The earlier of the two counts.
+//! stays. So each run has a [`TaskLease`], which adds a deadline of its own to the partition's
+//! lease. The earlier of the two counts.
 
 use std::fmt;
 use std::future::poll_fn;

@@ -1,7 +1,7 @@
 //! The tasks that a lease covers.
 //!
 //! With pairs, these follow from `(i, n)`. With partitions, they come from the lease table, or are
-//! computed from the pair in the deprecated *legacy protocol*.
+//! computed from the pair in the legacy protocol.
 
 use std::fmt;
 
@@ -29,9 +29,8 @@ pub(crate) struct Tasks {
 }
 
 impl Tasks {
-    /// Returns the tasks of a *share*, which is the worker's pairs in the last two intervals, or
-    /// why it has none. `partitions` is the group's partition count in the legacy protocol, and
-    /// `None` with pairs.
+    /// Returns the tasks of a share, or why it has none. `partitions` is the group's partition
+    /// count in the legacy protocol, and `None` with pairs.
     ///
     /// While the group's size changes, a share consists of two different pairs. A worker that
     /// shares by pairs then owns nothing, and a legacy worker owns the partitions that both pairs

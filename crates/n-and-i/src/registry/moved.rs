@@ -1,7 +1,7 @@
 //! Migration of a group to another registry or name.
 //!
 //! During the rollout, old and new workers use different lease tables, so both could own the same
-//! tasks. To prevent that, each new worker also holds a *guard*: a lease under the old name in the
+//! tasks. To prevent that, each new worker also holds a guard: a lease under the old name in the
 //! old registry, with terms that no service uses. A registry refuses workers whose terms differ
 //! from those of the running group. So it refuses the guards while old workers run, and old workers
 //! while guards run. A worker renews its guard before each request to the new registry, and the
@@ -216,9 +216,8 @@ impl<R: Registry, O: Registry> Moved<R, O> {
         }
     }
 
-    /// Returns whether the old and the new *place*, a store and a name in it, are the same. The
-    /// guard must then be left out, or it would occupy the very group that the worker wants to
-    /// join.
+    /// Returns whether the old and the new place are the same. The guard must then be left out, or
+    /// it would occupy the very group that the worker wants to join.
     async fn is_same_place(
         &self,
         group: &Group,

@@ -1,7 +1,4 @@
 //! The request and the reply of the pairs protocol.
-//!
-//! Each worker *registers* once per interval. The registry counts the registrations, and each
-//! worker's position in that count is its index.
 
 use std::time::Duration;
 

@@ -4,8 +4,6 @@
 //! A reply is one line of words, of which the first names its kind. The private parsers take the
 //! words after it, and return `None` if a word is missing or malformed. `docs/internals/layouts.md`
 //! specifies the replies.
-//!
-//! A *stamp* is the version number of a stored plan, part of a plan, or command.
 
 use std::time::Duration;
 

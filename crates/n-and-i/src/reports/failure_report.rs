@@ -1,7 +1,7 @@
 //! Reports of failures, for work that runs outside `run_each` and `run_tasks`.
 //!
-//! A report wraps a *streak*: the worker's record of one partition's consecutive failures. The
-//! worker's status lists it, and load balancing may move the partition because of it.
+//! A report wraps a partition's streak. The worker's status lists it, and load balancing may move
+//! the partition because of it.
 
 use std::fmt::{self, Display};
 

@@ -1,7 +1,5 @@
-//! What a forwarder needs besides lookups: the worker's own id, and a way to report failed
-//! attempts.
-//!
-//! A *forwarder* is the code that sends a request on to the key's owner, its *peer*.
+//! What code that forwards requests needs besides lookups: the worker's own id, and a way to report
+//! failed attempts.
 
 use n_and_i_core::WorkerId;
 use n_and_i_core::partitions::Worker;

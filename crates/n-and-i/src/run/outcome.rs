@@ -1,4 +1,4 @@
-//! How a *run*, which is one call of the user's work, has ended.
+//! How a run has ended.
 
 use std::any::Any;
 use std::fmt::Display;

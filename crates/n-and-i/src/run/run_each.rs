@@ -4,10 +4,6 @@
 //! the others must not be interrupted. Each owned partition therefore has its own future,
 //! [`restart_while_owned`], which runs the user's work until the partition is gone. The loop itself
 //! only starts these futures, and tells the driver whether any work is running.
-//!
-//! Each partition task has a *life*, which tracks its lease on the partition. The *budget* limits
-//! how many futures are polled before the loop yields, so that a driver on the same thread can
-//! renew.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Display;
@@ -89,9 +85,8 @@ impl Peers<Partitions> {
         E: Display,
     {
         let hub = Arc::clone(&self.hub);
-        // A *manual loop*, in which the user reads the changes, gets a shorter drain timeout
-        // because it might never report that it has drained. This loop always does, so it gets the
-        // full one.
+        // A manual loop gets a shorter drain timeout because it might never report that it has
+        // drained. This loop always does, so it gets the full one.
         hub.set_manual_loop(false);
         // Release each revoked partition as soon as its own task has ended.
         hub.enable_partition_tasks();

@@ -5,8 +5,6 @@
 //! before each poll, and drops the work at that deadline. Only then does it *acknowledge* the
 //! change, which tells the driver that the old tasks can be released, and start the work on the
 //! latest lease.
-//!
-//! The *drain deadline* is the time after which another worker may be granted those tasks.
 
 use std::future::{pending, poll_fn};
 use std::pin::{Pin, pin};
@@ -80,8 +78,8 @@ impl<S> Peers<S> {
     where
         W: AsyncFnMut(Lease<S>) -> Result<(), E>,
     {
-        // A *manual loop*, in which the user reads the changes, gets a shorter drain timeout
-        // because it might never acknowledge. This loop always does, so it gets the full timeout.
+        // A manual loop gets a shorter drain timeout because it might never acknowledge. This loop
+        // always does, so it gets the full timeout.
         self.hub.set_manual_loop(false);
         // Start with the lease that the caller may already have read from the stream.
         let mut next = self.delivered.take();

@@ -1,9 +1,9 @@
 //! The loop that runs one future per task.
 //!
 //! It is `run_each` with a [`Runner`] as each partition's work, so it ends work and releases
-//! partitions by the same rules. One [`Loader`] *loads* the list of tasks from the user's
-//! [`TaskSource`], and sends each runner its partition's tasks. A *run* is one call of the user's
-//! work on one task.
+//! partitions by the same rules. A *load* is one call of the user's [`TaskSource`], which lists the
+//! tasks of some partitions. One [`Loader`] makes these calls, and sends each runner its
+//! partition's tasks.
 //!
 //! Three pure state machines make the decisions. `schedule` decides which partitions to load when,
 //! `roster` decides which run to start, stop or cancel, and `pacer` decides how fast runs may

@@ -36,7 +36,7 @@ impl Call {
 }
 
 /// Returns the group's main key, which every script receives. All protocols store the group's
-/// interval and partition count there, so it *guards* the group against workers with other ones.
+/// interval and partition count there, so it guards the group against workers with other ones.
 #[doc(hidden)]
 pub fn guard_key(group: &Group) -> String {
     format!("{}guard", group.tag())

@@ -1,7 +1,7 @@
 //! Registrations and hand-offs of groups that share by pairs. This file writes the arguments that
 //! `pairs/register.lua` and `pairs/hand-off.lua` read.
 //!
-//! Both scripts get the group's main key, the *guard key*.
+//! Both scripts get the group's guard key.
 
 mod answer;
 

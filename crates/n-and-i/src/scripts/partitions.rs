@@ -1,6 +1,4 @@
 //! Requests to the lease table. `partitions/request.lua` reads the arguments that this file writes.
-//!
-//! The *lease table* is the hash in which Redis records which worker owns which partitions.
 
 use n_and_i_core::partitions::{Answer, Request, Says, Seen, Terms};
 

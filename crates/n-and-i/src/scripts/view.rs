@@ -1,7 +1,6 @@
 //! Requests for a group's view. `view/main.lua` reads the arguments that this file writes.
 //!
-//! That script also stores notes, the load balancer's plan, and an operator's commands to take a
-//! worker out of service (drain) or to resume.
+//! That script also stores notes, the plan and an operator's commands.
 
 mod pages;
 

@@ -3,11 +3,9 @@
 //!
 //! State whose lease expired before its final save succeeded is *kept*. No guard reaches it. If the
 //! partition comes back with proof that it had no other owner, its next task saves the kept state,
-//! which is a *late save*. Otherwise the worker reports the state as lost, and [`Served::sweep`]
-//! frees it.
+//! in a late save. Otherwise the worker reports the state as lost, and [`Served::sweep`] frees it.
 //!
-//! The worker's hub has that proof. It tracks each kept state by a *claim*, which is *settled* once
-//! the state is taken for saving or reported as lost.
+//! The worker's hub has that proof. It tracks each kept state by a claim.
 //!
 //! States are the user's values, so their destructors run outside the locks.
 

@@ -1,6 +1,5 @@
-//! A partition's state from its load to its final save, and who may reach it meanwhile.
+//! A partition's state during one tenure, from its load to its final save, and who may reach it.
 //!
-//! This span is a *tenure*: one state, during which no other worker can have owned the partition.
 //! Requests reach the state through counted guards. After a revocation, the final save waits for
 //! those guards, and then *seals* the tenure. Guards that are left fail from then on, so no write
 //! can come after the save has read the state.

@@ -141,8 +141,7 @@ impl Reporter<'_> {
         tracing::warn!(target: TARGET, group, %error, attempt, "placement request failed");
     }
 
-    /// Logs a diagnostic of load balancing. A worker either follows a plan, or falls back to
-    /// sharing *by count*, with equally many partitions for each worker.
+    /// Logs a diagnostic of load balancing.
     pub(crate) fn placement(self, diagnostic: &placement::Diagnostic) {
         use placement::Diagnostic as Placed;
         let group = self.0.name();

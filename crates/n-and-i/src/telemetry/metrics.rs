@@ -394,8 +394,7 @@ pub(crate) fn without_room(group: &Group, partitions: u32) {
 }
 
 /// Counts the peers that keep their leases, but to which requests cannot be forwarded. Each worker
-/// and each gateway (a process that only routes requests) adds its own count to one gauge. Dropping
-/// this takes the count back.
+/// and each gateway adds its own count to one gauge. Dropping this takes the count back.
 pub(crate) struct UnreachablePeers {
     gauge: Gauge,
     count: u32,

@@ -78,8 +78,8 @@ pub fn discover<R: Registry, T: Runtime, S>(
     };
     let hub = Hub::new(config.group, time, loads, core);
     if is_partitioned && !has_lease_table {
-        // This registry can at best run the deprecated *legacy protocol*, which derives the
-        // partitions from a pair. That records no owners, so there are none to look up.
+        // This registry can at best run the legacy protocol. That records no owners, so there are
+        // none to look up.
         hub.close_lookups(LookupError::NoView { registry: registry.kind() });
     }
     if !is_partitioned {

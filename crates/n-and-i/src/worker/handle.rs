@@ -3,8 +3,7 @@
 //! A handle only refers to the hub. A command is left there, and the driver carries it out when it
 //! next runs.
 //!
-//! To *drain* means here to take the whole worker out of service. That needs a lease table, which
-//! only a partitioned group has.
+//! Draining a worker needs a lease table, which only a partitioned group has.
 
 use std::fmt::Display;
 use std::future::poll_fn;

@@ -180,9 +180,9 @@ impl Hub {
 
     /// Returns how long the jobs on a revoked partition may take to finish in a rebalance.
     ///
-    /// A *manual loop*, which reads the stream directly, might never acknowledge that its jobs have
-    /// finished, and then every move would take the whole timeout. So it gets at most one interval,
-    /// unless the user has set the timeout.
+    /// A manual loop might never acknowledge that its jobs have finished, and then every move would
+    /// take the whole timeout. So it gets at most one interval, unless the user has set the
+    /// timeout.
     pub(crate) fn time_to_finish(&self) -> Duration {
         let limit = self.group.time_to_finish();
         let is_manual_loop = self.is_manual_loop.load(Ordering::SeqCst);

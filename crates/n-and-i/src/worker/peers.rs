@@ -1,6 +1,4 @@
 //! The stream of assignment changes.
-//!
-//! The changes come from the driver, through the mailbox in the hub.
 
 use std::future::poll_fn;
 use std::pin::Pin;

@@ -1,6 +1,4 @@
 //! A snapshot of a worker's health.
-//!
-//! It is read from the hub.
 
 use std::fmt;
 use std::sync::Arc;
@@ -23,7 +21,7 @@ pub struct Status {
     ///
     /// It stays true through outages. It is also true while the worker waits for other workers to
     /// stop, because a rolling update stops those only once this one is ready. So it is true for a
-    /// *standby*, a new worker that waits to replace a leaving one. And it is true while the worker
+    /// standby, a new worker that waits to replace a leaving one. And it is true while the worker
     /// waits for the end of a group with another interval or partition count, or of the group in
     /// the [old registry](crate::Registry::moved_from) of a migration.
     #[doc(alias = "readiness")]

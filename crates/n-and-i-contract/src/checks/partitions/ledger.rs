@@ -52,8 +52,8 @@ impl Ledger {
         let previous = position.map(|position| self.holders.swap_remove(position).partitions);
         let granted = renewed.has.as_ref().map(|granted| granted.partitions.clone());
         let partitions = granted.or(previous).unwrap_or_default();
-        // Compare only with leases of the same era, which is the epoch of the table. Leases from
-        // before a data loss have their own check, that of claims.
+        // Compare only with leases of the same era. Leases from before a data loss have their own
+        // check, that of claims.
         for other in
             self.holders.iter().filter(|other| other.era == era && received < other.expires)
         {

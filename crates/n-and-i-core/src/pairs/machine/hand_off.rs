@@ -1,7 +1,7 @@
 //! Hand-offs: passing a place to a successor, and taking a place over.
 //!
 //! When a worker stops or starts, the count `n` changes and the whole group pauses. A rolling
-//! restart avoids that by passing on the *place* of the old worker: its index, share and lease.
+//! restart avoids that by passing on the old worker's place.
 //!
 //! - The old worker announces its departure, keeps registering while its consumer drains, and
 //!   finally stores its place in the registry.
@@ -11,12 +11,8 @@
 //! A worker that does neither stays a [`HandOffPhase::Member`]. [`crate::rules::pairs`] explains
 //! when a successor may own the tasks at once.
 //!
-//! A worker's *turn* is the time within an interval at which it registers. *Stage* `N` lasts from a
-//! worker's registration in interval `N` until its next one.
-//!
-//! Each registration can give the worker a pair `(i, n)`. Its *share* holds the latest two pairs,
-//! and covers only the tasks that belong to both, because workers learn of a new `n` at different
-//! times.
+//! A share covers only the tasks that belong to both of the latest two pairs, because workers learn
+//! of a new `n` at different times.
 
 use core::time::Duration;
 

@@ -1,7 +1,6 @@
 //! Decides when a failed registration is retried (rule 7 of [`crate::rules::pairs`]).
 //!
-//! Workers register once per interval `T`, in the order of their indices, each at its *turn*. A
-//! member must register before the next worker's turn. Otherwise the two swap indices, and both
+//! A member must register before the next worker's turn. Otherwise the two swap indices, and both
 //! pause their work. So a member retries at once, and again after `T/32`. If both quick retries
 //! fail, the registry is probably down, and the member falls back to the exponential backoff. An
 //! outage therefore costs the registry two more requests per member than the backoff alone.

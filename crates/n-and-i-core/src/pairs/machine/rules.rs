@@ -3,10 +3,6 @@
 //! They keep a task from having two owners. A lease is timed from when its request was sent, so
 //! delay can only shorten it. And whenever leases may exist that the worker cannot account for (at
 //! its start, after a clock step, after a refusal), it owns nothing until they must have ended.
-//!
-//! `T` is the interval, `g` the gap as a fraction of it, and local times are in nanoseconds. A
-//! worker's *turn* is the time within an interval at which it registers. The *drain* is the time
-//! after a lease in which running tasks may still finish.
 
 use super::hand_off::HandOffPhase;
 use super::{Machine, NEVER};
@@ -148,8 +144,7 @@ impl Machine {
 
     /// Returns the pair that the worker's previous index makes with the count `reply.replicas`. It
     /// is `None` unless both come from the same interval, and that interval has lost no counts in
-    /// between (rules 1 and 8). The *stamp*, a random id of the interval's counter, would differ
-    /// after such a loss.
+    /// between (rules 1 and 8). The stamp would differ after such a loss.
     pub(super) fn pair_implied_by(&self, reply: &Reply) -> Option<Pair> {
         let stamp = self.stamp?;
         let is_next_interval = self.interval.checked_add(1) == Some(reply.interval);

@@ -1,5 +1,4 @@
-//! Decides which registry answers owner lookups during a *move* of a group to another registry or
-//! name.
+//! Decides which registry answers owner lookups during a move.
 //!
 //! A lookup reads the view. Under the old name, that may list the old workers or the new workers'
 //! guards.

@@ -1,10 +1,8 @@
 //! One worker's membership in the old registry.
 //!
-//! While a group moves, the guards of its new workers form a group under the old name, with terms
-//! that no service uses. So the guards and the old workers refuse each other, and a guard with a
-//! lease proves that no old worker has one. The exception is data loss, after which the registry
-//! admits a guard without knowing of the old leases. The guard then waits them out on its own
-//! clock.
+//! The guards and the old workers refuse each other, so a guard with a lease proves that no old
+//! worker has one. The exception is data loss, after which the registry admits a guard without
+//! knowing of the old leases. The guard then waits them out on its own clock.
 
 use core::time::Duration;
 

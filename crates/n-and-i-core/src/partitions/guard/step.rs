@@ -1,12 +1,4 @@
 //! The values that the guard returns to its caller.
-//!
-//! In a *move*, a group migrates to another registry or name. The *guard* keeps a worker of the new
-//! group from owning anything while a worker of the old group still can. For that it holds a lease
-//! of its own under the old name, which keeps the old workers out. That lease must outlast the
-//! worker's in the new registry, or old workers could start while this one still works.
-//!
-//! A *check* takes one request of the worker past the guard, step by step. A *place* is a registry
-//! together with the group's name in it.
 
 use core::fmt;
 
@@ -59,7 +51,7 @@ pub enum Blocked {
     /// The worker has already taken over or holds partitions, but the guard no longer rules out a
     /// lease of an old worker. Retry with backoff.
     OldGroupIsBack,
-    /// The guard was created with other *terms* (interval and partition count) than the worker's
+    /// The guard was created with other terms (interval and partition count) than the worker's
     /// machine. The length of its lease derives from that interval, so it might end before the
     /// worker's lease does, and let old workers in too soon.
     OtherTerms,

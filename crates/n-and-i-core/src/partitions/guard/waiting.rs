@@ -8,8 +8,8 @@
 use crate::partitions::{Answer, PartitionSet, Request, Says, Terms};
 
 /// Rewrites a waiting worker's request. The worker does not know its partitions, so it cannot
-/// release a *surplus*, the partitions beyond its share. This releases all of them instead, and the
-/// registry grants the right number again.
+/// release a surplus. This releases all of them instead, and the registry grants the right number
+/// again.
 ///
 /// That is needless if the worker *is settled*, that is, the previous [`withhold`] found no
 /// surplus. Unless it leaves, a settled worker releases nothing, or with load balancing only what

@@ -1,5 +1,5 @@
-//! Makes a worker with an address poll *eagerly*, or faster than usual, while it expects partitions
-//! (rule 16 in `rules/partitions.md`).
+//! Makes a worker with an address poll faster while it expects partitions (rule 16 in
+//! `rules/partitions.md`).
 //!
 //! Other processes forward requests to such a worker, and those wait while a partition has no
 //! owner. The registry cannot notify the next owner, so only faster polls shorten the wait. This

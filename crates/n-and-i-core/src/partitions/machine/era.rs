@@ -1,8 +1,7 @@
 //! What the worker knows of the registry's current era.
 //!
-//! An *era*, or epoch, is one lifetime of the lease table. A registry that has lost writes may not
-//! notice by itself. So each request repeats what the worker last heard, and if the worker is ahead
-//! of the table, the registry starts a new era.
+//! A registry that has lost writes may not notice by itself. So each request repeats what the
+//! worker last heard, and if the worker is ahead of the table, the registry starts a new era.
 
 use crate::partitions::messages::{Era, Renewed, Request};
 

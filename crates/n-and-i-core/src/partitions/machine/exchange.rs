@@ -142,9 +142,9 @@ impl Exchange {
 
     /// Queues a new request, abandoning the one in flight.
     ///
-    /// `last_retry` is the latest time at which a request can still keep the lease *open*, so that
-    /// tasks may start. After a failure, the new request times out by then. Otherwise a hanging
-    /// retry would use up the time for the last one.
+    /// `last_retry` is the latest time at which a request can still keep the lease open. After a
+    /// failure, the new request times out by then. Otherwise a hanging retry would use up the time
+    /// for the last one.
     pub(super) fn queue(&mut self, now: Instant, last_retry: Option<Instant>) {
         self.state = RequestState::Queued;
         self.number += 1;

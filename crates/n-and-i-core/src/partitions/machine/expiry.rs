@@ -2,11 +2,11 @@
 //!
 //! The registry numbers its answers. A lease counts from when its request was sent, so when this
 //! worker receives answer N, every lease from answer N or earlier has already begun. One lease
-//! later by this worker's clock, they have all expired. The worker then reports N as the *expiry
-//! watermark*, and the registry evicts the workers that have had no later answer.
+//! later by this worker's clock, they have all expired. The worker then reports N as the expiry
+//! watermark, and the registry evicts the workers that have had no later answer.
 //!
 //! A group with other terms under the same name is timed likewise. Each refusal carries a
-//! *fingerprint* of that group's data, which changes with every renewal. Once the fingerprint has
+//! fingerprint of that group's data, which changes with every renewal. Once the fingerprint has
 //! been the same for a lease, the worker may take the name over.
 
 use alloc::collections::VecDeque;

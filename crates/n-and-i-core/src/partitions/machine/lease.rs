@@ -16,7 +16,7 @@ use crate::time::Instant;
 
 /// Times the one lease that covers all of the worker's partitions.
 ///
-/// A lease counts from when its request was *sent*, so a slow answer cannot extend it. It is *open*
+/// A lease counts from when its request was sent, so a slow answer cannot extend it. It is *open*
 /// while tasks may start, closes for the drain window, and then expires.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct LeaseTimer {

@@ -3,8 +3,6 @@
 //! The registry does not know the limit, and grants each member an even share. So the worker
 //! enforces the limit itself. It releases the excess of a grant at once. A full worker asks for
 //! nothing that it would have to release again.
-//!
-//! A group *shares by count* if it follows no plan of load balancing, and takes the even shares.
 
 use core::num::NonZeroU32;
 

@@ -28,7 +28,7 @@ pub(super) struct Notice {
 pub(super) struct NoticePeriods {
     /// The remaining members share them.
     pub(super) for_members: Duration,
-    /// A *standby*, a worker that has waited to replace a member, takes them all.
+    /// A standby takes them all.
     pub(super) for_successor: Duration,
 }
 

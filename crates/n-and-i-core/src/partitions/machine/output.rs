@@ -62,7 +62,7 @@ pub enum Reason {
     Expired,
     /// The worker was asked to stop.
     Stopped,
-    /// The worker is *drained*: it was taken out of service, and owns nothing until it is resumed.
+    /// The worker is drained: it was taken out of service, and owns nothing until it is resumed.
     Drained,
 }
 
@@ -82,7 +82,7 @@ pub enum Diagnostic {
     TookOver,
     /// The worker left gracefully and released all of its partitions.
     HandedOver,
-    /// The registry has started a new *era*, or lifetime of its lease table, since its previous
+    /// The registry has started a new era, or lifetime of its lease table, since its previous
     /// answer. It has lost data, or the table has expired.
     NewEra,
     /// The lease was not renewed in time, so no task may start. Running tasks may still finish

@@ -1,8 +1,7 @@
 //! The partitions that a plan assigns to the worker (rule 11 in `rules/partitions.md`).
 //!
-//! Without a plan, the registry gives each member an even share: the workers *share by count*. A
-//! plan names each worker's partitions instead. The registry does not enforce it. The worker asks
-//! for the planned partitions, and gives up the others by itself.
+//! The registry does not enforce a plan. The worker asks for the planned partitions, and gives up
+//! the others by itself.
 
 use crate::partitions::messages::Renewed;
 use crate::partitions::set::PartitionSet;

@@ -3,13 +3,8 @@
 //! Every input first calls `advance`, so that no answer is applied to a lease that should have
 //! expired. Every answer ends by queueing or scheduling the next request, unless the worker stops.
 //!
-//! When data loss starts a new era, the worker *claims* the partitions that it still leases, so
-//! that its work goes on. [The protocol](mod@crate::rules::partitions) states the numbered rules.
-//!
-//! A worker that follows no plan of load balancing shares *by count*, and its *surplus* is what it
-//! owns beyond an even share. A *drained worker* was taken out of service, and keeps running
-//! without partitions. A *drained partition* is a revoked one on which the consumer has finished
-//! its tasks.
+//! When data loss starts a new era, the worker claims the partitions that it still leases, so that
+//! its work goes on. [The protocol](mod@crate::rules::partitions) states the numbered rules.
 
 use core::mem;
 use core::time::Duration;
@@ -134,7 +129,7 @@ impl Machine {
     ///
     /// A restarted worker should inherit the place of its crashed predecessor, which may not be
     /// evicted yet when the standby times out. So the registry keeps the standby waiting while any
-    /// worker is *overdue*, that is, has had no answer after this one.
+    /// worker is overdue, that is, has had no answer after this one.
     fn overdue_answer(&self, now: Instant) -> Option<u64> {
         let MachinePhase::Standby { until } = self.phase else { return None };
         let Durations { renewal, lease, .. } = self.durations;

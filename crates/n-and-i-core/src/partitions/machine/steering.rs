@@ -1,8 +1,5 @@
 //! The inputs that change what a running worker should own: plans (rule 11 in
 //! `rules/partitions.md`), drain and resume (rule 12), and announced departures (rule 14).
-//!
-//! To drain a worker is to take it out of service while it keeps running. To drain a partition is
-//! to let the consumer finish its jobs on it.
 
 use super::notice::Notice;
 use super::output::Reason;

@@ -3,12 +3,10 @@
 //! Every partition is in exactly one set: `free`, one worker's `assigned`, or `unknown`, which
 //! means that a lease from before a data loss may still cover it. The table never takes a partition
 //! from a live worker. Its reply says how many partitions the worker must give up, and the worker
-//! releases them once their jobs have finished. The *caller* is the worker whose request is being
-//! applied.
+//! releases them once their jobs have finished.
 //!
-//! A member's *target* is how many partitions it should own. A change of the group's size starts a
-//! new *generation*, and each member gets its new target with its next request. So no request has
-//! to update all records.
+//! A change of the group's size starts a new generation, and each member gets its new target with
+//! its next request. So no request has to update all records.
 
 use super::state::{MemberTarget, Table, WorkerRecord};
 use crate::partitions::messages::{Request, Says};
@@ -17,8 +15,8 @@ use crate::partitions::spread::{self, MAX_SPREAD_PARTITIONS};
 use crate::time::ServerTime;
 
 impl Table {
-    /// Grants a *claim*: after data loss, the caller says that it still leases the partitions that
-    /// it `had`. It gets them back, except those that another worker owns.
+    /// Grants a claim: after data loss, the caller says that it still leases the partitions that it
+    /// `had`. It gets them back, except those that another worker owns.
     pub(super) fn claim(&mut self, caller: &mut WorkerRecord, request: &Request) {
         if request.says == Says::Claims {
             let claimed = request.had.intersection(&self.unknown.union(&self.free));
@@ -40,7 +38,7 @@ impl Table {
     }
 
     /// Sets how many partitions a member should own in this generation. The targets add up to the
-    /// partition count. If the partitions do not divide evenly, some members get one *extra*
+    /// partition count. If the partitions do not divide evenly, some members get one extra
     /// partition. Where possible, those are members that already own one, so that few partitions
     /// move.
     pub(super) fn assign_target(&mut self, member: &mut WorkerRecord) {

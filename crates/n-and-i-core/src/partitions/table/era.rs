@@ -1,14 +1,12 @@
 //! Eras and terms: how the table stays safe when it does not know all leases.
 //!
-//! An *era* is an epoch: one lifetime of the table. A new era starts when the table is missing, has
-//! expired, has lost writes, or changes its terms. Except after a change of terms, workers may
-//! still hold leases that the new table knows nothing of. Its partitions then start as `unknown`:
-//! their holders can claim them, but nobody is granted one until a whole lease has passed (rule 5
-//! in `rules/partitions.md`).
+//! A new era starts when the table is missing, has expired, has lost writes, or changes its terms.
+//! Except after a change of terms, workers may still hold leases that the new table knows nothing
+//! of. Its partitions then start as `unknown`: their holders can claim them, but nobody is granted
+//! one until a whole lease has passed (rule 5 in `rules/partitions.md`).
 //!
 //! A worker with other terms would time leases wrongly, or map tasks to other partitions. So it is
-//! refused until no lease on the old terms can be live (rule 10). The *caller* is the worker whose
-//! request is being applied.
+//! refused until no lease on the old terms can be live (rule 10).
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;

@@ -2,11 +2,8 @@
 //!
 //! The registry's clock can step, so the surviving workers decide when a lease has expired. A
 //! worker that receives answer N waits out a lease on its own clock, and then reports N as the
-//! expiry watermark. A *sweep*, a pass over all records, evicts every worker whose latest answer is
-//! at or below the watermark.
-//!
-//! The *caller* is the worker whose request is being applied. A *slot* is a worker's index in the
-//! table's list of workers.
+//! expiry watermark. A sweep passes over all records, and evicts every worker whose latest answer
+//! is at or below the watermark.
 
 use super::state::Table;
 use crate::partitions::messages::Request;
@@ -66,7 +63,7 @@ impl Table {
         }
     }
 
-    /// Returns whether some worker may be *overdue*: it has not renewed since the answer that the
+    /// Returns whether some worker may be overdue: it has not renewed since the answer that the
     /// caller, a standby, has named, and so may have crashed (rule 13). The result may be out of
     /// date, because it goes by `oldest_answer`: the oldest of all workers' latest answers, as the
     /// last sweep found them.

@@ -3,12 +3,10 @@
 //! Whenever the number of members changes, every member's target changes too. A rolling deploy
 //! would so move partitions twice for each replaced worker. To avoid that, a new worker starts as a
 //! standby, and a departing member passes its target to one. If there is no standby, it leaves a
-//! *vacancy*, which keeps the target for the next newcomer for half an interval (rule 9 in
+//! vacancy, which keeps the target for the next newcomer for half an interval (rule 9 in
 //! `rules/partitions.md`).
 //!
 //! A drained worker stays in the leaving phase until it joins again.
-//!
-//! The *caller* is the worker whose request is being applied.
 
 use super::state::{MemberTarget, Table, WorkerRecord};
 use crate::partitions::messages::{Request, Says};

@@ -1,10 +1,9 @@
 //! The workers' notes, the plan and the commands, and the view that joins them with the lease
 //! table.
 //!
-//! An operator's *command* takes a worker out of service or puts it back. No lease depends on
-//! commands, notes or the plan, and workers of earlier releases update the table without them. So
-//! they are stored apart, and each use first drops what belongs to a departed worker or to an
-//! earlier table.
+//! No lease depends on commands, notes or the plan, and workers of earlier releases update the
+//! table without them. So they are stored apart, and each use first drops what belongs to a
+//! departed worker or to an earlier table.
 
 mod text;
 
@@ -227,8 +226,8 @@ impl Notes {
     }
 }
 
-/// Returns the *stamp* that identifies the next write. It follows the clock, so that a rollback
-/// does not repeat a value.
+/// Returns the stamp of the next write. It follows the clock, so that a rollback does not repeat a
+/// value.
 fn next_stamp(previous: u64, at: ServerTime) -> u64 {
     previous.saturating_add(1).max(at.as_micros())
 }

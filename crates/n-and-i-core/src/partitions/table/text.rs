@@ -3,7 +3,7 @@
 //! To keep the text short, most times and counters are written as their difference from the group's
 //! latest value, and derived values are omitted.
 //!
-//! A worker's *slot* is the position of its line among the workers' lines.
+//! The workers' lines are in the order of their slots.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::{String, ToString};

@@ -1,9 +1,8 @@
 //! The table's own time, which never goes back although each worker may supply another clock.
 //!
-//! A store without a clock times each request by the wall clock of the *caller*, the worker that
-//! sent it. The table treats a jump in time as an outage, and suspends evictions. If requests
-//! alternated between two clocks, every request would be a jump. So the table follows the clock
-//! that is furthest ahead.
+//! A store without a clock times each request by the wall clock of the caller. The table treats a
+//! jump in time as an outage, and suspends evictions. If requests alternated between two clocks,
+//! every request would be a jump. So the table follows the clock that is furthest ahead.
 //!
 //! When that clock's worker is gone, the table's time must not stand still until the other clocks
 //! catch up. Evictions would stay suspended for that long, and a departed member's share reserved.

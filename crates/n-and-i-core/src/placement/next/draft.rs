@@ -3,13 +3,10 @@
 //! The numeric planner knows workers only by index, and nothing of their history. A draft
 //! translates in both directions, and carries the previous plan over so that few partitions move:
 //!
-//! - A member keeps its *share*, which is its set of partitions in the plan.
+//! - A member keeps its share.
 //! - A new member inherits the whole share of one departed member. So a rolling update moves each
 //!   partition once.
 //! - A vacancy keeps its share too.
-//!
-//! A *closed* worker receives no further partitions unless nobody else can take them. The planner
-//! does not move a *pinned* partition.
 
 mod limits;
 mod relocation;

@@ -1,10 +1,9 @@
-//! Decides whether a group follows a plan, or *shares by count*, which gives each member equally
-//! many partitions.
+//! Decides whether a group follows a plan, or shares by count.
 //!
 //! A plan works only if every member follows it. Otherwise some partitions would be wanted by two
 //! workers, and others by none. So the whole group falls back on sharing by count if a member does
-//! not follow plans, or ignores its *part*, the partitions that the plan assigns to it. A member
-//! announces that it follows plans by publishing a weight in its note.
+//! not follow plans, or ignores its part. A member announces that it follows plans by publishing a
+//! weight in its note.
 
 use alloc::collections::BTreeMap;
 

@@ -1,5 +1,4 @@
-//! Derives the workers' *parts* from a plan. A part lists the partitions that one worker should
-//! own.
+//! Derives the workers' parts from a plan.
 //!
 //! Each part that is written makes its worker read it. So only the parts that have changed are
 //! proposed.

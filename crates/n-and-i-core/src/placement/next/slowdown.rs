@@ -2,14 +2,12 @@
 //!
 //! A slow worker gets less done, so it records less load, and balancing would give it more work. A
 //! true fall in demand looks different: it affects single partitions, or all workers. So if nearly
-//! all loads of one worker fall below their *baselines*, which are their averages over the last
-//! hours, the worker is in a *slowdown*. It then gets no more than its share *by count*
-//! (`fair_count`), the number of partitions that it would have by weight alone.
-//! `docs/internals/placement-rules.md` has the rules.
+//! all loads of one worker fall below their baselines, the worker is in a *slowdown*. It then gets
+//! no more than its fair count. `docs/internals/placement-rules.md` has the rules.
 //!
-//! A *period* is the time between two load reports. A member's *trend* is the range, from `low` to
-//! `high`, that holds most of its partitions' ratios of load to baseline. The *floor* is the ratio
-//! that the group's best member still reaches on most of its partitions, and at most one.
+//! A *ratio* is a partition's load divided by its baseline. A member's *trend* is the range, from
+//! `low` to `high`, that holds most of its partitions' ratios. The *floor* is the ratio that the
+//! group's best member still reaches on most of its partitions, and at most one.
 
 mod trend;
 

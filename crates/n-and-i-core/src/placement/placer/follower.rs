@@ -1,13 +1,13 @@
 //! Decides which partitions a worker asks for, and when it tries to plan.
 //!
-//! Each reply to a lease renewal carries the plan's header, and the *stamp* of the worker's part. A
-//! stamp identifies a write, and is zero if nothing is stored. From these, the worker sees whether
-//! to read its part again, and whether the plan is stale.
+//! Each reply to a lease renewal carries the plan's header, and the stamp of the worker's part,
+//! which is zero if nothing is stored. From these, the worker sees whether to read its part again,
+//! and whether the plan is stale.
 //!
-//! No worker is the leader. Whoever finds the plan stale bids for the *turn*, by a compare-and-set
-//! on the header, and the winner reads the view, and plans. If the winner fails, the turn is free
+//! No worker is the leader. Whoever finds the plan stale bids for the turn, by a compare-and-set on
+//! the header, and the winner reads the view, and plans. If the winner fails, the turn is free
 //! again after half an interval. Work must not depend on any of this, so a worker that gets no plan
-//! in time *shares by count*: it lets the registry give each member equally many partitions.
+//! in time shares by count.
 
 use alloc::collections::VecDeque;
 use alloc::string::ToString;

@@ -1,10 +1,8 @@
 //! Turns a worker's samples into smoothed loads.
 //!
-//! A *sample* is the amount of load that each partition has recorded since the previous one.
-//! Samples add up over a *period*, the time between two load reports, and then update each
-//! partition's moving average. The average must survive a move, or the planner would lose sight of
-//! a hot partition whenever it has moved it. So the next owner's *part*, the section of the plan
-//! that lists its partitions, carries the average, and that owner's meter continues from there.
+//! Samples add up over a period, and then update each partition's moving average. The average must
+//! survive a move, or the planner would lose sight of a hot partition whenever it has moved it. So
+//! the next owner's part carries the average, and that owner's meter continues from there.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

@@ -4,10 +4,6 @@
 //! It starts from the current owners, and places the partitions that need an owner. The searches
 //! then keep asking for the idlest or busiest worker, and for a worker's partition nearest to some
 //! cost. So the workers stay sorted by how busy they are, and each worker's partitions by cost.
-//!
-//! A partition's *cost* is its load as the planner counts it, and a worker is as *busy* as the cost
-//! of its partitions per unit of weight. A *closed* worker gets further partitions only if nobody
-//! else can take them, and a *pinned* partition stays with its owner.
 
 use alloc::vec;
 use alloc::vec::Vec;

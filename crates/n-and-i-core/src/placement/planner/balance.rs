@@ -6,9 +6,6 @@
 //! only then tries to exchange a heavy partition for lighter ones, which costs several moves. Its
 //! time is bounded by a budget of steps, not by a clock, so that the result does not depend on the
 //! machine's speed.
-//!
-//! A worker is as *busy* as its load per unit of weight, and the *level* is how busy all workers
-//! would be if they were even.
 
 use super::assignment::WorkingAssignment;
 use super::problem::Reason;

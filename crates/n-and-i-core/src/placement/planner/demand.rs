@@ -1,12 +1,10 @@
-//! Turns measured loads into what each partition *costs*, and finds the fair cost per unit of
-//! weight.
+//! Turns measured loads into what each partition costs, and finds the level.
 //!
 //! Balancing the measured loads as they are would go wrong in three ways. Idle partitions would
 //! weigh nothing, and could pile up on one worker, so each gets a base cost. A burst would look
 //! like a hot partition, so unless loads differ by more than noise, only their *lasting* part,
 //! which exceeds that noise, is trusted. And one partition above the fair share would make all
-//! other workers look idle, so it is left out of the *level*, the cost per unit of weight that each
-//! worker should have.
+//! other workers look idle, so it is left out of the level.
 
 use alloc::vec::Vec;
 

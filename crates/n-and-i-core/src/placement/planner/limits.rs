@@ -1,7 +1,4 @@
 //! Turns limits on the number of partitions into fair shares that the workers can reach.
-//!
-//! The planner gives each worker a share of the load in proportion to its weight. A worker may also
-//! have a *limit*, the most partitions that it takes.
 
 use alloc::vec::Vec;
 

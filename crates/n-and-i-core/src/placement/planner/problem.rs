@@ -1,5 +1,4 @@
-//! The input and output of the planner, which assigns partitions to workers so that each carries a
-//! *fair share* of the load, in proportion to its weight.
+//! The input and output of the planner.
 
 use alloc::vec::Vec;
 

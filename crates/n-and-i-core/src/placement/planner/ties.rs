@@ -11,8 +11,8 @@ use alloc::vec::Vec;
 use super::assignment::WorkingAssignment;
 use crate::partitions::spread::{self, MAX_SPREAD_PARTITIONS};
 
-/// Replaces the partitions that move by evenly spaced ones of the same owner and *cost*, which is
-/// the load as the planner counts it. Every worker's load and the number of moves stay the same.
+/// Replaces the partitions that move by evenly spaced ones of the same owner and cost. Every
+/// worker's load and the number of moves stay the same.
 ///
 /// It updates only the assignment's `owners` and `reasons`, so it must be the planner's last step.
 pub(super) fn spread_moves(assignment: &mut WorkingAssignment<'_>) {

@@ -6,11 +6,11 @@
 //!
 //! # Derivation
 //!
-//! A partition's *cost* is its load as the planner counts it. A worker of weight `w` is as *busy*
-//! as the sum of its partitions' costs, divided by `w`. The fair *level* is about the sum of all
-//! costs, divided by the sum of all weights, `W`. Take the errors of the costs to be independent,
-//! so that their variances add up: to `v` for the worker's partitions, and to `V` for all. Dividing
-//! a quantity by `w` divides its variance by `w²`. So the distance `busy - level` has the variance
+//! A worker of weight `w` is as busy as the sum of its partitions' costs, divided by `w`. The level
+//! is about the sum of all costs, divided by the sum of all weights, `W`. Take the errors of the
+//! costs to be independent, so that their variances add up: to `v` for the worker's partitions, and
+//! to `V` for all. Dividing a quantity by `w` divides its variance by `w²`. So the distance
+//! `busy - level` has the variance
 //!
 //! ```text
 //! v / w² + V / W²

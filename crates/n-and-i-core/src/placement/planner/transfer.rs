@@ -12,9 +12,6 @@
 //! work. The decrease is greatest at the *ideal* cost `gap / (1/d + 1/r)`, and falls off on both
 //! sides of it. So the search looks for a partition, or an *exchange* of one partition for lighter
 //! ones, whose net cost is near the ideal.
-//!
-//! A partition's *cost* is its load as the planner counts it. A worker is as *busy* as its cost per
-//! weight.
 
 use alloc::vec::Vec;
 
@@ -84,7 +81,7 @@ impl WorkerPair<'_> {
 
     /// Returns the best exchange of one partition for lighter ones.
     pub(super) fn exchange(&self, work: &mut usize) -> Option<Transfer> {
-        // A *closed* worker, such as one whose work fails, takes no further partitions. So it can
+        // A closed worker, such as one whose work fails, takes no further partitions. So it can
         // take none in return.
         if self.donor().is_closed {
             return None;

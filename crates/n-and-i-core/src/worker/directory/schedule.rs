@@ -1,8 +1,8 @@
 //! Decides when to read the view for the cache of owners.
 //!
 //! Lookups need current owners, but a view is large, and every process that looks owners up reads
-//! it from one store. So a *refresh* first asks only for the view's version, and reads the view if
-//! that has changed. One request is in flight at a time. The answer to a *renewal* of the worker's
+//! it from one store. So a refresh first asks only for the view's version, and reads the view if
+//! that has changed. One request is in flight at a time. The answer to a renewal of the worker's
 //! lease carries the version too, so a member of a stable group needs no refresh at all.
 //!
 //! The version also stays the same when all workers crash. So an unchanged version is *trusted*
@@ -12,7 +12,7 @@
 //! |---|---|
 //! | a renewal has another version than the cache, and the cache is in use | refresh |
 //! | a lookup finds no owner, or nothing has confirmed the cache for half an interval | refresh |
-//! | a caller reports a *miss*: its request did not reach the owner | refresh, with a read unless a read or a renewal has confirmed the cache within an interval |
+//! | a caller reports a miss | refresh, with a read unless a read or a renewal has confirmed the cache within an interval |
 //!
 //! A pause follows each refresh. It is shorter while [partitions move](changes), and longer after
 //! failures.

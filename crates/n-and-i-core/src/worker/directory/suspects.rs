@@ -4,7 +4,7 @@
 //! first lasts: the peer renews its lease, so it keeps its partitions. A failed attempt therefore
 //! only makes the peer a *suspect*. While attempts keep failing, the view is read once per
 //! interval. The peer counts as unreachable once [`SIGHTINGS`] reads in a row have shown it as a
-//! member that is not *silent*, that is, not overdue with its renewals.
+//! member that is not silent.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use core::time::Duration;

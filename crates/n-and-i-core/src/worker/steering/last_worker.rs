@@ -1,5 +1,4 @@
-//! Finds out whether *draining* this worker, that is, taking it out of service, has left the group
-//! without a member to do the work.
+//! Finds out whether draining this worker has left the group without a member to do the work.
 //!
 //! Unless a drain is forced, [`Steering`](super::Steering) refuses it for the last member. But two
 //! workers that drain at the same moment each see the other as a member, so neither is refused.

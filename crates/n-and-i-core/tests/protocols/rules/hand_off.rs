@@ -1,6 +1,5 @@
-//! Hand-offs: in a graceful shutdown, a worker leaves its *place* (its index, pairs and lease) in
-//! the registry. A standby polls for that place and takes it over, so that the other workers are
-//! not interrupted.
+//! Hand-offs: in a graceful shutdown, a worker leaves its place in the registry. A standby polls
+//! for that place and takes it over, so that the other workers are not interrupted.
 
 use std::time::Duration;
 

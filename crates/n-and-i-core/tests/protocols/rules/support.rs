@@ -2,8 +2,8 @@
 //!
 //! Times are whole milliseconds on the worker's clock, whose origin is the start of interval 100 on
 //! the server's. A *phase* is an offset within an interval. So local time 2,350 is phase 350 of
-//! interval 102, until a test steps the server's clock. A *turn* is the phase at which a worker is
-//! due to register, and a *stage* is the interval in which it registered.
+//! interval 102, until a test steps the server's clock. A turn is given as a phase, and a stage as
+//! the number of its interval.
 //!
 //! [`Worker`] is a correct event loop: it handles every deadline exactly when it is due, and drains
 //! all outputs after every input. Registrations happen when the machine asks for them. A test only

@@ -2,7 +2,7 @@
 //!
 //! When the lease has expired and the time for finishing jobs is over, another worker may get the
 //! partition. The work may then be kept only if no job is running. The library cannot see jobs, but
-//! it can see who has a handle on the partition. Each such *holder* must be waiting in
+//! it can see who has a handle on the partition. Each such holder must be waiting in
 //! `Partition::live()`, or be a parent that only hands out clones.
 
 use slab::Slab;

@@ -1,12 +1,11 @@
 //! The life of one run of work on one partition, as a pure state machine.
 //!
-//! A *run* is one call of the user's work. Its *holders* are all who could be in the middle of a
-//! job: its clones of the `Partition`, and the supervisors that poll it. A holder *waits* while it
-//! is in `Partition::live()`, which returns once the partition is back or lost.
+//! A holder *waits* while it is in `Partition::live()`, which returns once the partition is back or
+//! lost.
 //!
 //! A lease that expires in an outage often comes back, and restarting the work would lose its
-//! state. So the work is kept through such a *lapse*, for as long as no job of it could overlap
-//! with another owner. A tenure ends when the drain window closes.
+//! state. So the work is kept through a lapse, for as long as no job of it could overlap with
+//! another owner. A tenure ends when the drain window closes.
 //!
 //! | state | the lease expires | the partition is granted | is revoked | the deadline passes |
 //! |---|---|---|---|---|

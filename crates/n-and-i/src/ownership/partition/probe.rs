@@ -12,9 +12,8 @@
 //! No other module inspects wakers or addresses, and work that never calls `live()` does not depend
 //! on this one.
 //!
-//! The answer matters during a *lapse*, when the lease has expired but its drain window is still
-//! open. Work may outlive that window only if it runs no job. A *holder* is one clone of the
-//! `Partition`, or the *supervisor*, which polls the work through the probe.
+//! The answer matters during a lapse, because work may outlive the drain window only if it runs no
+//! job.
 
 pub(super) mod loops;
 
@@ -47,8 +46,7 @@ struct Polling {
     waits: usize,
 }
 
-/// Polls the work of a supervisor. One probe lasts for at most one *lapse*: the time from the
-/// lease's expiry until the partition is back or the drain window closes.
+/// Polls the work of a supervisor. One probe lasts for at most one lapse.
 pub(super) struct Probe {
     /// The address of the work's `SharedLife`, for [`Polling::life`].
     life: usize,

@@ -8,8 +8,7 @@ use n_and_i_core::partitions::worker::Hold;
 
 use super::shared::SharedLife;
 
-/// The tasks by partition number. A task's *life* tracks its lease on the partition. When the
-/// partition is revoked, the task gets a hold.
+/// The tasks by partition number. When a task's partition is revoked, the task gets a hold.
 #[derive(Default)]
 pub(crate) struct Running {
     lives: BTreeMap<i32, Arc<SharedLife>>,

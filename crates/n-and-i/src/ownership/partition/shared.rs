@@ -2,10 +2,6 @@
 //!
 //! Every access goes through [`SharedLife::update`], which first advances the machine to the
 //! present. So an expired lease is noticed by whoever asks next, even if the driver is stalled.
-//!
-//! The *life* is the state machine of one *run*, which is one call of the user's work on the
-//! partition. A *holder* is a clone of the `Partition`, or a supervisor of the work: anyone who
-//! could be in the middle of a job.
 
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -171,7 +167,7 @@ impl HolderGuard {
     }
 
     /// Answers a question of the user's code about the lease. Code that asks may run jobs, so the
-    /// holder no longer counts as *passive*: a parent that only hands out clones.
+    /// holder no longer counts as passive.
     pub(super) fn ask<T>(&self, question: impl FnOnce(&mut Life<UntypedLease>) -> T) -> T {
         self.shared.update(|life, _| {
             life.update_holder(self.id, |holder| holder.set_passive(false));

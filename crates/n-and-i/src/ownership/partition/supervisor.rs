@@ -9,9 +9,8 @@
 //! after the lease's expiry. It stays busy if the [`Probe`] then shows that the work waits both in
 //! `live()` and for something else, which could be a job.
 //!
-//! The *life* is the state machine of one run of the work, and a *holder* is anyone who could be in
-//! the middle of a job. Work is *lapsed* while its lease has expired but its drain window is open.
-//! It is *suspended*, kept but not polled, if it only waited in `live()` when that window closed.
+//! Work that only waited in `live()` when the drain window closed is *suspended*: kept, but not
+//! polled.
 
 use std::fmt;
 use std::future::{pending, poll_fn};

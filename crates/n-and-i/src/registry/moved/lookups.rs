@@ -1,4 +1,4 @@
-//! Owner lookups during a *move*: the migration of a group to another registry or name.
+//! Owner lookups during a move.
 //!
 //! Until the new workers take over, the owners are in the old registry, and afterwards in the new
 //! one. So each lookup first asks the old registry, and the core's `Locator` decides from the reply

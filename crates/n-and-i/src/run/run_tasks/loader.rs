@@ -5,9 +5,6 @@
 //! It makes one call at a time: when the schedule says so, or when a new runner or a `Reloader`
 //! requests one. It waits until the runners have applied a result before it answers the requests
 //! and makes the next call.
-//!
-//! A *runner* is the future that runs the tasks of one partition. A *load* is one call of the
-//! user's function, and the *schedule* decides when to load which partitions.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

@@ -1,9 +1,9 @@
 //! Spaces the starts of a worker's tasks, as a pure state machine.
 //!
 //! Newly gained partitions can bring thousands of tasks, whose starts together could overload the
-//! user's servers. The rate limit is for the whole worker, but each partition has its own *runner*,
-//! the future that starts its tasks. So the runners queue here for each start, and the first in the
-//! queue may go once enough time has passed since the previous start.
+//! user's servers. The rate limit is for the whole worker, but each partition has its own runner.
+//! So the runners queue here for each start, and the first in the queue may go once enough time has
+//! passed since the previous start.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;

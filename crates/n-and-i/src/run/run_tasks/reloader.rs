@@ -1,7 +1,4 @@
 //! Lets user code request a load, and wait until it is applied.
-//!
-//! A *load* is a call of the user's load function, which lists the tasks. The worker's one *loader*
-//! makes these calls, and passes each result to a *runner*, which runs the tasks of one partition.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};

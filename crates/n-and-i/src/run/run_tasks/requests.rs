@@ -4,9 +4,7 @@
 //! So each request keeps the set of partitions that it still waits for. It is answered when that
 //! set is empty, or when a load fails for one of them.
 //!
-//! A *load* is a call of the user's load function, which lists the tasks of some partitions. A
-//! request comes from a `Reloader`, or from a new *runner*: the future that runs one partition's
-//! tasks.
+//! A request comes from a `Reloader`, or from a new runner.
 
 use futures_channel::oneshot;
 

@@ -1,10 +1,8 @@
 //! Reconciles a partition's runs with its loaded tasks, as a pure state machine.
 //!
-//! Each *load*, a call of the user's load function, lists the tasks that should run. A *run* is one
-//! call of the user's work on one task. It cannot be replaced at once, because it needs time to
-//! finish what is in flight, and two runs of one key must not overlap. So the roster keeps a state
-//! for each key, and tells the *runner*, which polls the partition's runs, which run to start, stop
-//! or cancel:
+//! Each load lists the tasks that should run. A run cannot be replaced at once, because it needs
+//! time to finish what is in flight, and two runs of one key must not overlap. So the roster keeps
+//! a state for each key, and tells the runner which run to start, stop or cancel:
 //!
 //! | state | the task is changed | is removed | its run ends | the timer fires |
 //! |---|---|---|---|---|

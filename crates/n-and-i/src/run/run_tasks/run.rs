@@ -1,8 +1,7 @@
 //! The future of one run of a task.
 //!
-//! A *run* is one call of the user's work on one task. The *budget* limits how many runs are polled
-//! before the loop yields. The *loader* fetches the lists of tasks, and sends a *receipt* with
-//! each. It treats a list as applied once all clones of its receipt are dropped.
+//! The loader sends a *receipt* with each list of tasks. It treats a list as applied once all
+//! clones of its receipt are dropped.
 
 use std::fmt::Display;
 use std::future::poll_fn;

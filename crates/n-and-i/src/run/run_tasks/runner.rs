@@ -1,11 +1,9 @@
 //! Runs the tasks of one partition, as its [`Roster`] decides.
 //!
-//! A *run* is one call of the user's work on one task. The *roster* is the pure state machine that
-//! says which run to start, stop or cancel, and the runner does its I/O. The runner passes in the
-//! lists of tasks that the worker's *loader* sends it, the ends of runs, the timers and the turns
-//! under the rate limit, and carries out the commands that come back. It also reports failures, for
-//! the worker's status and for load balancing. A runner lives as long as the worker owns the
-//! partition without a break.
+//! The runner passes in the lists of tasks that the loader sends it, the ends of runs, the timers
+//! and the turns under the rate limit, and carries out the commands that come back. It also reports
+//! failures, for the worker's status and for load balancing. A runner lives as long as the worker
+//! owns the partition without a break.
 
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Display};
@@ -96,8 +94,7 @@ pub(super) struct Runner<'a, K, V, E> {
     timer: Option<(Instant, BoxFuture<'static, ()>)>,
     /// The lease of each run, through which the runner tells the run to end.
     leases: BTreeMap<K, Arc<TaskLease>>,
-    /// The consecutive failures of each task. The worker reports such a *streak* until it is
-    /// dropped.
+    /// The consecutive failures of each task. The worker reports such a streak until it is dropped.
     failing_tasks: BTreeMap<K, FailureStreak>,
     /// Whether a list has arrived since the worker gained the partition.
     has_loaded: bool,

@@ -1,9 +1,8 @@
 //! Decides which partitions are loaded when, as a pure state machine.
 //!
-//! A *call* is one call of the user's load function, which lists the tasks of a batch of
-//! partitions, usually from a database. One bad row fails the whole call, and must not keep the
-//! tasks of all other partitions from loading. So the schedule finds the bad partitions by
-//! bisection, and loads them separately.
+//! A call of the user's load function lists the tasks of a batch of partitions, usually from a
+//! database. One bad row fails the whole call, and must not keep the tasks of all other partitions
+//! from loading. So the schedule finds the bad partitions by bisection, and loads them separately.
 //!
 //! A *round* loads every owned partition, normally in one call. An error does not say whether one
 //! bad row caused it or the database is down, and a search would only add load to an outage. So a
@@ -15,7 +14,7 @@
 //! | as the probe | the round ends, and is retried with backoff |
 //! | after a success | its halves become *suspects*, which are loaded separately until they succeed |
 //!
-//! A partition that is in no suspect is *healthy*. A *request* asks for a load now, because of a
+//! A partition that is in no suspect is *healthy*. A request asks for a load now, because of a
 //! `Reloader` or a new partition. Requested loads run between the calls of a round.
 
 #[cfg(test)]

@@ -1,8 +1,5 @@
 //! The channels from the loader to the runners.
 //!
-//! A *load* is a call of the user's function that lists the tasks, and the *loader* makes these
-//! calls. Each *runner* runs the tasks of one partition.
-//!
 //! A worker can lose a partition and regain it while a load is under way. The worker that owned it
 //! in between may have seen a newer list, so applying that load's result could bring back a task
 //! that was removed or changed. Each runner therefore has its own channel, and the loader picks the

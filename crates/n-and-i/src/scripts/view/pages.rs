@@ -1,7 +1,7 @@
 //! Assembles a view from the pages in which `read.lua` returns the lease table.
 //!
 //! A script blocks the server, so a large group is read in several calls. The table keeps its
-//! workers in numbered *slots*, and the pages run from the last slot down. The group can change
+//! workers in numbered slots, and the pages run from the last slot down. The group can change
 //! between two pages, so a worker or a partition may appear twice. This module keeps the later
 //! appearance. It also works out which workers have gone silent, which the table does not store.
 

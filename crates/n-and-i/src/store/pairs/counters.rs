@@ -1,10 +1,9 @@
 //! An in-memory model of the Redis keys of a group that shares by pairs.
 //!
 //! Each registration increments its interval's counter, and takes the old value as its index. If
-//! the counter is lost or rolled back, two workers get the same index. The *guard key* detects
-//! that: it keeps a copy of the count, and a *stamp* that names this incarnation of the counter. A
-//! counter that falls behind the copy gets a new stamp, by which the workers learn that earlier
-//! indices are void.
+//! the counter is lost or rolled back, two workers get the same index. The guard key detects that:
+//! it keeps a copy of the count, and the counter's stamp. A counter that falls behind the copy gets
+//! a new stamp, by which the workers learn that earlier indices are void.
 
 use n_and_i_core::{Reply, ServerTime, Stamp};
 

@@ -1,12 +1,12 @@
 //! Hand-offs: leaving workers offer their places to standbys.
 //!
 //! With pairs, a change of the group's size pauses every worker. A rolling update avoids that if
-//! each new worker takes over the index of an old one. So a new worker first *stands by* in a
-//! queue. A leaving worker announces its stop, finishes its work, and releases its place. The first
+//! each new worker takes over the index of an old one. So a new worker first stands by in a queue.
+//! A leaving worker announces its stop, finishes its work, and releases its place. The first
 //! standby then gets the place, and registers under the old worker's id.
 //!
-//! A *place* is a worker's index with its tasks. It is valid only under the stamp of its interval,
-//! which changes if that interval's counter loses writes.
+//! A place is valid only under the stamp of its interval, which changes if that interval's counter
+//! loses writes.
 
 use std::collections::{BTreeMap, VecDeque};
 

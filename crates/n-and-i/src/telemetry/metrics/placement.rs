@@ -1,8 +1,6 @@
 //! The metrics of a worker that balances by load. A label for each partition would create too many
 //! series. So only the worker's three hottest partitions, those with the most load, are reported,
 //! and their numbers are the values of a gauge.
-//!
-//! The *placer* is the core's load balancer in one worker. It follows a plan.
 
 use ::metrics::{Counter, Gauge, Unit, counter, describe_counter, describe_gauge, gauge};
 use n_and_i_core::partitions::PartitionSet;

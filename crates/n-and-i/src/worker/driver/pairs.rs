@@ -1,10 +1,5 @@
 //! The driver of the pairs protocol, on which the [legacy protocol](crate::legacy) also runs.
 //!
-//! Each worker registers once per interval, and the registry counts the registrations. The core's
-//! [`Machine`] derives the worker's pair `(i, n)` from the replies. In a hand-off, a worker that
-//! shuts down passes its *place*, which is its index and its tasks, to a standby. The other
-//! workers' pairs then stay as they are.
-//!
 //! This future is most of an idle worker's memory. So it pins its request and its timer in place
 //! instead of boxing them, and uses blocks to drop values before it waits.
 //!

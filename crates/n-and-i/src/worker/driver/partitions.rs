@@ -3,8 +3,6 @@
 //! The driver waits for one event: a command, an answer or the timer. It feeds the event to the
 //! core, and carries out the core's outputs. [`io`] has the requests and the timer, [`leases`] what
 //! the consumer sees, and [`reports`] the load reports and the telemetry.
-//!
-//! The core lives behind the hub's lock.
 
 mod io;
 mod leases;

@@ -3,8 +3,6 @@
 //! A state machine reports its lease after every renewal, but the consumer should hear only of
 //! changes. The [`Publisher`] remembers what it published last. It extends that lease in place
 //! while the tasks stay the same, and otherwise revokes it and posts a [`Change`].
-//!
-//! The changes reach the consumer through the hub.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};

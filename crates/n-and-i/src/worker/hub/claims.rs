@@ -1,13 +1,11 @@
 //! Decides what becomes of state that outlived its lease unsaved.
 //!
-//! `Shards` holds the user's state for each partition in memory. If the lease expires before that
-//! state is saved, `Shards` keeps it, and files a [`Claim`] for it here. The state may be saved
-//! late only if the partition comes back, and the registry's answers prove that it had no other
-//! owner meanwhile. The driver reviews the claims after every event. Each claim is *settled*
-//! exactly once: redeemed for a save, or rejected and logged as lost.
+//! `Shards` files a [`Claim`] here for each state whose lease expired before it was saved. The
+//! driver reviews the claims after every event. Each claim is *settled* exactly once: redeemed for
+//! a save, or rejected and logged as lost.
 //!
-//! The hub's `Continuity` collects the proof from the answers. A *break* is a moment before which
-//! another worker may have owned a partition.
+//! A late save needs proof that the partition had no other owner meanwhile, which the hub's
+//! `Continuity` collects from the registry's answers.
 
 use std::sync::Arc;
 

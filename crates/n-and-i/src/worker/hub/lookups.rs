@@ -3,8 +3,6 @@
 //! A lookup runs on the caller's task, but only the driver talks to the registry. So a lookup reads
 //! the core's cache of owners under the lock. If the cache needs a refresh, the core returns a
 //! [`Ticket`] for it. The lookup then wakes the driver, and waits until that refresh has ended.
-//!
-//! A permit keeps a hold in the core, which delays the release of a revoked partition.
 
 use std::future::poll_fn;
 use std::pin::pin;

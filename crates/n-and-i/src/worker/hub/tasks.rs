@@ -4,9 +4,6 @@
 //! A revoked partition must not go to another worker while its task still runs. So the core emits a
 //! hold for each revoked partition, and releases the partition when that hold ends. The hub keeps
 //! each hold with the partition's task, and ends it when the task ends.
-//!
-//! A partition task's *life* tracks its lease on the partition, across the worker's successive
-//! leases.
 
 use std::sync::Arc;
 

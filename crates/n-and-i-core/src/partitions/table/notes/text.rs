@@ -1,9 +1,9 @@
 //! The stored form of [`Notes`]: three lines for the group, and three for each worker.
 //!
-//! The group's first line has the lease table's era (epoch), and the stamps that identify the
-//! latest published note and the latest command. The other two have the header and the body of the
-//! plan of load balancing. A worker's lines have its id and an operator's latest command to it, the
-//! note that it has published, and its part of the plan.
+//! The group's first line has the lease table's era, and the stamps that identify the latest
+//! published note and the latest command. The other two have the header and the body of the plan of
+//! load balancing. A worker's lines have its id and an operator's latest command to it, the note
+//! that it has published, and its part of the plan.
 
 use alloc::borrow::ToOwned;
 use core::fmt;

@@ -1,13 +1,8 @@
 //! Keeps each worker within its limit of partitions.
 //!
-//! A [`Draft`] is the next assignment of partitions while it is being made. A worker may publish a
-//! limit, and *failover*, which moves failing work to healthy workers, adds a bound of its own. The
-//! numeric planner, which balances the load, needs room for every partition. If the limits leave
-//! too little, the partitions that do not fit go to an imaginary extra worker, which means that
-//! they stay unowned.
-//!
-//! A worker's *fair count* is the number of partitions that it would have by weight alone. A
-//! vacancy stands for the expected successor of a departed member.
+//! A worker may publish a limit, and failover adds a bound of its own. The numeric planner needs
+//! room for every partition. If the limits leave too little, the partitions that do not fit go to
+//! an imaginary extra worker, which means that they stay unowned.
 
 use alloc::vec::Vec;
 

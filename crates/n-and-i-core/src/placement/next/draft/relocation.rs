@@ -1,9 +1,5 @@
 //! What the rules for failing work and slow workers ask of a draft, and how they move partitions in
-//! it. They run before the planner, which balances the load.
-//!
-//! A *draft* is the next assignment of partitions to workers while it is being made. It names
-//! workers by index. A *closed* worker receives further partitions only if nobody else can take
-//! them.
+//! it. They run before the planner.
 
 use alloc::vec;
 use alloc::vec::Vec;

@@ -2,11 +2,8 @@
 //!
 //! The failure may travel with the work, as with an input that crashes its program. So each batch
 //! moves as a trial, which is undone if the work fails again. The first trial risks one partition,
-//! and only a success allows a larger batch. A trial whose work fails on the target too is a
-//! *miss*. After a miss the batch is one partition again, with a backoff.
-//!
-//! A worker with failures is a *suspect*. After a successful trial it is on probation: it is
-//! *closed* to further work, except for probes. A `member` is a worker's index in the group.
+//! and only a success allows a larger batch. After a miss the batch is one partition again, with a
+//! backoff.
 
 use alloc::vec::Vec;
 use core::time::Duration;

@@ -1,15 +1,11 @@
 //! Keeps work away from a worker that was at fault, and gives it back in steps.
 //!
 //! A worker without work reports no failures, so only work can show whether it has been repaired.
-//! During its *probation*, after a wait it gets one partition as a *probe*, then four more, and
-//! then its share of the load. A failed probe or a relapse right after the probation is a *strike*,
-//! which doubles the wait.
+//! After a wait, it gets one partition as a probe, then four more, and then its share of the load.
+//! A failed probe or a relapse right after the probation is a *strike*, which doubles the wait.
 //!
 //! Meanwhile the other workers carry its share, perhaps beyond their capacity. So the wait is
 //! bounded, and a probation that seems to make the others fail is lifted.
-//!
-//! A probe is a trial. Trials also move failing work away from a worker, and one that is undone
-//! then is a *miss*. A `member` is a worker's index in the group.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -49,8 +45,7 @@ impl Failover<'_> {
         probation.probes = candidates.into_iter().take(PROBES).collect();
     }
 
-    /// Keeps the planner, which balances the load afterwards, from giving work to the members on
-    /// probation.
+    /// Keeps the planner, which runs next, from giving work to the members on probation.
     pub(super) fn close_probationers(&mut self) {
         for id in self.incidents.probations.keys() {
             self.draft.workers[self.evidence.indices[id]].is_closed = true;

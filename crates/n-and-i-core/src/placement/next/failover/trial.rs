@@ -1,10 +1,9 @@
-//! Runs a *trial*, which finds out whether a worker is at fault for failing work: moves a batch of
-//! partitions, watches it, and moves back what fails.
+//! Runs a trial: moves a batch of partitions, watches it, and moves back what fails.
 //!
 //! Workers report failures, but not successes. So a partition has passed if it has been on its
-//! target for the trial's length without a report. Each trial tests one worker, the *suspect*. An
-//! *evacuation* moves failing work away from the suspect, and a *probe* moves healthy work to it.
-//! They differ only in that direction and in what follows from the verdict.
+//! target for the trial's length without a report. Each trial tests one worker, the suspect. An
+//! evacuation moves failing work away from the suspect, and a probe moves healthy work to it. They
+//! differ only in that direction and in what follows from the verdict.
 
 use alloc::vec::Vec;
 
@@ -115,8 +114,7 @@ impl Failover<'_> {
         self.has_elapsed(*trial.arrived_at.get_or_insert(self.now), length)
     }
 
-    /// Keeps the planner, which balances the load next, from working against the trials. It does
-    /// not move a *pinned* partition.
+    /// Keeps the planner, which runs next, from working against the trials.
     pub(super) fn restrict_balancing(&mut self) {
         // The planner avoids the workers that are closed to further work, as suspects may be. If
         // most are closed and a healthy one leaves, it would put all of that worker's partitions on

@@ -1,9 +1,8 @@
-//! Compares each member's loads with their *baselines*, the earlier loads of the same partitions. A
-//! slow worker records less load on all of its partitions, and would otherwise look idle.
+//! Compares each member's loads with their baselines.
 //!
-//! A *ratio* is a partition's load divided by its baseline. A member has a *slowdown* if nearly all
-//! of its ratios are below those of another member. Only quantiles of the ratios are compared, so
-//! the test needs no model of the noise. Noisier loads need a deeper fall to count as a slowdown.
+//! A member has a slowdown if nearly all of its ratios are below those of another member. Only
+//! quantiles of the ratios are compared, so the test needs no model of the noise. Noisier loads
+//! need a deeper fall to count as a slowdown.
 
 use alloc::vec;
 use alloc::vec::Vec;

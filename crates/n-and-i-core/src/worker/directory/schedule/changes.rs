@@ -1,10 +1,9 @@
 //! Finds out whether partitions are moving, so that refreshes may follow each other quickly (rule
 //! 16 of [`crate::rules::partitions`]).
 //!
-//! A *refresh* updates the cached owners from the view. A *miss*, a request that finds no owner or
-//! the wrong one, is by itself no sign of a change: the owner may have crashed, or the partition
-//! may have no owner for good. There are two signs, and both count only in a group with addresses,
-//! because only there do requests wait for a refresh:
+//! A miss is by itself no sign of a change: the owner may have crashed, or the partition may have
+//! no owner for good. There are two signs, and both count only in a group with addresses, because
+//! only there do requests wait for a refresh:
 //!
 //! - The view's version has changed, or the first view looks like the middle of a change.
 //! - Refreshes begin while the view shows a standby or a leaving owner. A leaving member turns

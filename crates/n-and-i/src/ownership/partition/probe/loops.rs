@@ -1,16 +1,10 @@
-//! Tracks the loops that call `Partition::live()` on one *handle*, which is one clone of a
-//! `Partition`.
-//!
-//! When a lease has expired and the time for finishing jobs is over, the partition's work is
-//! dropped if any handle may be in a job. If all of it only waits in `live()`, it is kept, and
-//! resumes with its state when the partition is back.
+//! Tracks the loops that call `Partition::live()` on one clone of a `Partition`.
 //!
 //! Several loops can borrow one handle, so one pending `live()` does not prove that the handle is
 //! idle. A loop counts as being in a job from when `live()` returns `true` to it until it waits in
 //! `live()` again.
 //!
-//! The *probe* finds the jobs that no call of `live()` announces. It polls the work with a waker of
-//! its own, and sees whether anything but `live()` keeps that waker. It cannot see into a spawned
+//! The probe finds the jobs that no call of `live()` announces. But it cannot see into a spawned
 //! task, or behind a combinator that has its own wakers, such as `FuturesUnordered`.
 
 use std::collections::BTreeSet;

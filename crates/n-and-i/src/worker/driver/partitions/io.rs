@@ -1,9 +1,7 @@
 //! The requests in flight and the timer of the core's worker.
 //!
-//! The core asks for two kinds of request. A *lease request* renews the worker's lease, and only
-//! one is in flight at a time. A *view request* reads or publishes who owns what, for lookups and
-//! load balancing, and several can be in flight. [`Io`] starts both, and turns whatever completes
-//! next into a [`DriverEvent`].
+//! Only one lease request is in flight at a time, but several view requests can be. [`Io`] starts
+//! both kinds, and turns whatever completes next into a [`DriverEvent`].
 //!
 //! A gateway sends only view requests.
 

@@ -1,8 +1,8 @@
 //! Passes loads and failures to the core's worker, and turns its diagnostics about placement and
 //! drains into log events and metrics.
 //!
-//! The user's work leaves its reports in the hub. A *drain* takes the whole worker out of service.
-//! Only `DrainTimedOut` uses the word in its other sense: the jobs on a revoked partition have not
+//! The user's work leaves its reports in the hub. Here a drain is that of the whole worker. Only
+//! `DrainTimedOut` uses the word in its other sense: the jobs on a revoked partition have not
 //! finished in time.
 
 use n_and_i_core::Instant;
@@ -87,8 +87,7 @@ impl<'a> Reporting<'a> {
         }
     }
 
-    /// Logs a diagnostic of the core. If it is about a failed *view request*, which reads or
-    /// publishes addresses, loads or plans, `error` has the cause.
+    /// Logs a diagnostic of the core. If it is about a failed view request, `error` has the cause.
     pub(super) fn log(&mut self, diagnostic: &Diagnostic, error: &mut ViewError) {
         let reporter = Reporter(&self.hub.group);
         match *diagnostic {
