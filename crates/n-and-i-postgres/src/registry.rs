@@ -127,8 +127,9 @@ impl PostgresRegistry {
     /// all other such errors. That is tested against a mock.
     ///
     /// # Errors
-    /// If the server returns a permanent error, or if an incompatible version of this crate uses
-    /// the database. The error includes the remedy.
+    /// On a permanent error, such as a wrong password, user or database, or an untrusted
+    /// certificate. Also if an incompatible version of this crate uses the database. The error
+    /// includes the remedy.
     pub async fn connect(pool: &PgPool) -> Result<Self, ConnectError> {
         Self::connect_with(pool, |options| ready(Ok::<_, Infallible>(options))).await
     }

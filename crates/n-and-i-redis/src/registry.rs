@@ -48,17 +48,49 @@ impl RedisRegistry {
     /// | `redis+unix:///path/to/socket` | a server |
     /// | `redis+sentinel://user:password@host1:26379,host2:26379/service/0` | sentinels |
     ///
-    /// In a URL of sentinels, the user, the password and the database are the servers'. Add
-    /// `?sentinel_username=…&sentinel_password=…` if the sentinels need credentials. With `rediss`
-    /// in place of `redis`, every connection uses TLS. In a cluster, each group has a connection of
-    /// its own.
-    ///
     /// Retries indefinitely while Redis refuses connections, is unresponsive or is loading its
     /// data. The event `waiting for Redis` logs the cause immediately and every 30 seconds. To
     /// limit the wait, wrap the call in a timeout such as `tokio::time::timeout`.
     ///
     /// Key permissions are not checked until a worker's first request: see
     /// [`Handle::last_error`](n_and_i::Handle::last_error).
+    ///
+    /// # TLS
+    ///
+    /// With `rediss` in place of `redis`, every connection uses TLS, also to the servers that a
+    /// node or a sentinel names. Their certificates must match the names or addresses that they
+    /// announce.
+    ///
+    /// TLS needs the feature `tokio-rustls` or `smol-rustls`, and a crypto provider. Add `rustls`
+    /// with its feature `ring`, and begin `main` with
+    /// `rustls::crypto::ring::default_provider().install_default()`.
+    ///
+    /// # Clusters
+    ///
+    /// Each group has a connection of its own, which follows its slot. While the slot migrates, the
+    /// group may own nothing.
+    ///
+    /// The URL's node must be up at the start. Each new connection learns the other nodes with
+    /// `CLUSTER SLOTS`, and they stand in if the URL's node fails. Without that permission, workers
+    /// depend on the URL's node, and a listing of groups covers only that node.
+    ///
+    /// # Sentinels
+    ///
+    /// In a URL of sentinels, the user, the password and the database are the servers'. If the
+    /// sentinels need credentials, add `?sentinel_password=secret`, and `&sentinel_username=name`
+    /// for an ACL user. List all sentinels. Each new connection asks them at once:
+    ///
+    /// | answers | the worker |
+    /// |---|---|
+    /// | one has a higher configuration epoch, as after a failover | follows that one. It returns to a lower epoch only if most of the listed sentinels answer |
+    /// | they differ within an epoch | follows the majority. A sentinel that names a replica counts for the replica's primary, if another sentinel names that |
+    /// | a tie | logs an error and retries. Only an address that its sentinel has never reached loses a tie |
+    /// | some are missing, and could outvote the rest | waits up to 2 seconds for them, and then decides without them. So one live sentinel is enough |
+    /// | the chosen server is down, or its name does not resolve | retries. It never falls back to an unrelated server, where it would start a second group |
+    ///
+    /// Correct a wrong sentinel soon: it is believed if the others are dead, or if its epoch is
+    /// higher. A worker keeps its connection until the server fails or refuses a write, so the
+    /// servers still need `min-replicas-to-write`.
     ///
     /// # Errors
     /// On a permanent failure: a malformed URL, an unknown host in it, an untrusted certificate or
@@ -127,6 +159,19 @@ impl RedisRegistry {
     /// two to five intervals. They own nothing during a slot migration. With
     /// `use_protocol(ProtocolVersion::RESP3)`, the client detects a closed connection before the
     /// next request, which avoids losing a lease.
+    ///
+    /// ```no_run
+    /// use n_and_i_redis::RedisRegistry;
+    /// use redis::ProtocolVersion;
+    /// use redis::cluster::ClusterClientBuilder;
+    ///
+    /// # fn example() -> redis::RedisResult<()> {
+    /// let nodes = ["redis://:password@redis-1.internal", "redis://:password@redis-2.internal"];
+    /// let builder = ClusterClientBuilder::new(nodes).use_protocol(ProtocolVersion::RESP3);
+    /// let registry = RedisRegistry::from_cluster(builder)?;
+    /// # Ok(())
+    /// # }
+    /// ```
     ///
     /// # Errors
     /// If the client cannot be built.
