@@ -5,7 +5,7 @@
 //! key, refuses a retry that comes after the account has forgotten the key.
 
 use axum::BoxError;
-use n_and_i_tokio::{Save, SaveError, Storage};
+use n_and_i_tokio::state::{Save, SaveError, Storage};
 use sqlx::{PgPool, QueryBuilder};
 
 use crate::account::{Account, Entry, REMEMBERED};
