@@ -1,6 +1,6 @@
 //! Keeps a connection to each of 20,000 simulated devices, and polls it every ten seconds. A
-//! connection closes only when its device moves to another process. It survives other rebalances
-//! and Redis outages.
+//! connection survives rebalances that do not move its device, and short Redis outages. If an
+//! outage outlasts the lease, the connection closes, and opens again when the partition is back.
 //!
 //! ```sh
 //! cargo run --example connections
@@ -42,7 +42,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 /// Polls one device while this worker owns it.
 async fn watch(device: i32, partition: Partition) {
     let mut connection = Connection::open(device).await;
-    while partition.live().await {
+    while partition.is_live() {
         connection.poll(partition.token()).await;
         partition.pause(Duration::from_secs(10)).await;
     }
