@@ -82,6 +82,13 @@ async fn check(app: &App, address: &str, task: Task<Uuid, String>) -> Result<(),
 }
 
 /// Answers on the replica that owns the monitor. While the permit exists, a hand-off waits.
+///
+/// - PUT, with a URL as the body: 204 if the monitor is created or changed, or 400.
+/// - GET: 200 with the site's status or `unreachable`, or 404. While the owner's first check is
+///   still running, also after a move, it is 202.
+/// - DELETE: 204, or 404. The last result stays readable until a running check ends.
+///
+/// A request gets 503 or 504 if no owner answers within five seconds.
 async fn serve(
     app: State<App>,
     Path(id): Path<Uuid>,

@@ -159,6 +159,8 @@ impl<S: Storage> KeyedState<S> {
     /// including any wait for a connection. The default is 10 seconds, and zero restores it. A hung
     /// save delays its partition's move to another worker for up to this long, plus its wait for a
     /// start.
+    ///
+    /// A pool that doubles its backoff, as sqlx does, bridges an outage of about half as long.
     #[must_use]
     pub fn with_storage_timeout(self, timeout: Duration) -> Self {
         let timeout = if timeout.is_zero() { DEFAULTS.storage_timeout } else { timeout };
@@ -213,6 +215,9 @@ impl<S: Storage> KeyedState<S> {
     /// the [drain timeout](crate::Config::with_time_to_finish). Then the pending saves finish, and
     /// the keys are unloaded. Cancelling this future fails the calls that wait, but loses no
     /// acknowledged update.
+    ///
+    /// A request that the forwarding layer has admitted may make further calls on any key of its
+    /// partition, in any `KeyedState` that the partition's task serves.
     ///
     /// # Errors
     /// [`ShardError::NotServable`] if the partition is of another worker, or is being served

@@ -2,6 +2,13 @@
 //!
 //! An account is a ledger. It keeps its latest entries in memory, and answers a repeated key from
 //! the entry that the first call made.
+//!
+//! The idempotency key is part of the account's value, so one save stores the change and its key
+//! together.
+//!
+//! The table's unique index refuses a key that the account has forgotten, so it is never applied
+//! twice. But that fails the other changes of the same save, and the late caller gets `UNAVAILABLE`
+//! instead of its answer. Remember more keys than an account gets while a caller retries.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -77,7 +77,7 @@ impl<S> Host<S> {
     }
 
     /// Records that a job was given up because its time was up. In a healthy group that fails the
-    /// test.
+    /// test. Report every such job, or completed short jobs hide long ones that never end.
     pub fn abandon(&self, task: impl Into<u64>) {
         self.port.borrow().record(task.into(), Action::Abandon);
     }

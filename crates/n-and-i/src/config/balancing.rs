@@ -96,6 +96,29 @@ impl Config<Partitions> {
     /// let config = n_and_i::Config::partitioned("feeds", 251)?.with_load_balancing();
     /// # Ok::<(), n_and_i::ConfigError>(())
     /// ```
+    ///
+    /// # Limits
+    ///
+    /// Work that keeps failing moves in trials, which are undone if it fails on the other worker
+    /// too. Work that has already restarted successfully does not move.
+    ///
+    /// - A slow worker is noticed only if it has three partitions with load, and reported only with
+    ///   four. It is not noticed if only its heaviest partitions fall behind. Record time spent or
+    ///   arriving work in those cases.
+    /// - A move must be cheap after a minute or two. If a cold cache multiplies a partition's cost
+    ///   for longer, and workers have only a few busy partitions each, one move can cause the next
+    ///   indefinitely.
+    /// - Work that fails every few minutes on any worker looks like a slow failure. It causes a few
+    ///   trials an hour, during which balancing waits. Retry routine errors inside the work.
+    /// - A trial can overload a healthy worker until it is undone. This matters if work takes a
+    ///   minute to fail, and the healthy workers lack room for a broken worker's share. In the
+    ///   first hour, the trials can then cost more than the failover gains. A
+    ///   [limit](Config::with_max_partitions) prevents it.
+    /// - While all workers are at their limit, no trial can tell a broken worker from bad input. A
+    ///   worker on which most partitions fail then takes no load off the others.
+    /// - A worker that runs a few partitions, but fails at its full share, gets that share back
+    ///   about three times an hour, and loses it again. Give it a lower
+    ///   [weight](Config::with_weight) or a [limit](Config::with_max_partitions).
     #[must_use]
     #[doc(alias = "placement")]
     pub fn with_load_balancing(mut self) -> Self {
@@ -137,6 +160,10 @@ impl Config<Partitions> {
     /// warning. Without [load balancing](Config::with_load_balancing), a worker with spare room
     /// does not take what exceeds another's limit. So give all workers the same limit, or turn load
     /// balancing on.
+    ///
+    /// Running work does not make way for an unowned partition, and failing work moves only as far
+    /// as healthy workers have room. While partitions lack room, a new worker with the same
+    /// settings joins without standing by.
     ///
     /// ```
     /// // Three workers can serve everything, so run four.

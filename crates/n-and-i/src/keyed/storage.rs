@@ -19,6 +19,24 @@ use crate::registry::BoxError;
 /// A call that takes longer than the [timeout](super::KeyedState::with_storage_timeout) is
 /// cancelled, unless its key [keeps hanging](super::KeyedState#when-the-storage-is-slow). A call
 /// that panics fails like any other. Neither affects another key.
+///
+/// No fencing token is needed. An update is acknowledged only if the lease still holds after the
+/// storage has confirmed it, so the next owner's load sees it. A save that lands later was never
+/// acknowledged. It either fails the version check, or makes the owner's next save fail it once.
+///
+/// With an object store, the [version](Storage::Version) is the `ETag`, and `save` sends
+/// `If-Match`.
+///
+/// # Timeouts
+///
+/// Cancelling a call does not stop its query on the server. So a storage on PostgreSQL needs these
+/// limits:
+///
+/// | limit | without it |
+/// |---|---|
+/// | `lock_timeout` and `statement_timeout`, below the storage timeout | each save of a locked row strands a connection, until every key fails |
+/// | `idle_in_transaction_session_timeout` | an owner that freezes within a transaction blocks the next owner. Prefer a single statement |
+/// | a timeout on the pool's pings | connections that have gone silent fill the pool for ever |
 #[doc(alias("repository", "persistence"))]
 pub trait Storage: Send + Sync + 'static {
     /// Identifies a value. It must also be a [`Key`](crate::Key), which determines its partition.
@@ -96,7 +114,8 @@ impl<S: Storage + ?Sized> fmt::Debug for Save<'_, S> {
     }
 }
 
-/// Why [`Storage::save`] failed. In every case, the key is loaded again.
+/// Why [`Storage::save`] failed. In every case, the key is loaded again, after a backoff of
+/// 50 ms to 1 s.
 ///
 /// `?` turns any error into [`Unknown`](SaveError::Unknown), which is always safe to report,
 /// because it promises nothing about the write.

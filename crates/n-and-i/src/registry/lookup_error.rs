@@ -16,6 +16,8 @@ pub enum LookupError {
     Pairs,
     /// The registry, or a wrapper around it, does not implement
     /// [`Registry::view`](crate::Registry::view).
+    ///
+    /// Keys under the worker's own lease are still `Local`, except in the legacy protocol.
     #[error("the registry {registry:?} offers no view of the group, which owner lookups need")]
     NoView {
         /// The registry's [kind](crate::Registry::kind).
@@ -36,6 +38,9 @@ pub enum LookupError {
     Timeout,
     /// The driver, the background future that talks to the registry, has ended. Later calls fail
     /// too.
+    ///
+    /// This normally comes 30 seconds after the worker has stopped. It comes at once if the worker
+    /// had neither an address nor a lookup when it stopped, or if its driver was dropped.
     #[error("cannot look up owners: the driver has ended")]
     Stopped,
 }

@@ -16,7 +16,8 @@ use slab::Slab;
 /// Work has recovered when it returns `Ok` or runs for a minute. After three failures in a row, it
 /// must run for a minute plus twice as long as its last failed run, so that slow failures such as
 /// timeouts stay listed. A failure to load tasks ends with the next successful load. A worker
-/// forgets the failures of tasks and partitions that it no longer has.
+/// forgets the failures of tasks and partitions that it no longer has, and those of a task whose
+/// value has changed.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Failure {
     partition: i32,

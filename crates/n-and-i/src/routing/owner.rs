@@ -41,7 +41,7 @@ impl Handle {
     ///
     /// `Local` does not wait for the partition's task in [`run_each`](crate::Peers::run_each),
     /// which may not have started yet or may have ended. To serve state that the task loads, use
-    /// [`Shards`](crate::Shards).
+    /// [`KeyedState`](crate::KeyedState) or [`Shards`](crate::Shards).
     ///
     /// If you forward a request yourself, send the [peer's id](Peer::id) with it, and let the
     /// receiver refuse any id but [its own](Handle::worker_id). A crashed owner's address can pass
@@ -82,6 +82,21 @@ impl Handle {
     ///     }
     /// }
     /// ```
+    ///
+    /// # The cache
+    ///
+    /// A worker that never looks up an owner never reads the group. Only the first permit
+    /// allocates.
+    ///
+    /// | event | lookups |
+    /// |---|---|
+    /// | a partition moves | follow within a quarter of an interval, or after a refresh |
+    /// | the group moves to another store or name | follow it at the takeover |
+    /// | a worker crashes | name it until its lease has expired and it is evicted |
+    /// | all workers crash | a gateway names them for up to about twelve intervals |
+    /// | the registry is unreachable | answer from the cache. Once this worker's lease expires, its own keys are `Unassigned` |
+    /// | the registry restarts empty | keep the known owners while workers reclaim their partitions and publish their addresses again |
+    /// | a stored address is damaged | are right again once its worker has noticed: usually with its next renewal, and otherwise when it next looks up owners after a change |
     ///
     /// # Errors
     /// See [`LookupError`]. Once the cache is filled, a registry outage causes no error.
@@ -138,6 +153,10 @@ impl Handle {
     ///
     /// A request whose key has no owner should then fail at once. Waiting would only keep the
     /// process from exiting.
+    ///
+    /// It is also true in the last replica during the rollback of a move, because that replica
+    /// cannot see the workers that wait at the old place. It stays false while a crashed worker is
+    /// still listed, so keep your own deadline.
     pub fn stops_without_successor(&self) -> bool {
         self.hub.mailbox.is_stopping()
             && self.hub.with_worker(|worker| worker.is_alone()).unwrap_or(false)
@@ -166,7 +185,7 @@ pub(super) async fn yield_on_error<T>(result: Result<T, LookupError>) -> Result<
 /// It excludes other workers, but not other requests or tasks of this worker. **It is not
 /// synchronized with the partition's task** in [`run_each`](crate::Peers::run_each), which may not
 /// have loaded its state yet, or may already have saved it. For state in memory, use
-/// [`Shards`](crate::Shards).
+/// [`KeyedState`](crate::KeyedState) or [`Shards`](crate::Shards).
 #[must_use = "the partition may move as soon as the permit is dropped"]
 #[doc(alias = "guard")]
 pub struct Permit {

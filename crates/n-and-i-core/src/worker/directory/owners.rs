@@ -37,6 +37,9 @@ impl Peer {
 
     /// Returns the worker's address. It is `None` if the worker has none, runs an older release of
     /// this library, or has joined a moment ago and not yet published it.
+    ///
+    /// A new worker publishes its address right after its first renewal. If that renewal already
+    /// grants partitions, it has no address for one round trip.
     pub fn address(&self) -> Option<&str> {
         self.0.address.as_deref()
     }

@@ -16,6 +16,36 @@ type LoadFn<K, V> = dyn FnMut(Vec<i32>) -> BoxFuture<'static, Result<Vec<(K, V)>
 
 /// Supplies the tasks for [`run_tasks`](crate::Peers::run_tasks), as pairs of a [key](Key) and a
 /// value.
+///
+/// # Unusual lists
+///
+/// | the load function | result |
+/// |---|---|
+/// | returns a key twice | a warning names the key. A run that has one of the values continues. Otherwise the first value wins. The partition is listed as [failing](crate::Failure) until the next good load, but does not move for that |
+/// | returns tasks of other partitions | they are ignored. The first is logged at `info`, because it can indicate a wrong filter |
+/// | omits a task | the task ends |
+/// | reads from a lagging replica | the worker applies the old list, until a later load corrects it |
+///
+/// A worker never starts a regained partition from an earlier list: another owner may have deleted
+/// a task meanwhile.
+///
+/// # When a load fails
+///
+/// Running tasks continue, and newly gained partitions wait. The worker retries with backoff, at
+/// least once per period, and finds the bad partitions with smaller loads.
+///
+/// From then on, each bad partition is loaded in a call of its own, with backoff, until it is
+/// repaired. Only those partitions stay listed as failing. Their running tasks continue, but no
+/// task of theirs starts, changes or ends. [`Reloader::reload`] fails meanwhile, but
+/// [`Reloader::reload_key`] fails only for their keys.
+///
+/// A partition whose load hangs takes minutes to find, because each halving costs a timeout and a
+/// retry. Each later retry of it blocks other loads for a timeout, so set the
+/// [timeout](TaskSource::with_timeout) no higher than you need.
+///
+/// With load balancing, a failed load never moves a partition that the worker has loaded before,
+/// because the next owner would need a load to start its tasks. A partition that the worker could
+/// never load may move, since the worker's own connection may be broken.
 #[must_use = "it loads nothing until it is passed to `run_tasks`"]
 pub struct TaskSource<K, V = ()> {
     pub(super) load: Box<LoadFn<K, V>>,
@@ -89,7 +119,7 @@ impl<K, V> TaskSource<K, V> {
     /// restores its state. The limit is per worker, so divide that server's capacity by the number
     /// of workers. About a tenth of `per_second` can start together. Partitions take turns to start
     /// a task. A task that still waits for its start does not delay its partition's move to another
-    /// worker.
+    /// worker. Starts are slower if your code blocks the thread for over 0.1 s at a time.
     ///
     /// # Errors
     /// If the rate is zero.
