@@ -25,7 +25,6 @@ mod snippets {
         Deploying: "docs/operations/deploying.md",
         Monitoring: "docs/operations/monitoring.md",
         Postgres: "docs/operations/postgres.md",
-        Redis: "docs/operations/redis.md",
         Upgrading: "docs/operations/upgrading.md",
         CrateReadme: "crates/n-and-i/README.md",
         ContractReadme: "crates/n-and-i-contract/README.md",
