@@ -68,7 +68,7 @@ fn plan(partitions: Option<i32>) -> Vec<(String, Scenario, f64)> {
         let scenario = Scenario::new(workers, faults.clone()).with_intervals(INTERVALS);
         let mut scenario = scenario.with_weather(24, peace).with_partitions(partitions);
         // With different gaps, two workers' turns can coincide, so that they swap indices. The
-        // guide to pairs says so.
+        // documentation of `Config::with_gap` says so.
         if faults.mixed_gaps && partitions.is_none() {
             scenario = scenario.allow_unsettled();
         }

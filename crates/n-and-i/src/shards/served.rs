@@ -5,7 +5,7 @@
 //! partition comes back with proof that it had no other owner, its next task saves the kept state,
 //! in a late save. Otherwise the worker reports the state as lost, and [`Served::sweep`] frees it.
 //!
-//! The worker's hub has that proof. It tracks each kept state by a claim.
+//! The worker's hub has that proof. It tracks each kept state by a `Claim`.
 //!
 //! States are the user's values, so their destructors run outside the locks.
 

@@ -1,7 +1,7 @@
 //! The spread of consecutive ids in groups of many sizes, and with many histories.
 //!
 //! Where several workers take partitions at once, consumers drain at once. Otherwise the order in
-//! which drains end decides who gets what, as the guide says.
+//! which drains end decides who gets what, as `docs/internals/partitions-protocol.md` says.
 
 use n_and_i_store_tests::world::{INTERVAL, Random, Size, World, seeds};
 use n_and_i_store_tests::{assert_skew_at_most, settle, together};

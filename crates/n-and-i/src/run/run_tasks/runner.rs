@@ -1,9 +1,9 @@
 //! Runs the tasks of one partition, as its [`Roster`] decides.
 //!
-//! The runner passes in the lists of tasks that the loader sends it, the ends of runs, the timers
-//! and the turns under the rate limit, and carries out the commands that come back. It also reports
-//! failures, for the worker's status and for load balancing. A runner lives as long as the worker
-//! owns the partition without a break.
+//! The runner passes the roster its inputs: the loader's lists of tasks, the ends of runs, the
+//! timers and the turns under the rate limit. It carries out the commands that come back, and
+//! reports failures, for the worker's status and for load balancing. A runner lives as long as the
+//! worker owns the partition without a break.
 
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Display};

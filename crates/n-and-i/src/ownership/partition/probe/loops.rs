@@ -92,8 +92,8 @@ impl Loops {
 /// Where the probe cannot see, the waker's address tells async tasks apart, and the address of the
 /// pinned call tells the loops of one task apart. A loop that uses several addresses only looks
 /// busier than it is. But loops of one spawned task that box each call can get the same address.
-/// They then count as one loop, and a job can be missed. `docs/guides/partitions.md` lists this
-/// limit.
+/// They then count as one loop, and a job can be missed. The documentation of `Partition::live`
+/// lists this limit.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Caller {
     /// Any loop that the partition's probe polls with its own waker. These need no separate
