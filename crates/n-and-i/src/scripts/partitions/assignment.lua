@@ -3,9 +3,9 @@
 -- partition from a live worker. Its reply revokes the surplus, and the worker releases that after
 -- draining it.
 --
--- A member's *target* is how many partitions it should own. A change of the group's size starts a
--- new *generation*, and each member gets its new target with its next request. So no request has to
--- update all records. With load balancing, a *plan* names the partitions instead.
+-- A change of the group's size starts a new generation, and each member gets its new target with
+-- its next request. So no request has to update all records. With load balancing, the plan replaces
+-- the targets.
 
 -- Groups with more partitions keep contiguous runs, because scattered sets would take too long to
 -- parse.

@@ -1,13 +1,11 @@
 -- Eras and terms: how the table stays safe when it does not know all leases.
 --
--- An *era* is an epoch: one lifetime of the table. A new era starts when the table is missing, has
--- expired, has lost writes, or changes its terms. Workers may still hold leases that the new table
--- knows nothing of. So its partitions start as `unknown`: their holders can claim them, but nobody
--- is granted one until a whole lease has passed.
+-- A new era starts when the table is missing, has expired, has lost writes, or changes its terms.
+-- Workers may still hold leases that the new table knows nothing of. So its partitions start as
+-- `unknown`: their holders can claim them, but nobody is granted one until a whole lease has passed.
 --
--- The *terms* are the group's interval and partition count. A worker with other terms would time
--- leases wrongly, or map tasks to other partitions. So it is refused until no lease on the old
--- terms can be live.
+-- A worker with other terms would time leases wrongly, or map tasks to other partitions. So it is
+-- refused until no lease on the old terms can be live.
 
 -- How many refused workers the table lists, so that they cannot make it grow without bound.
 local MAX_REFUSED = 50

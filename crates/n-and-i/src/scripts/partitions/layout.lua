@@ -13,10 +13,8 @@
 --   grants     the latest grants: a fencing token, and then the worker and the token of each later one
 --   group      a constant that makes workers of the other protocols refuse the group
 --
--- Only a group with notes, a plan or commands has the next fields. A *note* is a line that a worker
--- publishes, the *plan* says which worker should own which partitions, and a *command* drains or
--- resumes a worker. A *stamp* is a version number. ../view/receipts.lua explains receipts and
--- tickets.
+-- Only a group with notes, a plan or commands has the next fields. ../view/receipts.lua explains
+-- receipts and tickets.
 --
 --   n<worker>  the text of a worker's note
 --   p<worker>  the text of a worker's part of the plan
@@ -36,7 +34,7 @@ local NO_SERVER_ID = '-'
 -- The format of answer numbers and times.
 local PADDED = '%016.0f'
 
--- Returns the interval in microseconds. The group's *terms* are its interval in milliseconds, its
+-- Returns the interval in microseconds. The stored terms have the interval in milliseconds, the
 -- partition count and the protocol version, as in '0000005000 00256 2'.
 local function interval_of(terms)
   return sub(terms, 1, 10) * 1000

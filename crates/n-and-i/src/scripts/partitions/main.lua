@@ -1,8 +1,5 @@
 -- The main routine, for all requests that renewal.lua does not serve. `Table` in n-and-i-core and
 -- the functions of n-and-i-postgres have the same steps, with the same names, in the same order.
---
--- The *caller* is the worker whose request is being applied. An *era* is one lifetime of the table,
--- which data loss ends. A *revision* is the version of one worker's assignment.
 
 -- Returns how many partitions the caller must release, or a negative number if it lacks some. A
 -- worker with a plan, which comes from load balancing, decides by itself what to release.

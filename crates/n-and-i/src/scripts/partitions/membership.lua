@@ -1,13 +1,11 @@
 -- Membership: which workers share the partitions.
 --
--- Whenever the number of members changes, every member's *target*, the number of partitions that it
--- should own, changes too. A rolling deploy would so move partitions twice for each replaced
--- worker. To avoid that, a new worker starts as a *standby*, and a departing member passes its
--- target to one. If there is no standby, it leaves a *vacancy*, which keeps the target for the next
--- newcomer for half an interval.
+-- Whenever the number of members changes, every member's target changes too. A rolling deploy would
+-- so move partitions twice for each replaced worker. To avoid that, a new worker starts as a
+-- standby, and a departing member passes its target to one. If there is no standby, it leaves a
+-- vacancy, which keeps the target for the next newcomer for half an interval.
 --
--- A drained worker, which is out of service but keeps running, stays in the leaving phase until it
--- joins again.
+-- A drained worker stays in the leaving phase until it joins again.
 
 -- Replaces a standby's `last_request` while it has no entry in the queue. Its next request adds
 -- one.

@@ -1,10 +1,8 @@
 -- The fast path. Nearly every request is a plain renewal in a stable group, which writes only the
 -- header and the caller's record. Its cost does not depend on the group's size.
 --
--- A group is *stable* while it has nothing to rebalance or to evict. A change of its size starts a
--- new *generation*, in which each member gets a new *target*: the number of partitions that it
--- should own. The header and each record carry the generation while they are stable, so one
--- comparison shows that the caller has nothing to gain or to give up.
+-- The header and each record carry the generation while they are stable, so one comparison shows
+-- that the caller has nothing to gain or to give up.
 
 -- The key's time to live, in intervals.
 local TTL_INTERVALS, EMPTY_TTL_INTERVALS = 7, 4

@@ -1,6 +1,6 @@
 -- The lease table: serves one request from a worker whose group shares by partitions. The table
 -- records which worker owns each partition, and must never give one to two workers. The *caller* is
--- the worker whose request is being applied.
+-- the worker whose request is being applied. docs/reference/glossary.md defines the other words.
 --
 -- The files of this folder are concatenated into one script, in the order that ../partitions.rs
 -- lists. Each uses only the files before it. Start reading at main.lua. expiry.lua explains what
@@ -21,15 +21,14 @@ local request = {
   worker = ARGV[2],
   -- A sequence number. It is zero-padded, so it compares as text.
   number = ARGV[3],
-  -- The table's epoch (its *era*) and the version of the worker's assignment (its *revision*), as
-  -- the worker last saw them.
+  -- The table's era and the revision of the worker's assignment, as the worker last saw them.
   era = ARGV[4],
   revision = ARGV[5] + 0,
   -- The expiry watermark, zero-padded. The table numbers its answers, and the worker has waited
   -- long enough to know that all leases from answers up to this one have expired.
   watermark = ARGV[6],
   -- 'stands by', 'stays', 'claims' or 'leaves'. 'keeps' is short for 'stays' from a worker that
-  -- owns all partitions that the load balancer's *plan* gives it.
+  -- owns all partitions that the load balancer's plan gives it.
   intent = ARGV[7],
   -- A plain renewal omits the remaining arguments.
   is_plain = not ARGV[8],

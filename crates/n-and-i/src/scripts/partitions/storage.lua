@@ -77,7 +77,7 @@ local function read_latest_answers(first_slot, last_slot)
   return ids, answers
 end
 
--- Turns the changed records into pending writes. A record is marked as *stable* if its member owns
+-- Turns the changed records into pending writes. A record is marked as stable if its member owns
 -- exactly its target for the current membership generation. A worker takes the fast path while both
 -- its record and the table are stable in the same generation.
 local function stage_records()

@@ -1,7 +1,7 @@
 -- The encoding of the fields that only this script writes. ../partitions/layout.lua lists them. A
 -- damaged value counts as missing, so that the next write replaces it.
 
--- Parses a worker's *receipt*: its ticket in the cleanup queue, and the versions of its note, of
+-- Parses a worker's receipt: its ticket in the cleanup queue, and the versions of its note, of
 -- its part of the plan and of its command. '0' stands for none.
 local function decode_receipt(text)
   local ticket, note, part, command = match(text or '', '^(%d+) (%d+)/(%d+)/(%-?%d+)$')

@@ -1,4 +1,6 @@
 -- A worker's *receipt* holds the versions of its note, of its part of the plan and of its command.
+-- The lease script sends it along with each renewal.
+--
 -- The lease script deletes all of these with the worker, but the script of release 601fc46 does
 -- not. Its leftovers would pile up for as long as the group lives. So each receipt also has a
 -- *ticket*, a position in a queue. Whenever a receipt is created, the oldest tickets are checked,

@@ -1,9 +1,5 @@
 -- The view: stores notes, plans and commands, or reads the group. It never changes the lease table
--- or the key's time to live.
---
--- A *note* is a line that a worker publishes, such as its address. The *plan* says which worker
--- should own which partitions, and a *command* drains or resumes a worker. No lease depends on any
--- of them.
+-- or the key's time to live, and no lease depends on what it stores.
 --
 -- ../view.rs concatenates this file, the lease table's layout.lua and codecs.lua, and the other
 -- files of this folder. `Notes` in n-and-i-core is the reference implementation.

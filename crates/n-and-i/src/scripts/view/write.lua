@@ -1,9 +1,4 @@
 -- Writing notes, plans and commands. Each function returns the reply.
---
--- A *note* is a line that a worker publishes, the *plan* says which worker should own which
--- partitions, and a *command* drains or resumes a worker. A *stamp* is the version of one of these.
--- A worker's *receipt* records the versions that concern it, and the lease script sends it along
--- with each renewal.
 
 -- Returns the stamp of the next write. It follows the clock, so that a rollback does not repeat a
 -- value.
