@@ -23,7 +23,7 @@ pub(super) const LEASE: Script = Script {
         include_str!("partitions/expiry.lua"),
         include_str!("partitions/main.lua")
     ),
-    sha1: "386e22f9dd21ecea0509dfa275eb4e6bda28aa21",
+    sha1: "8b3c01f7a030766747566282fe929f4d03243d5e",
 };
 
 impl Call {

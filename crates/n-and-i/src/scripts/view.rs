@@ -27,7 +27,7 @@ pub(super) const VIEW: Script = Script {
         include_str!("view/read.lua"),
         include_str!("view/main.lua")
     ),
-    sha1: "bd3a5646ab8e2cdc2623cda923d0ffa1dce72423",
+    sha1: "b3722bf7ee84bceaba3fe167888ac383851efb62",
 };
 
 /// Builds the calls for one [`ViewRequest`] and parses their replies, without I/O. A script blocks
