@@ -75,7 +75,9 @@ pub enum ViewRequest {
     ReadChanges {
         /// The [era](View::era) of the earlier view.
         era: Era,
-        /// The [token](View::token) of the earlier view. Workers with a greater one are listed.
+        /// The [token](View::token) of the earlier view. Workers that have been granted a greater
+        /// one are listed. A worker that brought its token along, as in a claim after data loss,
+        /// need not be.
         token: i64,
         /// Further workers to list, as far as they are in the lease table.
         workers: Vec<WorkerId>,

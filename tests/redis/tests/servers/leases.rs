@@ -16,7 +16,7 @@ use n_and_i_test_support::{RedisServer, advice_request};
 use redis::Connection;
 
 use self::staged::Staged;
-use self::views::Views;
+use self::views::{BroughtTokens, Views};
 
 thread_local! {
     /// The server that all groups of one test use in turn. It stops when the test's thread ends.
@@ -31,6 +31,7 @@ struct Both<const MIXED: bool = false> {
     table: Option<Table>,
     notes: Notes,
     views: Views,
+    brought_tokens: BroughtTokens,
     connection: Connection,
 }
 
@@ -47,6 +48,7 @@ impl<const MIXED: bool> Default for Both<MIXED> {
             table: None,
             notes: Notes::default(),
             views: Views::default(),
+            brought_tokens: BroughtTokens::default(),
             connection,
         }
     }
@@ -96,6 +98,7 @@ impl<const MIXED: bool> Store for Both<MIXED> {
             self.notes.annotate(self.table.as_ref(), request.worker, &mut expected);
             self.views.align_version(&found, &mut expected);
             assert_eq!(found, expected, "{request:?} at {at}: {before:#?}");
+            self.brought_tokens.observe(request, before.as_ref(), self.table.as_ref());
         }
         let following = if request.number % 13 == 7 {
             advice_request(&mut self.notes, self.table.as_ref(), request, at.as_micros())
@@ -105,18 +108,21 @@ impl<const MIXED: bool> Store for Both<MIXED> {
         if let Some(request) = following {
             let reply = redis.view(&group, &request);
             if !MIXED {
-                views::compare(
-                    &found,
-                    &reply,
-                    self.notes.answer(self.table.as_ref(), &request, at),
-                );
+                let mut expected = self.notes.answer(self.table.as_ref(), &request, at);
+                self.brought_tokens.excuse(&request, &reply, &mut expected);
+                views::compare(&found, &reply, expected);
             }
         }
         found
     }
 
     fn lose_data(&mut self) {
-        *self = Self { rollout: std::mem::take(&mut self.rollout), ..Self::default() };
+        *self = Self {
+            rollout: std::mem::take(&mut self.rollout),
+            // A rollback can restore the lost table.
+            brought_tokens: std::mem::take(&mut self.brought_tokens),
+            ..Self::default()
+        };
     }
 
     fn can_steer(&mut self, worker: WorkerId) -> bool {

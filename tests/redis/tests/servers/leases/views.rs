@@ -1,7 +1,10 @@
 //! Compares the script's notes, views and versions with those of `Notes`.
 
+use std::collections::BTreeSet;
+
 use n_and_i::partitions::{Answer, Note, Request, View, ViewReply, ViewRequest, ViewVersion};
-use n_and_i::{Group, WorkerId};
+use n_and_i::{Group, ServerTime, WorkerId};
+use n_and_i_core::partitions::{Era, Notes, Table};
 
 use super::staged::Staged;
 
@@ -36,6 +39,58 @@ impl Views {
         }
         self.view = Some(view);
     }
+}
+
+/// The fencing tokens that workers have brought along when they joined, as after data loss. No
+/// grant gave them these, so the changes of the group need not list them.
+#[derive(Default)]
+pub(super) struct BroughtTokens(BTreeSet<(WorkerId, i64)>);
+
+impl BroughtTokens {
+    /// Records the request's token if the request has added a record with it.
+    pub(super) fn observe(
+        &mut self,
+        request: &Request,
+        before: Option<&Table>,
+        after: Option<&Table>,
+    ) {
+        let record = era_and_token(after, request.worker);
+        let is_new = record != era_and_token(before, request.worker);
+        if is_new && record.is_some_and(|(_, token)| token == request.token) {
+            self.0.insert((request.worker, request.token));
+        }
+    }
+
+    /// Removes the workers that the reference lists only for such a token, unless the script lists
+    /// them too. The reference compares tokens, while the script reads its log of grants.
+    pub(super) fn excuse(
+        &self,
+        request: &ViewRequest,
+        found: &ViewReply,
+        expected: &mut ViewReply,
+    ) {
+        let (
+            ViewRequest::ReadChanges { workers: named, .. },
+            ViewReply::Changes { view: found, .. },
+            ViewReply::Changes { view: expected, .. },
+        ) = (request, found, expected)
+        else {
+            return;
+        };
+        expected.workers.retain(|worker| {
+            let is_required =
+                named.contains(&worker.id) || !self.0.contains(&(worker.id, worker.token));
+            is_required || found.workers.iter().any(|listed| listed.id == worker.id)
+        });
+    }
+}
+
+/// Returns the table's era and the worker's fencing token, if the table has a record of the worker.
+fn era_and_token(table: Option<&Table>, worker: WorkerId) -> Option<(Era, i64)> {
+    let reply = Notes::default().answer(table, &ViewRequest::Read, ServerTime::from_micros(0));
+    let ViewReply::View(view) = reply else { return None };
+    let record = view.workers.iter().find(|record| record.id == worker)?;
+    Some((view.era, record.token))
 }
 
 fn owners(view: &View) -> Vec<(WorkerId, String)> {
