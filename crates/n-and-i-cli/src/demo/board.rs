@@ -137,6 +137,11 @@ impl Board {
         *has_crashed = true;
         let place = task.map(|task| format!(" in the middle of task {task}")).unwrap_or_default();
         let text = format!("{name} crashes{place}, without a word to the others.");
+        // If the store has let two workers own the task, the other one may have completed it
+        // already. Nobody would complete it again, so the script must not wait for that.
+        if task.is_some_and(|task| !tasks.done_by[task].is_empty()) {
+            tasks.workers[worker].task = None;
+        }
         tasks.push_event(text, true);
     }
 
@@ -216,5 +221,22 @@ mod tests {
         let tasks = board.snapshot();
         assert_eq!((tasks.done(), tasks.done_twice(), tasks.waiting()), (2, 1, all - 2));
         assert_eq!((tasks.done_by(a), tasks.done_by(b)), (1, 2));
+    }
+
+    #[test]
+    fn a_crash_leaves_only_an_unfinished_task_to_wait_for() {
+        let board = Board::new();
+        let [a, b, c] = ["A", "B", "C"].map(|name| board.add(name));
+        while board.snapshot().waiting() < 2 {
+            std::thread::yield_now();
+        }
+        board.begin(a, |task| task == 0);
+        board.begin(b, |task| task == 0);
+        board.begin(c, |task| task == 1);
+        board.finish(a, 0);
+        board.crash(b);
+        board.crash(c);
+        let tasks = board.snapshot();
+        assert_eq!((tasks.workers[b].task, tasks.workers[c].task), (None, Some(1)));
     }
 }
