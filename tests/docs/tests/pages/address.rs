@@ -29,6 +29,7 @@ fn dependencies_name_the_repository() {
         ("docs/guides/getting-started.md", 2),
         ("docs/guides/getting-started-postgres.md", 2),
         ("docs/guides/pairs.md", 8),
+        ("docs/guides/state.md", 3),
         ("docs/reference/command-line.md", 1),
     ] {
         let text = read_to_string(root.join(page)).unwrap();
