@@ -229,8 +229,8 @@ impl Holds {
         }
         let revoked = draining.difference(&self.draining);
         // A partition is lost if it was active and is now neither active nor draining, or if it was
-        // draining and no longer is. The latter holds even if it is active again: it has then been
-        // released and granted anew.
+        // draining and no longer is. A partition that went from draining to active is lost too,
+        // because it was released and granted anew in between.
         let lost = self.active.difference(active).union(&self.draining).difference(draining);
         // A partition can be granted and revoked between two calls. It needs a tenure too.
         let granted = active.union(&revoked).difference(&self.active);

@@ -17,10 +17,10 @@ use super::continuity::Continuity;
 /// For how many intervals a claim waits for its partition to come back. A lease table expires after
 /// this long without a request, and can then prove nothing.
 const KEPT_INTERVALS: u32 = 6;
-/// For how many intervals a claim keeps a rebalance from moving its partition: the time in which
-/// the partition may come back, and as long again for its next task to get to the late save. The
-/// partition serves nothing meanwhile, so a worker whose task keeps failing before the save must
-/// not keep it for ever.
+/// For how many intervals a claim keeps a rebalance from moving its partition. The partition may
+/// take `KEPT_INTERVALS` to come back, and its next task gets as long again to reach the late save.
+/// The partition serves nothing meanwhile, so a worker whose task keeps failing before the save
+/// must not keep it for ever.
 const PINNED_INTERVALS: u32 = 2 * KEPT_INTERVALS;
 
 /// The claim of one partition's state to a late save.

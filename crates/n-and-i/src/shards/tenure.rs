@@ -1,4 +1,4 @@
-//! A partition's state during one tenure, from its load to its final save, and who may reach it.
+//! A partition's state during one tenure, from its load to its final save.
 //!
 //! Requests reach the state through counted guards. After a revocation, the final save waits for
 //! those guards, and then *seals* the tenure. Guards that are left fail from then on, so no write

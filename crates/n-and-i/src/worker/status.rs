@@ -69,8 +69,8 @@ impl Status {
             _ if is_stopping => WorkerState::Stopping,
             _ if lease.is_some() => drain.unwrap_or(WorkerState::Active),
             // A worker that owns nothing has no lease that could expire. It counts as connected for
-            // as long as a renewal keeps a lease on partitions live, which is 7/4 of an interval:
-            // the two intervals of the lease, less a quarter in which jobs may only finish.
+            // as long as a renewal keeps a lease on partitions live. A lease lasts two intervals,
+            // and in the last quarter of an interval jobs may only finish, which leaves 7/4.
             Some(age) if age < hub.group.interval() * 7 / 4 => drain.unwrap_or(WorkerState::Idle),
             // A drained worker may pause its renewals on purpose, so that workers with another
             // interval or partition count can take the group over. Without an error, that silence
