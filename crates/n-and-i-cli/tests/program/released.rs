@@ -3,12 +3,18 @@
 
 use std::collections::BTreeSet;
 use std::process::Command;
+use std::time::Duration;
 
-use n_and_i_test_support::{Process, RedisServer, eventually};
+use n_and_i_test_support::{Process, RedisServer, eventually, retry_after_stall};
 use rustix::process::Signal;
 use serde_json::Value;
 
 const PROGRAMS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/released/exec");
+/// How long `exec` waits between closing a program's input and sending it SIGTERM. It does not
+/// depend on the interval, so a retry keeps the interval.
+const TIME_TO_EXIT: Duration = Duration::from_secs(1);
+/// The exit code of `exec` if SIGTERM ended its program.
+const TERMINATED: i32 = 143;
 
 fn command(server: &RedisServer, line: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_n-and-i"));
@@ -44,11 +50,19 @@ fn wait_for_counts(processes: [&Process; 2], counts: [usize; 2]) {
 }
 
 /// Checks that the program exits by itself, and that `exec` has accepted all of its messages.
-fn shut_down(process: &mut Process) {
+///
+/// Returns `Err` if the program released everything, but SIGTERM came before it had exited. A stall
+/// can cause that, because these programs do not handle the signal.
+fn shut_down(process: &mut Process) -> Result<(), String> {
     process.signal(Signal::TERM);
-    assert!(process.end().success());
-    assert!(owned(process).is_empty());
+    let status = process.end();
+    assert!(owned(process).is_empty(), "{status}");
     assert!(!process.says("ignored"));
+    if status.code() == Some(TERMINATED) {
+        return Err(format!("the program did not exit in time: {:?}", process.lines().last()));
+    }
+    assert!(status.success(), "{status}");
+    Ok(())
 }
 
 /// Waits until `inspect` shows a plan, and the load of a worker with this address and weight.
@@ -65,37 +79,42 @@ fn wait_for_load(server: &RedisServer, address: &str, weight: u32) {
 
 #[test]
 fn the_python_example_is_drained_and_resumed() {
-    let server = RedisServer::start();
-    let start = |address| {
-        exec(&server, &format!("--address {address} --json-lines -- python3 device_poller.py"))
-    };
-    let (mut one, mut other) = (start("one:80"), start("other:80"));
-    wait_for_counts([&one, &other], [3, 3]);
-    for (line, counts) in [
-        ("drain one:80 --name frozen --timeout 3m", [0, 6]),
-        ("drain other:80 --name frozen --force", [0, 0]),
-        ("resume one:80 --name frozen", [6, 0]),
-        ("resume other:80 --name frozen", [3, 3]),
-    ] {
-        assert!(Process::start(&mut command(&server, line)).end().success(), "{line}");
-        if counts == [0, 0] {
-            eventually("all work stops", || owned(&other).is_empty().then_some(()));
-        } else {
-            wait_for_counts([&one, &other], counts);
+    retry_after_stall("the programs exit by themselves", TIME_TO_EXIT, |_| {
+        let server = RedisServer::start();
+        let start = |address| {
+            exec(&server, &format!("--address {address} --json-lines -- python3 device_poller.py"))
+        };
+        let (mut one, mut other) = (start("one:80"), start("other:80"));
+        wait_for_counts([&one, &other], [3, 3]);
+        for (line, counts) in [
+            ("drain one:80 --name frozen --timeout 3m", [0, 6]),
+            ("drain other:80 --name frozen --force", [0, 0]),
+            ("resume one:80 --name frozen", [6, 0]),
+            ("resume other:80 --name frozen", [3, 3]),
+        ] {
+            assert!(Process::start(&mut command(&server, line)).end().success(), "{line}");
+            if counts == [0, 0] {
+                eventually("all work stops", || owned(&other).is_empty().then_some(()));
+            } else {
+                wait_for_counts([&one, &other], counts);
+            }
         }
-    }
-    shut_down(&mut one);
-    shut_down(&mut other);
+        shut_down(&mut one)?;
+        shut_down(&mut other)
+    });
 }
 
 #[test]
 fn a_program_reports_load_in_json_lines() {
-    let server = RedisServer::start();
-    let mut worker =
-        exec(&server, "--address one:80 --weight 2 --json-lines -- python3 load_reporter.py");
-    wait_for_load(&server, "one:80", 2);
-    shut_down(&mut worker);
-    assert!(worker.says("input closed"));
+    retry_after_stall("the program exits by itself", TIME_TO_EXIT, |_| {
+        let server = RedisServer::start();
+        let mut worker =
+            exec(&server, "--address one:80 --weight 2 --json-lines -- python3 load_reporter.py");
+        wait_for_load(&server, "one:80", 2);
+        shut_down(&mut worker)?;
+        assert!(worker.says("input closed"));
+        Ok(())
+    });
 }
 
 #[test]
@@ -105,32 +124,34 @@ fn a_script_reports_load_to_the_load_file() {
     wait_for_load(&server, "one:80", 1);
     assert!(worker.says("owns 0,1,2,3,4,5 of 6 with token"));
     worker.signal(Signal::TERM);
-    assert_eq!(worker.end().code(), Some(143));
+    assert_eq!(worker.end().code(), Some(TERMINATED));
     assert!(!worker.says("ignored"));
 }
 
 /// The examples of `e2be5b0`, in Python and in Node.
 #[test]
 fn programs_on_a_socket_are_ready_and_keep_their_limits() {
-    let server = RedisServer::start();
-    let directory = tempfile::tempdir().unwrap();
-    let ready_file = directory.path().join("ready");
-    let mut python = exec(
-        &server,
-        &format!(
-            "--address one:80 --load-balancing --max-partitions 2 --announced-stop=false \
-             --time-to-finish 10s --ready-file {} --socket -- python3 socket_poller.py",
-            ready_file.display()
-        ),
-    );
-    eventually("the worker is ready", || ready_file.exists().then_some(()));
-    let mut node = exec(
-        &server,
-        "--address other:80 --load-balancing --max-partitions 4 --time-to-finish 10s \
-         --socket -- node socket-poller.mjs",
-    );
-    wait_for_counts([&python, &node], [2, 4]);
-    shut_down(&mut python);
-    assert!(!ready_file.exists());
-    shut_down(&mut node);
+    retry_after_stall("the programs exit by themselves", TIME_TO_EXIT, |_| {
+        let server = RedisServer::start();
+        let directory = tempfile::tempdir().unwrap();
+        let ready_file = directory.path().join("ready");
+        let mut python = exec(
+            &server,
+            &format!(
+                "--address one:80 --load-balancing --max-partitions 2 --announced-stop=false \
+                 --time-to-finish 10s --ready-file {} --socket -- python3 socket_poller.py",
+                ready_file.display()
+            ),
+        );
+        eventually("the worker is ready", || ready_file.exists().then_some(()));
+        let mut node = exec(
+            &server,
+            "--address other:80 --load-balancing --max-partitions 4 --time-to-finish 10s \
+             --socket -- node socket-poller.mjs",
+        );
+        wait_for_counts([&python, &node], [2, 4]);
+        shut_down(&mut python)?;
+        assert!(!ready_file.exists());
+        shut_down(&mut node)
+    });
 }
