@@ -96,16 +96,19 @@ impl Board {
 
     /// Records that a worker is shutting down.
     pub(super) fn leaves(&self, worker: usize) {
-        self.tasks().workers[worker].leaves = true;
+        let mut tasks = self.tasks();
+        tasks.workers[worker].leaves = true;
+        let text = format!("{} hands its tasks over", tasks.workers[worker].name);
+        tasks.push_event(text, false);
     }
 
-    /// Records a lost lease. `then` describes the consequence.
+    /// Records a lost lease, unless the worker is leaving. `then` describes the consequence.
     pub(super) fn loses(&self, worker: usize, then: &str) {
         let mut tasks = self.tasks();
         let Worker { name, leaves, .. } = tasks.workers[worker];
-        let what = if leaves { "hands its tasks over" } else { then };
-        let text = format!("{name} {what}");
-        tasks.push_event(text, false);
+        if !leaves {
+            tasks.push_event(format!("{name} {then}"), false);
+        }
     }
 
     /// Chooses the oldest task that is not done and that the worker owns.
