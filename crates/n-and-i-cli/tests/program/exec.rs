@@ -98,54 +98,78 @@ fn with_partitions_it_is_told_which() {
 #[test]
 fn partitions_that_move_wait_for_the_program_and_not_longer() {
     let server = RedisServer::start();
-    // The program's shutdown outlasts a lease.
-    let script = r#"trap 'sleep 4.5; echo "ended $N_AND_I_PARTITIONS"; exit' TERM
+    let directory = tempfile::tempdir().unwrap();
+    // The program's shutdown outlasts a lease. Its end shows in a file at once, whereas its output
+    // may be read late.
+    let script = r#"trap 'sleep 4.5; echo "ended $N_AND_I_PARTITIONS"; : >ended; exit' TERM
         echo "started $N_AND_I_PARTITIONS"; sleep 600 & wait"#;
-    let four = ["--partitions=4"];
-    let first = start_shell(&server, "2s", &four, script);
+    let start =
+        || Program::run(shell(&server, "2s", &["--partitions=4"], script).current_dir(&directory));
+    let first = start();
     first.wait_for("started 0,1,2,3");
-    let second = start_shell(&server, "2s", &four, script);
+    let second = start();
     // With the drain timeout, it would come twenty seconds later.
     second.wait_for("started 0,2");
+    assert!(directory.path().join("ended").exists());
+    first.wait_for("ended ");
     assert_eq!(first.stdout()[..2], ["started 0,1,2,3", "ended 0,1,2,3"]);
     eventually("the first one goes on with the others", || {
         (first.stdout().last()? == "started 1,3").then_some(())
     });
 }
 
+/// Waits for the program's second run, and returns `Err` unless the first one printed `asked`. A
+/// stall can use up a short drain window before the program has handled its stop signal.
+fn was_asked_before_its_restart(worker: &Program) -> Result<(), String> {
+    let first_run = eventually("the program is started again", || {
+        let mut lines = worker.stdout();
+        let restart = lines.iter().skip(1).position(|line| line.starts_with("started"))? + 1;
+        lines.truncate(restart);
+        Some(lines)
+    });
+    if first_run.iter().any(|line| line == "asked") {
+        Ok(())
+    } else {
+        Err(format!("it was killed unasked: {first_run:?}"))
+    }
+}
+
 #[test]
 fn partitions_that_move_wait_no_longer_than_the_time_to_finish() {
-    let server = RedisServer::start();
-    let script = r#"trap 'echo asked' TERM; echo "started $N_AND_I_PARTITIONS $N_AND_I_DRAIN_SECONDS"
+    retry_after_stall("the program is asked to end", Duration::from_secs(1), |_| {
+        let server = RedisServer::start();
+        let script = r#"trap 'echo asked' TERM; echo "started $N_AND_I_PARTITIONS $N_AND_I_DRAIN_SECONDS"
         while :; do sleep 600 & wait; done"#;
-    let options = ["--partitions=4", "--time-to-finish=100ms"];
-    let mut first = start_shell(&server, "2s", &options, script);
-    first.wait_for("started 0,1,2,3 0.100");
-    let second = start_shell(&server, "2s", &options, script);
-    second.wait_for("started 0,2 0.100");
-    first.wait_for("asked");
-    first.wait_for_error("did not end within its drain window");
-    // If no program ran, there would be no exit code.
-    first.wait_for("started 1,3 0.100");
-    first.signal(Signal::TERM);
-    assert_eq!(first.end().code(), Some(128 + 9), "{:?} {:?}", first.stdout(), first.stderr());
+        let options = ["--partitions=4", "--time-to-finish=100ms"];
+        let mut first = start_shell(&server, "2s", &options, script);
+        first.wait_for("started 0,1,2,3 0.100");
+        let second = start_shell(&server, "2s", &options, script);
+        second.wait_for("started 0,2 0.100");
+        was_asked_before_its_restart(&first)?;
+        first.wait_for_error("did not end within its drain window");
+        // If no program ran, there would be no exit code.
+        first.wait_for("started 1,3 0.100");
+        first.signal(Signal::TERM);
+        assert_eq!(first.end().code(), Some(128 + 9), "{:?} {:?}", first.stdout(), first.stderr());
+        Ok(())
+    });
 }
 
 #[test]
 fn without_redis_a_program_with_partitions_has_until_its_lease_is_over() {
-    let mut server = RedisServer::start();
-    let script = "trap 'echo asked' TERM; echo started; while :; do sleep 600 & wait; done";
-    let worker = start_shell(&server, "1s", &["--partitions=4"], script);
-    worker.wait_for("started");
-    server.kill();
-    worker.wait_for("asked");
-    worker.wait_for_error("did not end within its drain window");
-    server.restart();
-    eventually("it is started again", || {
-        (worker.stdout().iter().filter(|line| *line == "started").count() == 2).then_some(())
+    retry_after_stall("the program is asked to end", Duration::from_secs(1), |interval| {
+        let mut server = RedisServer::start();
+        let script = "trap 'echo asked' TERM; echo started; while :; do sleep 600 & wait; done";
+        let worker = start_shell(&server, &format!("{interval:?}"), &["--partitions=4"], script);
+        worker.wait_for("started");
+        server.kill();
+        worker.wait_for_error("did not end within its drain window");
+        server.restart();
+        was_asked_before_its_restart(&worker)?;
+        let errors = worker.stderr();
+        assert!(!errors.iter().any(|line| line.contains("its worker vanished")), "{errors:?}");
+        Ok(())
     });
-    let errors = worker.stderr();
-    assert!(!errors.iter().any(|line| line.contains("its worker vanished")), "{errors:?}");
 }
 
 #[test]
@@ -178,16 +202,18 @@ fn a_command_of_a_script_is_not_interrupted() {
 #[test]
 fn when_it_has_ended_another_worker_goes_on() {
     let server = RedisServer::start();
-    let script = DRAINS.replace("echo drained", "sleep 0.3; echo drained");
-    let mut first = start_shell(&server, "4s", &[], &script);
+    let directory = tempfile::tempdir().unwrap();
+    let script = DRAINS.replace("echo drained", "sleep 0.3; echo drained; : >drained");
+    let mut first = Program::run(shell(&server, "4s", &[], &script).current_dir(&directory));
     first.wait_for("started");
     let second = start_shell(&server, "4s", &["-v"], "echo started; sleep 600");
     second.wait_for_error("standing-by");
     first.signal(Signal::TERM);
     second.wait_for("started");
-    assert_eq!(first.stdout(), ["started", "drained"]);
-    assert!(second.stderr().iter().any(|line| line.contains("took-over")), "{:?}", second.stderr());
+    assert!(directory.path().join("drained").exists());
+    second.wait_for_error("took-over");
     assert_eq!(first.end().code(), Some(3));
+    assert_eq!(first.stdout(), ["started", "drained"]);
 }
 
 #[test]

@@ -57,6 +57,14 @@ fn report(url: &str, more: &[&str]) -> Value {
     report
 }
 
+/// Inspects the group x until it is settled. A worker that a stall makes late is a finding of its
+/// own, so a single look cannot tell which findings a healthy group has.
+fn settled_report(url: &str, more: &[&str]) -> Value {
+    eventually("the group is settled", || {
+        Some(report(url, more)).filter(|report| report["state"] == "settled")
+    })
+}
+
 /// Asserts that the findings match exactly these substrings.
 fn has_problems(report: &Value, expected: &[&str]) {
     let problems: Vec<_> = report["findings"].as_array().unwrap().iter().collect();

@@ -6,7 +6,7 @@ use n_and_i_test_support::{RedisServer, eventually, retry_after_stall};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::{WAYS, has_problems, look, report, settles, worker};
+use super::{WAYS, has_problems, look, report, settled_report, settles, worker};
 use crate::child::Program;
 
 /// Writes the data of a group for the next minutes, so that no worker has to register in time. An
@@ -61,7 +61,7 @@ fn a_group_is_seen_to_settle() {
         assert!(text.starts_with("WORKING: "), "{text}");
         assert!(text.contains(&format!("\ngroup      x, {sharing}, interval 500ms\n")), "{text}");
         assert!(text.contains("findings   none"), "{text}");
-        let refusing = report(&url, &["--partitions", "13"]);
+        let refusing = settled_report(&url, &["--partitions", "13"]);
         has_problems(&refusing, &[&format!("the group shares by {sharing}: it refuses")]);
 
         let (_, text) = look(&url, &["--prefix", "prod:"]);

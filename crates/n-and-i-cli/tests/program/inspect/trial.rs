@@ -1,9 +1,10 @@
 //! Trial requests detect missing permissions.
 
 use n_and_i_test_support::{RedisServer, eventually};
+use serde_json::Value;
 
 use super::service::Service;
-use super::{WAYS, has_problems, nothing_stays, report, settles, worker};
+use super::{WAYS, has_problems, nothing_stays, report, settled_report, settles, worker};
 use crate::child::Program;
 
 /// The ACLs for pairs and for partitions, as listed in docs/operations/redis.md.
@@ -27,7 +28,7 @@ fn a_worker_needs_these_permissions_and_no_others() {
         let url = user(&server, allowed, "");
         let alone = worker(&url, partitions);
         settles(&server, 1);
-        let seen = report(&url, options);
+        let seen = settled_report(&url, options);
         has_problems(&seen, &[]);
         let notes = seen["unchecked"].as_array().unwrap();
         // Without HGETALL it is not seen which workers of other kinds are refused.
@@ -93,23 +94,24 @@ fn a_service_that_refuses_info_in_scripts_is_wrong() {
 
 /// Checks that the note on data loss appears both before and after the group exists.
 fn works_with_partitions(service: &Service) {
-    let look = || {
-        let seen = report(&service.url(), &["--partitions", "12"]);
-        has_problems(&seen, &[]);
+    let options = ["--partitions", "12"];
+    let has_only_the_note = |seen: &Value| {
+        has_problems(seen, &[]);
         let [note] = &seen["notes"].as_array().unwrap()[..] else { panic!("{seen}") };
         assert!(
             note.as_str().unwrap().contains("does not tell scripts when it has lost"),
             "{note}"
         );
-        seen
     };
-    assert_eq!(look()["state"], "absent");
+    let before = report(&service.url(), &options);
+    assert_eq!(before["state"], "absent");
+    has_only_the_note(&before);
     let _worker = worker(&service.url(), Some(12));
-    eventually("it owns all partitions", || {
-        let seen = look();
-        let all = seen["workers"][0]["partitions"].as_array()?.len() == 12;
-        (all && seen["state"] == "settled").then_some(())
+    let after = eventually("it owns all partitions", || {
+        let seen = settled_report(&service.url(), &options);
+        (seen["workers"][0]["partitions"].as_array()?.len() == 12).then_some(seen)
     });
+    has_only_the_note(&after);
 }
 
 #[test]
