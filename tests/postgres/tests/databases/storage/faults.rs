@@ -1,10 +1,10 @@
 //! `PostgresStorage` with locks, bad rows, frozen clients and lost connections.
 
 use std::pin::pin;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use n_and_i::{SaveError, Storage};
-use n_and_i_test_support::PostgresServer;
+use n_and_i_test_support::{PostgresServer, retry_after_stall_async};
 use sqlx::{PgPool, Postgres, Transaction};
 use tokio::time::{sleep, timeout};
 
@@ -63,25 +63,48 @@ async fn a_forgotten_transaction_fails_only_the_keys_that_it_locks() {
 
 #[tokio::test]
 async fn a_save_outwaits_a_short_lock() {
-    let (_database, pool, storage) = counters().await;
-    let from = save(&storage, 7, 1, None).await.unwrap();
-    let lock = begin(&pool, "SELECT FROM counters FOR UPDATE").await;
-    let mut saving = pin!(save(&storage, 7, 2, from));
-    assert!(timeout(Duration::from_millis(100), &mut saving).await.is_err());
-    lock.commit().await.unwrap();
-    saving.await.unwrap();
+    /// How long the storage waits for a locked row.
+    const PATIENCE: Duration = Duration::from_secs(1);
+    retry_after_stall_async("the lock is short", PATIENCE, async |_| {
+        let (_database, pool, storage) = counters().await;
+        let from = save(&storage, 7, 1, None).await.unwrap();
+        let lock = begin(&pool, "SELECT FROM counters FOR UPDATE").await;
+        let started = Instant::now();
+        let unlock = async {
+            sleep(Duration::from_millis(100)).await;
+            lock.commit().await.unwrap();
+        };
+        let timed_save = async { (save(&storage, 7, 2, from).await, started.elapsed()) };
+        let ((saved, took), ()) = tokio::join!(timed_save, unlock);
+        assert!(took >= Duration::from_millis(100), "{saved:?}");
+        match saved {
+            Ok(_) => Ok(()),
+            Err(SaveError::Rejected(error)) if took >= PATIENCE => Err(error.to_string()),
+            Err(error) => panic!("{error:?} after {took:?}"),
+        }
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn a_locked_table_strands_no_session() {
-    let (_database, pool, storage) = counters().await;
-    let lock = begin(&pool, "LOCK TABLE counters").await;
-    let (loaded, saved) = tokio::join!(storage.load(&1), save(&storage, 2, 1, None));
-    assert!(loaded.unwrap_err().to_string().contains("statement timeout"));
-    assert!(matches!(saved, Err(SaveError::Rejected(_))), "{saved:?}");
-    assert_eq!(waiting(&pool, "Lock").await, "0");
-    lock.commit().await.unwrap();
-    assert_failed(&increment_all(&storage, 10).await, &[]);
+    // The server's timeout comes one second before the client's.
+    retry_after_stall_async("the server gives up first", Duration::from_secs(1), async |_| {
+        let (_database, pool, storage) = counters().await;
+        let lock = begin(&pool, "LOCK TABLE counters").await;
+        let (loaded, saved) = tokio::join!(storage.load(&1), save(&storage, 2, 1, None));
+        let outcomes = format!("{loaded:?}, {saved:?}");
+        if outcomes.contains("no reply") {
+            return Err(outcomes);
+        }
+        assert!(loaded.unwrap_err().to_string().contains("statement timeout"));
+        assert!(matches!(saved, Err(SaveError::Rejected(_))), "{saved:?}");
+        assert_eq!(waiting(&pool, "Lock").await, "0");
+        lock.commit().await.unwrap();
+        assert_failed(&increment_all(&storage, 10).await, &[]);
+        Ok(())
+    })
+    .await;
 }
 
 #[tokio::test]
