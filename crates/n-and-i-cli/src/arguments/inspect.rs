@@ -86,7 +86,8 @@ With --json:
   move         only during a move away from here: phase (waiting or guarding) and how many workers
   standing_by  names of the standbys that wait for a hand-off
   ownerless    partitions without an owner, and the reason: free, place-kept (reserved for a
-               successor) or perhaps-leased (from before data loss or the start of the group)
+               successor), perhaps-leased (from before data loss or the start of the group),
+               no-room (the workers are at their limits) or missing (not in the lease table)
   open         the current interval: its number, the count of workers so far, and with pairs whether
                the previous interval is a valid basis for leases
   closed       earlier intervals with a known count, oldest first: number and count

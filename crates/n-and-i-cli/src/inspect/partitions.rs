@@ -165,10 +165,22 @@ impl Leases {
         } else {
             OwnerlessReason::Free
         };
-        let both = [(&self.view.unknown, OwnerlessReason::PerhapsLeased), (&self.view.free, free)];
-        let some = both.into_iter().filter(|(partitions, _)| !partitions.is_empty());
+        let missing = self.missing();
+        let all = [
+            (&self.view.unknown, OwnerlessReason::PerhapsLeased),
+            (&self.view.free, free),
+            (&missing, OwnerlessReason::Missing),
+        ];
+        let some = all.into_iter().filter(|(partitions, _)| !partitions.is_empty());
         some.map(|(partitions, reason)| Ownerless { partitions: list(partitions), reason })
             .collect()
+    }
+
+    /// Returns the group's partitions that are neither owned, free nor perhaps leased.
+    fn missing(&self) -> PartitionSet {
+        let View { terms, workers, free, unknown, .. } = &self.view;
+        let listed = workers.iter().map(|worker| &worker.partitions).chain([free, unknown]);
+        listed.fold(PartitionSet::all(terms.partitions), |rest, set| rest.difference(set))
     }
 }
 

@@ -45,6 +45,9 @@ pub(super) struct Report {
     pub(super) standing_by: Vec<String>,
     /// Partitions that have no owner, by reason.
     pub(super) ownerless: Vec<Ownerless>,
+    /// How many partitions are confirmed to be missing from the lease table.
+    #[serde(skip)]
+    pub(super) missing_partitions: usize,
     pub(super) placement: Option<Placement>,
     pub(super) failing: Vec<Failing>,
     /// Oldest first.
@@ -52,7 +55,7 @@ pub(super) struct Report {
     pub(super) server: Option<Server>,
     pub(super) findings: Vec<Finding>,
     /// Informational remarks.
-    pub(super) notes: Vec<&'static str>,
+    pub(super) notes: Vec<String>,
     /// Skipped checks and their reasons.
     pub(super) unchecked: Vec<String>,
     /// The result of `--owner-of`.
@@ -112,6 +115,8 @@ pub(super) enum OwnerlessReason {
     /// The workers are at their limits.
     NoRoom,
     Free,
+    /// Listed nowhere: the table is damaged, or they moved while it was read in pages.
+    Missing,
 }
 
 impl OwnerlessReason {
@@ -121,6 +126,7 @@ impl OwnerlessReason {
             Self::NoRoom => "free, as workers are at their limit of partitions",
             Self::PlaceKept => "kept for a worker that starts, as one has left",
             Self::PerhapsLeased => "kept until any earlier lease has expired",
+            Self::Missing => "missing from the lease table",
         }
     }
 }

@@ -2,6 +2,7 @@
 //! snapshots, in `src/inspect/tests`.
 
 mod addresses;
+mod damage;
 mod escaping;
 mod foreign;
 mod group;

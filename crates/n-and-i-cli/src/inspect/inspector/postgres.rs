@@ -158,7 +158,7 @@ async fn examine_primary(
         read_group(connection, analyzer, report).await?;
     }
     if report.state == Some(State::Absent) && has_recovered(connection).await? {
-        report.notes.push(RECOVERED);
+        report.notes.push(RECOVERED.to_owned());
     }
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! Reads a snapshot from Redis.
 
+mod damage;
 mod foreign;
 mod replication;
 mod table;
@@ -127,6 +128,7 @@ impl RedisSource {
         if let Some(info) = optional::<InfoDict>(&mut connection, &["INFO"], notes).await? {
             let replication = replication::read(&mut connection, &info, sentinels, notes).await?;
             about_server = server::findings(&info, &replication);
+            report.notes.extend(server::notes(&info, &replication));
             report.server = Some(Server::read(&info));
         }
 
@@ -150,9 +152,9 @@ impl RedisSource {
         report.unchecked.extend(trial.note());
         if trial.lacks_loss_detection()
             && protocol == Protocol::Partitions
-            && !report.notes.contains(&NO_LOSS_DETECTION)
+            && !report.notes.iter().any(|note| note == NO_LOSS_DETECTION)
         {
-            report.notes.push(NO_LOSS_DETECTION);
+            report.notes.push(NO_LOSS_DETECTION.to_owned());
         }
         report.findings.extend(trial.finding(analyzer.config.group(), &about_server));
         report.findings.extend(about_server);
@@ -266,7 +268,14 @@ fn examine(
     let (terms, mut refused) = match (table, Guard::read(&text)) {
         (Some(Table::Read(leases)), _) => {
             analyzer.analyze_leases(report, &leases);
+            let group = analyzer.config.group();
+            report.findings.extend(damage::missing_partitions(group, report.missing_partitions));
             (leases.terms(), leases.refused())
+        }
+        (Some(Table::Damaged(error)), guard) => {
+            report.state = None;
+            report.findings.push(damage::failing_script(analyzer.config.group(), &error));
+            return Some(guard?.terms());
         }
         (Some(Table::Gone), _) => return None,
         (Some(Table::Unchecked(reason)), guard) => {

@@ -2,7 +2,7 @@
 
 use redis::InfoDict;
 
-use super::split_brain::{EVERYWHERE, Replication, TWO_PRIMARIES};
+use super::split_brain::{EVERYWHERE, MANAGED, Replication, TWO_PRIMARIES};
 use crate::inspect::finding::Finding;
 use crate::inspect::report::Server;
 
@@ -46,14 +46,16 @@ pub(super) fn findings(info: &InfoDict, replication: &Replication) -> Vec<Findin
     if is_before(MIN_VERSION) {
         wrong(format!("version {version} is too old"), "use Redis 6.2 or later, or Valkey");
     }
-    if let Some(policy) = text("maxmemory_policy").filter(|policy| policy != "noeviction") {
+    if let Some(policy) = eviction_policy(info)
+        && !is_memory_unlimited(info)
+    {
         wrong(
             format!(
                 "maxmemory-policy is {policy}: when maxmemory is reached, Redis may evict the group's keys"
             ),
             &format!(
                 "give groups a Redis of their own, or CONFIG SET maxmemory-policy noeviction {EVERYWHERE}. A full \
-                 Redis then refuses all writes, so do not do that to a cache"
+                 Redis then refuses all writes, so do not do that to a cache. {MANAGED}"
             ),
         );
     }
@@ -112,6 +114,31 @@ pub(super) fn findings(info: &InfoDict, replication: &Replication) -> Vec<Findin
     found
 }
 
+/// Returns remarks on settings that are safe only under a condition.
+pub(super) fn notes(info: &InfoDict, replication: &Replication) -> Vec<String> {
+    let mut notes = Vec::new();
+    if let Some(policy) = eviction_policy(info)
+        && is_memory_unlimited(info)
+    {
+        notes.push(format!(
+            "maxmemory-policy is {policy}, but maxmemory is 0, so Redis evicts nothing. Set the policy to \
+             noeviction before you limit the memory"
+        ));
+    }
+    notes.extend(replication.lag_note());
+    notes
+}
+
+/// Returns `maxmemory-policy` if it allows evictions.
+fn eviction_policy(info: &InfoDict) -> Option<String> {
+    info.get::<String>("maxmemory_policy").filter(|policy| policy != "noeviction")
+}
+
+/// A server that does not report `maxmemory` may still have a limit.
+fn is_memory_unlimited(info: &InfoDict) -> bool {
+    info.get::<u64>("maxmemory") == Some(0)
+}
+
 /// Parses a version such as 6.2.14.
 fn numbers(version: &str) -> Option<[u32; 3]> {
     let mut parts = version.split('.').map(|part| part.parse().ok());
@@ -141,7 +168,9 @@ mod tests {
             ("redis_version:10.0.1", None),
             ("redis_version:6.2.0", None),
             ("redis_version:x", None),
-            ("maxmemory_policy:volatile-ttl", Some("is volatile-ttl: when")),
+            ("maxmemory_policy:volatile-ttl", None),
+            ("maxmemory_policy:volatile-ttl\r\nmaxmemory:10", Some("is volatile-ttl: when")),
+            ("maxmemory_policy:volatile-ttl\r\nmaxmemory:hidden", Some("is volatile-ttl: when")),
             ("maxmemory:10\r\nused_memory:10", Some("10 bytes")),
             ("rdb_last_bgsave_status:err", Some("background save failed")),
             ("aof_last_write_status:err", Some("append-only file failed")),

@@ -9,6 +9,8 @@ use crate::inspect::finding::Finding;
 
 /// The `min-replicas-max-lag` that the manual recommends, in seconds.
 const RECOMMENDED_LAG: u64 = 10;
+/// The lowest `min-replicas-max-lag`, in seconds. A lag of 0 turns the protection off.
+const LOWEST_LAG: u64 = 1;
 /// By how many seconds a failover's timeout must exceed `min-replicas-max-lag`. A primary counts
 /// lag in whole seconds and checks it once a second, and a sentinel may count from its last ping.
 const MARGIN: u64 = 5;
@@ -17,8 +19,14 @@ const MARGIN: u64 = 5;
 pub(super) const EVERYWHERE: &str =
     "on the primary and each replica, and in their configuration files";
 
-pub(super) const TWO_PRIMARIES: &str = "after a fail-over, a primary that was cut off still accepts \
-                                        registrations, and two workers may own the same tasks";
+/// Ends each remedy that uses `CONFIG SET`, which most managed services lack.
+pub(super) const MANAGED: &str = "On a managed service, use the provider's settings instead";
+const ASK_PROVIDER: &str = "or ask the provider how it stops an old primary from writing";
+
+/// Replicas alone do no harm, but `inspect` cannot rule out that a tool or a person promotes one.
+pub(super) const TWO_PRIMARIES: &str = "if anything promotes a replica, a primary that was cut off \
+                                        still accepts registrations, and two workers may own the \
+                                        same tasks";
 
 /// How a primary is replicated and replaced. A setting that could not be read is `None`.
 #[derive(Debug, Default)]
@@ -49,6 +57,14 @@ pub(super) struct Sentinel {
     pub(super) down_after: u64,
     /// How many replicas the sentinel has seen since its last reset.
     pub(super) replicas: u64,
+}
+
+impl Sentinel {
+    /// Returns the highest `min-replicas-max-lag` that this sentinel outwaits, if there is one.
+    fn highest_safe_lag(&self) -> Option<u64> {
+        let lag = (self.down_after / 1_000).saturating_sub(MARGIN);
+        (lag >= LOWEST_LAG).then_some(lag)
+    }
 }
 
 impl Replication {
@@ -93,13 +109,28 @@ impl Replication {
         found.into_iter().flatten().collect()
     }
 
+    /// Returns a note with the highest safe lag, if the actual lag could not be read and the
+    /// sentinels' timeouts leave room for one.
+    pub(super) fn lag_note(&self) -> Option<String> {
+        if self.replicas == 0 || self.max_lag.is_some() {
+            return None;
+        }
+        let earliest = self.sentinels.iter().min_by_key(|sentinel| sentinel.down_after)?;
+        let lag = earliest.highest_safe_lag()?;
+        Some(format!(
+            "min-replicas-max-lag could not be read, and is safe only up to {lag}, because \
+             down-after-milliseconds is {} on sentinel {}. Its default is 10",
+            earliest.down_after, earliest.address
+        ))
+    }
+
     /// Finds a primary that never stops writing, because either of its settings is 0.
     fn no_limit(&self) -> Option<Finding> {
         if self.needs_replicas {
             return None;
         }
         let set_count = format!("CONFIG SET min-replicas-to-write {}", self.safe_min_replicas());
-        let set_lag = format!("CONFIG SET min-replicas-max-lag {RECOMMENDED_LAG}");
+        let set_lag = format!("CONFIG SET min-replicas-max-lag {}", self.advised_lag());
         let (cause, commands) = match self.max_lag {
             Some(1..) => ("no min-replicas-to-write", set_count),
             Some(0) => ("min-replicas-max-lag is 0", format!("{set_count} and {set_lag}")),
@@ -107,7 +138,7 @@ impl Replication {
         };
         Some(Finding::new(
             format!("there are replicas, but {cause}: {TWO_PRIMARIES}"),
-            format!("{}{commands} {EVERYWHERE}", self.first_step()),
+            format!("{}{commands} {EVERYWHERE}. {MANAGED}, {ASK_PROVIDER}", self.first_step()),
         ))
     }
 
@@ -120,21 +151,28 @@ impl Replication {
         }
         Some(Finding::new(
             format!(
-                "min-replicas-to-write {actual} is too low for {} replicas: both sides of a network \
-                 split can write, and two workers may own the same tasks for as long as it lasts",
+                "min-replicas-to-write {actual} is too low for {} replicas: if anything promotes a \
+                 replica during a network split, both sides can write, and two workers may own the \
+                 same tasks for as long as it lasts",
                 self.replicas
             ),
-            format!("{}CONFIG SET min-replicas-to-write {safe} {EVERYWHERE}", self.first_step()),
+            format!(
+                "{}CONFIG SET min-replicas-to-write {safe} {EVERYWHERE}. {MANAGED}, {ASK_PROVIDER}",
+                self.first_step()
+            ),
         ))
     }
 
     fn early_sentinels(&self) -> Option<Finding> {
-        let safe = self.safe_timeout()?;
+        // If the lag is unknown, report only the timeouts that are too short for every lag. Advise
+        // the one that suits the recommended lag, which is also Redis's default.
+        let required = self.safe_timeout().unwrap_or(timeout_for(LOWEST_LAG));
+        let safe = self.safe_timeout().unwrap_or(timeout_for(RECOMMENDED_LAG));
         let service = &self.sentinels.first()?.service;
         let early: Vec<_> = self
             .sentinels
             .iter()
-            .filter(|sentinel| sentinel.down_after < safe)
+            .filter(|sentinel| sentinel.down_after < required)
             .map(|sentinel| format!("{} on sentinel {}", sentinel.down_after, sentinel.address))
             .collect();
         if early.is_empty() {
@@ -155,7 +193,8 @@ impl Replication {
         Some(Finding::new(
             too_early("cluster-node-timeout", &actual.to_string()),
             format!(
-                "CONFIG SET cluster-node-timeout {safe} on every node, and in their configuration files"
+                "CONFIG SET cluster-node-timeout {safe} on every node, and in their configuration \
+                 files. {MANAGED}"
             ),
         ))
     }
@@ -167,8 +206,10 @@ impl Replication {
         Some(Finding::new(
             "replicas can migrate between shards: both sides of a network split can then have \
              enough replicas to write, and two workers may own the same tasks",
-            "CONFIG SET cluster-allow-replica-migration no on every node, and in their \
-             configuration files",
+            format!(
+                "CONFIG SET cluster-allow-replica-migration no on every node, and in their \
+                 configuration files. {MANAGED}"
+            ),
         ))
     }
 
@@ -184,7 +225,17 @@ impl Replication {
             0 => RECOMMENDED_LAG,
             lag => lag,
         };
-        Some(lag.saturating_add(MARGIN).saturating_mul(1_000))
+        Some(timeout_for(lag))
+    }
+
+    /// Returns the lag to set where none is in effect, in seconds.
+    fn advised_lag(&self) -> u64 {
+        if self.max_lag.is_some() {
+            return RECOMMENDED_LAG;
+        }
+        // While the lag is unknown, no finding raises a timeout that is safe for some lag. So the
+        // advice must fit these timeouts as they are.
+        self.sentinels.iter().filter_map(Sentinel::highest_safe_lag).fold(RECOMMENDED_LAG, u64::min)
     }
 
     /// Returns what to do before requiring more replicas, so that the remedy causes no outage.
@@ -207,6 +258,11 @@ impl Replication {
             String::new()
         }
     }
+}
+
+/// Returns the shortest safe timeout in milliseconds, for a lag in seconds.
+fn timeout_for(lag: u64) -> u64 {
+    lag.saturating_add(MARGIN).saturating_mul(1_000)
 }
 
 fn too_early(setting: &str, value: &str) -> String {
@@ -240,6 +296,12 @@ mod tests {
             can_replicas_migrate: false,
             sentinels: sentinels([15_000; 3]),
         }
+    }
+
+    /// Returns what a user without `CONFIG` sees.
+    fn unreadable(timeouts: [u64; 3]) -> Replication {
+        let sentinels = sentinels(timeouts);
+        Replication { min_replicas: None, max_lag: None, sentinels, ..recommended() }
     }
 
     #[track_caller]
@@ -316,9 +378,30 @@ mod tests {
 
     #[test]
     fn unreadable_settings_and_a_lone_primary_have_no_finding() {
-        let early = || Replication { sentinels: sentinels([1_000; 3]), ..recommended() };
-        let unreadable = Replication { replicas: 5, min_replicas: None, max_lag: None, ..early() };
-        assert_remedies(&unreadable, &[]);
-        assert_remedies(&Replication { replicas: 0, connected_replicas: 0, ..early() }, &[]);
+        assert_remedies(&Replication { replicas: 5, ..unreadable([15_000; 3]) }, &[]);
+        let lone = Replication { replicas: 0, connected_replicas: 0, ..unreadable([1_000; 3]) };
+        assert_remedies(&lone, &[]);
+    }
+
+    #[test]
+    fn with_an_unknown_lag_a_timeout_is_a_finding_or_limits_the_lag() {
+        let hopeless = unreadable([15_000, 5_999, 15_000]);
+        assert_remedies(&hopeless, &["down-after-milliseconds 15000 "]);
+        assert_eq!(hopeless.lag_note(), None);
+        for (timeout, lag) in [(6_000, 1), (8_999, 3), (15_000, 10)] {
+            let setup = unreadable([30_000, timeout, 30_000]);
+            assert_remedies(&setup, &[]);
+            let note = setup.lag_note().unwrap();
+            assert!(note.contains(&format!("only up to {lag},")), "{note}");
+        }
+        assert_eq!(recommended().lag_note(), None);
+    }
+
+    #[test]
+    fn the_advised_lag_suits_the_timeouts_that_stay() {
+        let unprotected = |timeouts| Replication { needs_replicas: false, ..unreadable(timeouts) };
+        assert_remedies(&unprotected([30_000; 3]), &["max-lag 10 "]);
+        assert_remedies(&unprotected([5_000; 3]), &["max-lag 10 ", " 15000 "]);
+        assert_remedies(&unprotected([5_000, 8_000, 30_000]), &["max-lag 3 ", " 15000 "]);
     }
 }

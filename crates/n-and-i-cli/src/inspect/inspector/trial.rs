@@ -167,10 +167,7 @@ impl Refusal {
     }
 
     fn remedy(&self, group: &Group, has_partitions: bool) -> String {
-        // The wording of an ACL denial depends on the version of Redis. The first letter of
-        // "permission" is left out to match either case.
-        let denials = ["ermission", "user executing the script"];
-        if denials.iter().any(|words| self.error.contains(words)) {
+        if is_denial(&self.error) {
             permissions(group, has_partitions)
         } else if self.command.as_deref() == Some("INFO") || self.error.starts_with("NOINFO") {
             "workers must notice when the server has lost writes, and their scripts ask INFO for that: take a Redis or \
@@ -182,6 +179,13 @@ impl Refusal {
                 .to_owned()
         }
     }
+}
+
+/// Returns whether an error message says that the ACL has denied a command.
+pub(super) fn is_denial(error: &str) -> bool {
+    // The wording depends on the version of Redis. The first letter of "permission" is left out to
+    // match either case.
+    ["ermission", "user executing the script"].iter().any(|words| error.contains(words))
 }
 
 /// The first command that a line of a script runs.

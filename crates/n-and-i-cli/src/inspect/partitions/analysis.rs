@@ -41,7 +41,7 @@ impl Analyzer {
             State::Changing
         });
         if !leases.view.detects_data_loss {
-            report.notes.push(NO_LOSS_DETECTION);
+            report.notes.push(NO_LOSS_DETECTION.to_owned());
         }
         self.symptoms.observe(leases, self.is_silence_exact);
         match self.symptoms.next_confirmation() {
@@ -64,9 +64,10 @@ impl Analyzer {
         report.findings.extend(slow.map(|worker| placement::slowdown(&worker.name)));
         let mut shares = report.workers.iter().filter_map(|worker| worker.share.as_ref());
         if shares.any(|share| share.lacks_load) {
-            report.notes.push(placement::NO_LOAD);
+            report.notes.push(placement::NO_LOAD.to_owned());
         }
         report.standing_by = leases.standing_by();
         report.ownerless = leases.ownerless();
+        report.missing_partitions = self.symptoms.count_missing();
     }
 }

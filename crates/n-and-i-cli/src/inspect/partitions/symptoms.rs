@@ -28,6 +28,8 @@ pub(super) enum Symptom {
     /// all are free.
     DataLoss,
     Unowned(u16),
+    /// The table lists this partition nowhere, so it would never be granted again.
+    Missing(u16),
 }
 
 /// The symptoms of the latest snapshot.
@@ -57,6 +59,12 @@ impl Symptoms {
 
     pub(super) fn is_confirmed(&self, symptom: Symptom) -> bool {
         self.current.get(&symptom).is_some_and(|observation| observation.remaining == 0)
+    }
+
+    /// Returns how many partitions are confirmed to be missing from the table.
+    pub(super) fn count_missing(&self) -> usize {
+        let missing = self.current.keys().filter(|symptom| matches!(symptom, Symptom::Missing(_)));
+        missing.filter(|&&symptom| self.is_confirmed(symptom)).count()
     }
 
     /// Returns the time until the next symptom would be confirmed. Ignores unowned partitions,
@@ -100,6 +108,10 @@ impl Leases {
             let grace = if era_age > one_renewal { 1 } else { one_renewal };
             symptoms.push((Symptom::DataLoss, grace));
         }
+
+        // A partition that is released between two pages is missing from one snapshot of a healthy
+        // table, so this symptom needs a second snapshot too.
+        symptoms.extend(self.missing().iter().map(|partition| (Symptom::Missing(partition), 1)));
 
         let grace = UNOWNED_INTERVALS * self.micros();
         symptoms.extend(view.free.iter().map(|partition| (Symptom::Unowned(partition), grace)));

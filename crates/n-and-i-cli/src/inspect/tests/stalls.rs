@@ -186,3 +186,22 @@ async fn more_intervals_tell_settled_pairs_from_flapping_ones() {
         assert!(report.closed.iter().map(|closed| closed.count).eq(counts));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn partitions_are_missing_only_if_two_snapshots_lack_them() {
+    let (store, _workers) = settled(vec![partitions(12); 3]).await;
+    let whole = store.view().await.unwrap();
+    let mut partial = whole.clone();
+    partial.workers.pop();
+    let mut observer = Observer::as_on_redis(&store);
+
+    // A read in pages can miss partitions that move meanwhile.
+    let first = after_millis(0, &partial, &mut observer);
+    assert!(first.needs_another_look && first.missing_partitions == 0);
+    after_millis(100, &whole, &mut observer).assert_healthy(&[4, 4, 4]);
+
+    assert_eq!(after_millis(200, &partial, &mut observer).missing_partitions, 0);
+    let confirmed = after_millis(300, &partial, &mut observer);
+    assert!(!confirmed.needs_another_look && confirmed.missing_partitions == 4);
+    confirmed.assert_shows("PARTLY WORKING: 8 of 12 partitions served");
+}

@@ -178,6 +178,7 @@ fn watching_prints_a_line_for_each_change() {
     json.wait_for("\"state\":\"settled\"");
     let _second = worker(&url, None);
     text.wait_for(" s  settled: 2 workers");
+    server.command::<String>(&["CONFIG", "SET", "maxmemory", "1gb"]);
     server.command::<String>(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
     text.wait_for("; WRONG: maxmemory-policy is volatile-lru");
     server.kill();

@@ -6,7 +6,7 @@ use super::{comes_to_find, has_problems, look, report, settles, worker};
 
 #[test]
 fn settings_that_endanger_a_group_are_wrong() {
-    let server = RedisServer::start();
+    let server = RedisServer::start_with(&["--maxmemory", "1gb"]);
     has_problems(&report(&server.url(), &[]), &[]);
     for (setting, value, safe, problem) in [
         ("maxmemory-policy", "allkeys-lru", "noeviction", "maxmemory-policy is allkeys-lru"),
@@ -21,6 +21,20 @@ fn settings_that_endanger_a_group_are_wrong() {
         server.command::<String>(&["CONFIG", "SET", setting, safe]);
     }
     has_problems(&report(&server.url(), &[]), &[]);
+}
+
+#[test]
+fn an_eviction_policy_without_a_memory_limit_is_a_note() {
+    let server = RedisServer::start_with(&["--maxmemory-policy", "allkeys-lru"]);
+    let (code, text) = look(&server.url(), &[]);
+    let note = "\nnote       maxmemory-policy is allkeys-lru, but maxmemory is 0";
+    assert!(code == Some(3) && text.contains(note), "{text}");
+
+    server.command::<String>(&["CONFIG", "SET", "maxmemory", "1gb"]);
+    let seen = report(&server.url(), &[]);
+    has_problems(&seen, &["maxmemory-policy is allkeys-lru"]);
+    assert_eq!(seen["notes"].to_string(), "[]");
+    assert!(seen["findings"][0]["remedy"].to_string().contains("provider's settings"), "{seen}");
 }
 
 #[test]
@@ -101,6 +115,8 @@ fn a_group_survives_a_failover_after_following_the_advice() {
             "0",
             "--maxmemory-policy",
             "allkeys-lru",
+            "--maxmemory",
+            "1gb",
         ])
     });
     let follow = |replica: &RedisServer, primary: &RedisServer| {

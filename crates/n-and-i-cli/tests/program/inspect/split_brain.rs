@@ -26,6 +26,71 @@ fn configure_as_suggested(server: &RedisServer, report: &Value) {
     }
 }
 
+/// Starts a primary with these options, and replicas with the default settings.
+fn replicated<const N: usize>(options: &[&str]) -> (RedisServer, [RedisServer; N]) {
+    let primary =
+        RedisServer::start_with(&[options, &["--repl-diskless-sync-delay", "0"]].concat());
+    let replicas = [(); N].map(|()| RedisServer::start());
+    for replica in &replicas {
+        replica.command::<String>(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]);
+    }
+    eventually("the replicas follow", || {
+        let info: String = primary.command(&["INFO", "replication"]);
+        (info.matches("state=online").count() == N).then_some(())
+    });
+    (primary, replicas)
+}
+
+#[test]
+fn a_worker_without_config_learns_which_lag_the_sentinels_allow() {
+    let (primary, _replicas) = replicated::<2>(&["--min-replicas-to-write", "1"]);
+    let page = include_str!("../../../../../docs/operations/redis.md");
+    let acl = page.lines().find(|line| line.starts_with("ACL SETUSER worker")).unwrap();
+    let acl = acl.replace("feed-reader", "x");
+    primary.command::<String>(&acl.split(' ').collect::<Vec<_>>());
+    let sentinel =
+        Sentinel::watching(primary.port(), "sentinel down-after-milliseconds primary 5000");
+    sentinel.command(&["ACL", "SETUSER", "worker", "on", ">password", "+@all"]);
+    sentinel.await_contact();
+    let _worker = super::worker(&primary.url(), Some(4));
+    let url = Sentinel::url_of(&[&sentinel]).replace("//", "//worker:password@");
+
+    let seen = comes_to_find(&url, &["down-after-milliseconds is 5000"]);
+    assert!(seen["unchecked"].to_string().contains("run inspect as an administrator"), "{seen}");
+    sentinel.command(&suggested(&seen, "SENTINEL SET")[0]);
+    let seen = comes_to_find(&url, &[]);
+    assert!(seen["notes"].to_string().contains("safe only up to 10,"), "{seen}");
+
+    sentinel.command(&["SENTINEL", "SET", "primary", "down-after-milliseconds", "8000"]);
+    let seen = comes_to_find(&url, &[]);
+    assert!(seen["notes"].to_string().contains("safe only up to 3,"), "{seen}");
+}
+
+#[test]
+fn the_report_says_that_replicas_were_not_checked() {
+    let (primary, replicas) = replicated::<2>(&["--min-replicas-to-write", "1"]);
+    let seen = comes_to_find(&primary.url(), &[]);
+    assert!(seen["unchecked"].to_string().contains("the replicas' settings"), "{seen}");
+
+    replicas[0].command::<String>(&["REPLICAOF", "NO", "ONE"]);
+    assert_eq!(comes_to_find(&replicas[0].url(), &[])["unchecked"].to_string(), "[]");
+}
+
+#[test]
+fn findings_name_their_condition_and_the_providers_settings() {
+    let too_low = ["--min-replicas-to-write", "1"];
+    let managed = ["--rename-command", "CONFIG", "\"\""];
+    for (options, problem) in
+        [(&too_low[..], "too low for 3 replicas"), (&managed, "no min-replicas-to-write in effect")]
+    {
+        let (primary, _replicas) = replicated::<3>(options);
+        let finding = &comes_to_find(&primary.url(), &[problem])["findings"][0];
+        let (problem, remedy) = (finding["problem"].to_string(), finding["remedy"].to_string());
+        assert!(problem.contains("if anything promotes a replica"), "{problem}");
+        assert!(remedy.contains("use the provider's settings"), "{remedy}");
+    }
+}
+
 #[test]
 #[ignore = "real fault scenario"]
 fn the_suggested_commands_repair_servers_and_sentinels() {
@@ -50,7 +115,7 @@ fn the_suggested_commands_repair_servers_and_sentinels() {
     comes_to_find(&url, &["too low for 3 replicas", &too_early]);
 
     primary.command::<String>(&["ACL", "SETUSER", "default", "-config"]);
-    let denied = comes_to_find(&url, &[]);
+    let denied = comes_to_find(&url, &[&too_early]);
     assert!(denied["unchecked"].to_string().contains("CONFIG"), "{denied}");
     primary.command::<String>(&["ACL", "SETUSER", "default", "+config"]);
 

@@ -15,6 +15,12 @@ use crate::inspect::inspector::trial::RESULT_TTL;
 /// Shorter than a server's timeout, because a frozen sentinel holds up the whole report.
 const SENTINEL_TIMEOUT: Duration = Duration::from_secs(1);
 
+const SETTINGS_UNCHECKED: &str = "the values of the failover settings: run inspect as an administrator, or \
+                                  look them up in the provider's settings. Do not allow workers CONFIG GET, \
+                                  which reveals passwords";
+const REPLICAS_UNCHECKED: &str = "the replicas' settings: each needs the primary's min-replicas-to-write and \
+                                  min-replicas-max-lag, because Redis does not replicate settings";
+
 /// What the sentinels have answered. It is cached, because asking opens a connection to each.
 #[derive(Debug, Default)]
 pub(super) struct SentinelCache {
@@ -93,10 +99,14 @@ pub(super) async fn read(
         if is_cluster {
             replication.node_timeout = setting(connection, "cluster-node-timeout", notes).await?;
             replication.can_replicas_migrate = can_replicas_migrate(connection, notes).await?;
-        } else if replication.sentinels.is_empty() {
-            notes.push("how soon a failover starts: that needs a redis+sentinel:// URL".to_owned());
         }
+    } else {
+        notes.push(SETTINGS_UNCHECKED.to_owned());
     }
+    if !is_cluster && replication.sentinels.is_empty() {
+        notes.push("how soon a failover starts: that needs a redis+sentinel:// URL".to_owned());
+    }
+    notes.push(REPLICAS_UNCHECKED.to_owned());
     Ok(replication)
 }
 

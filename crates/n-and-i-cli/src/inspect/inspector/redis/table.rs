@@ -4,9 +4,9 @@ use n_and_i::partitions::{ViewReply, ViewRequest};
 use n_and_i::scripts::{self, Answer, Call, Client};
 use n_and_i::{Group, RegistrationError};
 use redis::aio::MultiplexedConnection;
-use redis::{RedisError, RedisResult, cmd};
+use redis::{ErrorKind, RedisError, RedisResult, ServerErrorKind, cmd};
 
-use crate::inspect::inspector::trial::is_server_error;
+use crate::inspect::inspector::trial::{is_denial, is_server_error};
 use crate::inspect::partitions::{AnswerNumbers, Leases, Silence};
 
 /// The outcome of reading a lease table.
@@ -15,6 +15,8 @@ pub(super) enum Table {
     /// The table has just expired.
     Gone,
     UnknownFormat,
+    /// The script has failed on the table's content, with this error.
+    Damaged(String),
     /// The read failed for this reason, although Redis replied.
     Unchecked(String),
 }
@@ -36,6 +38,7 @@ impl Table {
             (Ok(_), _) => Self::Gone,
             (_, Some(error)) if !is_server_error(&error) => return Err(error),
             (_, Some(error)) if error.to_string().contains("BADGUARD") => Self::UnknownFormat,
+            (_, Some(error)) if is_script_failure(&error) => Self::Damaged(error.to_string()),
             (_, Some(error)) => Self::Unchecked(format!("lease table: {error}")),
             (Err(RegistrationError::NotExecuted(cause)), None) => {
                 Self::Unchecked(cause.to_string())
@@ -43,6 +46,16 @@ impl Table {
             (Err(_), None) => Self::UnknownFormat,
         })
     }
+}
+
+/// Returns whether the script itself has failed. A server that is busy or loading has its own error
+/// codes. The trial reports a command that is denied or renamed, with the right remedy.
+fn is_script_failure(error: &RedisError) -> bool {
+    let text = error.to_string();
+    let is_refused = is_denial(&text) || text.contains("Unknown");
+    error.kind() == ErrorKind::Server(ServerErrorKind::ResponseError)
+        && text.contains("script")
+        && !is_refused
 }
 
 /// Sends each script's text, so that reading needs no permission for `EVALSHA`. Keeps the client's
