@@ -197,3 +197,15 @@ async fn partitions_follow_load_drains_and_failures() {
     let join = |_, config| n_and_i_tokio::discover(registry.clone(), config).unwrap();
     n_and_i_test_support::check_placement(join, || server.restart());
 }
+
+#[tokio::test]
+async fn a_user_without_dangerous_commands_is_told_of_info() {
+    let server = RedisServer::start();
+    let rules = ["ACL", "SETUSER", "worker", "on", ">secret", "~*", "+@all", "-@dangerous"];
+    server.command::<String>(&rules);
+    let url = format!("redis://worker:secret@127.0.0.1:{}", server.port());
+    let (_client, registry) = connected(&builder_at(&url)).await;
+    let error = register(&registry, &group(MINUTE)).await.unwrap_err().to_string();
+    // Later versions name the command themselves.
+    assert!(error.contains("add +info") || error.contains("'info'"), "{error}");
+}

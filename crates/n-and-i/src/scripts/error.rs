@@ -37,7 +37,7 @@ pub fn server_error(message: String) -> RegistrationError {
     if has_code("COUNTED") {
         RegistrationError::Unknown(CountedWithoutRecord(message).into())
     } else if CONFIGURATION.into_iter().any(has_code) || lacks_permission(&message) {
-        RegistrationError::Configuration(message.into())
+        RegistrationError::Configuration(with_acl_advice(message).into())
     } else {
         RegistrationError::NotExecuted(message.into())
     }
@@ -89,6 +89,18 @@ fn lacks_permission(message: &str) -> bool {
     message.contains("ACL failure in script")
         || message.contains("The user executing the script can't")
         || message.contains("has no permissions to run")
+}
+
+/// Adds advice if the ACL denies a command inside a script, and the server does not say which, as
+/// up to Redis 7.0. The likely one is `INFO`, the only command of the scripts in `@dangerous`.
+fn with_acl_advice(message: String) -> String {
+    if !message.contains("The user executing the script can't run") {
+        return message;
+    }
+    format!(
+        "{message} (workers need INFO, so add +info after -@dangerous in the user's ACL. \
+         `n-and-i inspect` lists all commands that they need)"
+    )
 }
 
 #[cfg(test)]

@@ -185,6 +185,23 @@ async fn a_permission_that_is_missing_is_said_and_leaves_nothing() {
     }
 }
 
+#[tokio::test]
+async fn a_user_without_dangerous_commands_is_told_of_info() {
+    let server = RedisServer::start();
+    for (group, first, _) in all("safe") {
+        let registry = grant(&server, "safe", &["+@all", "-@dangerous"]);
+        let error = ask(&registry, &group, first).await.unwrap_err();
+        assert!(matches!(error, RegistrationError::Configuration(_)), "{error:?}");
+        // Later versions name the command themselves.
+        let text = error.to_string();
+        assert!(text.contains("add +info") || text.contains("'info'"), "{text}");
+
+        server.command::<String>(&["ACL", "SETUSER", "worker", "+info"]);
+        ask(&registry, &group, first).await.expect("nothing else is missing");
+        server.command::<String>(&["FLUSHALL"]);
+    }
+}
+
 /// Renewals ask INFO for the server's identity, but only a changed assignment depends on it.
 #[tokio::test]
 async fn an_owner_keeps_renewing_after_it_loses_the_permission_for_info() {
