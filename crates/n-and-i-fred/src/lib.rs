@@ -36,6 +36,16 @@
 //!
 #![doc = concat!("[redis]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/HEAD/docs/operations/redis.md")]
 //!
+//! # URLs
+//!
+//! fred parses the URL, and the registry never sees it. So unlike `n-and-i-redis`, it cannot warn of
+//! these mistakes. `n-and-i inspect` reports the first two in a `redis://` URL.
+//!
+//! - fred ignores `?db=1` and `?ssl=true`. Write `/1` after the port, and `rediss://`. Stop all
+//!   workers before you change the database, or they form two groups.
+//! - A `#`, `/` or `?` in the password must be percent-encoded.
+//! - Without a [TLS feature](#features), `rediss://` connects without encryption.
+//!
 //! # Runtimes
 //!
 //! fred needs Tokio, but the worker can also run on smol or async-std. Create the registry inside
@@ -45,6 +55,9 @@
 //!
 //! `rustls` and `rustls-ring` add TLS with the crypto provider aws-lc-rs or ring. For anything else
 //! that fred offers, such as native TLS or Unix sockets, turn on features of the `fred` crate.
+//!
+//! To trust a private root certificate, set the environment variable `SSL_CERT_FILE` to its PEM
+//! file. That replaces the system's roots for the whole process.
 
 mod connections;
 mod error;

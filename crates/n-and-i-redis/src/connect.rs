@@ -9,7 +9,7 @@ use crate::locator::{ANY_KEY, Locator};
 use crate::runtime::{STEP_TIMEOUT, sleep};
 
 /// The target of every event of n-and-i.
-const TARGET: &str = "n_and_i";
+pub(crate) const TARGET: &str = "n_and_i";
 /// How long to wait between two tries.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How often the same connection error is logged again.
@@ -17,6 +17,8 @@ const REMINDER: Duration = Duration::from_secs(30);
 
 /// Runs a test script, retrying while Redis is unavailable.
 pub(crate) async fn connect(locator: &Locator) -> Result<(), ConnectError> {
+    // Warn first: with an ignored `ssl=true`, a TLS port never answers.
+    locator.warn_of_ignored_parameters();
     // The errors logged since `since`. Each distinct error is logged once per `REMINDER`.
     let mut logged = Vec::new();
     let mut since = Instant::now();

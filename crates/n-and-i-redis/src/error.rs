@@ -12,10 +12,8 @@ use redis::{ErrorKind, RedisError};
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectError {
-    /// The URL is invalid.
-    #[error(
-        "the URL of Redis is not valid ({reason}), must be like redis://user:password@host:6379/0 or redis+sentinel://user:password@host1:26379,host2:26379/service/0, with %23 for a # in the password"
-    )]
+    /// The URL is invalid, or asks for TLS in a build without it.
+    #[error("{}", describe_url(reason))]
     Url {
         /// The parse error. It omits the URL, which may hold a password.
         reason: String,
@@ -29,7 +27,7 @@ pub enum ConnectError {
         source: RedisError,
     },
     /// A permanent connection failure: an unknown host, an untrusted certificate, or no runtime.
-    #[error("Redis at {address} cannot be reached: {source}")]
+    #[error("Redis at {address} cannot be reached: {}", with_remedy(source))]
     Unreachable {
         /// Host and port, or the path of a socket.
         address: String,
@@ -69,6 +67,10 @@ impl ConnectError {
     pub(crate) fn url(error: &RedisError) -> Self {
         // Keep only the description. The rest may quote the URL.
         let reason = error.to_string().split(" - ").next().unwrap_or_default().to_owned();
+        // Ask redis-rs instead of our own features, because the application may enable TLS there.
+        if reason.contains("TLS, the feature is not enabled") {
+            return Self::Url { reason: NO_TLS.to_owned() };
+        }
         Self::Url { reason }
     }
 
@@ -79,6 +81,39 @@ impl ConnectError {
         } else {
             Self::Unreachable { address, source }
         }
+    }
+}
+
+const NO_TLS: &str = "rediss:// needs TLS, which this build lacks: enable the feature `tokio-rustls` \
+    or `smol-rustls` of n-and-i-redis, and install a crypto provider of rustls";
+
+fn describe_url(reason: &str) -> String {
+    // The URL itself is fine, so examples of URLs would mislead.
+    if reason.starts_with(NO_TLS) {
+        return reason.to_owned();
+    }
+    format!(
+        "the URL of Redis is not valid ({reason}), must be like redis://user:password@host:6379/0 or redis+sentinel://user:password@host1:26379,host2:26379/service/0, with %23 for a # in the password"
+    )
+}
+
+/// Returns the remedy if this error message says that the server's certificate was rejected.
+///
+/// It is public for the command line, and no stable interface.
+pub fn certificate_remedy(message: &str) -> Option<&'static str> {
+    const REMEDY: &str = "to trust a private root certificate, set the environment variable \
+        SSL_CERT_FILE to its PEM file. The server's certificate must also be current, and name the host";
+    // The words of rustls and of OpenSSL.
+    let rejections = ["invalid peer certificate", "certificate verify failed"];
+    rejections.iter().any(|words| message.contains(words)).then_some(REMEDY)
+}
+
+/// Formats a connection error, with the remedy if one is known.
+fn with_remedy(error: &RedisError) -> String {
+    let message = error.to_string();
+    match certificate_remedy(&message) {
+        Some(remedy) => format!("{message}; {remedy}"),
+        None => message,
     }
 }
 
@@ -129,7 +164,7 @@ impl From<NotOpened> for RegistrationError {
         match error {
             NotOpened::Client(error) => while_connecting(error),
             NotOpened::At(address, error) => {
-                let located = BoxError::from(format!("{address}: {error}"));
+                let located = BoxError::from(format!("{address}: {}", with_remedy(&error)));
                 match while_connecting(error) {
                     Self::Configuration(_) => Self::Configuration(located),
                     _ => Self::NotExecuted(located),
@@ -329,6 +364,21 @@ mod tests {
         }
         for kind in [ErrorKind::AuthenticationFailed, ErrorKind::InvalidClientConfig] {
             assert!(!is_transient(&RedisError::from((kind, "refused"))), "{kind:?}");
+        }
+    }
+
+    #[test]
+    fn a_build_without_tls_is_not_taken_for_an_invalid_url() {
+        let refusal = "can't connect with TLS, the feature is not enabled";
+        let error = ConnectError::url(&(ErrorKind::InvalidClientConfig, refusal).into());
+        assert_eq!(error.to_string(), NO_TLS);
+    }
+
+    #[cfg(not(any(feature = "tokio-rustls", feature = "smol-rustls")))]
+    #[test]
+    fn rediss_names_the_missing_feature() {
+        for url in ["rediss://:sesame@127.0.0.1", "rediss+sentinel://127.0.0.1/service"] {
+            assert_eq!(crate::Locator::new(url).unwrap_err().to_string(), NO_TLS);
         }
     }
 

@@ -53,7 +53,10 @@ mod runtime;
 pub use error::ConnectError;
 #[cfg(any(feature = "tokio", feature = "smol"))]
 #[doc(hidden)]
-pub use locator::Locator;
+pub use error::certificate_remedy;
+#[cfg(any(feature = "tokio", feature = "smol"))]
+#[doc(hidden)]
+pub use locator::{IgnoredParameter, Locator};
 /// The client, for [`RedisRegistry::from_client`].
 pub use redis;
 #[cfg(any(feature = "tokio", feature = "smol"))]

@@ -6,6 +6,8 @@
 //! next one here. That is all it takes to follow a failover. Nothing here repeats a request: only
 //! the worker knows which requests are safe to repeat.
 
+mod escaping;
+mod ignored;
 mod nodes;
 mod sentinel_url;
 mod sentinels;
@@ -13,17 +15,21 @@ mod vote;
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use futures_util::future::join_all;
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo};
 use redis::{IntoConnectionInfo, RedisError, RedisResult};
 
+use self::escaping::Cut;
 use self::nodes::Nodes;
 use self::sentinel_url::SentinelUrl;
 use self::sentinels::{Sentinels, explain, of_named_server};
+use crate::connect::TARGET;
 use crate::error::ConnectError;
+
+pub use self::ignored::IgnoredParameter;
 
 /// The key of a script that touches none. Some services refuse scripts without keys.
 pub(crate) const ANY_KEY: &str = "n-and-i";
@@ -33,7 +39,16 @@ pub(crate) const ANY_KEY: &str = "n-and-i";
 ///
 /// It is public for the command line, and no stable interface.
 #[derive(Clone, Debug)]
-pub struct Locator(Arc<Topology>);
+pub struct Locator(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    topology: Topology,
+    /// Whether the address in the URL may be a part of the password.
+    is_address_secret: bool,
+    ignored: Vec<IgnoredParameter>,
+    warning: Once,
+}
 
 #[derive(Debug)]
 enum Topology {
@@ -42,19 +57,53 @@ enum Topology {
     Sentinels(Sentinels),
 }
 
+impl Topology {
+    fn parse(url: &str) -> Result<Self, ConnectError> {
+        if let Some(url) = SentinelUrl::parse(url)? {
+            return Ok(Self::Sentinels(Sentinels::new(url)));
+        }
+        let seed = url.into_connection_info().map_err(|error| ConnectError::url(&error))?;
+        Ok(Self::Nodes(Nodes::new(seed)))
+    }
+}
+
 impl Locator {
     /// Parses a URL. Nothing is sent yet.
     ///
     /// # Errors
     /// [`ConnectError::Url`].
     pub fn new(url: &str) -> Result<Self, ConnectError> {
-        let topology = if let Some(url) = SentinelUrl::parse(url)? {
-            Topology::Sentinels(Sentinels::new(url))
-        } else {
-            let seed = url.into_connection_info().map_err(|error| ConnectError::url(&error))?;
-            Topology::Nodes(Nodes::new(seed))
+        let cut = Cut::of(url);
+        if cut == Cut::Yes {
+            let reason = format!("an @ follows the host: {}", escaping::REMEDY);
+            return Err(ConnectError::Url { reason });
+        }
+        let topology = Topology::parse(url).map_err(|error| match error {
+            ConnectError::Url { reason } if cut == Cut::Possibly => {
+                ConnectError::Url { reason: format!("{reason}; {}", escaping::REMEDY) }
+            }
+            error => error,
+        })?;
+        let (ignored, is_address_secret) = match &topology {
+            Topology::Nodes(nodes) => (ignored::find(url, nodes.seed()), cut == Cut::Possibly),
+            // A URL of sentinels is refused if it has an unknown parameter.
+            Topology::Sentinels(_) => (Vec::new(), false),
         };
-        Ok(Self(Arc::new(topology)))
+        Ok(Self(Arc::new(Shared { topology, is_address_secret, ignored, warning: Once::new() })))
+    }
+
+    /// Returns the parameters of the URL that ask for something else than what is in effect.
+    pub fn ignored_parameters(&self) -> &[IgnoredParameter] {
+        &self.0.ignored
+    }
+
+    /// Logs a warning for each ignored parameter, unless a clone has done so.
+    pub fn warn_of_ignored_parameters(&self) {
+        self.0.warning.call_once(|| {
+            for IgnoredParameter { problem, remedy } in self.ignored_parameters() {
+                tracing::warn!(target: TARGET, address = %self, error = problem, remedy, "URL parameter is ignored");
+            }
+        });
     }
 
     /// Connects to the server that has `key`. Without a key, any node of a cluster will do.
@@ -67,8 +116,10 @@ impl Locator {
         config: &AsyncConnectionConfig,
     ) -> Result<MultiplexedConnection, ConnectError> {
         self.check_runtime()?;
-        match &*self.0 {
-            Topology::Nodes(nodes) => Box::pin(nodes.connect(key, config)).await,
+        match &self.0.topology {
+            Topology::Nodes(nodes) => {
+                Box::pin(nodes.connect(key, config)).await.map_err(|error| self.redact(error))
+            }
             Topology::Sentinels(sentinels) => Box::pin(sentinels.connect(config)).await,
         }
     }
@@ -83,7 +134,7 @@ impl Locator {
     ) -> Result<Vec<MultiplexedConnection>, ConnectError> {
         let first = self.connect(None, config).await?;
         let mut connections = Vec::new();
-        if let Topology::Nodes(nodes) = &*self.0 {
+        if let Topology::Nodes(nodes) = &self.0.topology {
             for primary in nodes.primaries() {
                 let opened = Box::pin(open(primary.clone(), config)).await;
                 connections.push(opened.map_err(|error| ConnectError::at(primary.addr(), error))?);
@@ -104,7 +155,7 @@ impl Locator {
         config: &AsyncConnectionConfig,
     ) -> Result<ConnectionInfo, ConnectError> {
         self.check_runtime()?;
-        match &*self.0 {
+        match &self.0.topology {
             Topology::Nodes(nodes) => Ok(nodes.seed().clone()),
             Topology::Sentinels(sentinels) => Box::pin(sentinels.primary(config)).await,
         }
@@ -115,7 +166,7 @@ impl Locator {
         &self,
         config: &AsyncConnectionConfig,
     ) -> Vec<(String, RedisResult<HashMap<String, String>>)> {
-        let Topology::Sentinels(sentinels) = &*self.0 else { return Vec::new() };
+        let Topology::Sentinels(sentinels) = &self.0.topology else { return Vec::new() };
         let requests = sentinels.url.sentinels.iter().map(|sentinel| async move {
             let asked = sentinels.read_state(sentinel, config).await;
             (sentinel.addr().to_string(), asked.map(|(state, _)| state))
@@ -125,12 +176,12 @@ impl Locator {
 
     /// Returns whether the URL names sentinels instead of a server.
     pub fn has_sentinels(&self) -> bool {
-        matches!(&*self.0, Topology::Sentinels(_))
+        matches!(&self.0.topology, Topology::Sentinels(_))
     }
 
     /// Returns whether the URLs alone show that both lead to the same database.
     pub fn is_same(&self, other: &Self) -> bool {
-        match (&*self.0, &*other.0) {
+        match (&self.0.topology, &other.0.topology) {
             (Topology::Nodes(one), Topology::Nodes(other)) => {
                 let [one, other] = [one.seed(), other.seed()];
                 one.addr() == other.addr()
@@ -148,16 +199,26 @@ impl Locator {
         error: RedisError,
         config: &AsyncConnectionConfig,
     ) -> ConnectError {
-        let error = match &*self.0 {
+        let error = match &self.0.topology {
             Topology::Nodes(_) => error,
             Topology::Sentinels(_) => of_named_server(error),
         };
-        explain(server, error, config).await
+        self.redact(explain(server, error, config).await)
+    }
+
+    /// Hides an address that may be a part of the password. If a server answers there, it is none.
+    fn redact(&self, error: ConnectError) -> ConnectError {
+        match error {
+            ConnectError::Unreachable { source, .. } if self.0.is_address_secret => {
+                ConnectError::Unreachable { address: self.to_string(), source }
+            }
+            error => error,
+        }
     }
 
     /// Returns whether any connection so far has led to a node of a cluster.
     pub(crate) fn is_cluster(&self) -> bool {
-        matches!(&*self.0, Topology::Nodes(nodes) if nodes.is_cluster())
+        matches!(&self.0.topology, Topology::Nodes(nodes) if nodes.is_cluster())
     }
 
     fn check_runtime(&self) -> Result<(), ConnectError> {
@@ -168,7 +229,10 @@ impl Locator {
 /// Shows the addresses in the URL, without credentials.
 impl fmt::Display for Locator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &*self.0 {
+        match &self.0.topology {
+            Topology::Nodes(_) if self.0.is_address_secret => {
+                write!(f, "a hidden address (an @ follows the host: {})", escaping::REMEDY)
+            }
             Topology::Nodes(nodes) => nodes.seed().addr().fmt(f),
             Topology::Sentinels(sentinels) => sentinels.url.fmt(f),
         }

@@ -55,6 +55,20 @@ impl RedisRegistry {
     /// Key permissions are not checked until a worker's first request: see
     /// [`Handle::last_error`](n_and_i::Handle::last_error).
     ///
+    /// # Passwords and parameters
+    ///
+    /// Percent-encode the password: `%23` for `#`, `%2F` for `/`, `%3F` for `?` and `%40` for `@`.
+    /// A URL with an `@` after the host is refused, because its address may be a part of the
+    /// password. An `@` in a parameter's value is accepted, but connection errors then hide the
+    /// address.
+    ///
+    /// The only parameter of `redis://` is `protocol`. A socket also takes `db`, `user` and `pass`.
+    /// **Other clients' parameters are ignored**, so `?db=1` and `?db=2` both mean database 0. The
+    /// warning `URL parameter is ignored` reports a `db`, `database`, `port`, `ssl`, `tls`, `user`,
+    /// `username`, `pass` or `password` that differs from what is in effect. Stop all workers
+    /// before you change the database, or they form two groups. A cluster has only database 0, so
+    /// separate its environments by a prefix.
+    ///
     /// # TLS
     ///
     /// With `rediss` in place of `redis`, every connection uses TLS, also to the servers that a
@@ -64,6 +78,11 @@ impl RedisRegistry {
     /// TLS needs the feature `tokio-rustls` or `smol-rustls`, and a crypto provider. Add `rustls`
     /// with its feature `ring`, and begin `main` with
     /// `rustls::crypto::ring::default_provider().install_default()`.
+    ///
+    /// To trust a private root certificate, set the environment variable `SSL_CERT_FILE` to its PEM
+    /// file. That replaces the system's roots for the whole process, so add those to the file if
+    /// other connections need them. Or pass a client from `redis::Client::build_with_tls` to
+    /// [`from_client`](Self::from_client).
     ///
     /// # Clusters
     ///
@@ -117,12 +136,14 @@ impl RedisRegistry {
     /// yet.
     #[doc(hidden)]
     pub fn from_locator(locator: Locator) -> Self {
+        locator.warn_of_ignored_parameters();
         Self::new(Routes::located(locator))
     }
 
     /// Registers through connections that are opened from `client`. Nothing is sent yet.
     ///
-    /// The connect timeout is a quarter of the interval, and at least one second.
+    /// The connect timeout is a quarter of the interval, and at least one second. The registry does
+    /// not see the client's URL, so it cannot warn of parameters that redis-rs ignores.
     pub fn from_client(client: redis::Client) -> Self {
         Self::new(Routes::new(connection::from_client(client)))
     }

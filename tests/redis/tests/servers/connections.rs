@@ -165,7 +165,7 @@ async fn over_tls_with_an_authority_of_its_own() {
 
     // An authority that is not trusted is an error, not a panic.
     let error = RedisRegistry::connect(&url).await.unwrap_err();
-    assert!(error.to_string().to_lowercase().contains("certificate"), "{error}");
+    assert!(error.to_string().contains("SSL_CERT_FILE"), "{error}");
     let registry = RedisRegistry::from_client(redis::Client::open(url).unwrap());
     let error = register(&registry).await.unwrap_err();
     assert!(format!("{error:?}").to_lowercase().contains("certificate"), "{error:?}");

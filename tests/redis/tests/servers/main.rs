@@ -31,6 +31,7 @@ mod tasks;
 mod terms;
 mod text_arguments;
 mod unfit;
+mod urls;
 mod view;
 mod virtual_time;
 

@@ -1,0 +1,119 @@
+//! Finds parameters of a URL that other clients honour, but redis-rs ignores.
+//!
+//! Services share a URL with clients in other languages. If production has `?db=1` and staging
+//! `?db=2`, both workers are in database 0, and form one group. We must not start to honour such a
+//! parameter, because old and new workers would then form two groups during an upgrade.
+
+use redis::{ConnectionAddr, ConnectionInfo};
+
+/// A parameter that asks for something else than what is in effect. No field shows a credential.
+///
+/// It is public for the command line, and no stable interface.
+#[derive(Clone, Debug)]
+pub struct IgnoredParameter {
+    /// Names the parameter, and says what is in effect.
+    pub problem: String,
+    /// How to write the URL instead.
+    pub remedy: String,
+}
+
+/// Returns the parameters of `url` that contradict `server`, which redis-rs has parsed from it.
+pub(super) fn find(url: &str, server: &ConnectionInfo) -> Vec<IgnoredParameter> {
+    let Some(url) = redis::parse_redis_url(url) else { return Vec::new() };
+    let given = url.query_pairs().filter(|(_, value)| !value.is_empty());
+    given.filter_map(|(name, value)| check(&name, &value, server)).collect()
+}
+
+fn check(name: &str, value: &str, server: &ConnectionInfo) -> Option<IgnoredParameter> {
+    let settings = server.redis_settings();
+    let (port, has_tls) = match server.addr() {
+        ConnectionAddr::Tcp(_, port) => (Some(*port), false),
+        ConnectionAddr::TcpTls { port, .. } => (Some(*port), true),
+        _ => (None, false),
+    };
+    let is_socket = port.is_none();
+    let asks_for_tls = !["false", "0", "no", "off"].contains(&&*value.to_ascii_lowercase());
+    let credentials =
+        if is_socket { "?user=name&pass=password" } else { "user:password@ before the host" };
+
+    let (effect, remedy) = match &*name.to_ascii_lowercase() {
+        "db" | "database" if value.parse() != Ok(settings.db()) => {
+            let form = if is_socket { "?db=NUMBER" } else { "/NUMBER after the host and port" };
+            (format!("workers use database {}", settings.db()), to_move("database", form))
+        }
+        "port" if value.parse().ok() != port => {
+            (format!("workers use port {}", port?), to_move("port", ":PORT after the host"))
+        }
+        "ssl" | "tls" if asks_for_tls && !has_tls => (
+            "the connection is not encrypted".to_owned(),
+            "for TLS, start the URL with rediss://. Otherwise remove the parameter".to_owned(),
+        ),
+        "ssl" | "tls" if !asks_for_tls && has_tls => (
+            "the connection uses TLS".to_owned(),
+            "remove the parameter. For no TLS, start the URL with redis://".to_owned(),
+        ),
+        "user" | "username" if value != settings.username().unwrap_or("default") => (
+            "workers do not log in as that user".to_owned(),
+            format!("write {credentials}, or remove the parameter"),
+        ),
+        "pass" | "password" if Some(value) != settings.password() => (
+            "workers do not send that password".to_owned(),
+            format!("write {credentials}, or remove the parameter"),
+        ),
+        _ => return None,
+    };
+    let problem = format!("the parameter {name:?} in the URL of Redis is ignored, and {effect}");
+    Some(IgnoredParameter { problem, remedy })
+}
+
+/// Returns the remedy for a parameter that says where the group is stored.
+fn to_move(place: &str, form: &str) -> String {
+    format!(
+        "remove the parameter to keep this {place}, or write {form}. Stop all workers before you \
+         change the {place}, or tasks will have two owners"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use redis::IntoConnectionInfo;
+
+    use super::*;
+
+    fn ignored(url: &str) -> Vec<IgnoredParameter> {
+        find(url, &url.into_connection_info().unwrap())
+    }
+
+    #[test]
+    fn a_parameter_that_differs_is_named_without_its_value() {
+        for (url, effect) in [
+            ("redis://:sesame@host?db=1", "use database 0"),
+            ("redis://host/2?database=sesame", "use database 2"),
+            ("redis://host?port=6380", "use port 6379"),
+            ("redis://host?ssl=True", "not encrypted"),
+            ("redis://host?tls=1", "not encrypted"),
+            ("redis://host?username=sesame", "that user"),
+            ("redis://:other@host?password=sesame", "that password"),
+            #[cfg(unix)]
+            ("redis+unix:///redis.sock?password=sesame", "pass=password"),
+        ] {
+            let found = ignored(url);
+            let text = format!("{found:?}");
+            assert_eq!(found.len(), 1, "{url}: {text}");
+            assert!(text.contains(effect) && !text.contains("sesame"), "{url}: {text}");
+        }
+    }
+
+    #[test]
+    fn a_parameter_that_agrees_or_only_tunes_is_fine() {
+        for url in [
+            "redis://host?db=0&ssl=False&username=default&port=6379&password=",
+            "redis://me:a%2Fb@host/3?db=3&user=me&password=a%2Fb",
+            "redis://host?protocol=resp3&socket_timeout=5&client_name=a",
+            #[cfg(unix)]
+            "redis+unix:///redis.sock?db=2&user=me&pass=sesame",
+        ] {
+            assert!(ignored(url).is_empty(), "{url}: {:?}", ignored(url));
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! URLs that do not mean what their author thinks.
+
+use n_and_i_redis::{ConnectError, RedisRegistry};
+use n_and_i_test_support::{Log, Port, RedisServer, eventually_async};
+use tracing::Level;
+
+use super::register;
+
+const WARNING: &str = "URL parameter is ignored";
+
+#[tokio::test]
+async fn an_ignored_database_is_a_warning_and_stays_ignored() {
+    let server = RedisServer::start();
+    server.command::<String>(&["ACL", "SETUSER", "worker", "on", ">sesame", "~*", "+@all"]);
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
+    let url = format!("redis://worker:sesame@127.0.0.1:{}", server.port());
+
+    RedisRegistry::connect(format!("{url}/1?db=1&ssl=false&socket_timeout=5")).await.unwrap();
+    assert_eq!(log.events(), []);
+
+    register(&RedisRegistry::connect(format!("{url}?db=1")).await.unwrap()).await.unwrap();
+    let keyspace: String = server.command(&["INFO", "keyspace"]);
+    assert!(keyspace.contains("db0:") && !keyspace.contains("db1:"), "{keyspace}");
+    assert_eq!(log.count(WARNING), 1);
+    let warning = log.find(WARNING).unwrap();
+    assert_eq!(warning.level, Level::WARN);
+    assert!(warning.fields["error"].contains("use database 0"), "{warning:?}");
+    assert!(warning.fields["remedy"].contains("Stop all workers"), "{warning:?}");
+    assert!(!format!("{warning:?}").contains("sesame"), "{warning:?}");
+}
+
+/// Returns what `connect` has logged once it waits for Redis.
+async fn log_while_waiting(url: &str) -> Log {
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
+    tokio::select! {
+        ended = RedisRegistry::connect(url) => panic!("{ended:?}"),
+        _ = eventually_async("it waits", || log.find("waiting for Redis")) => log.clone(),
+    }
+}
+
+#[tokio::test]
+async fn the_warning_does_not_wait_for_the_server() {
+    let closed = Port::claim();
+    let log = log_while_waiting(&format!("redis://127.0.0.1:{}?ssl=true", closed.number())).await;
+    assert!(log.find(WARNING).unwrap().fields["remedy"].contains("rediss://"));
+}
+
+#[tokio::test]
+async fn a_password_that_cuts_the_url_short_is_refused_and_not_shown() {
+    let closed = Port::claim();
+    let digits = closed.number().to_string();
+    let passwords = [
+        format!("{digits}?sesame"),
+        format!("{digits}#sesame"),
+        format!("{digits}/sesame"),
+        format!("sesame@localhost:{digits}?sesame"),
+        "sesame?sesame=sesame".to_owned(),
+    ];
+    for password in passwords {
+        for (scheme, path) in [("redis", ""), ("rediss", "/0"), ("redis+sentinel", "/service")] {
+            // The user's name is what a careless parser takes for the host.
+            let url = format!("{scheme}://localhost:{password}@127.0.0.1{path}");
+            let error = RedisRegistry::connect(&url).await.expect_err(&url);
+            assert!(matches!(error, ConnectError::Url { .. }), "{url}: {error}");
+            let text = error.to_string();
+            assert!(text.contains("percent-encode the password"), "{url}: {text}");
+            assert!(!text.contains("sesame") && !text.contains(&digits), "{url}: {text}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_at_sign_in_a_parameter_works_but_hides_an_unreachable_address() {
+    let server = RedisServer::start();
+    RedisRegistry::connect(format!("{}?client_name=worker@localhost", server.url())).await.unwrap();
+
+    let closed = Port::claim();
+    let digits = closed.number().to_string();
+    let log = log_while_waiting(&format!("redis://127.0.0.1:{digits}?a=sesame@localhost")).await;
+    let text = format!("{:?}", log.events());
+    assert!(text.contains("percent-encode the password"), "{text}");
+    assert!(!text.contains("sesame") && !text.contains(&digits), "{text}");
+}
+
+#[tokio::test]
+async fn an_encoded_password_works() {
+    let server = RedisServer::start();
+    server.command::<String>(&["ACL", "SETUSER", "worker", "on", ">1#/?@", "~*", "+@all"]);
+    for password in ["1%23%2F%3F%40", "1%23%2F%3F@"] {
+        let url = format!("redis://worker:{password}@127.0.0.1:{}", server.port());
+        RedisRegistry::connect(url).await.unwrap();
+    }
+}
