@@ -8,7 +8,7 @@ use sqlx::{Error, PgConnection};
 use crate::error::is_wrong_password;
 use crate::route::Route;
 use crate::tls;
-use crate::url::{ParsedUrl, Plus, UrlError, server_address};
+use crate::url::{IgnoredParameter, ParsedUrl, Plus, UrlError, database_name, server_address};
 
 /// A checked URL of a database, which can open any number of connections.
 ///
@@ -44,6 +44,8 @@ use crate::url::{ParsedUrl, Plus, UrlError, server_address};
 /// | `#`, `/` or `?` in the password, `@` in the database | refused | write `%23`, `%2F`, `%3F` and `%40` |
 /// | an invalid value, an unreadable certificate file, an unknown parameter that sounds like security | refused | for `sslmode=no-verify`, write `require` |
 /// | `connect_timeout`, `keepalives*`, `tcp_user_timeout`, `client_encoding`, `fallback_application_name`, `load_balance_hosts`, `replication`, `max_protocol_version`, `ssl_max_protocol_version=TLSv1.2`, `sslcompression`, `sslkeylogfile`, `krbsrvname`, `gsslib`, `gssdelegation`, other drivers' tuning | ignored | they demand no security |
+/// | other drivers' `database`, `db` and `username` | ignored | the warning `URL parameter is ignored` reports one that differs from what is in effect. Stop all workers before you change the database |
+/// | other drivers' `schema` and `currentSchema` | ignored | leases are always in the schema `n_and_i`, so separate environments by a prefix. Name the schema in the table of a `PostgresStorage` |
 ///
 /// # Differences from libpq
 ///
@@ -98,7 +100,22 @@ impl DatabaseUrl {
 
     /// Returns the name of the database, which defaults to that of the user.
     pub fn database(&self) -> &str {
-        self.first_options.get_database().unwrap_or(self.first_options.get_username())
+        database_name(&self.first_options)
+    }
+
+    /// Returns the parameters that ask for something else than what is in effect, for the command
+    /// line.
+    #[doc(hidden)]
+    pub fn ignored_parameters(&self) -> Vec<IgnoredParameter> {
+        self.parsed.ignored_parameters(&self.first_options)
+    }
+
+    /// Logs a warning for each ignored parameter.
+    #[doc(hidden)]
+    pub fn warn_of_ignored_parameters(&self) {
+        for parameter in self.ignored_parameters() {
+            parameter.warn(&self.first_options);
+        }
     }
 
     /// Opens one connection as the registry does, for tools that inspect a database.

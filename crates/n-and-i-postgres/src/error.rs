@@ -17,7 +17,7 @@ use sqlx::postgres::PgDatabaseError;
 #[non_exhaustive]
 pub enum ConnectError {
     /// Connecting failed with a permanent error.
-    #[error("PostgreSQL cannot be reached: {}", text(.0))]
+    #[error("PostgreSQL cannot be reached: {}{}", text(.0), certificate_advice(.0))]
     Unreachable(#[source] Error),
     /// The database rejected a trial lease request.
     #[error("PostgreSQL refuses: {}{advice}", text(source))]
@@ -27,16 +27,18 @@ pub enum ConnectError {
         /// The remedy, if one is known.
         advice: &'static str,
     },
-    /// The tables are missing, and the user may not create them.
-    // The advice comes last, where it stays visible in a terminal.
+    /// The tables are missing, and the user may not create them. The message has the statement that
+    /// allows it.
     #[error(
-        "PostgreSQL refuses to create what workers need:\n\n{sql}\nPostgreSQL refuses to create what workers need: {}. Run the SQL above as a user who may{GRANTS}",
-        text(source)
+        "PostgreSQL refuses to create what workers need: {}{}",
+        text(source),
+        creation_advice(source)
     )]
     NotCreated {
         /// The database's error.
         source: Error,
-        /// The DDL to run: [`PostgresRegistry::SCHEMA`](crate::PostgresRegistry::SCHEMA).
+        /// The DDL for a migration, if the user must not create tables:
+        /// [`PostgresRegistry::SCHEMA`](crate::PostgresRegistry::SCHEMA).
         sql: &'static str,
     },
     /// The database has the tables of an incompatible version. Running both could give a task two
@@ -134,6 +136,28 @@ fn advice(error: &Error) -> &'static str {
     }
 }
 
+/// Returns the statement that lets the user create the tables.
+fn creation_advice(error: &Error) -> &'static str {
+    // The first line of the context quotes the statement that has failed.
+    let statement = reply(error).and_then(|reply| reply.r#where()?.lines().next());
+    if statement.is_some_and(|statement| statement.contains("CREATE SCHEMA")) {
+        ". As an administrator, run in this database: \
+        CREATE SCHEMA n_and_i AUTHORIZATION worker; -- with the workers' role for worker"
+    } else {
+        ". Start one worker as the owner of the schema n_and_i. Or, if the schema is empty, run as its owner: \
+        GRANT USAGE, CREATE ON SCHEMA n_and_i TO worker; -- with the workers' role for worker"
+    }
+}
+
+/// Returns the remedy if no trusted root has signed the server's certificate.
+fn certificate_advice(error: &Error) -> &'static str {
+    if error.to_string().contains("UnknownIssuer") {
+        ". To trust a private root certificate, set sslrootcert in the URL to its PEM file"
+    } else {
+        ""
+    }
+}
+
 pub(crate) fn has_class(error: &Error, classes: &[&str]) -> bool {
     let code = code(error);
     classes.iter().any(|class| code.starts_with(class))
@@ -147,9 +171,14 @@ fn is_read_only(error: &Error) -> bool {
     code == READ_ONLY || code == UNSUPPORTED && routine(error) == Some("get_relation_info")
 }
 
+/// Returns the server's reply, if the error is one.
+pub(crate) fn reply(error: &Error) -> Option<&PgDatabaseError> {
+    error.as_database_error()?.try_downcast_ref()
+}
+
 /// The function in PostgreSQL's source that raised the error.
 pub(crate) fn routine(error: &Error) -> Option<&str> {
-    error.as_database_error()?.try_downcast_ref::<PgDatabaseError>()?.routine()
+    reply(error)?.routine()
 }
 
 /// Whether Neon's proxy or Supavisor raised the error. Unlike PostgreSQL's own internal errors,
@@ -301,17 +330,10 @@ pub(crate) fn while_connecting(error: Error) -> RegistrationError {
 
 /// Classifies the error of a failed attempt to recreate a missing schema.
 pub(crate) fn while_repairing(error: &ConnectError) -> RegistrationError {
-    let cause = match error {
-        _ if error.is_transient() => {
-            return RegistrationError::NotExecuted(error.to_string().into());
-        }
-        // The whole SQL is too long for a log line.
-        ConnectError::NotCreated { source, .. } => {
-            format!("{}. Run PostgresRegistry::SCHEMA as a user who may{GRANTS}", text(source))
-        }
-        _ => error.to_string(),
-    };
-    let message = format!("the schema n_and_i was removed, or belongs to another version: {cause}");
+    if error.is_transient() {
+        return RegistrationError::NotExecuted(error.to_string().into());
+    }
+    let message = format!("the schema n_and_i was removed, or belongs to another version: {error}");
     RegistrationError::Configuration(message.into())
 }
 

@@ -50,6 +50,8 @@ mod tunnel;
 mod url;
 mod view;
 
+#[doc(hidden)]
+pub use crate::url::IgnoredParameter;
 pub use crate::url::{SettingOrigin, UrlError, parse_url, server_address};
 pub use database_url::DatabaseUrl;
 pub use error::ConnectError;

@@ -109,9 +109,10 @@ struct Shared {
 impl PostgresRegistry {
     /// The DDL for the schema `n_and_i`, with its two tables and its functions.
     ///
-    /// [`connect`](Self::connect) runs it if something is missing. If your service may not create
-    /// tables, run it yourself, for example as a migration. It keeps all data and replaces the
-    /// functions, so it also upgrades an older schema while workers run.
+    /// [`connect`](Self::connect) runs it if something is missing. For that, the user needs only
+    /// to own an empty schema: `CREATE SCHEMA n_and_i AUTHORIZATION worker`. If your service may
+    /// not create tables at all, run it yourself, for example as a migration. It keeps all data and
+    /// replaces the functions, so it also upgrades an older schema while workers run.
     pub const SCHEMA: &str = schema::SQL;
 
     /// Connects, and verifies the schema and the user's privileges. Creates missing objects, and

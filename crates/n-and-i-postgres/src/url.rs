@@ -9,6 +9,7 @@
 mod catalog;
 mod encryption;
 mod error;
+mod ignored;
 mod password_file;
 mod service_file;
 mod settings;
@@ -22,6 +23,7 @@ use sqlx::postgres::{PgConnectOptions, PgSslMode};
 use url::Url;
 
 pub use error::{SettingOrigin, UrlError};
+pub use ignored::IgnoredParameter;
 use settings::{Setting, Settings};
 
 use crate::TARGET;
@@ -58,12 +60,20 @@ use crate::route::Route;
 pub fn parse_url(url: &str) -> Result<PgConnectOptions, UrlError> {
     let parsed = ParsedUrl::new(url)?;
     let route = parsed.resolve(Plus::Space)?.into_route();
+    for parameter in parsed.ignored_parameters(&route.options) {
+        parameter.warn(&route.options);
+    }
     encryption::without_tunnel(route, &parsed.settings.with_environment())
 }
 
 /// Whether `options` lead to a Unix socket.
 pub(crate) fn is_socket(options: &PgConnectOptions) -> bool {
     options.get_socket().is_some() || options.get_host().starts_with('/')
+}
+
+/// Returns the name of the database, which defaults to that of the user.
+pub(crate) fn database_name(options: &PgConnectOptions) -> &str {
+    options.get_database().unwrap_or(options.get_username())
 }
 
 /// Returns where `options` lead, for messages: `host:port`, or the path of a Unix socket.
@@ -123,6 +133,11 @@ impl ParsedUrl {
 
     pub(crate) fn has_ambiguous_password(&self) -> bool {
         self.password_with_spaces.is_some()
+    }
+
+    /// Returns the parameters that ask for something else than the `options` in effect.
+    pub(crate) fn ignored_parameters(&self, options: &PgConnectOptions) -> Vec<IgnoredParameter> {
+        ignored::find(&self.settings, options)
     }
 
     /// Completes the settings from the environment and the files as they are now, and checks them.

@@ -5,7 +5,7 @@ use sqlx::Error;
 use sqlx::postgres::{PgDatabaseError, PgSeverity};
 
 use super::slots;
-use crate::error::{code, has_class, routine, text};
+use crate::error::{code, has_class, reply, routine, text};
 
 /// Why a statement failed.
 pub(super) struct Failure {
@@ -66,10 +66,6 @@ impl Failure {
 
 /// The server's routine for a trigger's `RAISE`.
 const RAISE: &str = "exec_stmt_raise";
-
-fn reply(error: &Error) -> Option<&PgDatabaseError> {
-    error.as_database_error()?.try_downcast_ref()
-}
 
 /// Returns whether a client's key or value is to blame. Other refusals of a row, as by a trigger or
 /// an exhausted sequence, may well hit every row.

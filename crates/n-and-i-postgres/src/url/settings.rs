@@ -130,6 +130,10 @@ impl Settings {
         self.0.iter().find(|setting| setting.parameter == Some(parameter))
     }
 
+    pub(super) fn in_url(&self) -> impl Iterator<Item = &Setting> {
+        self.0.iter().filter(|setting| setting.is_in_url())
+    }
+
     /// Returns each `options` and `options[name]` of the URL in its order, or else those of the
     /// service. sqlx itself puts `PGOPTIONS` before them.
     pub(super) fn server_options(&self) -> Vec<&Setting> {

@@ -17,11 +17,10 @@ async fn a_user_who_may_not_create_tables() {
     let admin = database.pool(1);
     let (user, workers) = database.user().await;
     let error = PostgresRegistry::connect(&workers).await.unwrap_err();
-    assert!(matches!(error, ConnectError::NotCreated { .. }), "{error}");
-    assert!(error.to_string().contains("CREATE UNLOGGED TABLE"), "{error}");
+    let ConnectError::NotCreated { sql, .. } = error else { panic!("{error}") };
 
-    // Follow the error's advice: let an administrator install the schema.
-    execute(&admin, PostgresRegistry::SCHEMA).await;
+    // Let an administrator install the schema, as a migration would.
+    execute(&admin, sql).await;
     let error = PostgresRegistry::connect(&workers).await.unwrap_err();
     assert!(matches!(error, ConnectError::Refused { .. }), "{error}");
     assert!(error.to_string().contains("GRANT USAGE ON SCHEMA n_and_i"), "{error}");
@@ -34,11 +33,20 @@ async fn a_user_who_may_not_create_tables() {
 }
 
 #[tokio::test]
-async fn owning_an_empty_schema_is_enough() {
-    let database = Database::new();
-    let (user, workers) = database.user().await;
-    execute(&database.pool(1), &format!("CREATE SCHEMA n_and_i AUTHORIZATION {user}")).await;
-    Owner::start(&workers).await.assert_renews().await;
+async fn one_statement_lets_a_user_create_the_tables() {
+    let empty_schema = "CREATE SCHEMA n_and_i; GRANT USAGE ON SCHEMA n_and_i TO PUBLIC";
+    for (before, statement) in [("", "CREATE SCHEMA"), (empty_schema, "GRANT USAGE, CREATE")] {
+        let database = Database::new();
+        let admin = database.pool(1);
+        execute(&admin, before).await;
+        let (user, workers) = database.user().await;
+        let error = refusal(&workers).await;
+        assert_eq!((error.lines().count(), error.matches(';').count()), (1, 1), "{error}");
+
+        let advice = &error[error.find(statement).expect(&error)..];
+        execute(&admin, &advice.replace(" worker;", &format!(" {user};"))).await;
+        Owner::start(&workers).await.assert_renews().await;
+    }
 }
 
 #[tokio::test]

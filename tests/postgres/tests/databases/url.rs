@@ -4,7 +4,9 @@ use std::fs;
 use std::time::Duration;
 
 use n_and_i::{Config, Registry};
-use n_and_i_postgres::{ConnectError, PostgresRegistry, parse_url, server_address};
+use n_and_i_postgres::{
+    ConnectError, PostgresRegistry, PostgresStorage, parse_url, server_address,
+};
 use n_and_i_test_support::PostgresServer;
 use tempfile::TempDir;
 use tokio::time::timeout;
@@ -52,6 +54,8 @@ async fn a_worker_gets_its_lease_over_tls() {
         let error = connect(&untrusted).await.unwrap_err().to_string();
         assert!(error.contains("certificate"), "{error}");
     }
+    let error = connect(&url("sslmode=verify-full")).await.unwrap_err().to_string();
+    assert!(error.contains("set sslrootcert"), "{error}");
 
     let registry = connect(&(root("require", "server.pem") + "&target_session_attrs=read-write"))
         .await
@@ -114,6 +118,29 @@ async fn pairs_end_the_worker_with_one_error() {
     assert_eq!(log.find("worker cannot start").unwrap().fields["error"], error);
 }
 
+#[tokio::test]
+async fn another_drivers_database_is_a_warning_and_stays_ignored() {
+    const WARNING: &str = "URL parameter is ignored";
+    let database = Database::new();
+    let log = n_and_i_test_support::Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
+    let url = database.url();
+    let agreeing = format!("{url}?database={}&username=postgres&schema=public", database.name());
+    PostgresRegistry::connect_url(&agreeing).await.unwrap();
+    assert_eq!(log.count(WARNING), 0);
+
+    let differing = format!("{url}?database=hunter2");
+    PostgresRegistry::connect_url(&differing).await.unwrap();
+    PostgresStorage::<i64, i64>::connect_url(&differing, "values").await.unwrap();
+    assert_eq!(parse_url(&differing).unwrap().get_database(), Some(database.name()));
+    parse_url(&format!("{url}?username=hunter2")).unwrap();
+    assert_eq!(log.count(WARNING), 4);
+    let warning = log.find(WARNING).unwrap();
+    assert!(warning.fields["error"].contains(database.name()), "{warning:?}");
+    assert!(warning.fields["remedy"].contains("Stop all workers"), "{warning:?}");
+    assert!(!format!("{:?}", log.events()).contains("hunter2"));
+}
+
 fn assert_refused(url: &str, cause: &str) {
     let error = parse_url(url).expect_err(url);
     let text = format!("{error} {error:?}");
@@ -166,6 +193,8 @@ fn a_malformed_url_gets_its_cause_without_the_password() {
         ("me:12#hunter2@localhost/db", "%23"),
         ("me:x/hunter2@localhost/db", "%2F"),
         ("me:12/hunter2@localhost/db", "%2F"),
+        ("me:12?hunter2@localhost/db", "%3F"),
+        ("me:x@hunter2?x@localhost/db", "%3F"),
         ("me:12?sslhunter2=x@localhost/db", "%3F"),
         ("me:hunter2%ff@localhost/db", "UTF-8"),
         ("me:hunter2@localhost/d%00b", "NUL"),

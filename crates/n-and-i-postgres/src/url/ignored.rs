@@ -1,0 +1,54 @@
+//! Finds parameters by which other drivers choose the database or the user, and which libpq lacks.
+//!
+//! We must not start to honour them, because old and new workers would then use different
+//! databases during an upgrade.
+
+use sqlx::postgres::PgConnectOptions;
+
+use super::settings::Settings;
+use super::{database_name, server_address};
+use crate::TARGET;
+
+/// A parameter that asks for something else than what is in effect. No field shows its value.
+///
+/// It is public for the command line, and no stable interface.
+#[derive(Clone, Debug)]
+pub struct IgnoredParameter {
+    /// Names the parameter, and says what is in effect.
+    pub problem: String,
+    /// How to write the URL instead.
+    pub remedy: String,
+}
+
+impl IgnoredParameter {
+    pub(crate) fn warn(&self, options: &PgConnectOptions) {
+        let address = server_address(options);
+        tracing::warn!(target: TARGET, address, error = self.problem, remedy = self.remedy, "URL parameter is ignored");
+    }
+}
+
+/// Returns the parameters of the URL that contradict `options`.
+pub(super) fn find(settings: &Settings, options: &PgConnectOptions) -> Vec<IgnoredParameter> {
+    let database = database_name(options);
+    let user = options.get_username();
+    let mut found = Vec::new();
+    for setting in settings.in_url() {
+        let name = &setting.name;
+        let (effect, remedy) = match &*name.to_ascii_lowercase() {
+            "db" | "database" if setting.value != database => (
+                format!("workers use the database {database:?}"),
+                "remove the parameter to keep this database, or write /NAME after the host and port. \
+                 Stop all workers before you change the database, or tasks will have two owners",
+            ),
+            "username" if setting.value != user => (
+                format!("workers log in as {user:?}"),
+                "write user:password@ before the host, or remove the parameter",
+            ),
+            _ => continue,
+        };
+        let problem =
+            format!("the parameter {name:?} in the URL of PostgreSQL is ignored, and {effect}");
+        found.push(IgnoredParameter { problem, remedy: remedy.to_owned() });
+    }
+    found
+}
