@@ -41,6 +41,15 @@ impl Store {
             .map_err(|message| format!("{message}\nor, for PostgreSQL, like\n{}", postgres::FORMS))
     }
 
+    /// Logs the parameters of the URL that ask for something else than what is in effect. Creating
+    /// a registry does that too.
+    pub(crate) fn warn_of_ignored_parameters(&self) {
+        match self {
+            Self::Redis(locator) => locator.warn_of_ignored_parameters(),
+            Self::Postgres(database) => database.url().warn_of_ignored_parameters(),
+        }
+    }
+
     /// Returns whether both stores have the same address.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         match (self, other) {

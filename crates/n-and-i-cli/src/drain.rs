@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 use crate::connection::{Database, SERVER_TIMEOUT, Store, code};
 use crate::drain::progress::{Progress, Step};
 use crate::escape;
+use crate::output::ignore_closed_pipe;
 
 pub(crate) use crate::drain::progress::Action;
 
@@ -41,6 +42,7 @@ pub(crate) async fn run(order: Order) -> io::Result<ExitCode> {
         // Look for the group first. Creating a registry installs the schema, which must not happen
         // in a database whose name was mistyped.
         Store::Postgres(database) if !has_group(database, &order.group).await? => {
+            order.store.warn_of_ignored_parameters();
             order.report_no_group()
         }
         Store::Postgres(database) => {
@@ -137,7 +139,8 @@ impl Order {
     fn report_no_group(&self) -> io::Result<ExitCode> {
         let name = escape::line(format_args!("{}{}", self.group.prefix(), self.group.name()));
         let remedy = "`n-and-i inspect --list` shows the groups";
-        writeln!(io::stderr(), "n-and-i: no group with partitions is named {name}. {remedy}")?;
+        let message = format!("no group with partitions is named {name}. {remedy}");
+        ignore_closed_pipe(writeln!(io::stderr(), "n-and-i: {message}"))?;
         Ok(ExitCode::from(3))
     }
 }

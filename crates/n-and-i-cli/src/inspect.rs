@@ -40,6 +40,7 @@ use crate::inspect::list::GroupList;
 use crate::inspect::owner::{OwnerOf, Unanswered};
 use crate::inspect::report::Report;
 use crate::inspect::text::Text;
+use crate::output::ignore_closed_pipe;
 use crate::signals::Signals;
 
 pub(crate) use crate::inspect::analyzer::trial_config;
@@ -85,16 +86,22 @@ pub(crate) struct Listing {
 
 /// Prints the groups of a server.
 pub(crate) async fn list(Listing { store, prefix, json }: Listing) -> io::Result<ExitCode> {
+    // A list has no findings.
+    store.warn_of_ignored_parameters();
     let groups = GroupList::read(store, &prefix).await.map_err(|Finding { problem, remedy }| {
         io::Error::other(format!("{}\n-> {remedy}", escape::line(problem)))
     })?;
-    print_report(&groups, json, format_args!("{groups}"))?;
+    ignore_closed_pipe(print_report(&groups, json, format_args!("{groups}")))?;
     Ok(if groups.is_empty() { NO_GROUP.into() } else { ExitCode::SUCCESS })
 }
 
 async fn poll_group(inspection: Inspection) -> io::Result<ExitCode> {
     let Inspection { config, store, partitions, intervals, watch, json, details, owner_of } =
         inspection;
+    if owner_of.is_some() {
+        // The owner is printed without the findings.
+        store.warn_of_ignored_parameters();
+    }
     let mut inspector = Inspector::new(store, config.clone(), partitions);
     let mut printed = String::new();
     let mut end = None;
@@ -120,7 +127,7 @@ async fn poll_group(inspection: Inspection) -> io::Result<ExitCode> {
             return match owner_of {
                 None => {
                     let text = Text { report: &report, details };
-                    print_report(&report, json, format_args!("{text}"))?;
+                    ignore_closed_pipe(print_report(&report, json, format_args!("{text}")))?;
                     Ok(verdict(&report))
                 }
                 Some(task) => print_owner(OwnerOf::new(task), &config, report, json),
@@ -167,7 +174,7 @@ fn print_owner(
     let is_owned = owner.is_owned();
     report.owner_of = Some(owner);
     if json || found.is_ok() {
-        print_report(&report, json, format_args!("{text}"))?;
+        ignore_closed_pipe(print_report(&report, json, format_args!("{text}")))?;
     }
     match found {
         Ok(()) if is_owned => Ok(ExitCode::SUCCESS),

@@ -13,6 +13,7 @@ mod escape;
 mod exec;
 mod inspect;
 mod logging;
+mod output;
 mod replay;
 mod signals;
 mod simulate;
@@ -28,7 +29,7 @@ fn main() -> ExitCode {
     connection::install_crypto_provider();
     match run(task) {
         Ok(code) => code,
-        // The reader closed the pipe, as `head` does.
+        // The reader closed the pipe, as `head` does, before the command had a verdict.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
         Err(error) => {
             // Ignore a closed standard error.

@@ -42,6 +42,10 @@ impl Database {
         }
     }
 
+    pub(crate) fn url(&self) -> &DatabaseUrl {
+        &self.url
+    }
+
     /// Host and port, or the path of a socket.
     pub(crate) fn address(&self) -> String {
         self.url.address()

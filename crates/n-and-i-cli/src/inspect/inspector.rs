@@ -3,6 +3,7 @@
 mod postgres;
 mod redis;
 mod server;
+mod setup;
 mod split_brain;
 mod trial;
 
@@ -22,6 +23,7 @@ use crate::inspect::similar::similar;
 /// Polls a group and produces reports.
 #[derive(Debug)]
 pub(super) struct Inspector {
+    store: Store,
     source: Source,
     analyzer: Analyzer,
     start: Instant,
@@ -30,14 +32,17 @@ pub(super) struct Inspector {
 impl Inspector {
     pub(super) fn new(store: Store, config: Config, partitions: Option<i32>) -> Self {
         Self {
-            source: Source::new(store),
+            source: Source::new(store.clone()),
+            store,
             analyzer: Analyzer::new(config, partitions),
             start: Instant::now(),
         }
     }
 
     pub(super) async fn snapshot(&mut self) -> Report {
-        let report = self.source.snapshot(&mut self.analyzer).await;
+        let mut report = self.source.snapshot(&mut self.analyzer).await;
+        // These come first, because a wrong URL may be the cause of the other findings.
+        report.findings.splice(..0, setup::ignored_parameters(&self.store));
         Report { t_ms: self.start.elapsed().as_millis(), ..report }
     }
 
@@ -75,7 +80,10 @@ impl Source {
         };
         analyzer.is_silence_exact = matches!(self, Self::Postgres(_));
         match self {
-            Self::Redis(redis) => redis.snapshot(analyzer, &mut report).await,
+            Self::Redis(redis) => {
+                redis.snapshot(analyzer, &mut report).await;
+                report.findings.iter_mut().for_each(setup::advise_on_certificate);
+            }
             Self::Postgres(postgres) => postgres.snapshot(analyzer, &mut report).await,
         }
         analyzer.conclude(&mut report);
@@ -85,7 +93,10 @@ impl Source {
     /// Returns the tags of the groups of every prefix.
     pub(super) async fn all_tags(&mut self) -> Result<Vec<String>, Finding> {
         match self {
-            Self::Redis(redis) => redis.all_tags().await,
+            Self::Redis(redis) => redis.all_tags().await.map_err(|mut finding| {
+                setup::advise_on_certificate(&mut finding);
+                finding
+            }),
             Self::Postgres(postgres) => postgres.all_tags().await,
         }
     }

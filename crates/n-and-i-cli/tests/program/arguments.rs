@@ -17,6 +17,7 @@ fn wrong_arguments_are_usage_errors() {
         (&["demo"], &["--redis", "localhost:6379"], &["redis://127.0.0.1:6379"]),
         (&["demo"], &["--redis", "http://:hunter2@host"], &["redis+unix:///path", "rediss://"]),
         (&["demo"], &["--redis", "redis://:hunter2@host/x"], &["Invalid database number"]),
+        (INSPECT, &["--redis", "redis://localhost:1?hunter2@localhost"], &["percent-encode"]),
         (INSPECT, &[REDIS], &["unexpected argument 'redis://...'"]),
         (INSPECT, &["a\nb"], &[r"'a\nb'"]),
         (&["completions"], &["tcsh"], &["'tcsh'", "bash, elvish, fish"]),

@@ -2,6 +2,7 @@
 //! cluster.
 
 mod cluster;
+mod parameters;
 mod postgres;
 mod sentinels;
 

@@ -3,6 +3,8 @@
 mod arguments;
 mod child;
 #[cfg(unix)]
+mod closed_pipes;
+#[cfg(unix)]
 mod completions;
 #[cfg(unix)]
 mod connection;

@@ -31,5 +31,16 @@ fn rediss_works_with_a_certificate_that_the_system_trusts() {
     Program::run(program(&worker).env("SSL_CERT_FILE", &certificate)).wait_for("works");
     let mut mistrusting = Program::start(&["demo", "--redis", &url]);
     assert_eq!(mistrusting.end().code(), Some(1));
-    mistrusting.wait_for_error("certificate");
+    mistrusting.wait_for_error("SSL_CERT_FILE");
+
+    // Every command names the variable, and does not ask whether Redis runs.
+    Program::start(&worker).wait_for_error("SSL_CERT_FILE");
+    for command in
+        [&["inspect", "--name=x"][..], &["inspect", "--list"], &["drain", "--name=x", "a"]]
+    {
+        let mut program = Program::start(&[command, &["--redis", &url]].concat());
+        assert_eq!(program.end().code(), Some(1));
+        let output = [program.stdout(), program.stderr()].concat().join("\n");
+        assert!(output.contains("SSL_CERT_FILE") && !output.contains("Redis runs"), "{output}");
+    }
 }

@@ -1,0 +1,27 @@
+//! Findings about how the store is reached: its URL and its certificate.
+
+use n_and_i_redis::certificate_remedy;
+
+use crate::connection::Store;
+use crate::inspect::finding::Finding;
+
+/// Returns a finding for each parameter of the URL that differs from what is in effect.
+pub(super) fn ignored_parameters(store: &Store) -> Vec<Finding> {
+    match store {
+        Store::Redis(locator) => {
+            let ignored = locator.ignored_parameters().iter();
+            ignored.map(|parameter| Finding::new(&parameter.problem, &parameter.remedy)).collect()
+        }
+        Store::Postgres(database) => {
+            let ignored = database.url().ignored_parameters().into_iter();
+            ignored.map(|parameter| Finding::new(parameter.problem, parameter.remedy)).collect()
+        }
+    }
+}
+
+/// Replaces the advice for an unreachable Redis if the cause is a rejected certificate.
+pub(super) fn advise_on_certificate(finding: &mut Finding) {
+    if let Some(remedy) = certificate_remedy(&finding.problem) {
+        remedy.clone_into(&mut finding.remedy);
+    }
+}

@@ -1,0 +1,41 @@
+//! A reader that leaves early, as `head` does, must not change the exit code.
+
+use std::io;
+
+use n_and_i_test_support::{Port, RedisServer};
+
+use crate::child::program;
+
+/// Returns the exit code of a command whose output nobody reads.
+fn code_without_reader(arguments: &[&str]) -> Option<i32> {
+    let (reader, writer) = io::pipe().unwrap();
+    drop(reader);
+    let mut command = program(arguments);
+    command.stdout(writer.try_clone().unwrap()).stderr(writer);
+    command.status().unwrap().code()
+}
+
+#[test]
+fn a_finding_is_still_a_failure() {
+    let closed = Port::claim();
+    let url = format!("--redis=redis://127.0.0.1:{}", closed.number());
+    for more in [&[][..], &["--json"], &["--json", "--owner-of=1"]] {
+        let arguments = [&["inspect", "--name=x", &url], more].concat();
+        assert_eq!(code_without_reader(&arguments), Some(1), "{more:?}");
+    }
+}
+
+#[test]
+fn a_missing_group_keeps_its_code_and_a_watch_ends() {
+    let server = RedisServer::start();
+    let url = format!("--redis={}", server.url());
+    for (command, code) in [
+        (&["inspect", "--name=x"][..], 3),
+        (&["inspect", "--list"], 3),
+        (&["drain", "--name=x", "a"], 3),
+        (&["resume", "--name=x", "a"], 3),
+        (&["inspect", "--name=x", "--watch"], 0),
+    ] {
+        assert_eq!(code_without_reader(&[command, &[&url]].concat()), Some(code), "{command:?}");
+    }
+}

@@ -1,0 +1,44 @@
+//! Parameters of a URL that other clients honour, and ours ignore.
+
+use n_and_i_test_support::RedisServer;
+
+use super::{run, worker};
+use crate::child::Program;
+use crate::database::Database;
+
+const WARNING: &str = "URL parameter is ignored";
+
+/// Asserts that the commands report the database of the URL `differing`, but not of `agreeing`.
+fn only_a_difference_is_reported(option: &str, agreeing: &str, differing: &str) {
+    let worker = Program::run(&mut worker(&[option, differing]));
+    worker.wait_for("working");
+    worker.wait_for_error(WARNING);
+
+    let (code, output) = run("inspect", &[option, differing]);
+    assert_eq!(code, Some(1), "{output}");
+    assert!(output.contains("is ignored") && output.contains("Stop all workers"), "{output}");
+    assert!(!output.contains("hunter2"), "{output}");
+
+    // Both URLs lead to the worker's group.
+    let (_, output) = run("inspect", &[option, agreeing]);
+    assert!(output.contains("a:80") && !output.contains("is ignored"), "{output}");
+
+    Program::start(&["inspect", "--list", option, differing]).wait_for_error(WARNING);
+    assert!(run("inspect", &[option, differing, "--owner-of=1"]).1.contains(WARNING));
+    assert_eq!(worker.stderr().iter().filter(|line| line.contains(WARNING)).count(), 1);
+}
+
+#[test]
+fn in_a_url_of_redis() {
+    let server = RedisServer::start();
+    server.command::<String>(&["CONFIG", "SET", "requirepass", "hunter2"]);
+    let url = |database| format!("redis://:hunter2@127.0.0.1:{}?db={database}", server.port());
+    only_a_difference_is_reported("--redis", &url(0), &url(1));
+}
+
+#[test]
+fn in_a_url_of_postgres() {
+    let database = Database::new();
+    let url = |name| format!("{}?database={name}", database.url());
+    only_a_difference_is_reported("--postgres", &url(database.name()), &url("hunter2"));
+}
