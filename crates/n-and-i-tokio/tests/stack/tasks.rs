@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use n_and_i_test_support::Server;
 use n_and_i_test_support::paused::{join, partitions, pass};
+use n_and_i_test_support::{Log, Server};
 use n_and_i_tokio::{ReloadError, TaskSource};
+use tokio::time::Instant;
+use tracing::Level;
 
 use crate::service::Service;
 use crate::spawn::spawn_boxed;
@@ -121,4 +123,109 @@ async fn many_tasks_that_wake_together_leave_turns_for_the_driver() {
         watched.await.unwrap();
         assert_eq!(jobs.load(Ordering::Relaxed), 3 * TASKS);
     }
+}
+
+/// Returns the events with this message, each as its level and the values of `fields`.
+fn logged(log: &Log, message: &str, fields: &[&str]) -> Vec<String> {
+    let mut lines = Vec::new();
+    for event in log.events().iter().filter(|event| event.message == message) {
+        let values: Vec<&str> = fields.iter().map(|&field| event.fields[field].as_str()).collect();
+        lines.push(format!("{} {}", event.level, values.join(" ")));
+    }
+    lines
+}
+
+fn warnings(log: &Log) -> Vec<String> {
+    let events = log.events().into_iter();
+    events.filter(|event| event.level <= Level::WARN).map(|event| event.message).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn early_returns_are_logged_and_only_the_workers_first_at_info() {
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
+    let (service, worker) = Service::start(Server::new().link(), &[(5, "returns")]).await;
+    pass(5.0).await;
+    service.set(&[(5, "returns"), (6, "returns")]);
+    worker.reloader.reload().await.unwrap();
+    pass(0.1).await;
+    assert_eq!(
+        logged(&log, "task returned early", &["partition", "key", "delay"]),
+        ["INFO 1 5 1s", "DEBUG 1 5 2s", "DEBUG 1 5 4s", "DEBUG 2 6 1s"]
+    );
+    pass(300.0).await;
+    assert_eq!(warnings(&log), [""; 0]);
+    assert!(worker.handle.status().failing.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_that_fails_or_was_told_to_end_has_not_returned_early() {
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
+    let link = Server::new().link();
+    let rows = [(0, "a"), (1, "a"), (2, "a"), (3, "fails")];
+    let (service, worker) = Service::start(link.clone(), &rows).await;
+    service.set(&[(0, "a"), (1, "b")]);
+    worker.reloader.reload().await.unwrap();
+    link.cut_for(30.0).await;
+    pass(30.0).await;
+    assert_eq!(service.starts(0), 2);
+    worker.handle.stop();
+    worker.result.await.unwrap().unwrap();
+    assert_eq!([log.count("task returned early"), log.count("task dropped")], [0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn restarts_wait_up_to_90_seconds_until_a_run_lasts_a_minute() {
+    // These runs reach the longest delay with every jitter. The next run lasts a minute.
+    const SHORT_RUNS: usize = 24;
+    let (starts, mut started) = tokio::sync::mpsc::unbounded_channel();
+    let runs = Arc::new(AtomicU32::new(0));
+    let source = TaskSource::new(async |_| std::io::Result::Ok([(0, ())]));
+    let work = join(Server::new().link(), partitions(1)).run_tasks(source, async move |_| {
+        let is_short = (runs.fetch_add(1, Ordering::Relaxed) as usize) < SHORT_RUNS;
+        let began = Instant::now();
+        pass(if is_short { 59.0 } else { 60.0 }).await;
+        starts.send((began, Instant::now()))
+    });
+    let _work = spawn_boxed(work);
+    let mut gaps = Vec::new();
+    let (_, mut previous_end) = started.recv().await.unwrap();
+    for _ in 0..=SHORT_RUNS {
+        let (began, ended) = started.recv().await.unwrap();
+        gaps.push((began - previous_end).as_secs());
+        previous_end = ended;
+    }
+    assert_eq!(gaps.pop(), Some(1));
+    assert!(gaps[6..].iter().all(|gap| (60..90).contains(gap)), "{gaps:?}");
+    assert_eq!(gaps.iter().max(), Some(&88));
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_task_that_misses_its_drain_deadline_is_named_once() {
+    for cause in ["shutdown", "outage", "removal"] {
+        let log = Log::default();
+        let _logging = tracing::subscriber::set_default(log.clone());
+        let link = Server::new().link();
+        let rows = [(0, "a"), (3, "a"), (7, "hangs"), (11, "hangs")];
+        let (service, worker) = Service::start(link.clone(), &rows).await;
+        match cause {
+            "shutdown" => worker.handle.stop(),
+            "outage" => link.cut_for(30.0).await,
+            _ => service.set(&[]),
+        }
+        pass(40.0).await;
+        let dropped = logged(&log, "task dropped", &["partition", "key"]);
+        assert_eq!(dropped, ["WARN 3 7", "WARN 3 11"], "{cause}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn cancelling_the_loop_blames_no_task() {
+    let log = Log::default();
+    let _logging = tracing::subscriber::set_default(log.clone());
+    let (_, worker) = Service::start(Server::new().link(), &[(0, "a"), (1, "hangs")]).await;
+    worker.result.abort();
+    pass(40.0).await;
+    assert_eq!(warnings(&log), [""; 0]);
 }

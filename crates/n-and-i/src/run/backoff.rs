@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Exponential backoff, from a second up to a minute.
+/// Exponential backoff, from a second up to a minute. [`with_jitter`] makes that up to 90 seconds.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Backoff {
     /// The next delay is two to this power, in seconds.

@@ -42,7 +42,8 @@ impl Peers<Partitions> {
     /// - **A task must return within the [drain timeout](crate::Config::with_time_to_finish)**, 20
     ///   seconds by default. Otherwise it is cancelled, and the warning `work dropped` is logged.
     /// - **A task that returns early, fails or panics is restarted** with exponential backoff, from
-    ///   a second up to a minute. Errors are logged as `work failed`.
+    ///   a second up to 90 seconds, including jitter. Only a run of a minute resets the backoff.
+    ///   Errors are logged as `work failed`.
     /// - **If a registry outage outlasts the lease**, all tasks end, and restart after the outage.
     ///   A shorter outage interrupts nothing. A task can sit out a longer one in
     ///   [`Partition::live`].

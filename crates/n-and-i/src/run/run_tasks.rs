@@ -9,6 +9,7 @@
 //! `roster` decides which run to start, stop or cancel, and `pacer` decides how fast runs may
 //! start.
 
+mod context;
 mod loader;
 mod pacer;
 mod reloader;
@@ -30,8 +31,9 @@ use std::task::Poll;
 use crate::config::Partitions;
 use crate::ownership::Task;
 use crate::worker::Peers;
+use context::RunnerContext;
 use loader::Loader;
-use runner::{Runner, RunnerContext};
+use runner::Runner;
 
 pub use reloader::{ReloadError, Reloader};
 pub use source::TaskSource;
@@ -43,9 +45,11 @@ impl Peers<Partitions> {
     /// value restart. Two runs of one key never overlap, on this worker or in the group.
     ///
     /// - **A task that is no longer [live](Task::is_live) must return** within the [drain
-    ///   timeout](crate::Config::with_time_to_finish). Otherwise it is cancelled.
+    ///   timeout](crate::Config::with_time_to_finish). Otherwise it is cancelled, and the warning
+    ///   `task dropped` names its key. Wait for an idle connection beside [`Task::ended`].
     /// - **A task that returns early, fails or panics restarts alone**, with exponential backoff
-    ///   from a second up to a minute.
+    ///   from a second up to 90 seconds, including jitter. Only a run of a minute resets the
+    ///   backoff, so a task whose server hangs up should reconnect instead of returning.
     /// - **All tasks start at once**, unless you [limit the rate](TaskSource::with_max_start_rate).
     /// - **If a load fails**, running tasks continue. The worker narrows the failure down to the
     ///   partitions that cause it, and loads the others without them.
@@ -99,7 +103,9 @@ impl Peers<Partitions> {
         }));
         poll_fn(|cx| {
             shared.budget.refill();
-            if runners.as_mut().poll(cx).is_ready() {
+            let polled = runners.as_mut().poll(cx);
+            shared.log_dropped_runs();
+            if polled.is_ready() {
                 return Poll::Ready(shared.take_error().map_or(Ok(()), Err));
             }
             // The loader never completes, so this is always pending.

@@ -8,10 +8,9 @@
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Display};
 use std::future::poll_fn;
-use std::num::NonZeroU32;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll, Waker, ready};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
 use futures_core::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -19,7 +18,8 @@ use futures_util::{FutureExt, StreamExt};
 use n_and_i_core::Instant;
 use n_and_i_core::partitions::worker::TaskCount;
 
-use super::pacer::{Pacer, StartTicket, StartTurn};
+use super::context::RunnerContext;
+use super::pacer::{StartTicket, StartTurn};
 use super::roster::{Roster, RunCommand};
 use super::run::run;
 use super::subscriptions::{Delivery, Receipt, Subscription};
@@ -30,54 +30,11 @@ use crate::run::budget::Budget;
 use crate::run::outcome::WorkOutcome;
 use crate::telemetry::metrics;
 use crate::telemetry::plain::{PlainKey, optional_duration};
-use crate::worker::Hub;
-
-/// What all runners of a worker share.
-pub(super) struct RunnerContext<E> {
-    hub: Arc<Hub>,
-    /// The budget for all runners together, which limits their work before `run_tasks` yields. A
-    /// runner charges it after it has polled its runs, not before, so that each runner gets to do
-    /// some work and a busy partition cannot starve another.
-    pub(super) budget: Budget,
-    /// Queues the runners for each start of a task. `None` without a rate limit.
-    pacer: Option<Mutex<Pacer<Waker>>>,
-    /// The first error of a task whose partition had ended while the worker was stopping.
-    /// `run_tasks` returns it.
-    shutdown_error: Mutex<Option<E>>,
-}
-
-impl<E> RunnerContext<E> {
-    pub(super) fn new(hub: Arc<Hub>, start_rate: Option<NonZeroU32>) -> Self {
-        let pacer = start_rate.map(|rate| Mutex::new(Pacer::new(rate)));
-        Self { hub, budget: Budget::default(), pacer, shutdown_error: Mutex::new(None) }
-    }
-
-    /// Takes `shutdown_error`, for `run_tasks` to return.
-    pub(super) fn take_error(&self) -> Option<E> {
-        self.error().take()
-    }
-
-    /// Locks the pacer. Returns `None` without a rate limit.
-    fn pacer(&self) -> Option<MutexGuard<'_, Pacer<Waker>>> {
-        Some(self.pacer.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-
-    /// Gives up a runner's place in the pacer's queue, and wakes the runner that is first now.
-    fn leave_queue(&self, ticket: Option<StartTicket>) {
-        if let Some(next) = ticket.and_then(|ticket| self.pacer()?.leave(ticket)) {
-            next.wake();
-        }
-    }
-
-    fn error(&self) -> MutexGuard<'_, Option<E>> {
-        self.shutdown_error.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 /// Runs the tasks of one partition. `run_tasks` is built on `run_each`, and gives it one runner for
 /// each partition.
 pub(super) struct Runner<'a, K, V, E> {
-    shared: &'a RunnerContext<E>,
+    shared: &'a RunnerContext<K, E>,
     partition: Arc<Partition>,
     /// The channel on which the loader sends this partition's lists. `None` once the partition's
     /// lease has ended.
@@ -106,7 +63,7 @@ pub(super) struct Runner<'a, K, V, E> {
 
 impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
     pub(super) fn new(
-        shared: &'a RunnerContext<E>,
+        shared: &'a RunnerContext<K, E>,
         partition: Partition,
         subscription: Subscription<K, V>,
     ) -> Self {
@@ -117,7 +74,7 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
             roster: Roster::new(
                 shared.hub.time_to_finish(),
                 partition.number().unsigned_abs(),
-                shared.pacer.is_some(),
+                shared.pacer().is_some(),
             ),
             partition: Arc::new(partition),
             subscription: Some(subscription),
@@ -289,9 +246,9 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
         }
     }
 
-    /// Passes the end of a run to the roster, and reports a failure or a missed deadline. If the
-    /// worker is stopping and the partition is no longer live, keeps the run's error for
-    /// `run_tasks` to return.
+    /// Passes the end of a run to the roster, and reports a failure, an early return or a missed
+    /// deadline. If the worker is stopping and the partition is no longer live, keeps the run's
+    /// error for `run_tasks` to return.
     fn handle_end(&mut self, (key, _): &(K, V), outcome: WorkOutcome<E>) {
         let hub = &self.shared.hub;
         let group = hub.group.name();
@@ -319,13 +276,14 @@ impl<'a, K: Ord + Clone + Debug, V: PartialEq, E: Display> Runner<'a, K, V, E> {
         match outcome {
             WorkOutcome::Dropped => {
                 metrics::work_dropped(&hub.group);
-                tracing::warn!(
-                    target: TARGET,
-                    group,
-                    partition,
-                    key = %PlainKey(&key),
-                    "task dropped"
-                );
+                self.shared.log_dropped_run(partition, key);
+            }
+            // A run can notice the end of the partition's lease before the roster is told of it.
+            // The roster then schedules a restart, although the run has returned as it should.
+            WorkOutcome::Returned(Ok(())) if self.partition.is_live() => {
+                if let Some(delay) = delay {
+                    self.shared.log_early_return(partition, key, delay);
+                }
             }
             WorkOutcome::Returned(Err(error))
                 if hub.mailbox.is_stopping() && !self.partition.is_live() =>
@@ -399,5 +357,8 @@ impl<K, V, E> Drop for Runner<'_, K, V, E> {
     fn drop(&mut self) {
         // A ticket that stayed in the pacer's queue would block all other runners.
         self.shared.leave_queue(self.ticket);
+        let partition = self.partition.number();
+        let unfinished = std::mem::take(&mut self.leases).into_keys();
+        self.shared.dropped_runs().extend(unfinished.map(|key| (partition, key)));
     }
 }
