@@ -28,18 +28,35 @@ const PERIOD: Duration = Duration::from_secs(5);
 /// and errors.
 pub(crate) fn start(verbosity: u8) {
     let asked = match verbosity {
-        0 => from_environment(),
-        1 => Some(levels(LevelFilter::INFO)),
-        2 => Some(levels(LevelFilter::DEBUG)),
-        _ => Some(levels(LevelFilter::TRACE)),
+        0 => from_environment().unwrap_or_default(),
+        1 => levels(LevelFilter::INFO),
+        2 => levels(LevelFilter::DEBUG),
+        _ => levels(LevelFilter::TRACE),
     };
-    let throttle = if asked.is_none() { Some(Throttle::default()) } else { None };
     let lines = tracing_subscriber::fmt::layer()
         .with_ansi(false)
         .with_writer(|| Output)
-        .with_filter(throttle)
-        .with_filter(asked.unwrap_or_else(|| levels(LevelFilter::WARN)));
+        .with_filter(Throttle { exempt: asked.clone(), ..Throttle::default() })
+        .with_filter(with_defaults(asked));
     tracing_subscriber::registry().with(lines).init();
+}
+
+/// Adds the default levels for the targets about which `asked` says nothing.
+///
+/// `exec` shares its environment with the user's program. A value such as `RUST_LOG=my_app=info` is
+/// meant for that program, and must not hide our warnings.
+fn with_defaults(asked: Targets) -> Targets {
+    if asked.default_level().is_some() {
+        return asked;
+    }
+    let mut defaults: Vec<_> = levels(LevelFilter::WARN).into_iter().collect();
+    defaults.retain(|(target, _)| !covers(&asked, target));
+    asked.with_targets(defaults).with_default(LevelFilter::WARN)
+}
+
+/// Returns whether `targets` sets a level for `target`, even if that level is `off`.
+fn covers(targets: &Targets, target: &str) -> bool {
+    targets.default_level().is_some() || targets.iter().any(|(name, _)| target.starts_with(name))
 }
 
 fn levels(own: LevelFilter) -> Targets {
@@ -53,8 +70,14 @@ fn levels(own: LevelFilter) -> Targets {
 }
 
 fn from_environment() -> Option<Targets> {
-    let directives = env::var("RUST_LOG").ok().filter(|directives| !directives.is_empty())?;
-    directives.parse()
+    let directives = env::var("RUST_LOG").ok()?;
+    // The parser takes an empty directive, as after a trailing comma, for the level `error`.
+    let listed: Vec<&str> =
+        directives.split(',').map(str::trim).filter(|directive| !directive.is_empty()).collect();
+    if listed.is_empty() {
+        return None;
+    }
+    listed.join(",").parse()
         .inspect_err(|error| {
             let _ = writeln!(io::stderr(), "n-and-i: RUST_LOG is ignored, it is {directives:?} ({error}), must be such as debug or n_and_i=trace");
         })
@@ -63,7 +86,11 @@ fn from_environment() -> Option<Targets> {
 
 /// Limits each message to one per [`PERIOD`], across all workers.
 #[derive(Debug, Default)]
-struct Throttle(Mutex<HashMap<Identifier, Instant>>);
+struct Throttle {
+    /// The targets for which the user has chosen a level. All their events pass.
+    exempt: Targets,
+    last_logged: Mutex<HashMap<Identifier, Instant>>,
+}
 
 impl<S: Subscriber> Filter<S> for Throttle {
     fn enabled(&self, _: &Metadata<'_>, _: &Context<'_, S>) -> bool {
@@ -71,7 +98,10 @@ impl<S: Subscriber> Filter<S> for Throttle {
     }
 
     fn event_enabled(&self, event: &Event<'_>, _: &Context<'_, S>) -> bool {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if covers(&self.exempt, event.metadata().target()) {
+            return true;
+        }
+        let mut last = self.last_logged.lock().unwrap_or_else(PoisonError::into_inner);
         let message = event.metadata().callsite();
         let is_due = last.get(&message).is_none_or(|at| at.elapsed() >= PERIOD);
         if is_due {
@@ -132,6 +162,8 @@ impl Write for Output {
 mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
 
+    use tracing::Level;
+
     use super::*;
 
     struct Counter<'a>(&'a AtomicU32);
@@ -140,6 +172,39 @@ mod tests {
         fn on_event(&self, _: &Event<'_>, _: Context<'_, S>) {
             self.0.fetch_add(1, Ordering::Relaxed);
         }
+    }
+
+    #[test]
+    fn warnings_stay_unless_a_directive_turns_them_off() {
+        for (directives, is_enabled) in [
+            ("my_app=info", true),
+            ("my_app", true),
+            ("my_app=off,sqlx=debug", true),
+            ("n_and_i_app=error", true),
+            ("n_and_i::exec=off", true),
+            ("off", false),
+            ("error,my_app=info", false),
+            ("my_app=info,n_and_i=error", false),
+        ] {
+            let targets = with_defaults(directives.parse().unwrap());
+            assert_eq!(targets.would_enable("n_and_i", &Level::WARN), is_enabled, "{directives}");
+            assert_eq!(targets.would_enable(NOTICE, &Level::INFO), is_enabled, "{directives}");
+            assert!(!targets.would_enable("n_and_i", &Level::INFO), "{directives}");
+        }
+    }
+
+    #[test]
+    fn repetitions_pass_only_for_the_targets_that_were_asked_for() {
+        static COUNT: AtomicU32 = AtomicU32::new(0);
+        let throttle = Throttle { exempt: "sqlx=debug".parse().unwrap(), ..Throttle::default() };
+        let counter = Counter(&COUNT).with_filter(throttle);
+        tracing::subscriber::with_default(tracing_subscriber::registry().with(counter), || {
+            for _ in 0..10 {
+                tracing::error!(target: "n_and_i", "registration failed");
+                tracing::debug!(target: "sqlx::query", "statement");
+            }
+        });
+        assert_eq!(COUNT.load(Ordering::Relaxed), 11);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Logs go to standard error, and only there.
 
+use n_and_i_test_support::Port;
 use rustix::process::Signal;
 
 use crate::child::{Program, program};
@@ -29,4 +30,22 @@ fn verbosity_grows_with_every_v() {
 fn the_environment_can_ask_too() {
     assert!(log(&[], "n_and_i=info").contains("discover started"));
     assert!(log(&[], "n_and_i=loud").contains("RUST_LOG is ignored"));
+}
+
+#[test]
+fn directives_for_the_program_leave_exec_its_warnings() {
+    // Nothing listens on this port.
+    let port = Port::claim();
+    let url = format!("redis://127.0.0.1:{}", port.number());
+    for directives in ["my_app=info", "my_app=info,", "my_app, hyper=off"] {
+        let mut command =
+            program(&["exec", "--redis", &url, "--name=x", "--interval=5s", "--", "true"]);
+        let worker = Program::run(command.env("RUST_LOG", directives));
+        worker.wait_for_error("Connection refused");
+    }
+}
+
+#[test]
+fn directives_for_the_program_do_not_add_to_the_log() {
+    assert_eq!(log(&[], "my_app=trace"), "");
 }
