@@ -2,6 +2,7 @@
 
 mod number;
 mod score;
+mod shape;
 mod totals;
 mod trace;
 
@@ -43,8 +44,9 @@ pub(crate) fn run(replay: &Replay) -> io::Result<ExitCode> {
             return Ok(ExitCode::from(2));
         }
     };
-    for total in totals::remove(&mut trace) {
-        let message = escape::line(format!("{}: {total}", replay.file.display()));
+    let totals = totals::remove(&mut trace);
+    for warning in trace.shape_warning.iter().chain(&totals) {
+        let message = escape::line(format!("{}: {warning}", replay.file.display()));
         writeln!(io::stderr(), "n-and-i: warning: {message}")?;
     }
     let mut rows = Vec::new();

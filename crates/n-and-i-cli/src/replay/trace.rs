@@ -2,7 +2,7 @@
 
 use csv::{ReaderBuilder, StringRecord};
 
-use crate::replay::number;
+use crate::replay::{number, shape};
 
 /// At least one key and one minute.
 pub(super) struct Trace {
@@ -10,6 +10,8 @@ pub(super) struct Trace {
     pub(super) minutes: usize,
     /// One heading per minute.
     pub(super) headings: Vec<String>,
+    /// Why the file does not seem to have a row per key and a column per minute.
+    pub(super) shape_warning: Option<String>,
 }
 
 pub(super) struct Key {
@@ -51,9 +53,17 @@ impl Trace {
         let default_mark = if delimiter == b',' { Some('.') } else { None };
         let mark = cells.find_map(|cell| number::decimal_mark(cell.trim())).or(default_mark);
         let width = header.width();
-        let keys = rows.iter().map(|row| row.key(width, mark)).collect::<Result<_, _>>()?;
+        let header_cells: Vec<&str> = header.cells.iter().take(width).map(str::trim).collect();
+        let names: Vec<&str> = rows.iter().map(|row| row.cells[0].trim()).collect();
+        let shape_warning = shape::check(&header_cells, &names);
+        let keys: Result<_, _> = rows.iter().map(|row| row.key(width, mark)).collect();
+        // A wrong shape is the likely cause of a cell that is no number.
+        let keys = keys.map_err(|problem| match &shape_warning {
+            Some(warning) => format!("{problem}. Also, {warning}"),
+            None => problem,
+        })?;
         let headings = header.cells.iter().take(width).skip(1).map(str::to_owned).collect();
-        Ok(Self { keys, minutes: width - 1, headings })
+        Ok(Self { keys, minutes: width - 1, headings, shape_warning })
     }
 }
 

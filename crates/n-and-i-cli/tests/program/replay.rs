@@ -122,3 +122,77 @@ fn a_key_that_only_resembles_a_total_stays() {
         assert_eq!(warnings(plain), "", "{plain}");
     }
 }
+
+const EXPECTED_SHAPE: &str = "must have a row per key and a column per minute";
+
+/// Returns a file with this header, and two loads in the row of each key.
+fn with_keys(header: &str, keys: [&str; 3]) -> String {
+    let [first, second, third] = keys;
+    format!("{header}\n{first},9,1\n{second},1,7\n{third},4,2\n")
+}
+
+#[test]
+fn a_row_per_minute_is_replayed_with_a_warning() {
+    for (heading, times) in [
+        ("", ["09:00", "09:01", "09:02"]),
+        ("", ["9:00 AM", "9:01 AM", "Average"]),
+        ("at", ["2024-05-01 09:00:00", "2024-05-01 09:01:00", "2024-05-01 09:02:00"]),
+        ("at", ["2024-05-01T09:00:00.000Z", "2024-05-01T09:01+02:00", "2024-05-01T09:02-05"]),
+        ("at", ["5/1/24 9:00", "5/1/24 9:01", "5/1/24 9:02"]),
+        ("at", ["01.05.2024", "02.05.2024", "03.05.2024"]),
+        ("at", ["1714554000", "1714554060", "1714554180"]),
+        ("at", ["1714554120000", "1714554060000", "1714554000000"]),
+        ("minute", ["1", "2", "3"]),
+        ("Time (UTC)", ["45413.375", "45413.376", "45413.377"]),
+    ] {
+        for keys in ["acme,globex", "17,42"] {
+            let file = with_keys(&format!("{heading},{keys}"), times);
+            let output = run(&file);
+            assert_eq!(json(&String::from_utf8_lossy(&output.stdout))["keys"], 3, "{file}");
+            let warning = String::from_utf8_lossy(&output.stderr);
+            assert!(warning.contains("first column seems to hold times"), "{file}{warning}");
+            assert!(warning.contains(EXPECTED_SHAPE), "{warning}");
+        }
+    }
+}
+
+#[test]
+fn a_row_per_key_and_minute_is_replayed_with_a_warning() {
+    for [one, other] in [["acme", "globex"], ["17", "42"]] {
+        let file = format!("key,minute,calls\n{one},1,50\n{other},1,7\n{one},2,90\n{other},2,3\n");
+        assert_eq!(replay(&file).unwrap()["minutes"], 2);
+        let warning = warnings(&file);
+        assert!(warning.contains(&format!("the key \"{one}\" is in 2 rows")), "{warning}");
+        assert!(warning.contains(EXPECTED_SHAPE), "{warning}");
+    }
+}
+
+#[test]
+fn an_error_in_a_file_of_another_shape_names_the_expected_one() {
+    for file in ["key,minute,calls\na,09:00,5\na,09:01,6", "minute,key,calls\n09:00,a,5\n09:00,b,6"]
+    {
+        let message = replay(file).unwrap_err();
+        assert!(message.contains("row 2, column 2 is"), "{message}");
+        assert!(message.contains(EXPECTED_SHAPE), "{message}");
+    }
+}
+
+#[test]
+fn keys_that_only_resemble_times_get_no_warning() {
+    for (header, keys) in [
+        ("key,1,2", ["1", "2", "3"]),
+        ("id,m1,m2", ["60", "120", "180"]),
+        ("time_series_id,1,2", ["1", "2", "3"]),
+        ("minute,1,2", ["acme", "globex", "initech"]),
+        ("minute,09:00,09:01", ["1", "2", "3"]),
+        ("day,09:00,09:01", ["2024-05-01", "2024-05-02", "2024-05-03"]),
+        ("key,1,2", ["1714554000", "1714554001", "1714554002"]),
+        ("key,1,2", ["10.0.0.1:80", "10.0.0.2:80", "10.0.0.3:80"]),
+        ("key,1,2", ["00:11:22:33:44:55", "00:11:22:33:44:56", "00:11:22:33:44:57"]),
+        ("key,1,2", ["1.2.3", "1.2.4", "1.10.0"]),
+        ("key,1,2", ["acme", "Acme", "ACME"]),
+    ] {
+        let file = with_keys(header, keys);
+        assert_eq!(warnings(&file), "", "{file}");
+    }
+}
