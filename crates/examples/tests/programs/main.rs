@@ -10,6 +10,8 @@ mod database;
 mod embedding;
 mod feeds;
 mod http;
+mod mailboxes;
+mod negative_ids;
 mod pairs;
 mod pairs_threads;
 mod postgres;

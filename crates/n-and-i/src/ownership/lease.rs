@@ -165,8 +165,10 @@ impl<S> Lease<S> {
     /// Returns whether the lease covers this task: `task_id % partitions` is one of its
     /// [partitions](Lease::partitions) or, with pairs, `task_id % n == i`.
     ///
-    /// Use non-negative ids. The remainder keeps the id's sign, as in SQL, so most negative ids
-    /// have no owner. Does not check that the lease is live.
+    /// The remainder keeps the id's sign, as in SQL, so most negative ids have no owner. If ids can
+    /// be negative, pass `id.unsigned_abs()`, and select by `abs(id % partitions)` in SQL.
+    ///
+    /// Does not check that the lease is live.
     pub fn owns(&self, task_id: impl Into<i128>) -> bool {
         self.state.tasks.contains(task_id.into())
     }

@@ -109,6 +109,8 @@ impl Partition {
     }
 
     /// Returns whether `task_id % partitions == number`. Does not check that the partition is live.
+    ///
+    /// Most negative ids have no owner. If ids can be negative, pass `id.unsigned_abs()`.
     pub fn owns(&self, task_id: impl Into<i128>) -> bool {
         task_id.into() % i128::from(self.holder.shared.partition_count)
             == i128::from(self.holder.shared.number)

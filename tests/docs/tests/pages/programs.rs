@@ -12,6 +12,7 @@ fn programs_are_those_of_the_examples() {
         ("docs/guides/getting-started.md", "feed-reader"),
         ("docs/guides/getting-started-postgres.md", "feed-reader-postgres"),
         ("docs/guides/pairs.md", "pairs"),
+        ("docs/guides/tasks.md", "mailboxes/task"),
     ] {
         let path = root.join(format!("crates/examples/examples/{example}.rs"));
         let source = read_to_string(path).unwrap();

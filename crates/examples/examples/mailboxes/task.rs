@@ -1,0 +1,47 @@
+//! The task of one mailbox, as `docs/guides/tasks.md` shows it.
+
+use std::{io, time::Duration};
+
+use n_and_i_tokio::tasks::Task;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::{net::TcpStream, time::timeout};
+
+/// Shorter than the drain timeout, so that a stuck write does not outlast a shutdown.
+const IO_TIMEOUT: Duration = Duration::from_secs(10);
+/// A connection that is silent for this long may be dead, and is replaced.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Keeps a mailbox connected. The task's value is the address of its server.
+pub(crate) async fn watch(mailbox: Task<i64, String>) -> io::Result<()> {
+    while mailbox.is_live() {
+        // A server that is down fails the task, which is reported and restarts with backoff.
+        let socket = timeout(IO_TIMEOUT, TcpStream::connect(mailbox.value())).await??;
+        if let Err(error) = receive(&mailbox, BufReader::new(socket)).await {
+            eprintln!("mailbox {} lost its connection: {error}", mailbox.key());
+        }
+        mailbox.pause(Duration::from_secs(1)).await;
+    }
+    Ok(())
+}
+
+/// Acknowledges one message per line, until the run ends or the connection is lost.
+async fn receive(mailbox: &Task<i64, String>, mut socket: BufReader<TcpStream>) -> io::Result<()> {
+    send(&mut socket, &format!("WATCH {}\n", mailbox.key())).await?;
+    loop {
+        let mut line = String::new();
+        // The end of the run cancels only this read, and never a write.
+        tokio::select! {
+            biased;
+            () = mailbox.ended() => return send(&mut socket, "BYE\n").await,
+            read = timeout(IDLE_TIMEOUT, socket.read_line(&mut line)) => read??,
+        };
+        // If the server has hung up, the line is empty or incomplete.
+        let message = line.strip_suffix('\n').ok_or(io::ErrorKind::UnexpectedEof)?;
+        println!("stores {} bytes for mailbox {}", message.len(), mailbox.key());
+        send(&mut socket, &format!("ACK {message}\n")).await?;
+    }
+}
+
+async fn send(socket: &mut BufReader<TcpStream>, line: &str) -> io::Result<()> {
+    timeout(IO_TIMEOUT, socket.write_all(line.as_bytes())).await?
+}

@@ -1,0 +1,91 @@
+//! The guide's task for a long-lived connection, against a server on a real socket.
+
+use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{TcpListener, TcpStream};
+use std::process::Command;
+use std::time::Duration;
+
+use n_and_i_test_support::{Process, RedisServer, eventually, example};
+use rustix::process::Signal;
+
+const MAILBOXES: usize = 4;
+/// More than the socket buffers hold, so that a write of this size waits for its reader.
+const LARGE_MESSAGE_BYTES: usize = 16 << 20;
+
+/// The example, and the mail server's socket.
+struct Service {
+    worker: Process,
+    listener: TcpListener,
+    _redis: RedisServer,
+}
+
+impl Service {
+    fn start() -> Self {
+        let redis = RedisServer::start();
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        listener.set_nonblocking(true).unwrap();
+        let mut command = Command::new(example("mailboxes"));
+        command.env("REDIS_URL", redis.url()).env("NO_COLOR", "1");
+        command.env("MAIL_SERVER", listener.local_addr().unwrap().to_string());
+        Self { worker: Process::start(&mut command), listener, _redis: redis }
+    }
+
+    /// Accepts one connection for each mailbox, and returns them in the order of their ids.
+    fn accept_all(&self) -> [Connection; MAILBOXES] {
+        let mut connections = BTreeMap::new();
+        for _ in 0..MAILBOXES {
+            let (socket, _) = eventually("a mailbox connects", || self.listener.accept().ok());
+            socket.set_nonblocking(false).unwrap();
+            socket.set_read_timeout(Some(Duration::from_secs(180))).unwrap();
+            let mut connection = Connection(BufReader::new(socket));
+            connections.insert(connection.read(), connection);
+        }
+        std::array::from_fn(|id| connections.remove(&format!("WATCH {id}\n")).unwrap())
+    }
+}
+
+/// The server's end of a connection.
+struct Connection(BufReader<TcpStream>);
+
+impl Connection {
+    fn read(&mut self) -> String {
+        let mut line = String::new();
+        self.0.read_line(&mut line).unwrap();
+        line
+    }
+
+    fn write(&mut self, text: &str) {
+        self.0.get_mut().write_all(text.as_bytes()).unwrap();
+    }
+}
+
+#[test]
+fn a_task_reconnects_without_a_restart_and_ends_without_cancelling_a_write() {
+    let mut service = Service::start();
+    for round in 0..3 {
+        for mut connection in service.accept_all() {
+            connection.write(&format!("{round}\n"));
+            assert_eq!(connection.read(), format!("ACK {round}\n"));
+            // Hang up in the middle of a message.
+            connection.write("cut off");
+        }
+    }
+
+    let [mut busy, idle @ ..] = service.accept_all();
+    let message = "x".repeat(LARGE_MESSAGE_BYTES) + "\n";
+    busy.write(&message);
+    // The acknowledgement has begun, and cannot finish until the server reads it.
+    assert!(!busy.0.fill_buf().unwrap().is_empty());
+    service.worker.signal(Signal::TERM);
+    for mut connection in idle {
+        assert_eq!([connection.read(), connection.read()], ["BYE\n", ""]);
+    }
+    assert_eq!(busy.read().len(), "ACK ".len() + message.len());
+    assert_eq!([busy.read(), busy.read()], ["BYE\n", ""]);
+
+    assert!(service.worker.end().success());
+    for unwanted in ["stores 7 bytes", "task returned early", "task failed", "dropped"] {
+        assert!(!service.worker.says(unwanted), "{unwanted}");
+    }
+}
