@@ -22,6 +22,7 @@ const SCHEMA_869F397: &str = include_str!("../../../released/schema/869f397.sql"
 /// `bbe39788` released the same schema, byte for byte.
 const SCHEMA_E2BE5B0: &str = include_str!("../../../released/schema/e2be5b0.sql");
 const SCHEMA_BB351FDB: &str = include_str!("../../../released/schema/bb351fdb.sql");
+const SCHEMA_BD156259: &str = include_str!("../../../released/schema/bd156259.sql");
 const WARNING: &str = "PostgreSQL schema is outdated";
 
 pub(crate) async fn database_with(schema: &str) -> (Database, PgPool) {
@@ -274,3 +275,4 @@ macro_rules! released_schema {
 released_schema!(of_869f397, SCHEMA_869F397);
 released_schema!(of_e2be5b0, SCHEMA_E2BE5B0);
 released_schema!(of_bb351fdb, SCHEMA_BB351FDB);
+released_schema!(of_bd156259, SCHEMA_BD156259);

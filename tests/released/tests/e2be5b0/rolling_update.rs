@@ -135,6 +135,12 @@ fn replicas_of_bb351fdb_and_current_ones_forward_to_each_other_in_an_upgrade_and
     upgrade_and_roll_back("PROGRAMS_BB351FDB");
 }
 
+#[test]
+#[ignore = "needs builds of the releases: SEARCHES=1 tests/run"]
+fn replicas_of_bd156259_and_current_ones_forward_to_each_other_in_an_upgrade_and_a_rollback() {
+    upgrade_and_roll_back("PROGRAMS_BD156259");
+}
+
 /// Upgrades from the build that an environment variable names, and rolls back to it.
 fn upgrade_and_roll_back(variable: &str) {
     let released = env::var(variable)

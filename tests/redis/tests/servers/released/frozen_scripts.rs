@@ -19,11 +19,13 @@ const LEASES_869F397: &str = include_str!("../../../../released/scripts/leases-8
 // The lease script and the view script of `bbe39788` differ from the earlier ones only in comments.
 const LEASES_E2BE5B0: &str = include_str!("../../../../released/scripts/leases-e2be5b0.lua");
 const LEASES_BB351FDB: &str = include_str!("../../../../released/scripts/leases-bb351fdb.lua");
+const LEASES_BD156259: &str = include_str!("../../../../released/scripts/leases-bd156259.lua");
 const VIEW_869F397: &str = include_str!("../../../../released/scripts/view-869f397.lua");
+// `bd156259` has this one too.
 const VIEW_BB351FDB: &str = include_str!("../../../../released/scripts/view-bb351fdb.lua");
 // `e2be5b0` has this one too.
 const PAIRS_869F397: &str = include_str!("../../../../released/scripts/pairs-869f397.lua");
-// `bb351fdb` has this one too.
+// `bb351fdb` and `bd156259` have this one too.
 const PAIRS_BBE39788: &str = include_str!("../../../../released/scripts/pairs-bbe39788.lua");
 const HAND_OFF: &str = include_str!("../../../../released/scripts/hand-off-869f397.lua");
 
@@ -47,6 +49,7 @@ const OF_BBE39788: Release =
     Release { pairs_script: PAIRS_BBE39788, writes_receipts: true, ..OF_E2BE5B0 };
 const OF_BB351FDB: Release =
     Release { lease_script: LEASES_BB351FDB, view_script: VIEW_BB351FDB, ..OF_BBE39788 };
+const OF_BD156259: Release = Release { lease_script: LEASES_BD156259, ..OF_BB351FDB };
 
 /// A registry that runs the released scripts.
 #[derive(Clone)]
@@ -143,6 +146,7 @@ fn the_frozen_scripts_are_those_of_the_release() {
         (LEASES_869F397, "748000fcac6c7cd4d6b75afac5365174b886b4ed"),
         (LEASES_E2BE5B0, "127b41f0f94a6460f67fd4021a1341d7af63e57b"),
         (LEASES_BB351FDB, "8b3c01f7a030766747566282fe929f4d03243d5e"),
+        (LEASES_BD156259, "c2010fbc118c77fd2a86ae5d7b13acfcbdce85ef"),
         (VIEW_869F397, "3d4e32850f792d33e74c652c774437fb41c9794d"),
         (VIEW_BB351FDB, "b3722bf7ee84bceaba3fe167888ac383851efb62"),
         (PAIRS_869F397, "a18c4a42a9719f6705690c3ff48c86ece7040792"),
@@ -284,3 +288,4 @@ macro_rules! groups_with_partitions {
 groups_with_partitions!(of_869f397, OF_869F397);
 groups_with_partitions!(of_e2be5b0, OF_E2BE5B0);
 groups_with_partitions!(of_bb351fdb, OF_BB351FDB);
+groups_with_partitions!(of_bd156259, OF_BD156259);
