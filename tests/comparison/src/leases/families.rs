@@ -31,9 +31,9 @@ fn known_cases() -> Vec<Family<Deployment>> {
             measured: 45..65,
             ..group(3, vec![(0, Links(3, Late(seconds(4)))), (45, Links(3, Healthy))])
         }),
-        Family::new("leases/case/restart-in-a-slow-spell", 4, |_| {
-            let slow = Links(40, Late(millis(300)));
-            routers(40, vec![(0, slow), (0, DataLoss), (0, Crash(1)), (5, Links(40, Healthy))])
+        Family::new("leases/case/restart-in-a-slow-spell", 4, |_| restart_in_a_slow_spell(40)),
+        Family::new("leases/case/restart-in-a-slow-spell-of-100", 2, |_| {
+            restart_in_a_slow_spell(100)
         }),
         Family::new("leases/case/one-slow-worker", 4, |_| {
             group(3, vec![(0, Links(1, Late(seconds(3))))])
@@ -99,6 +99,13 @@ fn group(workers: usize, events: Vec<(u64, Event)>) -> Deployment {
 /// One group with lookups, for a minute.
 fn routers(workers: usize, events: Vec<(u64, Event)>) -> Deployment {
     Deployment { routes: true, measured: 0..60, ..group(workers, events) }
+}
+
+/// The store restarts and a worker crashes, while all answers are late for five seconds.
+fn restart_in_a_slow_spell(workers: usize) -> Deployment {
+    let slow = Links(workers, Late(millis(300)));
+    let healthy = Links(workers, Healthy);
+    routers(workers, vec![(0, slow), (0, DataLoss), (0, Crash(1)), (5, healthy)])
 }
 
 fn late(random: &mut Random) -> Quality {

@@ -45,8 +45,8 @@ pub(super) struct Pacing {
     /// The least time that a read of the whole view has taken for each listed worker. A slower read
     /// has waited for the network or in a queue, which says nothing about its cost.
     time_per_worker: Duration,
-    /// How long the latest such read would have taken at that rate; zero before the first.
-    read_time: Duration,
+    /// The estimate of how long such a read keeps the store busy; zero before the first.
+    read_cost: Duration,
     /// How many such reads there were, up to two.
     reads: u8,
     /// Until when no refresh starts, because the store is slow.
@@ -66,7 +66,7 @@ impl Pacing {
             round_trips: RoundTrips::default(),
             network_time: None,
             time_per_worker: Duration::MAX,
-            read_time: Duration::ZERO,
+            read_cost: Duration::ZERO,
             reads: 0,
             rests_until: Instant::ORIGIN,
             read_at: None,
@@ -121,7 +121,14 @@ impl Pacing {
         self.workers = workers;
         let elapsed = now.saturating_duration_since(self.sent_at);
         self.time_per_worker = self.time_per_worker.min(elapsed / workers.max(1));
-        self.read_time = self.time_per_worker * workers;
+        let quickest = self.time_per_worker * workers;
+        let by_quickest_read = quickest.saturating_sub(self.network_time.unwrap_or_default());
+        // A reader may never have timed a quick read: its first one waited behind those of others,
+        // and the next fell into a spell of latency. That spell has slowed the requests just before
+        // this read too, so subtract their round trip. This estimate is too low if those requests
+        // waited in a queue that was gone by the read, so it counts only until the next read.
+        let by_this_read = elapsed.saturating_sub(self.round_trips.shorter());
+        self.read_cost = by_quickest_read.min(by_this_read);
         self.reads = (self.reads + 1).min(2);
         self.handle_end(now);
     }
@@ -144,8 +151,7 @@ impl Pacing {
         if !self.is_large() {
             return Duration::ZERO;
         }
-        let network_time = self.network_time.unwrap_or_default();
-        let mut cost = self.read_time.saturating_sub(network_time);
+        let mut cost = self.read_cost;
         if self.reads < 2 {
             cost = cost.min(MAX_UNCONFIRMED_COST * self.workers);
         }

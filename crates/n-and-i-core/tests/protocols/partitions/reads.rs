@@ -63,8 +63,11 @@ fn a_slow_first_read_does_not_postpone_the_next_one() {
 
 #[test]
 fn a_spell_of_latency_does_not_postpone_later_reads() {
-    for warm_up in [WarmUp::TwiceApart, WarmUp::Together] {
-        let mut group = Group::settled(WORKERS, Reads::Changes, REAL_COST, warm_up);
+    // Among a hundred workers that start together, some have never timed a quick read.
+    let groups =
+        [(WORKERS, WarmUp::TwiceApart), (WORKERS, WarmUp::Together), (100, WarmUp::Together)];
+    for (workers, warm_up) in groups {
+        let mut group = Group::settled(workers, Reads::Changes, REAL_COST, warm_up);
         group.latency = Duration::from_millis(300);
         // After a restart, readers need whole views until the crashed worker's lease has expired.
         group.server += 1;
