@@ -95,7 +95,8 @@ struct CommandLine {
 
 const LOGGING: &str = "\
 Logs go to standard error. The default is warnings and errors; for more, use -v or set
-RUST_LOG (such as `debug` or `n_and_i=trace`).
+RUST_LOG (such as `debug` or `n_and_i=trace`). Directives for other programs, such as
+`my_app=info`, change nothing.
 
 Exit codes:
   0  success, including shutdown by a signal

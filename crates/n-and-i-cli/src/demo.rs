@@ -24,6 +24,7 @@ use tokio::time::{interval, sleep, timeout};
 use crate::connection::{Store, redis_timeouts};
 use crate::demo::board::{Board, Tasks};
 use crate::demo::view::View;
+use crate::output::ignore_closed_pipe;
 use crate::signals::Signals;
 
 /// Short, so that the group settles in about a second after each change.
@@ -139,7 +140,7 @@ async fn play<R: Registry, S: 'static>(
         }
     };
     let end = board.snapshot();
-    view.close(&end)?;
+    ignore_closed_pipe(view.close(&end))?;
     Ok(if outcome.is_err() || end.done_twice() > 0 { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 

@@ -15,6 +15,7 @@ use serde::Serializer;
 use serde_json::json;
 
 use crate::escape;
+use crate::output::ignore_closed_pipe;
 use crate::replay::score::Score;
 use crate::replay::trace::Trace;
 use crate::simulate::{Fields, rounded, table};
@@ -40,14 +41,14 @@ pub(crate) fn run(replay: &Replay) -> io::Result<ExitCode> {
         Ok(trace) => trace,
         Err(problem) => {
             let message = escape::line(format!("{}: {problem}", replay.file.display()));
-            writeln!(io::stderr(), "n-and-i: {message}")?;
+            ignore_closed_pipe(writeln!(io::stderr(), "n-and-i: {message}"))?;
             return Ok(ExitCode::from(2));
         }
     };
     let totals = totals::remove(&mut trace);
     for warning in trace.shape_warning.iter().chain(&totals) {
         let message = escape::line(format!("{}: {warning}", replay.file.display()));
-        writeln!(io::stderr(), "n-and-i: warning: {message}")?;
+        ignore_closed_pipe(writeln!(io::stderr(), "n-and-i: warning: {message}"))?;
     }
     let mut rows = Vec::new();
     for &partitions in &replay.partitions {

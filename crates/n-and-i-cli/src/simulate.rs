@@ -7,6 +7,8 @@ use n_and_i_sim::{Outcome, Scenario};
 use serde::Serializer;
 use serde_json::{Value, json};
 
+use crate::output::ignore_closed_pipe;
+
 /// The validated options of `simulate`.
 #[derive(Debug)]
 pub(crate) struct Simulation {
@@ -35,21 +37,22 @@ pub(crate) fn run(simulation: &Simulation) -> io::Result<ExitCode> {
         broken += usize::from(outcome.violation.is_some());
         let fields: Fields = run.settings.iter().cloned().chain(figures(&outcome)).collect();
         if simulation.json {
-            serde_json::Serializer::new(&mut output).collect_map(fields)?;
-            writeln!(output)?;
+            let mut line = Vec::new();
+            serde_json::Serializer::new(&mut line).collect_map(fields)?;
+            line.push(b'\n');
+            ignore_closed_pipe(output.write_all(&line))?;
         } else {
             rows.push(fields);
         }
     }
     if !simulation.json {
-        writeln!(output, "{}", table(&rows, simulation.runs[0].settings.len()))?;
+        let table = table(&rows, simulation.runs[0].settings.len());
+        ignore_closed_pipe(writeln!(output, "{table}"))?;
     }
     if broken > 0 {
         let runs = simulation.runs.len();
-        writeln!(
-            io::stderr(),
-            "n-and-i: {broken} of {runs} runs broke the promise: see violation"
-        )?;
+        let alarm = format!("{broken} of {runs} runs broke the promise: see violation");
+        ignore_closed_pipe(writeln!(io::stderr(), "n-and-i: {alarm}"))?;
         return Ok(ExitCode::FAILURE);
     }
     if !simulation.json {

@@ -11,6 +11,7 @@ use n_and_i_tokio::Tokio;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::output::ignore_closed_pipe;
 use crate::signals::Signals;
 
 /// Short, because the group plans once in twelve intervals.
@@ -58,7 +59,8 @@ pub(super) async fn play<R: Registry>(name: &str, connect: impl Fn() -> R) -> io
         }
     }
     let Traffic { moves, overlaps, .. } = *lock(&traffic);
-    writeln!(io::stdout(), "\n{moves} partitions moved, and {overlaps} had two owners.")?;
+    let summary = format!("{moves} partitions moved, and {overlaps} had two owners.");
+    ignore_closed_pipe(writeln!(io::stdout(), "\n{summary}"))?;
     Ok(if overlaps > 0 { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 

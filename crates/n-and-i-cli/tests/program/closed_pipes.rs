@@ -39,3 +39,18 @@ fn a_missing_group_keeps_its_code_and_a_watch_ends() {
         assert_eq!(code_without_reader(&[command, &[&url]].concat()), Some(code), "{command:?}");
     }
 }
+
+#[test]
+fn a_simulation_keeps_its_verdict() {
+    // Exclusivity is not guaranteed with two interval lengths and total data loss.
+    let unsafe_run = [
+        "simulate",
+        "--json",
+        "--workers=4",
+        "--faults=flush=0.5,other-interval=2",
+        "--intervals=2000",
+        "--seed=1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20",
+    ];
+    assert_eq!(code_without_reader(&unsafe_run), Some(1));
+    assert_eq!(code_without_reader(&["simulate", "--load=missing.csv"]), Some(2));
+}
