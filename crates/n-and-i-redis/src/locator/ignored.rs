@@ -6,6 +6,9 @@
 
 use redis::{ConnectionAddr, ConnectionInfo};
 
+/// The values of `ssl` or `tls` that ask for no encryption, in lower case.
+const OFF: &[&str] = &["false", "f", "0", "no", "n", "off", "none", "disable", "disabled"];
+
 /// A parameter that asks for something else than what is in effect. No field shows a credential.
 ///
 /// It is public for the command line, and no stable interface.
@@ -32,7 +35,7 @@ fn check(name: &str, value: &str, server: &ConnectionInfo) -> Option<IgnoredPara
         _ => (None, false),
     };
     let is_socket = port.is_none();
-    let asks_for_tls = !["false", "0", "no", "off"].contains(&&*value.to_ascii_lowercase());
+    let asks_for_tls = !OFF.contains(&&*value.to_ascii_lowercase());
     let credentials =
         if is_socket { "?user=name&pass=password" } else { "user:password@ before the host" };
 
@@ -41,9 +44,11 @@ fn check(name: &str, value: &str, server: &ConnectionInfo) -> Option<IgnoredPara
             let form = if is_socket { "?db=NUMBER" } else { "/NUMBER after the host and port" };
             (format!("workers use database {}", settings.db()), to_move("database", form))
         }
-        "port" if value.parse().ok() != port => {
-            (format!("workers use port {}", port?), to_move("port", ":PORT after the host"))
-        }
+        // The port in effect is not shown, because it may be the start of an unescaped password.
+        "port" if !is_socket && value.parse().ok() != port => (
+            "workers use the port after the host, or 6379 if there is none".to_owned(),
+            to_move("port", ":PORT after the host"),
+        ),
         "ssl" | "tls" if asks_for_tls && !has_tls => (
             "the connection is not encrypted".to_owned(),
             "for TLS, start the URL with rediss://. Otherwise remove the parameter".to_owned(),
@@ -89,7 +94,7 @@ mod tests {
         for (url, effect) in [
             ("redis://:sesame@host?db=1", "use database 0"),
             ("redis://host/2?database=sesame", "use database 2"),
-            ("redis://host?port=6380", "use port 6379"),
+            ("redis://host?port=6380", "or 6379"),
             ("redis://host?ssl=True", "not encrypted"),
             ("redis://host?tls=1", "not encrypted"),
             ("redis://host?username=sesame", "that user"),
@@ -105,9 +110,16 @@ mod tests {
     }
 
     #[test]
+    fn a_port_that_may_be_a_part_of_the_password_is_not_shown() {
+        let text = format!("{:?}", ignored("redis://default:47114?port=sesame@host"));
+        assert!(text.contains("is ignored") && !text.contains("47114"), "{text}");
+    }
+
+    #[test]
     fn a_parameter_that_agrees_or_only_tunes_is_fine() {
         for url in [
             "redis://host?db=0&ssl=False&username=default&port=6379&password=",
+            "redis://host?ssl=F&ssl=n&ssl=None&tls=disable&tls=disabled",
             "redis://me:a%2Fb@host/3?db=3&user=me&password=a%2Fb",
             "redis://host?protocol=resp3&socket_timeout=5&client_name=a",
             #[cfg(unix)]
