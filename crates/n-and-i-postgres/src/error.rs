@@ -144,7 +144,8 @@ fn creation_advice(error: &Error) -> &'static str {
         ". As an administrator, run in this database: \
         CREATE SCHEMA n_and_i AUTHORIZATION worker; -- with the workers' role for worker"
     } else {
-        ". Start one worker as the owner of the schema n_and_i. Or, if the schema is empty, run as its owner: \
+        ". As the owner of the schema n_and_i, start one worker or run PostgresRegistry::SCHEMA. \
+        Or, if the schema is empty, run as its owner: \
         GRANT USAGE, CREATE ON SCHEMA n_and_i TO worker; -- with the workers' role for worker"
     }
 }

@@ -33,6 +33,20 @@ async fn a_user_who_may_not_create_tables() {
 }
 
 #[tokio::test]
+async fn a_user_who_may_not_repair_the_schema_is_told_of_the_migration() {
+    let database = Database::new();
+    let admin = database.pool(1);
+    execute(&admin, PostgresRegistry::SCHEMA).await;
+    execute(&admin, "GRANT USAGE ON SCHEMA n_and_i TO PUBLIC").await;
+    execute(&admin, "GRANT ALL ON ALL TABLES IN SCHEMA n_and_i TO PUBLIC").await;
+    execute(&admin, "GRANT EXECUTE ON ALL ROUTINES IN SCHEMA n_and_i TO PUBLIC").await;
+    execute(&admin, "DROP TABLE n_and_i.workers_1 CASCADE").await;
+    let (_, workers) = database.user().await;
+    let error = refusal(&workers).await;
+    assert!(error.contains("run PostgresRegistry::SCHEMA"), "{error}");
+}
+
+#[tokio::test]
 async fn one_statement_lets_a_user_create_the_tables() {
     let empty_schema = "CREATE SCHEMA n_and_i; GRANT USAGE ON SCHEMA n_and_i TO PUBLIC";
     for (before, statement) in [("", "CREATE SCHEMA"), (empty_schema, "GRANT USAGE, CREATE")] {
