@@ -79,7 +79,8 @@ const DEFAULTS: KeyedSettings = KeyedSettings {
 ///   gets more calls. If its queries keep running after they are cancelled, give it a fixed limit.
 /// - A load or a save whose callers have all been cancelled is not started.
 /// - One that cannot start within 10 seconds fails with [`StateError::Overloaded`]. From then on
-///   the others wait for one second, until the queue is empty.
+///   the others wait for one second, until the queue is empty. The same happens when a call
+///   succeeds after 5 seconds or more, including its wait, and its callers have all been cancelled.
 /// - If one key's calls keep timing out, its third is left running, and its further ones fail at
 ///   once until that ends. So a locked row does not use up your connections. This holds for up to
 ///   three keys at a time. Such a call is cancelled after 40 seconds, and the key's next one after
@@ -165,6 +166,11 @@ impl<S: Storage> KeyedState<S> {
     /// including any wait for a connection. The default is 10 seconds, and zero restores it. A hung
     /// save delays its partition's move to another worker for up to this long, plus its wait for a
     /// start.
+    ///
+    /// **Keep it below the deadline of your callers.** Otherwise, in an overload, calls start so
+    /// late that their callers give up. With a deadline under half of it, almost no call succeeds.
+    /// An update of a key that is not in memory makes two calls, a load and a save. If most updates
+    /// are of that kind, use half of the deadline.
     ///
     /// A pool that doubles its backoff, as sqlx does, bridges an outage of about half as long.
     #[must_use]

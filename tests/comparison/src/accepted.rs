@@ -24,7 +24,22 @@ pub(crate) const LOSSES: &[Loss] = &[
     },
     Loss { family: "leases/all-links/scattered", figure: "% served", floor: 69.0, reason: PROBES },
     Loss { family: "leases/all-links/lossy", figure: "% served", floor: 64.0, reason: PROBES },
+    Loss {
+        family: "state/case/writers-of-new-keys-give-up",
+        figure: "% first minute",
+        floor: 39.0,
+        reason: TWO_CALLS,
+    },
+    Loss {
+        family: "state/case/writers-of-new-keys-give-up",
+        figure: "% second minute",
+        floor: 24.0,
+        reason: TWO_CALLS,
+    },
 ];
 
 const PROBES: &str = "a worker that has lost its lease waits for four timely answers, so that one \
     flaky worker leaves its partitions to healthy ones. If all links are bad, all workers wait";
+const TWO_CALLS: &str = "the limit rises so that a slow storage gets enough calls. In an overload, \
+    a load and a save then each take up to a storage timeout, which is more than these callers \
+    wait for both. A storage timeout of half their deadline cures it";

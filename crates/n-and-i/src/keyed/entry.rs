@@ -163,6 +163,10 @@ impl<Value: Clone, Version: Clone, Caller: Waiter> KeyEntry<Value, Version, Call
         self.users == 0 && self.activity.is_none()
     }
 
+    pub(super) const fn has_users(&self) -> bool {
+        self.users > 0
+    }
+
     pub(super) fn is_saving(&self) -> bool {
         self.activity.as_ref().is_some_and(|activity| activity.saving.is_some())
     }
@@ -286,7 +290,7 @@ impl<Value: Clone, Version: Clone, Caller: Waiter> KeyEntry<Value, Version, Call
         &mut self,
         effects: &mut Effects<Value, Version, Caller>,
     ) -> Option<Operation> {
-        let has_users = self.users > 0;
+        let has_users = self.has_users();
         if self.activity.is_none() && (self.has_value() || !has_users) {
             return None;
         }
@@ -325,7 +329,7 @@ impl<Value: Clone, Version: Clone, Caller: Waiter> KeyEntry<Value, Version, Call
         effects: &mut Effects<Value, Version, Caller>,
     ) -> Option<Job<Value, Version>> {
         let stored = self.stored.clone();
-        let has_users = self.users > 0;
+        let has_users = self.has_users();
         let has_hung = self.hangs > 0;
         let activity = self.activity();
         activity.phase = JobPhase::NoJob;

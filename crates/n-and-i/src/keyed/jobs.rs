@@ -142,6 +142,7 @@ impl<S: Storage> Jobs<'_, S> {
         let end = match outcome {
             JobOutcome::Failed(_) if hung.is_some() => CallEnd::TimedOut,
             JobOutcome::Failed(_) => CallEnd::Other,
+            _ if self.is_abandoned(&key) => CallEnd::Abandoned,
             _ => CallEnd::Succeeded,
         };
         let is_key_to_blame = turn.is_some_and(|turn| turn.end(end));
@@ -170,6 +171,11 @@ impl<S: Storage> Jobs<'_, S> {
             changed.notify(usize::MAX);
         }
         Some(Aftermath { key, backoff: backoff?, hung, suspicion })
+    }
+
+    /// Returns whether no caller waits for this key any more.
+    fn is_abandoned(&self, key: &S::Key) -> bool {
+        self.change(key, |slot, _| slot.entry.has_users()) == Some(false)
     }
 
     /// Waits until the storage may be called for this key, or returns why it may not.

@@ -41,7 +41,7 @@ struct Lane<Ticket> {
     running: usize,
     /// The calls that wait, with their arrival times: one per key, each for at most a timeout.
     waiting: VecDeque<(Instant, Ticket)>,
-    /// Whether a call was refused since the queue was last empty.
+    /// Whether a call was refused, or came too late for its callers, since the queue was last empty.
     is_overloaded: bool,
     /// The moving average of the latency while at most `USUAL_LIMIT` calls run.
     usual_latency: Duration,
@@ -68,6 +68,7 @@ pub(super) enum Verdict<Ticket> {
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) struct Call {
     pub(super) operation: Operation,
+    queued_at: Instant,
     started_at: Instant,
     /// Whether it started within `USUAL_LIMIT`.
     is_usual: bool,
@@ -77,6 +78,8 @@ pub(super) struct Call {
 #[derive(Clone, Copy)]
 pub(super) enum CallEnd {
     Succeeded,
+    /// It has succeeded, but its callers had all given up by then.
+    Abandoned,
     TimedOut,
     /// It failed, or was never made. That tells nothing about how much the storage can take.
     Other,
@@ -117,10 +120,10 @@ impl<Ticket> Limiter<Ticket> {
             lane.full_at = now;
             return None;
         }
-        let (_, ticket) = lane.waiting.pop_front()?;
+        let (queued_at, ticket) = lane.waiting.pop_front()?;
         lane.running += 1;
         let is_usual = lane.running <= USUAL_LIMIT;
-        Some(Verdict::Start(ticket, Call { operation, started_at: now, is_usual }))
+        Some(Verdict::Start(ticket, Call { operation, queued_at, started_at: now, is_usual }))
     }
 
     /// Returns whether a call that is timing out should be put down to its key, as with a locked
@@ -139,6 +142,17 @@ impl<Ticket> Limiter<Ticket> {
             CallEnd::Succeeded => {
                 self.last_success = Some(now);
                 self.lane(call.operation).adapt_to_success(now, timeout, call);
+            }
+            CallEnd::Abandoned => {
+                self.last_success = Some(now);
+                let lane = self.lane(call.operation);
+                lane.adapt_to_success(now, timeout, call);
+                // If callers give up before the timeout, no call ever waits long enough to be
+                // refused. The queue then stays as long as their deadline, and every call starts
+                // too late for its callers. So this signals overload too, unless they left early.
+                if now.saturating_duration_since(call.queued_at) >= timeout / 2 {
+                    lane.is_overloaded = true;
+                }
             }
             CallEnd::TimedOut => {
                 self.last_timeout = Some(now);

@@ -1,15 +1,20 @@
 //! The services that are compared.
 
+use std::time::Duration;
+
 use rand::RngExt;
 
 use super::Service;
 use super::database::Fault::{self, Fail, Hang};
 use super::database::{Database, Scope};
-use super::traffic::Call::{Read, Update};
+use super::traffic::Call::{self, Read, Update};
 use super::traffic::Keys::{Cold, Fresh, Warm};
 use super::traffic::Traffic;
 use crate::family::{Family, Random, pick};
 use crate::virtual_time::{millis, seconds};
+
+/// Callers with this deadline give up before they have waited for a whole storage timeout.
+const SHORT_DEADLINE: Duration = seconds(8);
 
 pub(crate) fn families() -> Vec<Family<Service>> {
     known_cases().into_iter().chain(generated()).collect()
@@ -50,6 +55,16 @@ fn known_cases() -> Vec<Family<Service>> {
             ],
         }),
         Family::new("state/case/cold-start", 1, |_| cold_start(database(Some(10), 500), 5)),
+        Family::new("state/case/readers-give-up", 1, |_| {
+            callers_give_up(database(Some(10), 250), Read, 125)
+        }),
+        Family::new("state/case/writers-give-up", 1, |_| {
+            let updates = Traffic::steady("updates", Update, Warm(0..6_000), 50, 0..120);
+            alone(database(Some(1), 25), vec![updates.with_deadline(SHORT_DEADLINE)])
+        }),
+        Family::new("state/case/writers-of-new-keys-give-up", 1, |_| {
+            callers_give_up(database(Some(10), 250), Update, 125)
+        }),
         Family::new("state/case/one-worker-loses-its-database", 1, |_| Service {
             workers: 3,
             database: Database { fault: Some((Fail, Scope::FirstWorker)), ..database(None, 5) },
@@ -105,6 +120,17 @@ fn generated() -> Vec<Family<Service>> {
             cold_start(small_pool(random), random.random_range(2..6))
         }),
         Family::new("state/overload", 6, overload),
+        Family::new("state/overload-with-deadline", 8, |random| {
+            let call = pick(random, &[Read, Update]);
+            callers_give_up(small_pool(random), call, random.random_range(110..300))
+        }),
+        Family::new("state/burst-with-deadline", 8, |random| {
+            let database = small_pool(random);
+            let count = rate(database, 100) * random.random_range(1..13);
+            let reads = Traffic::steady("reads", Read, Fresh(0), rate(database, 50), 0..30);
+            let traffic = [Traffic::burst(Read, count), reads];
+            alone(database, traffic.map(|calls| calls.with_deadline(SHORT_DEADLINE)).into())
+        }),
         Family::new("state/some-calls-fail", 6, |random| some_calls(Fail, random)),
         Family::new("state/some-calls-hang", 6, |random| some_calls(Hang, random)),
         Family::new("state/some-keys-fail", 6, |random| some_keys(Fail, random)),
@@ -208,6 +234,21 @@ fn overload(random: &mut Random) -> Service {
     let during = Traffic::steady("calls during it", call, Fresh(0), excess, 0..40);
     let after = Traffic::steady("calls after it", call, Fresh(100_000), rate(database, 30), 40..80);
     alone(database, vec![during, after])
+}
+
+/// Sends this percentage of the database's capacity for two minutes, with a short deadline.
+fn callers_give_up(database: Database, call: Call, percent: u32) -> Service {
+    // Every call has a new key, so an update needs a load and a save.
+    let per_second = match call {
+        Read => rate(database, percent),
+        Update => rate(database, percent / 2),
+    };
+    let traffic = [("first minute", 0..60, 0), ("second minute", 60..120, 100_000)];
+    let traffic = traffic.map(|(name, during, first_key)| {
+        let calls = Traffic::steady(name, call, Fresh(first_key), per_second, during);
+        calls.with_deadline(SHORT_DEADLINE)
+    });
+    alone(database, traffic.into())
 }
 
 fn some_calls(fault: Fault, random: &mut Random) -> Service {

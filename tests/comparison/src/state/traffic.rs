@@ -15,8 +15,7 @@ use crate::family::Random;
 use crate::measurement::{Figure, Share};
 use crate::virtual_time::{poll_once, seconds};
 
-/// A call that takes longer counts as failed.
-const PATIENCE: Duration = seconds(60);
+const DEFAULT_DEADLINE: Duration = seconds(60);
 
 #[derive(Debug)]
 pub(super) struct Traffic {
@@ -26,6 +25,8 @@ pub(super) struct Traffic {
     count: u32,
     /// The seconds over which the calls are spread evenly.
     during: Range<u32>,
+    /// A call that takes longer is cancelled, and counts as failed.
+    deadline: Duration,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -46,7 +47,8 @@ pub(super) enum Keys {
 
 impl Traffic {
     pub(super) fn burst(call: Call, count: u32) -> Self {
-        Self { name: "burst", call, keys: Keys::Fresh(1_000_000), count, during: 0..0 }
+        let keys = Keys::Fresh(1_000_000);
+        Self { name: "burst", call, keys, count, during: 0..0, deadline: DEFAULT_DEADLINE }
     }
 
     pub(super) fn steady(
@@ -56,7 +58,12 @@ impl Traffic {
         per_second: u32,
         during: Range<u32>,
     ) -> Self {
-        Self { name, call, keys, count: per_second * (during.end - during.start), during }
+        let count = per_second * (during.end - during.start);
+        Self { name, call, keys, count, during, deadline: DEFAULT_DEADLINE }
+    }
+
+    pub(super) fn with_deadline(self, deadline: Duration) -> Self {
+        Self { deadline, ..self }
     }
 
     pub(super) async fn warm_up(&self, states: &[State]) {
@@ -80,7 +87,7 @@ impl Traffic {
             let key = self.keys.draw(&mut random);
             let states = Arc::clone(&states);
             calls.push(tokio::spawn(async move {
-                let outcome = timeout(PATIENCE, self.call.succeeds(&states, key)).await;
+                let outcome = timeout(self.deadline, self.call.succeeds(&states, key)).await;
                 (outcome == Ok(true), due.elapsed())
             }));
         }

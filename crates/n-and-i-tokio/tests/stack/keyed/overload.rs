@@ -101,6 +101,66 @@ async fn no_call_fails_if_waiting_loads_share_a_query() {
     assert_eq!(successes_after_a_cold_start(true, true).await, [1_000; 10]);
 }
 
+#[derive(Clone, Copy, PartialEq, Debug)]
+enum Calls {
+    ColdReads,
+    WarmUpdates,
+    /// These need two queries each, a load and a save.
+    ColdUpdates,
+}
+
+/// Asks for 25 queries a second from a storage that serves 20, with callers that give up after
+/// `deadline` seconds. Returns the percentage of the calls that succeeds in the second minute.
+async fn percent_served(kind: Calls, deadline: u64, storage_timeout: u64) -> usize {
+    let keys = if kind == Calls::ColdUpdates { 1_500 } else { 3_000 };
+    let peers = join(Server::new().link(), partitions(4));
+    let storage = Pooled { pool: Semaphore::new(10), loads_many: false };
+    let state = KeyedState::new(peers.handle(), storage)
+        .with_storage_timeout(Duration::from_secs(storage_timeout))
+        .with_idle_timeout(Duration::from_secs(3_600));
+    let own = state.clone();
+    spawn_boxed(peers.run_each(async move |partition| own.serve(&partition).await));
+    pass(15.0).await;
+    if kind == Calls::WarmUpdates {
+        for key in 0..keys {
+            state.read(&key, |_| ()).await.unwrap();
+        }
+    }
+
+    let mut calls = Vec::new();
+    for key in 0..keys {
+        let state = state.clone();
+        let call = async move {
+            if kind != Calls::ColdReads {
+                return state.update(&key, |_| Ok::<_, ()>(())).await.is_ok();
+            }
+            state.read(&key, |_| ()).await.is_ok()
+        };
+        calls.push(spawn_boxed(timeout(Duration::from_secs(deadline), call)));
+        pass(120.0 / f64::from(keys)).await;
+    }
+    let second_minute = join_all(calls.split_off(calls.len() / 2)).await;
+    let served = second_minute.iter().filter(|call| matches!(call, Ok(Ok(true))));
+    100 * served.count() / second_minute.len()
+}
+
+#[tokio::test(start_paused = true)]
+async fn overload_serves_most_callers_that_give_up_before_the_storage_timeout() {
+    for kind in [Calls::ColdReads, Calls::WarmUpdates] {
+        let percent = percent_served(kind, 8, 10).await;
+        assert!(percent >= 65, "{kind:?}: {percent} %");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_storage_timeout_below_a_short_deadline_serves_most_callers() {
+    let cases = [(Calls::ColdReads, 3, 2), (Calls::WarmUpdates, 3, 2), (Calls::ColdUpdates, 8, 4)];
+    for (kind, deadline, storage_timeout) in cases {
+        let percent = percent_served(kind, deadline, storage_timeout).await;
+        assert!(percent >= 65, "{kind:?}: {percent} %");
+    }
+}
+
 /// Allows one save and one load at a time, and starts two of each, which together take this long.
 async fn occupy(state: &State, seconds: f64) {
     let state = state.clone().with_call_limit(1);

@@ -106,6 +106,28 @@ fn a_burst_may_wait_for_longer_than_a_lasting_overload() {
 }
 
 #[test]
+fn only_a_call_that_is_abandoned_after_a_long_wait_signals_overload() {
+    let cases = [
+        (CallEnd::Succeeded, 5_000, 0),
+        (CallEnd::Abandoned, 4_999, 0),
+        (CallEnd::Abandoned, 5_000, 9),
+    ];
+    for (end, millis, refused) in cases {
+        let mut subject = Subject::with_loads(0);
+        subject.limiter.fixed_limit = NonZeroUsize::new(1);
+        subject.add(11);
+        // The second call spends 3 seconds in the queue, and the rest of its time in the storage.
+        for (millis, end) in [(3_000, CallEnd::Succeeded), (millis - 3_000, end)] {
+            subject.pass(millis);
+            let call = subject.running.pop().unwrap();
+            subject.limiter.handle_end(subject.now, TIMEOUT, call, end);
+            subject.pass(0);
+        }
+        assert_eq!(subject.refused, refused);
+    }
+}
+
+#[test]
 fn no_key_is_blamed_while_the_whole_storage_hangs() {
     let mut subject = Subject::with_loads(3);
     subject.pass(10_000);
