@@ -169,8 +169,8 @@ impl<S: Storage> KeyedState<S> {
     ///
     /// **Keep it below the deadline of your callers.** Otherwise, in an overload, calls start so
     /// late that their callers give up. With a deadline under half of it, almost no call succeeds.
-    /// An update of a key that is not in memory makes two calls, a load and a save. If most updates
-    /// are of that kind, use half of the deadline.
+    /// An update of a key that is not in memory makes two calls, a load and a save, so leave room
+    /// for both if most updates are of that kind.
     ///
     /// A pool that doubles its backoff, as sqlx does, bridges an outage of about half as long.
     #[must_use]

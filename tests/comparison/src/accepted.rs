@@ -42,4 +42,4 @@ const PROBES: &str = "a worker that has lost its lease waits for four timely ans
     flaky worker leaves its partitions to healthy ones. If all links are bad, all workers wait";
 const TWO_CALLS: &str = "the limit rises so that a slow storage gets enough calls. In an overload, \
     a load and a save then each take up to a storage timeout, which is more than these callers \
-    wait for both. A storage timeout of half their deadline cures it";
+    wait for both. A storage timeout of half their deadline lessens the loss";
