@@ -314,3 +314,27 @@ fn a_worker_leaves_its_place_once_an_earlier_rebalance_has_drained() {
     overdue.register(counted(1, 4));
     assert!(overdue.drained_at(4_600).is_some());
 }
+
+/// A fourth worker has joined during the shutdown, so task 4 moves from 1 of 3 to 0 of 4. The
+/// leaving worker still renews a lease, but that lease no longer reserves the task.
+#[test]
+fn renewals_of_another_share_do_not_extend_the_drain_of_a_shutdown() {
+    const TASK: u64 = 4;
+    let mut next_owner = Worker::start_at(400);
+    next_owner.register_all([counted(0, None), counted(0, 3), counted(0, 3)]);
+    while next_owner.machine.begin_job(next_owner.now, TASK).is_none() {
+        next_owner.register(counted(0, 4));
+    }
+
+    let mut leaver = Worker::settled();
+    let mut job = leaver.machine.begin_job(leaver.now, TASK).expect("it owns the task");
+    revoke_at(&mut leaver, 3_400);
+    let mut drain_until = leaver.machine.drain_until().expect("it drains");
+    for _ in 0..2 {
+        leaver.register(counted(1, 4));
+        drain_until = leaver.machine.drain_until().unwrap_or(drain_until);
+        for deadline in [drain_until, leaver.machine.deadline(leaver.now, &mut job)] {
+            assert!(deadline <= next_owner.now, "{deadline:?} is after {:?}", next_owner.now);
+        }
+    }
+}
