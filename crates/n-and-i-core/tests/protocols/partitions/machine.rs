@@ -1,69 +1,12 @@
-//! Workers and one table, with the test in control of every message.
+//! Single transitions of a worker's `Machine`.
 
-use std::iter;
 use std::time::Duration;
 
-use n_and_i_core::partitions::{Diagnostic, Machine, Output, Request, Says, Table, Terms};
-use n_and_i_core::{Instant, ServerTime, WorkerId};
+use n_and_i_core::WorkerId;
+use n_and_i_core::partitions::{Diagnostic, Machine, Output, Says, Table, Terms};
 use n_and_i_store_tests::world::{INTERVAL, terms};
 
-struct Scene {
-    table: Option<Table>,
-    now: Instant,
-}
-
-fn next_request(machine: &mut Machine) -> Option<Request> {
-    iter::from_fn(|| machine.poll_output()).find_map(|output| match output {
-        Output::Ask(request) => Some(request),
-        _ => None,
-    })
-}
-
-impl Scene {
-    /// Returns a table and a worker that has just been granted every partition.
-    fn with_owner() -> (Self, Machine) {
-        let mut scene = Self { table: None, now: Instant::ORIGIN };
-        let mut owner = scene.start(1, terms(4), Duration::ZERO);
-        while owner.lease().is_none() {
-            scene.wait(INTERVAL / 4);
-            scene.renew(&mut owner);
-        }
-        (scene, owner)
-    }
-
-    fn wait(&mut self, time: Duration) {
-        self.now = self.now.saturating_add(time);
-    }
-
-    fn start(&mut self, id: u128, terms: Terms, standby: Duration) -> Machine {
-        let mut machine =
-            Machine::new(WorkerId::from_u128(id << 64), terms, self.now, standby, INTERVAL);
-        self.exchange(&mut machine);
-        machine
-    }
-
-    fn deliver(&mut self, machine: &mut Machine, request: &Request) {
-        let at = ServerTime::from_micros(1_800_000_000_000_000 + self.now.as_nanos() / 1_000);
-        let answer = Table::answer(&mut self.table, machine.terms(), request, at, Some(1));
-        machine.handle_answer(self.now, request.number, answer);
-    }
-
-    fn exchange(&mut self, machine: &mut Machine) {
-        while let Some(request) = next_request(machine) {
-            self.deliver(machine, &request);
-        }
-    }
-
-    fn renew(&mut self, machine: &mut Machine) {
-        machine.handle_hurry(self.now);
-        self.exchange(machine);
-    }
-
-    fn request(&self, machine: &mut Machine) -> Request {
-        machine.handle_hurry(self.now);
-        next_request(machine).unwrap()
-    }
-}
+use super::scene::{Scene, next_request};
 
 #[test]
 fn a_stopped_standby_is_not_promoted() {
@@ -119,7 +62,7 @@ fn a_machine_on_other_terms_than_its_registry_is_refused() {
     let (own, group) = (Terms::new(10 * INTERVAL, 4).unwrap(), owner.terms());
     let mut stranger = Machine::new(WorkerId::from_u128(2), own, scene.now, INTERVAL, INTERVAL);
     let request = next_request(&mut stranger).unwrap();
-    let at = ServerTime::from_micros(1_800_000_000_000_000 + scene.now.as_nanos() / 1_000);
+    let at = scene.server_time();
     let answer = Table::answer(&mut scene.table, group, &request, at, Some(1));
     stranger.handle_answer(scene.now, request.number, answer);
     assert_eq!(stranger.poll_output(), Some(Output::Report(Diagnostic::Refused { own, group })));

@@ -1,0 +1,96 @@
+//! A partition on its way from one worker to the next: revoked, drained, released and granted
+//! (rule 3 in `docs/internals/partitions-protocol.md`).
+
+use std::time::Duration;
+
+use n_and_i_core::WorkerId;
+use n_and_i_core::partitions::{Machine, PartitionSet};
+use n_and_i_store_tests::world::{INTERVAL, terms};
+
+use super::scene::{Scene, next_request, owned};
+
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Returns an owner that has begun to drain two of its four partitions, and the worker that waits
+/// for them.
+fn in_a_rebalance() -> (Scene, Machine, Machine) {
+    let mut scene = Scene::new(Some(1));
+    let id = WorkerId::from_u128(1 << 64);
+    let mut owner = Machine::new(id, terms(4), scene.now, Duration::ZERO, DRAIN_TIMEOUT);
+    scene.renew_until_owner(&mut owner);
+    let newcomer = scene.start(2, terms(4), Duration::ZERO);
+    scene.renew(&mut owner);
+    assert_eq!((owned(&owner).len(), owner.giving().len()), (2, 2));
+    (scene, owner, newcomer)
+}
+
+/// Asserts that the owner may drain for its whole timeout, and that the newcomer then takes over.
+fn assert_full_drain(scene: &mut Scene, owner: &mut Machine, newcomer: &mut Machine) {
+    let draining = owner.giving().clone();
+    scene.renew_for(DRAIN_TIMEOUT - INTERVAL / 10, &mut [owner, newcomer]);
+    assert_eq!(*owner.giving(), draining, "the drain was cut off");
+    assert_eq!(newcomer.lease(), None);
+    scene.renew_for(INTERVAL / 5, &mut [owner, newcomer]);
+    assert_eq!(owned(newcomer), draining);
+    assert!(owner.giving().is_empty() && owned(owner).intersection(&draining).is_empty());
+}
+
+#[test]
+fn a_revoked_partition_is_reserved_for_the_whole_drain_timeout() {
+    let (mut scene, mut owner, mut newcomer) = in_a_rebalance();
+    assert_full_drain(&mut scene, &mut owner, &mut newcomer);
+}
+
+#[test]
+fn a_claim_after_data_loss_reserves_the_draining_partitions_too() {
+    let (mut scene, mut owner, mut newcomer) = in_a_rebalance();
+    scene.table = None;
+    assert_full_drain(&mut scene, &mut owner, &mut newcomer);
+}
+
+#[test]
+fn a_worker_that_only_drains_claims_its_partitions_too() {
+    let (mut scene, mut owner, mut newcomer) = in_a_rebalance();
+    owner.handle_leave(scene.now);
+    scene.table = None;
+    assert_full_drain(&mut scene, &mut owner, &mut newcomer);
+}
+
+#[test]
+fn only_the_partitions_that_have_drained_are_released() {
+    let (mut scene, mut owner, mut newcomer) = in_a_rebalance();
+    let drained: PartitionSet = owner.giving().iter().take(1).collect();
+    // The report also names the partitions that are still active.
+    owner.handle_finished_on(scene.now, &drained.union(&owned(&owner)));
+    scene.renew_for(INTERVAL, &mut [&mut owner, &mut newcomer]);
+    assert_eq!(owned(&newcomer), drained);
+    assert_eq!((owned(&owner).len(), owner.giving().len()), (2, 1));
+}
+
+#[test]
+fn an_answer_from_before_a_release_does_not_put_the_partition_back_to_work() {
+    let (mut scene, mut owner, mut newcomer) = in_a_rebalance();
+    // After data loss, the answer to the claim lists all four partitions again.
+    scene.table = None;
+    let renewal = scene.request(&mut owner);
+    scene.deliver(&mut owner, &renewal);
+    let claim = next_request(&mut owner).unwrap();
+    let kept = owned(&owner);
+    owner.handle_finished(scene.now);
+    scene.deliver(&mut owner, &claim);
+    assert_eq!(owned(&owner), kept);
+    scene.renew_for(INTERVAL, &mut [&mut newcomer, &mut owner]);
+    assert_eq!((owned(&owner), owned(&newcomer).len()), (kept, 2));
+}
+
+#[test]
+fn an_expired_lease_leaves_no_partition_behind() {
+    let (mut scene, mut owner, mut newcomer) = in_a_rebalance();
+    scene.renew_until_owner(&mut newcomer);
+    scene.renew_for(INTERVAL, &mut [&mut newcomer]);
+    assert_eq!(owned(&newcomer).len(), 4);
+    owner.handle_timeout(scene.now);
+    assert!(owner.giving().is_empty());
+    scene.renew(&mut owner);
+    assert_eq!((owner.lease(), owner.finish_by()), (None, None));
+}

@@ -1,0 +1,195 @@
+//! The waits that keep a partition from having two owners, each in its worst case. A random search
+//! rarely hits that case.
+//!
+//! In most tests an owner is cut off, and works until its lease ends. A rival asks as often as it
+//! can, and must get nothing before then. The rules are those of
+//! `docs/internals/partitions-protocol.md`.
+
+use std::time::Duration;
+
+use n_and_i_core::Instant;
+use n_and_i_core::partitions::{Machine, Terms};
+use n_and_i_store_tests::world::{INTERVAL, terms};
+
+use super::scene::{STEP, Scene, owned};
+
+/// The rate of the slowest clock that rule 4 allows, by the rival's clock.
+const SLOW_CLOCK: f64 = 0.985;
+
+fn with_interval(seconds: u64) -> Terms {
+    Terms::new(Duration::from_secs(seconds), 4).unwrap()
+}
+
+/// Renews an owner for the last time. Returns when its work ends if its clock is slow from now on.
+fn cut_off(scene: &mut Scene, owner: &mut Machine) -> Instant {
+    scene.renew(owner);
+    assert!(!owned(owner).is_empty());
+    let remaining = owner.leased_until().saturating_duration_since(scene.now);
+    scene.now.saturating_add(remaining.div_f64(SLOW_CLOCK))
+}
+
+/// Asserts that the rival gets further partitions, but not before `work_ends`.
+#[track_caller]
+fn assert_waits(scene: &mut Scene, rival: &mut Machine, work_ends: Instant) {
+    scene.renew_until_owner(rival);
+    let overlap = work_ends.saturating_duration_since(scene.now);
+    assert!(overlap.is_zero(), "two owners for {overlap:?}");
+}
+
+#[test]
+fn a_slow_answer_does_not_extend_a_lease() {
+    let (mut scene, mut owner) = Scene::with_owner();
+    let request = scene.request(&mut owner);
+    let answer = scene.execute(&owner, &request);
+    let mut rival = scene.start(2, terms(4), Duration::ZERO);
+    scene.renew_for(INTERVAL * 49 / 100, &mut [&mut rival]);
+    owner.handle_answer(scene.now, request.number, answer);
+    assert_waits(&mut scene, &mut rival, owner.leased_until());
+}
+
+#[test]
+fn no_job_starts_in_the_drain_window() {
+    let (mut scene, mut owner) = Scene::with_owner();
+    let lease = owner.lease().unwrap();
+    assert!(lease.ends.saturating_add(INTERVAL / 4) <= lease.drain_until);
+    // A worker that sleeps until each of its deadlines learns of both in time.
+    for deadline in [lease.ends, lease.drain_until] {
+        while scene.now < deadline {
+            scene.now = owner.poll_timeout().unwrap();
+            owner.handle_timeout(scene.now);
+            while owner.poll_output().is_some() {}
+        }
+        assert_eq!((scene.now, owner.lease()), (deadline, None));
+    }
+    assert_eq!(owner.leased_until(), Instant::ORIGIN);
+}
+
+#[test]
+fn an_eviction_waits_for_an_owner_with_a_slow_clock() {
+    let (mut scene, mut owner) = Scene::with_owner();
+    let work_ends = cut_off(&mut scene, &mut owner);
+    let mut rival = scene.start(2, terms(4), Duration::ZERO);
+    assert_waits(&mut scene, &mut rival, work_ends);
+}
+
+#[test]
+fn a_new_era_waits_for_an_owner_with_a_slow_clock() {
+    let (mut scene, mut owner) = Scene::with_owner();
+    let work_ends = cut_off(&mut scene, &mut owner);
+    scene.table = None;
+    let mut rival = scene.start(2, terms(4), Duration::ZERO);
+    assert_waits(&mut scene, &mut rival, work_ends);
+}
+
+#[test]
+fn a_takeover_waits_for_an_owner_with_a_slow_clock_and_any_interval() {
+    for (old, new) in [(5, 1), (1, 5)] {
+        let mut scene = Scene::new(Some(1));
+        let mut owner = scene.start_owner(1, with_interval(old));
+        let work_ends = cut_off(&mut scene, &mut owner);
+        let mut rival = scene.start(2, with_interval(new), Duration::ZERO);
+        assert_waits(&mut scene, &mut rival, work_ends);
+    }
+}
+
+#[test]
+fn every_renewal_of_the_old_group_restarts_the_wait_for_a_takeover() {
+    let (mut scene, mut owner) = Scene::with_owner();
+    let mut rival = scene.start(2, with_interval(1), Duration::ZERO);
+    scene.renew_for(3 * INTERVAL, &mut [&mut owner, &mut rival]);
+    let work_ends = cut_off(&mut scene, &mut owner);
+    assert_waits(&mut scene, &mut rival, work_ends);
+}
+
+#[test]
+fn a_refusal_by_a_shorter_interval_does_not_shorten_the_wait_for_an_eviction() {
+    let mut scene = Scene::new(Some(1));
+    scene.start_owner(1, with_interval(1));
+    let mut rival = scene.start(2, with_interval(5), Duration::ZERO);
+    let mut owner = scene.start_owner(3, with_interval(5));
+    let work_ends = cut_off(&mut scene, &mut owner);
+    assert_waits(&mut scene, &mut rival, work_ends);
+}
+
+#[test]
+fn a_refused_worker_waits_for_the_longer_leases_even_if_their_table_is_lost() {
+    let (mut scene, mut owner) = Scene::with_owner();
+    let mut rival = scene.start(2, with_interval(1), Duration::ZERO);
+    let work_ends = cut_off(&mut scene, &mut owner);
+    scene.table = None;
+    assert_waits(&mut scene, &mut rival, work_ends);
+}
+
+#[test]
+fn a_watermark_counts_only_in_its_own_era() {
+    // The old era has had few answers, so the new one soon gives out the same numbers again.
+    let mut scene = Scene::new(Some(1));
+    let mut owner = scene.start(1, terms(4), Duration::ZERO);
+    let mut rival = scene.start(2, terms(4), Duration::ZERO);
+    rival.handle_drain(scene.now);
+    for _ in 0..12 {
+        scene.wait(INTERVAL / 4);
+        scene.renew(&mut rival);
+        scene.renew(&mut owner);
+    }
+    let work_ends = cut_off(&mut scene, &mut owner);
+    scene.table = None;
+    let mut bystander = scene.start(3, terms(4), Duration::ZERO);
+    bystander.handle_drain(scene.now);
+    for _ in 0..100 {
+        scene.renew(&mut bystander);
+    }
+    rival.handle_resume(scene.now);
+    assert_waits(&mut scene, &mut rival, work_ends);
+}
+
+// ---- a registry that cannot detect data loss ----
+
+/// The most that a failover of such a registry may lose.
+const LOST_WRITES: Duration = INTERVAL.checked_div(10).unwrap();
+
+#[test]
+fn a_renewal_counts_only_once_a_failover_can_no_longer_lose_it() {
+    // Try each phase of the owner's confirmations.
+    for phase in (0..125).step_by(25) {
+        let mut scene = Scene::new(None);
+        let mut owner = scene.start_owner(1, terms(4));
+        scene.renew_for(phase * STEP, &mut [&mut owner]);
+        let mut rival = scene.start(2, terms(4), Duration::ZERO);
+        let replica = scene.table.clone();
+        scene.renew_for(LOST_WRITES, &mut [&mut owner]);
+        scene.table = replica;
+        assert_waits(&mut scene, &mut rival, owner.leased_until());
+    }
+}
+
+#[test]
+fn a_grant_counts_only_once_a_failover_can_no_longer_lose_it() {
+    let mut scene = Scene::new(None);
+    let mut leaver = scene.start_owner(1, terms(4));
+    leaver.handle_leave(scene.now);
+    leaver.handle_finished(scene.now);
+    scene.exchange(&mut leaver);
+    let replica = scene.table.clone();
+
+    let mut first = scene.start(2, terms(4), Duration::ZERO);
+    scene.renew_for(LOST_WRITES, &mut [&mut first]);
+    scene.table = replica;
+    let second = scene.start_owner(3, terms(4));
+    assert_eq!(owned(&second).len(), 4);
+    assert_eq!(first.lease(), None);
+}
+
+#[test]
+fn a_worker_with_a_lease_does_not_use_a_further_grant_that_a_failover_can_lose() {
+    let mut scene = Scene::new(None);
+    let mut donor = scene.start_owner(1, terms(4));
+    let mut newcomer = scene.start(2, terms(4), Duration::ZERO);
+    scene.renew_for(INTERVAL / 2, &mut [&mut donor, &mut newcomer]);
+    assert!(newcomer.leased_until() > scene.now && donor.giving().len() == 2);
+    donor.handle_finished(scene.now);
+    scene.exchange(&mut donor);
+    scene.renew_for(LOST_WRITES, &mut [&mut newcomer]);
+    assert_eq!(newcomer.lease(), None);
+    scene.renew_until_owner(&mut newcomer);
+}
