@@ -91,6 +91,8 @@ pub(crate) fn install_crypto_provider() {
 
 #[cfg(test)]
 mod tests {
+    use n_and_i_store_tests::damage::{assert_hides_password, search};
+
     use super::*;
 
     #[test]
@@ -124,5 +126,15 @@ mod tests {
             assert!(message.contains("redis://127.0.0.1:6379"), "{message}");
             assert!(!message.contains("hunter2"), "{message}");
         }
+    }
+
+    #[test]
+    fn no_damage_makes_a_message_show_the_password() {
+        search(|damage| {
+            let scheme =
+                damage.random.pick(&["redis", "rediss", "redis+sentinel", "postgres", "pg"]);
+            let url = format!("{scheme}://me:{}@{}", damage.password(), damage.text("host:5000/1"));
+            assert_hides_password(&url, &format!("{:?}", Store::of(&url, "--store")));
+        });
     }
 }

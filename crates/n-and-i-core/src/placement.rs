@@ -29,6 +29,8 @@
 mod addresses;
 mod baselines;
 mod census;
+#[cfg(test)]
+mod damage_tests;
 mod diagnostic;
 mod fields;
 mod header;

@@ -29,6 +29,8 @@
 //! [`KeyedState`](n_and_i::KeyedState) in a table. The leases may then be in any registry.
 
 mod connections;
+#[cfg(test)]
+mod damage_tests;
 mod database_url;
 mod dialer;
 mod error;

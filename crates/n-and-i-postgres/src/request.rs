@@ -84,7 +84,7 @@ fn field(text: &str) -> String {
 
 /// Encodes partitions as a hexadecimal bitmap, with partition 0 in the leftmost bit. The SQL
 /// function pads it.
-fn bits(partitions: &PartitionSet) -> String {
+pub(crate) fn bits(partitions: &PartitionSet) -> String {
     let length = partitions.last().map_or(0, |last| usize::from(last) / 4 + 1);
     let mut digits = vec![0_u32; length];
     for partition in partitions.iter() {

@@ -156,6 +156,10 @@ type Words<'a> = Split<'a, char>;
 fn parse_group(words: &mut Words<'_>) -> Option<View> {
     let version = words.next()?;
     let mut view = View::new(ViewVersion::of(version), terms(words)?, time(words)?);
+    // Readers divide by the interval, and allocate an entry for each partition, which is a `u16`.
+    if view.terms.interval_millis == 0 || view.terms.partitions > 1 << u16::BITS {
+        return None;
+    }
     // The version starts with `<era>/<shape>/<token>`, except in the basic format.
     view.token = version.split('/').nth(2).and_then(|token| token.parse().ok());
     view.last_request = time(words)?;

@@ -38,10 +38,9 @@ pub(crate) const ANY_KEY: &str = "n-and-i";
 /// that knowledge.
 ///
 /// It is public for the command line, and no stable interface.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Locator(Arc<Shared>);
 
-#[derive(Debug)]
 struct Shared {
     topology: Topology,
     /// Whether the address in the URL may be a part of the password.
@@ -236,6 +235,14 @@ impl fmt::Display for Locator {
             Topology::Nodes(nodes) => nodes.seed().addr().fmt(f),
             Topology::Sentinels(sentinels) => sentinels.url.fmt(f),
         }
+    }
+}
+
+/// Shows no more than `Display`, because the host, the port and the database may all be parts of an
+/// unescaped password.
+impl fmt::Debug for Locator {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Locator").field(&self.to_string()).finish()
     }
 }
 

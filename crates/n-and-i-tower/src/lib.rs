@@ -189,6 +189,8 @@ mod attempts;
 mod body;
 mod budget;
 mod client;
+#[cfg(test)]
+mod damage_tests;
 mod deadline;
 mod error;
 mod first_serve;

@@ -112,6 +112,8 @@ impl LoadReports {
 
 #[cfg(test)]
 mod tests {
+    use n_and_i_store_tests::damage::search;
+
     use super::*;
 
     #[test]
@@ -121,5 +123,18 @@ mod tests {
         let mut reports = Vec::new();
         read_lines(&input[..], |line| reports.push(parse(line))).unwrap();
         assert_eq!(reports, [Some((3, 1500.0)), None, None, None, None, Some((0, 2.0)), None]);
+    }
+
+    #[test]
+    fn a_report_survives_a_damaged_line_before_it() {
+        search(|damage| {
+            let partition = i32::try_from(damage.random.below(65_536)).unwrap();
+            let amount = f64::from(partition) / 7.0;
+            let valid = format!("\n{partition} {amount}\n");
+            let input = [damage.bytes(b"3 1500.5"), valid.into_bytes()].concat();
+            let mut last = None;
+            read_lines(&input[..], |line| last = parse(line)).unwrap();
+            assert_eq!(last, Some((partition, amount)));
+        });
     }
 }

@@ -2,6 +2,7 @@
 //! snapshots that Redis and PostgreSQL would give. The interval is five seconds.
 
 mod addresses;
+mod damage;
 mod deployments;
 mod failures;
 mod observer;

@@ -129,3 +129,33 @@ impl Row {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use n_and_i_store_tests::damage::search;
+
+    use super::*;
+
+    #[test]
+    fn a_damaged_file_is_refused_or_has_a_load_for_each_key_and_minute() {
+        let tabs = "\u{feff}key\t1\t2\na\t1\t2.5\nb\t3\t\n";
+        let files: [Vec<u8>; 4] = [
+            "key,1,2,3\na,1,2.5,3\n\"b,c\",\"1,200.5\",,0\ntotal,1201.5,2.5,3\n".into(),
+            "sep=;\r\nkey;12:00;12:01\r\na;1,5;1.200,25\r\n\r\nb;0;7\r\n".into(),
+            "time,1,2\n1800000000,1,2\n1800000060,3,4\n1800000120,5,6\n".into(),
+            tabs.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        ];
+        assert_eq!(Trace::parse(&files[1]).unwrap().keys[0].loads, [1.5, 1200.25]);
+        assert!(files.iter().all(|file| Trace::parse(file).is_ok()));
+        search(|damage| {
+            let file = &files[damage.random.index(files.len())];
+            let Ok(trace) = Trace::parse(&damage.bytes(file)) else { return };
+            assert!(trace.minutes > 0 && !trace.keys.is_empty());
+            assert_eq!(trace.headings.len(), trace.minutes);
+            for Key { loads, .. } in &trace.keys {
+                assert_eq!(loads.len(), trace.minutes);
+                assert!(loads.iter().all(|load| (0.0..=1e30).contains(load)));
+            }
+        });
+    }
+}

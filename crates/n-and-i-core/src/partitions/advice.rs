@@ -54,9 +54,10 @@ impl Command {
         if self.drain { stamp } else { -stamp }
     }
 
-    /// Reverses [`Self::to_signed`]. Returns `None` for 0.
+    /// Reverses [`Self::to_signed`]. Returns `None` for 0, and for `i64::MIN`, which no command is
+    /// stored as.
     pub fn from_signed(stored: i64) -> Option<Self> {
-        if stored == 0 {
+        if stored == 0 || stored == i64::MIN {
             return None;
         }
         Some(Self { stamp: stored.unsigned_abs(), drain: stored > 0 })

@@ -102,7 +102,9 @@ impl<'a> Census<'a> {
     /// Returns every partition with its load: as its owner reports it, or else as the plan
     /// remembers it. The index is the partition's number. The owners are not filled in.
     pub(super) fn partitions(&self) -> Vec<Partition> {
-        let mut all = alloc::vec![Partition::default(); self.view.terms.partitions as usize];
+        // A partition is a `u16`. The limit keeps a corrupt view from causing a huge allocation.
+        let count = self.view.terms.partitions.min(1 << u16::BITS) as usize;
+        let mut all = alloc::vec![Partition::default(); count];
         let mut set = |partition: u16, load: Load| {
             if let Some(entry) = all.get_mut(usize::from(partition)) {
                 entry.load = load;

@@ -121,7 +121,7 @@ fn without_room(census: &Census<'_>, is_planned: bool) -> u32 {
     let count = if is_planned {
         Header::decode(&census.view.plan.text).without_room
     } else {
-        census.members.iter().filter_map(beyond_limit).sum()
+        census.members.iter().filter_map(beyond_limit).fold(0, u32::saturating_add)
     };
     count.min(census.view.free.len())
 }

@@ -26,7 +26,10 @@ pub(super) fn read(text: &str) -> Result<(Settings, Option<String>), UrlError> {
     }
 
     let mut password_with_spaces = None;
-    for pair in url.query().unwrap_or_default().split('&') {
+    let pairs: Vec<_> = url.query().unwrap_or_default().split('&').collect();
+    // An unescaped `?` in the password makes its rest look like parameters, up to the last `@`.
+    let in_password = pairs.iter().rposition(|pair| pair.contains('@')).unwrap_or(0);
+    for (index, pair) in pairs.iter().enumerate() {
         let Some((name, value)) = form_urlencoded::parse(pair.as_bytes()).next() else { continue };
         if name == "password" {
             let (_, encoded) = pair.split_once('=').unwrap_or_default();
@@ -35,7 +38,8 @@ pub(super) fn read(text: &str) -> Result<(Settings, Option<String>), UrlError> {
                 if encoded.contains('+') { Some(value.into_owned()) } else { None };
         } else {
             let parameter = Setting::in_url(&name, &value);
-            check_parameter(&parameter)?;
+            check_parameter(&parameter)
+                .map_err(|error| if index < in_password { without_name(error) } else { error })?;
             settings.set(parameter);
         }
     }
@@ -70,6 +74,17 @@ fn check_parameter(parameter: &Setting) -> Result<(), UrlError> {
         ));
     }
     Ok(())
+}
+
+/// Hides the name of an unknown parameter that may be a part of the password.
+fn without_name(error: UrlError) -> UrlError {
+    match error {
+        UrlError::Parameter { name, problem } if catalog::find(&name).is_none() => {
+            let problem = format!("{problem}. If the password contains a ?, write it as %3F");
+            UrlError::Parameter { name: "(hidden)".to_owned(), problem }
+        }
+        error => error,
+    }
 }
 
 /// Refuses URLs in which a part of the password would be taken for the host or the database, and

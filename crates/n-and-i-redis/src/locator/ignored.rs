@@ -6,6 +6,8 @@
 
 use redis::{ConnectionAddr, ConnectionInfo};
 
+use super::escaping::Cut;
+
 /// The values of `ssl` or `tls` that ask for no encryption, in lower case.
 const OFF: &[&str] = &["false", "f", "0", "no", "n", "off", "none", "disable", "disabled"];
 
@@ -22,12 +24,13 @@ pub struct IgnoredParameter {
 
 /// Returns the parameters of `url` that contradict `server`, which redis-rs has parsed from it.
 pub(super) fn find(url: &str, server: &ConnectionInfo) -> Vec<IgnoredParameter> {
+    let cut = Cut::of(url);
     let Some(url) = redis::parse_redis_url(url) else { return Vec::new() };
     let given = url.query_pairs().filter(|(_, value)| !value.is_empty());
-    given.filter_map(|(name, value)| check(&name, &value, server)).collect()
+    given.filter_map(|(name, value)| check(&name, &value, server, cut)).collect()
 }
 
-fn check(name: &str, value: &str, server: &ConnectionInfo) -> Option<IgnoredParameter> {
+fn check(name: &str, value: &str, server: &ConnectionInfo, cut: Cut) -> Option<IgnoredParameter> {
     let settings = server.redis_settings();
     let (port, has_tls) = match server.addr() {
         ConnectionAddr::Tcp(_, port) => (Some(*port), false),
@@ -42,7 +45,13 @@ fn check(name: &str, value: &str, server: &ConnectionInfo) -> Option<IgnoredPara
     let (effect, remedy) = match &*name.to_ascii_lowercase() {
         "db" | "database" if value.parse() != Ok(settings.db()) => {
             let form = if is_socket { "?db=NUMBER" } else { "/NUMBER after the host and port" };
-            (format!("workers use database {}", settings.db()), to_move("database", form))
+            let effect = if cut == Cut::No {
+                format!("workers use database {}", settings.db())
+            } else {
+                // The number may be a part of an unescaped password.
+                "workers use the database after the host, or 0 if there is none".to_owned()
+            };
+            (effect, to_move("database", form))
         }
         // The port in effect is not shown, because it may be the start of an unescaped password.
         "port" if !is_socket && value.parse().ok() != port => (
@@ -110,9 +119,11 @@ mod tests {
     }
 
     #[test]
-    fn a_port_that_may_be_a_part_of_the_password_is_not_shown() {
-        let text = format!("{:?}", ignored("redis://default:47114?port=sesame@host"));
-        assert!(text.contains("is ignored") && !text.contains("47114"), "{text}");
+    fn a_port_or_database_that_may_be_a_part_of_the_password_is_not_shown() {
+        for url in ["redis://default:47114?port=sesame@host", "redis://default:1/47114?db=x@host"] {
+            let text = format!("{:?}", ignored(url));
+            assert!(text.contains("is ignored") && !text.contains("47114"), "{text}");
+        }
     }
 
     #[test]

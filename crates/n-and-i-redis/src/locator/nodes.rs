@@ -236,6 +236,8 @@ fn moved_to(error: &RedisError, asked: &ConnectionAddr) -> Option<ConnectionAddr
 
 #[cfg(test)]
 mod tests {
+    use n_and_i_store_tests::damage::search;
+
     use super::*;
 
     fn address(host: &str, port: u16) -> ConnectionAddr {
@@ -275,5 +277,27 @@ mod tests {
         nodes.learn(VecDeque::new(), true).unwrap_err();
         nodes.learn([node("stranger", &b)].into(), true).unwrap_err();
         nodes.learn(cluster, true).unwrap();
+    }
+
+    #[test]
+    fn damaged_replies_of_a_cluster_cannot_turn_tls_off() {
+        let slots =
+            "*1\r\n*4\r\n:0\r\n:16383\r\n*3\r\n+b\r\n:7001\r\n+x\r\n*3\r\n+\r\n:7002\r\n+y\r\n";
+        let named = |reply: &str| {
+            let asked = address("a", 6379);
+            let Ok(value) = redis::parse_redis_value(reply.as_bytes()) else { return Vec::new() };
+            match value.extract_error() {
+                Ok(slots) => {
+                    nodes_in(&slots, &asked).into_iter().map(|node| node.address).collect()
+                }
+                Err(error) => Vec::from_iter(moved_to(&error, &asked)),
+            }
+        };
+        assert_eq!(named(slots), [address("b", 7001), address("a", 7002)]);
+        search(|damage| {
+            for address in named(&damage.one_of(&[slots, "-MOVED 1 b:7001\r\n"])) {
+                assert!(matches!(address, ConnectionAddr::TcpTls { insecure: false, .. }));
+            }
+        });
     }
 }

@@ -162,20 +162,7 @@ impl Sentinels {
             .arg(&self.url.service)
             .query_async(&mut connection)
             .await?;
-        let field = |name: &str| state.get(name).map_or("", String::as_str);
-        let number = |name: &str| field(name).parse::<u64>().unwrap_or(0);
-        // For the same reason, the id and the role may be those of the former primary.
-        let is_same_server = field("ip") == host && number("port") == u64::from(port);
-        let has_id = !field("runid").is_empty();
-        Ok(Answer {
-            epoch: number("config-epoch"),
-            address: sibling(sentinel.addr(), &host, port),
-            run_id: (is_same_server && has_id).then(|| field("runid").to_owned()),
-            // A sentinel that restarts forgets the id. It remembers the replicas and sentinels that
-            // it has found through the server.
-            has_seen_server: has_id || number("num-slaves") + number("num-other-sentinels") > 0,
-            is_replica: is_same_server && field("role-reported") == "slave",
-        })
+        Ok(answer_of(sentinel.addr(), &state, &host, port))
     }
 
     /// Connects to a sentinel. Returns its reply to `SENTINEL MASTER`, and the connection.
@@ -198,6 +185,29 @@ impl Sentinels {
     }
 }
 
+/// Combines a sentinel's reply to `SENTINEL MASTER` with the address that it has named afterwards.
+fn answer_of(
+    sentinel: &ConnectionAddr,
+    state: &HashMap<String, String>,
+    host: &str,
+    port: u16,
+) -> Answer {
+    let field = |name: &str| state.get(name).map_or("", String::as_str);
+    let number = |name: &str| field(name).parse::<u64>().unwrap_or(0);
+    // During a failover, the id and the role may be those of the former primary.
+    let is_same_server = field("ip") == host && number("port") == u64::from(port);
+    let has_id = !field("runid").is_empty();
+    Answer {
+        epoch: number("config-epoch"),
+        address: sibling(sentinel, host, port),
+        run_id: (is_same_server && has_id).then(|| field("runid").to_owned()),
+        // A sentinel that restarts forgets the id. It remembers the replicas and sentinels that it
+        // has found through the server.
+        has_seen_server: has_id || number("num-slaves") > 0 || number("num-other-sentinels") > 0,
+        is_replica: is_same_server && field("role-reported") == "slave",
+    }
+}
+
 /// Returns the primary that the server at `address` follows, if it is a replica.
 ///
 /// It asks with `INFO`, which workers may run, unlike `ROLE`. If that is denied too, a replica
@@ -207,12 +217,16 @@ async fn followed_by(
     address: &ConnectionAddr,
 ) -> RedisResult<Option<ConnectionAddr>> {
     let info = cmd("INFO").arg("replication").query_async::<String>(connection).await;
-    let info = optional(info)?.unwrap_or_default();
+    Ok(primary_in(&optional(info)?.unwrap_or_default(), address))
+}
+
+/// Reads a replica's primary from the `INFO replication` of the server at `address`.
+fn primary_in(info: &str, address: &ConnectionAddr) -> Option<ConnectionAddr> {
     if !info.contains("role:slave") {
-        return Ok(None);
+        return None;
     }
     let field = |name| info.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
-    Ok(Some(sibling(address, field("master_host:"), field("master_port:").parse().unwrap_or(0))))
+    Some(sibling(address, field("master_host:"), field("master_port:").parse().unwrap_or(0)))
 }
 
 /// Adds the sentinels' answers to a transient failure to reach the server that they have named.
@@ -319,4 +333,47 @@ async fn authenticate(
     let settings = server.redis_settings();
     let Some(password) = settings.password() else { return Ok(()) };
     cmd("AUTH").arg(settings.username()).arg(password).exec_async(connection).await
+}
+
+#[cfg(test)]
+mod tests {
+    use n_and_i_store_tests::damage::search;
+
+    use super::*;
+
+    fn address(host: &str, port: u16) -> ConnectionAddr {
+        ConnectionAddr::TcpTls { host: host.into(), port, insecure: false, tls_params: None }
+    }
+
+    #[test]
+    fn damaged_info_cannot_turn_tls_off() {
+        let replica = "# Replication\r\nrole:slave\r\nmaster_host:b\r\nmaster_port:7000\r\n";
+        let sentinel = "sentinel_masters:1\r\nmaster0:name=feeds,status=ok,address=b:7000\r\n";
+        let asked = address("a", 6379);
+        assert_eq!(primary_in(replica, &asked), Some(address("b", 7000)));
+        assert_eq!(only_service(sentinel), Some("feeds"));
+        search(|damage| {
+            let primary = primary_in(&damage.text(replica), &asked);
+            assert!(matches!(primary, None | Some(ConnectionAddr::TcpTls { .. })));
+            assert!(only_service(&damage.text(sentinel)).is_none_or(|name| !name.contains(',')));
+        });
+    }
+
+    #[test]
+    fn a_damaged_state_elects_only_the_named_server() {
+        let valid = "ip b port 7000 runid  config-epoch 3 num-slaves 2 num-other-sentinels 2 \
+                     role-reported master";
+        search(|damage| {
+            let mut vote = Vote::new(3, 2);
+            for text in [damage.text(valid), damage.text(valid)] {
+                let mut words = text.split(' ').map(str::to_owned);
+                let state = std::iter::from_fn(|| words.next().zip(words.next())).collect();
+                vote.add(answer_of(&address("a", 26379), &state, "b", 7000));
+                vote.is_decided(1);
+            }
+            if let Ok(winner) = vote.winner() {
+                assert_eq!(winner.address, address("b", 7000));
+            }
+        });
+    }
 }

@@ -5,6 +5,7 @@
 
 mod consumer;
 mod counters;
+mod damaged_replies;
 mod deadlines;
 mod events;
 mod groups;

@@ -84,6 +84,8 @@ fn excerpt(text: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use n_and_i_store_tests::damage::search;
+
     use super::*;
 
     #[test]
@@ -100,5 +102,20 @@ mod tests {
             let [Err(found), Ok(_)] = &messages[..] else { panic!("{messages:?}") };
             assert!(found.line.ends_with(line) && found.error.contains(error), "{found:?}");
         }
+    }
+
+    #[test]
+    fn a_damaged_line_hides_no_other_and_is_safe_to_log() {
+        search(|damage| {
+            let valid =
+                damage.random.pick(&[EXAMPLE, r#"{"type":"load","partition":3,"amount":1.5}"#]);
+            let stream = [&damage.bytes(valid.as_bytes()), &b"\n"[..], EXAMPLE.as_bytes(), b"\n"];
+            let mut messages = Vec::new();
+            read_messages(&stream.concat()[..], |message| messages.push(message)).unwrap();
+            assert_eq!(messages.pop(), Some(Ok(Message::Released { partition: 3, id: 17 })));
+            for Malformed { line, error } in messages.into_iter().filter_map(Result::err) {
+                assert!(!(line + &error).contains(char::is_control));
+            }
+        });
     }
 }

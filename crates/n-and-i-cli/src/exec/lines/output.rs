@@ -77,6 +77,8 @@ fn objects(line: &[u8]) -> Option<Vec<(Value, &[u8])>> {
 
 #[cfg(test)]
 mod tests {
+    use n_and_i_store_tests::damage::search;
+
     use super::super::messages::EXAMPLE;
     use super::*;
 
@@ -140,5 +142,18 @@ mod tests {
         let (prints, messages) = split(format!("{EXAMPLE}{{\"a\": 1}}{EXAMPLE}\n").as_bytes());
         assert_eq!(prints, b"{\"a\": 1}\n");
         assert_eq!(messages, [RELEASED, RELEASED]);
+    }
+
+    #[test]
+    fn a_damaged_line_is_a_message_or_is_printed_unchanged() {
+        let shared =
+            format!(r#"{{"level":30}}{EXAMPLE}{{"type":"load","partition":3,"amount":2}}"#);
+        search(|damage| {
+            let valid = damage.random.pick(&[EXAMPLE, &shared]);
+            let line = [damage.bytes(valid.as_bytes()), b"\n".to_vec()].concat();
+            let (prints, mut messages) = split(&[&line, EXAMPLE.as_bytes(), b"\n"].concat());
+            assert_eq!(messages.pop(), Some(RELEASED));
+            assert!(prints == line || messages.iter().any(Result::is_ok));
+        });
     }
 }

@@ -147,6 +147,8 @@ fn numbers(version: &str) -> Option<[u32; 3]> {
 
 #[cfg(test)]
 mod tests {
+    use n_and_i_store_tests::damage::search;
+
     use super::*;
 
     #[test]
@@ -187,5 +189,19 @@ mod tests {
             assert!(expected.is_none_or(|words| problems[0].contains(words)), "{problems:?}");
         }
         assert!(findings(&InfoDict::new("nothing\r\n"), &Replication::default()).is_empty());
+    }
+
+    #[test]
+    fn damaged_info_gives_findings_with_a_remedy() {
+        let valid = "redis_version:7.0.15\r\nrole:master\r\nconnected_slaves:2\r\n\
+                     slave0:ip=a,port=0,lag=1\r\nslave1:ip=b,port=7000,lag=0\r\nmaxmemory:9\r\n\
+                     used_memory:1\r\nmaxmemory_policy:allkeys-lru\r\nmin_slaves_good_slaves:1\r\n";
+        search(|damage| {
+            let info = InfoDict::new(&damage.text(valid));
+            let replication = Replication::from_info(&info);
+            assert_eq!(Server::read(&info).product, "Redis");
+            assert!(findings(&info, &replication).iter().all(|found| !found.remedy.is_empty()));
+            assert!(notes(&info, &replication).len() <= 1);
+        });
     }
 }

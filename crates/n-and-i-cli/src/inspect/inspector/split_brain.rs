@@ -70,11 +70,13 @@ impl Sentinel {
 impl Replication {
     /// Returns what `INFO` alone shows.
     pub(super) fn from_info(info: &InfoDict) -> Self {
-        let followers = info.get("connected_slaves").unwrap_or(0);
+        let followers: u64 = info.get("connected_slaves").unwrap_or(0);
         let mut connected_replicas = followers;
         // A tool that reads the replication stream, such as for a backup, announces no port. Advice
         // that counts on it would stop all writes once it has left.
-        for number in 0..followers {
+        //
+        // Each follower has its own line, so a damaged count cannot prolong the loop.
+        for number in 0..followers.min(info.len() as u64) {
             let line: String = info.get(&format!("slave{number}")).unwrap_or_default();
             if line.contains(",port=0,") {
                 connected_replicas -= 1;

@@ -18,11 +18,12 @@ pub(in crate::inspect) fn members(
     let mut members: Vec<_> = workers
         .into_iter()
         .map(|(place, since, name)| {
-            let pair = if state == State::Settled { Pair::new(place - 1, count) } else { None };
+            let index = if state == State::Settled { place.checked_sub(1) } else { None };
+            let pair = index.and_then(|index| Pair::new(index, count));
             let partitions = pair.zip(guard.partitions).map(|(pair, partitions)| {
                 n_and_i::partitions_of(Share::new(pair, pair), partitions)
             });
-            let for_ms = (now / 1000).saturating_sub(since * guard.length);
+            let for_ms = (now / 1000).saturating_sub(since.saturating_mul(guard.length));
             Member { place, name, for_ms: Some(for_ms), partitions, ..Member::default() }
         })
         .collect();

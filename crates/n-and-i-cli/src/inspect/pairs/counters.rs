@@ -42,13 +42,15 @@ impl Guard {
         };
         let guard = Self {
             partitions,
-            length: length.parse().ok()?,
+            length: length.parse::<u32>().ok()?.into(),
             interval: interval.parse().ok()?,
             count: count.parse().ok()?,
             previous: previous.parse().ok(),
             rests: stamp != "-",
         };
-        if guard.length > 0 { Some(guard) } else { None }
+        // The analysis allocates an entry for each partition, and a partition is a `u16`.
+        let is_count_valid = partitions.is_none_or(|count| (1..=1 << u16::BITS).contains(&count));
+        if guard.length > 0 && is_count_valid { Some(guard) } else { None }
     }
 
     /// The group's parameters.
@@ -116,8 +118,11 @@ pub(in crate::inspect) fn not_owned(closed: &[Closed], partitions: Option<i32>) 
         return None;
     }
     let mut owned = BTreeSet::new();
+    // A counter may hold any number. But workers beyond the partition count own nothing, and with
+    // pairs the first worker shows whether the two intervals agree.
+    let relevant = partitions.map_or(1, i32::unsigned_abs);
     for two in counts.windows(2) {
-        for index in 0..two[0].min(two[1]) {
+        for index in 0..two[0].min(two[1]).min(relevant) {
             let pairs = [Pair::new(index, two[1])?, Pair::new(index, two[0])?];
             let share = Share::new(pairs[0], pairs[1]);
             match partitions {
@@ -221,5 +226,14 @@ mod tests {
         let partitions = not_owned(&[3, 2, 3, 2, 3, 2, 3], Some(12));
         assert_eq!(partitions.as_deref(), Some("partitions 4-7 have not"));
         assert_eq!(not_owned(&[3; 8], Some(12)), None);
+    }
+
+    #[test]
+    fn absurd_counts_prolong_no_loop() {
+        let counts = (10..17).map(|interval| (interval, u64::from(u32::MAX) - interval % 2));
+        let closed: Vec<_> = counts.map(|(interval, count)| Closed { interval, count }).collect();
+        assert_eq!(not_owned(&closed, None).as_deref(), Some("no task has"));
+        assert_eq!(not_owned(&closed, Some(12)), None);
+        assert_eq!(Guard::read(&PLACES.replace("00256", "2147483647")), None);
     }
 }

@@ -5,6 +5,7 @@ use n_and_i_core::partitions::{
     Answer, InvalidNote, Note, Notes, Renewed, Request, Says, Table, ViewRequest,
 };
 use n_and_i_core::{ServerTime, WorkerId};
+use n_and_i_store_tests::damage::search;
 use n_and_i_store_tests::world::terms;
 
 const WORKER: WorkerId = WorkerId::from_u128(7);
@@ -60,6 +61,21 @@ fn notes_survive_as_text() {
         assert_eq!(stored.notes.to_string().parse(), Ok(stored.notes));
     }
     assert!("0-1 2\nno note".parse::<Notes>().is_err());
+}
+
+#[test]
+fn damaged_notes_are_refused_or_survive_a_round_trip() {
+    let stored = Stored::with_note("address=host:80&weight=2");
+    let text = stored.notes.to_string();
+    search(|damage| {
+        if let Ok(mut notes) = damage.text(&text).parse::<Notes>() {
+            assert_eq!(notes.to_string().parse().as_ref(), Ok(&notes));
+            let publish = ViewRequest::Publish { worker: WORKER, note: Note::new(2, "").unwrap() };
+            for request in [ViewRequest::Read, publish] {
+                notes.answer(stored.table.as_ref(), &request, ServerTime::from_micros(4));
+            }
+        }
+    });
 }
 
 #[test]

@@ -4,38 +4,20 @@ use std::time::Duration;
 
 use n_and_i_core::partitions::{Answer, InvalidTable, PartitionSet, Request, Says, Table, Terms};
 use n_and_i_core::{ServerTime, WorkerId};
+use n_and_i_store_tests::damage::{Damage, search};
 use n_and_i_store_tests::world::{Faults, INTERVAL, Store, World, terms};
 
 use crate::effort::short_or_full;
 
 /// A store that keeps only the serialized table, and also parses corrupted copies.
-#[derive(Default)]
 struct Texts {
     kept: Option<String>,
-    random: u64,
+    damage: Damage,
 }
 
-impl Texts {
-    fn below(&mut self, end: usize) -> usize {
-        self.random = self.random.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(0x1405_7b7e);
-        usize::try_from(self.random >> 33).unwrap() % end
-    }
-
-    /// Corrupts the text by changing, deleting, duplicating or moving a part.
-    fn damaged(&mut self, text: &str) -> String {
-        let [a, b] = [self.below(text.len()), self.below(text.len())];
-        let (from, to) = (a.min(b), a.max(b));
-        let (before, middle, after) = (&text[..from], &text[from..to], &text[to..]);
-        match self.below(5) {
-            0 => {
-                let other = char::from(b" \n-,:0123456789abfwml"[self.below(21)]);
-                format!("{}{other}{}", &text[..a], &text[a + 1..])
-            }
-            1 => format!("{before}{after}"),
-            2 => format!("{before}{middle}{middle}{after}"),
-            3 => format!("{before}{after}{middle}"),
-            _ => before.to_owned(),
-        }
+impl Default for Texts {
+    fn default() -> Self {
+        Self { kept: None, damage: Damage::new(1) }
     }
 }
 
@@ -59,12 +41,12 @@ impl Store for Texts {
         let answer = Table::answer(&mut table, terms, request, at, server);
         let text = table.as_ref().unwrap().to_string();
         assert_eq!(text.parse().as_ref(), Ok(table.as_ref().unwrap()), "{text}");
-        let damaged = self.damaged(&text);
-        assert!(damaged == text || damaged.parse::<Table>().is_err(), "{damaged}");
+        let damaged = self.damage.text(&text);
+        assert!(damaged.trim_end() == text || damaged.parse::<Table>().is_err(), "{damaged}");
         // With a valid checksum, corrupted text gets past the first check. The parser must not
         // panic, and whatever it accepts must survive a round trip.
         let (lines, _) = text.rsplit_once('\n').unwrap();
-        let forged = signed(&self.damaged(lines));
+        let forged = signed(&self.damage.text(lines));
         if let Ok(table) = forged.parse::<Table>() {
             assert_eq!(table.to_string().parse(), Ok(table), "{forged}");
         }
@@ -92,6 +74,17 @@ fn a_table_that_is_kept_as_text_is_the_same() {
         world.run(INTERVAL * 14);
         world.is_settled();
     }
+}
+
+#[test]
+fn a_damaged_partition_set_is_refused_or_survives_a_round_trip() {
+    search(|damage| {
+        if let Ok(set) = damage.one_of(&["0-4,7,9-250", "3", "0-65535"]).parse::<PartitionSet>() {
+            assert!(set.len() <= 65_536);
+            assert_eq!(set.union(&set), set);
+            assert_eq!(set.to_string().parse(), Ok(set));
+        }
+    });
 }
 
 #[test]

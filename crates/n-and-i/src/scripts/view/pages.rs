@@ -207,6 +207,10 @@ fn parse_group(line: &str) -> Option<(View, u64)> {
     let words = &mut line.split(' ');
     let version = words.next()?;
     let terms = parse_terms(words)?;
+    // Readers allocate an entry for each partition, and a partition is a `u16`.
+    if terms.partitions > 1 << u16::BITS {
+        return None;
+    }
     let mut view =
         View::new(ViewVersion::of(version), terms, ServerTime::from_micros(next(words)?));
     // The version starts with `<era>/<generation>/<token>`.
@@ -229,8 +233,7 @@ fn parse_terms<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Terms> {
 
 /// Parses sets that are separated by semicolons, and returns their union.
 fn parse_lists(text: &str) -> Option<PartitionSet> {
-    let sets: Vec<_> = text.split(';').map(|list| list.parse().ok()).collect::<Option<_>>()?;
-    Some(sets.iter().flat_map(PartitionSet::iter).collect())
+    text.split(';').try_fold(PartitionSet::new(), |all, list| Some(all.union(&list.parse().ok()?)))
 }
 
 /// Keeps each partition only in the first set that has it, so that one that moved between two pages

@@ -145,3 +145,35 @@ async fn count_cluster_replicas(
         optional(connection, &["CLUSTER", "REPLICAS", &id], notes).await?;
     Ok(replicas.map(|replicas| replicas.len() as u64))
 }
+
+#[cfg(test)]
+mod tests {
+    use n_and_i_store_tests::damage::search;
+
+    use super::*;
+
+    fn sentinel(text: &str) -> Option<Sentinel> {
+        let mut words = text.split(' ').map(str::to_owned);
+        let state = std::iter::from_fn(|| words.next().zip(words.next())).collect();
+        parse_sentinel("one:26379".to_owned(), &state)
+    }
+
+    #[test]
+    fn damaged_settings_give_findings_with_a_remedy() {
+        let valid = "name feeds down-after-milliseconds 30000 num-slaves 2";
+        assert_eq!(sentinel(valid).unwrap().down_after, 30_000);
+        search(|damage| {
+            let Some(sentinel) = sentinel(&damage.text(valid)) else { return };
+            let replication = Replication {
+                replicas: sentinel.replicas,
+                needs_replicas: damage.random.one_in(2),
+                min_replicas: damage.text("1").parse().ok(),
+                max_lag: damage.text("10").parse().ok(),
+                sentinels: vec![sentinel],
+                ..Replication::default()
+            };
+            assert!(replication.findings().iter().all(|found| !found.remedy.is_empty()));
+            assert!(replication.lag_note().is_none() || replication.max_lag.is_none());
+        });
+    }
+}

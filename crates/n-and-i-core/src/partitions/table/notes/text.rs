@@ -7,7 +7,7 @@
 
 use alloc::borrow::ToOwned;
 use core::fmt;
-use core::str::{FromStr, Lines};
+use core::str::FromStr;
 
 use super::{Notes, WorkerNotes};
 use crate::partitions::advice::{Command, Stamped};
@@ -33,12 +33,15 @@ impl FromStr for Notes {
     type Err = InvalidTable;
 
     fn from_str(text: &str) -> Result<Self, InvalidTable> {
-        parse(&mut text.lines()).ok_or(InvalidTable::Damaged { part: "notes" })
+        // No stored text has a carriage return. One at the end of a line would be lost when the
+        // notes are written and read again.
+        let mut lines = text.lines().map(|line| line.trim_end_matches('\r'));
+        parse(&mut lines).ok_or(InvalidTable::Damaged { part: "notes" })
     }
 }
 
 /// Parses what `Display` writes, or returns `None` if the text is damaged.
-fn parse(lines: &mut Lines<'_>) -> Option<Notes> {
+fn parse<'a>(lines: &mut impl Iterator<Item = &'a str>) -> Option<Notes> {
     let Some(header) = lines.next() else { return Some(Notes::default()) };
     let mut words = header.split(' ');
     let mut notes = Notes {
@@ -64,7 +67,7 @@ fn parse(lines: &mut Lines<'_>) -> Option<Notes> {
 
 /// Parses the next line as a number, a space and a text. For a note, the number is its sequence
 /// number.
-fn parse_stamped(lines: &mut Lines<'_>) -> Option<Stamped> {
+fn parse_stamped<'a>(lines: &mut impl Iterator<Item = &'a str>) -> Option<Stamped> {
     let (stamp, text) = lines.next()?.split_once(' ')?;
     Some(Stamped { stamp: stamp.parse().ok()?, text: text.to_owned() })
 }

@@ -1,0 +1,48 @@
+//! The URLs of servers and of sentinels, damaged or with an unescaped password.
+
+use n_and_i_redis::Locator;
+use n_and_i_store_tests::damage::{assert_hides_password, search};
+
+/// Each URL's text before its password, and after the `@`.
+const URLS: &[(&str, &str)] = &[
+    ("redis://default:", "host:6379/2?protocol=resp3&db=1"),
+    ("redis://:", "[::1]"),
+    ("redis+sentinel://worker:", "one:26379,two,[::1]/service/3?protocol=resp3"),
+    ("redis+sentinel://:", "one/my%20service?sentinel_username=a&sentinel_password=b"),
+];
+
+/// Returns everything that an error, a warning or a debug log can say about a URL.
+fn shown(url: &str) -> String {
+    match Locator::new(url) {
+        Ok(locator) => format!("{locator} {locator:?} {:?}", locator.ignored_parameters()),
+        Err(error) => format!("{error} {error:?}"),
+    }
+}
+
+#[test]
+fn no_message_shows_the_password() {
+    search(|damage| {
+        let (start, end) = damage.random.pick(URLS);
+        let password = damage.password();
+        for end in [end, &damage.text(end)] {
+            let url = format!("{start}{password}@{end}");
+            assert_hides_password(&url, &shown(&url));
+        }
+    });
+}
+
+#[test]
+fn a_damaged_url_is_refused_or_leads_to_its_own_database() {
+    let mut urls: Vec<_> = URLS.iter().map(|(start, end)| format!("{start}a%2Fb@{end}")).collect();
+    if cfg!(unix) {
+        urls.push("redis+unix:///run/redis.sock?db=2&user=me&pass=a".to_owned());
+    }
+    assert!(urls.iter().all(|url| Locator::new(url).is_ok()));
+    search(|damage| {
+        let valid = &urls[damage.random.index(urls.len())];
+        let url = damage.text(valid);
+        if let Ok(locator) = Locator::new(&url) {
+            assert!(locator.is_same(&Locator::new(&url).unwrap()), "{}", shown(&url));
+        }
+    });
+}

@@ -1,0 +1,87 @@
+//! The parsers of the Redis scripts' replies, on damaged input.
+
+use std::time::Duration;
+
+use n_and_i::partitions::{PartitionSet, View, ViewReply, ViewRequest};
+use n_and_i::scripts::{self, ViewExchange};
+use n_and_i::{Config, Group, RegistrationError, wire};
+use n_and_i_store_tests::damage::samples::{ANSWERS, REDIS_VIEW, VIEW_REPLIES};
+use n_and_i_store_tests::damage::search;
+
+fn group() -> Group {
+    Config::new("feeds", Duration::from_secs(5)).unwrap().group().clone()
+}
+
+fn is_malformed<T>(result: &Result<T, RegistrationError>) -> bool {
+    matches!(result, Err(RegistrationError::Unknown(_)))
+}
+
+/// Passes pages to an exchange until it has a result, and returns the view if that is one.
+fn read(pages: &[&str]) -> Option<Box<View>> {
+    let mut exchange = ViewExchange::new(&group(), &ViewRequest::Read).unwrap();
+    match pages.iter().find_map(|page| exchange.handle_reply(page).transpose())? {
+        Ok(ViewReply::View(view) | ViewReply::Changes { view, .. }) => Some(view),
+        _ => None,
+    }
+}
+
+/// The script may have run, so no other error would be true.
+#[test]
+fn a_damaged_answer_is_read_or_leaves_the_outcome_unknown() {
+    assert!(ANSWERS.iter().all(|answer| wire::parse_answer(answer).is_ok()));
+    search(|damage| {
+        let result = wire::parse_answer(&damage.one_of(ANSWERS));
+        assert!(result.is_ok() || is_malformed(&result), "{result:?}");
+    });
+}
+
+#[test]
+fn a_damaged_reply_about_pairs_is_read_or_has_a_message() {
+    let group = group();
+    let registrations =
+        ["ok 3 35 1 3 1f 2e 7 ahead 9 unprotected refused 2 250 12 1", "late 3 12", "terms 250"];
+    let hand_offs = ["none 35 1 3 2 0", "place 35 1 ab 7 1f 0 3 0 3 0 3 9", "announced 35 1 1"];
+    assert!(!registrations.iter().any(|reply| is_malformed(&scripts::parse(&group, reply))));
+    assert!(hand_offs.iter().all(|reply| scripts::parse_hand_off(&group, reply).is_ok()));
+    let refusals = ["NOREPLICAS Not enough", "ERR Error running script: @user_script:12: -OOM x"];
+    search(|damage| {
+        let errors = [
+            scripts::parse(&group, &damage.one_of(&registrations)).err(),
+            scripts::parse_hand_off(&group, &damage.one_of(&hand_offs)).err(),
+            Some(scripts::server_error(damage.one_of(&refusals))),
+        ];
+        assert!(errors.iter().flatten().all(|error| !error.to_string().is_empty()));
+    });
+}
+
+#[test]
+fn a_damaged_view_is_refused_or_lists_no_partition_twice() {
+    let changes = format!("changes {REDIS_VIEW}");
+    let two_pages = REDIS_VIEW.replacen("ab-17 0", "ab-17 1", 1);
+    let last_page = "page ab-17 0\nd m 38 1800000000600000 9 2 2,6 four 0/0/0\t\t";
+    assert_eq!(read(&[REDIS_VIEW]).unwrap().workers.len(), 3);
+    assert_eq!(read(&[&two_pages, last_page]).unwrap().workers.len(), 4);
+    assert!(VIEW_REPLIES.iter().all(|reply| wire::parse_view_reply(reply).is_some()));
+    search(|damage| {
+        let view = match damage.random.below(4) {
+            0 => read(&[&damage.one_of(VIEW_REPLIES)]),
+            1 => read(&[&two_pages, &damage.text(last_page)]),
+            _ => read(&[&damage.one_of(&[REDIS_VIEW, &changes, &two_pages]), last_page]),
+        };
+        let Some(view) = view else { return };
+        assert!(view.terms.partitions <= 65_536 && view.terms.interval_millis > 0);
+        let owned = view.workers.iter().map(|worker| &worker.partitions);
+        let mut listed = PartitionSet::new();
+        for set in owned.chain([&view.free, &view.unknown]) {
+            assert!(listed.intersection(set).is_empty(), "{view:?}");
+            listed = listed.union(set);
+        }
+    });
+}
+
+#[test]
+fn a_view_with_more_partitions_than_there_can_be_is_refused() {
+    let with = |count| read(&[&REDIS_VIEW.replacen("5000 8", &format!("5000 {count}"), 1)]);
+    assert!(with(65_536).is_some());
+    assert!(with(u32::MAX).is_none());
+}
