@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use n_and_i_sim::{Fault, Faults, Scenario};
+use n_and_i_sim::{Fault, Faults, Scenario, Violation};
 
 use crate::support::{self, short_or_full};
 
@@ -225,11 +225,23 @@ fn a_round_trip_longer_than_the_gap() {
 
 #[test]
 fn a_broken_promise_is_found() {
-    // Two lengths of interval in one group while the guard is lost: known not to be covered.
-    let faults = Faults::none().with(Fault::OtherInterval, 0.3).with(Fault::Flush, 0.5);
-    let scenario = Scenario::new(4, faults).with_intervals(short_or_full(300, 2000));
+    // The guarantees cover neither of these cases, and most seeds of each break exclusivity.
+    // With pairs, a group has two lengths of interval while its guard is lost.
+    let two_intervals = Faults::none().with(Fault::OtherInterval, 3.0).with(Fault::Flush, 0.15);
+    // With partitions, an owner is cut off while the clocks drift far more than is tolerated.
+    let mut drifting_clocks = Faults::none().with(Fault::BlackHole, 0.5);
+    drifting_clocks.clock_rate = 0.5;
     for partitions in WAYS {
-        let scenario = scenario.clone().with_partitions(partitions);
-        assert!((1..=20).any(|seed| scenario.run(seed).violation.is_some()), "{partitions:?}");
+        let scenario = match partitions {
+            None => Scenario::new(2, two_intervals.clone()),
+            Some(_) => Scenario::new(4, drifting_clocks.clone()),
+        };
+        let scenario =
+            scenario.with_intervals(short_or_full(300, 2000)).with_partitions(partitions);
+        let breaks_exclusivity = |seed| {
+            let violation = scenario.run(seed).violation;
+            matches!(violation, Some(Violation::TwoOwners(..) | Violation::DrainWindow(..)))
+        };
+        assert!((1..=20).any(breaks_exclusivity), "{partitions:?}");
     }
 }

@@ -54,6 +54,8 @@ struct Service {
     requests: u16,
     latest_request: u64,
     turn_began: Instant,
+    /// Before this time, requests record no load.
+    records_load_from: Instant,
     mistake: Mistake,
 }
 
@@ -65,6 +67,7 @@ impl Service {
         let partitions = worker.terms().partitions.try_into().unwrap();
         Self {
             turn_began: host.now(),
+            records_load_from: host.now(),
             host,
             worker,
             interval,
@@ -171,7 +174,9 @@ impl Service {
         self.requests = (self.requests + 1) % self.partitions;
         let partition = self.requests;
         let Owner::Local(hold) = self.worker.owner_of(self.now(), partition) else { return };
-        self.worker.record_load(partition, f64::from(partition));
+        if self.turn_began >= self.records_load_from {
+            self.worker.record_load(partition, f64::from(partition));
+        }
         if self.mistake != Mistake::DropsLocalHold {
             self.worker.end_hold(self.now(), hold);
         }
@@ -332,8 +337,16 @@ fn work_that_never_wraps_up_is_caught() {
     assert_caught(result, Problem::SlowMove, advice);
 
     // Load balancing moves a partition before the kit does. The drain deadline then cuts the job
-    // off, and the kit sees that first.
-    assert_caught(with(Mistake::NeverWrapsUp), Problem::WorkNotDone, advice);
+    // off, and the kit sees that first. This interval and the late start of the load put that
+    // moment in the middle of the ten intervals in which the kit watches for abandoned jobs.
+    let balanced = Config::new("jobs", Duration::from_secs(6)).unwrap();
+    let balanced = balanced.with_partitions(6).unwrap().with_load_balancing();
+    let result = LoopTest::partitions(&balanced).run(|host| {
+        let mut service = Service::new(host, &balanced, Mistake::NeverWrapsUp);
+        service.records_load_from = service.now().saturating_add(Duration::from_secs(45));
+        move || service.turn()
+    });
+    assert_caught(result, Problem::WorkNotDone, advice);
 }
 
 #[test]

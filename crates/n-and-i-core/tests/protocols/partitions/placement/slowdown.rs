@@ -1,6 +1,8 @@
 //! Tests how placement treats a worker whose recorded load falls, which can mean a hang or less
 //! demand.
 
+use std::time::Duration;
+
 use n_and_i_core::placement::{Diagnostic, Unit};
 
 use super::group::Group;
@@ -38,9 +40,15 @@ fn a_slow_majority_gets_no_work_of_the_healthy_worker() {
     assert_eq!(group.tally.moves, 0);
 }
 
+/// The baselines have their full memory of three hours here. Younger ones follow the load quickly,
+/// except on a worker that looks slow for a moment. The outcome then depends on which worker
+/// reports the change first.
 #[test]
 fn a_change_of_all_demand_is_no_slowdown() {
-    let mut group = four();
+    let mut group = Group::new(vec![1.0; 48]);
+    // A long interval makes the hours cheap to simulate. Loads are still reported once a minute.
+    group.interval = Duration::from_secs(30);
+    let mut group = group.settle_seconds(&[1; 4], 3.0 * 3_600.0);
     for load in [0.1, 5.0, 0.0, 1.0] {
         group.loads.fill(load);
         group.run_seconds(1_800.0);
