@@ -64,6 +64,14 @@ fn a_worker_leaves_its_place_once_its_consumer_has_drained() {
     assert_eq!((left.announced, left.between), (server(2_600), [server(3_550), server(3_700)]));
 }
 
+/// A stopped machine handles no deadline, so a loop that waited for one would spin.
+#[test]
+fn a_worker_that_has_left_its_place_has_no_deadline() {
+    let mut worker = leaving_at(2_600, AWAITED);
+    assert!(worker.drained_at(2_700).is_some());
+    assert_eq!(worker.machine.poll_timeout(), None);
+}
+
 #[test]
 fn a_worker_that_nobody_awaits_goes_on_to_its_next_registration_if_that_is_near() {
     assert_eq!(leaving_at(2_900, NOT_AWAITED).take_changes_in_words(), ["Stopped"], "it is far");
@@ -299,6 +307,20 @@ fn the_drain_of_an_earlier_rebalance_gives_no_running_task_to_a_successor() {
         successor.register(counted(1, 4));
     }
     assert!(successor.now >= running.drain_until, "{:?} is within {running:?}", successor.now);
+}
+
+#[test]
+fn the_drain_of_an_earlier_expiry_gives_no_running_task_to_a_successor() {
+    // The server's clock lags, so the lease ends at 4,700 and the worker's index only at 4,740. The
+    // reply that arrives in between grants a new lease, while the jobs of the old one still drain.
+    let mut leaver = Worker::settled();
+    leaver.step_server(-40);
+    leaver.register_all([counted(1, 3), counted(1, 3).inward(170)]);
+    assert_eq!(leaver.take_changes_in_words(), ["Expired", "1 of 3 since 104"]);
+    revoke_at(&mut leaver, 4_750);
+
+    // The jobs of the old lease end. Those of the new one go on.
+    assert_eq!(leaver.drained_at(4_800), None);
 }
 
 #[test]

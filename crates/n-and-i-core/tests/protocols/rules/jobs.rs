@@ -110,6 +110,18 @@ fn a_shutdown_extends_jobs_by_at_most_one_and_a_half_intervals() {
 }
 
 #[test]
+fn a_rebalance_does_not_revive_a_job_that_a_shutdown_has_ended() {
+    let mut worker = Worker::settled();
+    let mut job = begin(&worker, 4);
+    leave(&mut worker, 3_000);
+    worker.register(counted(1, 3));
+    worker.await_request();
+    assert!(!worker.machine.may_finish(worker.now, &mut job));
+    worker.register(counted(1, 4));
+    assert!(!worker.machine.may_finish(worker.now, &mut job));
+}
+
+#[test]
 fn a_hand_off_ends_every_job_but_a_plain_stop_does_not() {
     let mut worker = Worker::settled();
     let mut job = begin(&worker, 4);

@@ -71,3 +71,15 @@ fn a_pair_is_the_held_index_and_the_count_of_the_interval_it_is_from() {
         assert_eq!(worker.machine.lease(), None, "{}: one implied pair is not owned", case.name);
     }
 }
+
+/// The legacy protocol may have given the worker's earlier index to another worker.
+#[test]
+fn a_kept_index_replaces_the_held_one() {
+    let mut worker = Worker::start_at(400);
+    worker.register(counted(1, None));
+    worker.await_request();
+    let mut reply = counted(2, 3).reply(worker.server_time());
+    reply.is_kept = true;
+    worker.reply(worker.now, reply);
+    assert_eq!(implied(&worker.take()), Some(pair(2, 3)));
+}

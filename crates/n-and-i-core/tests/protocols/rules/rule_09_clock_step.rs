@@ -2,7 +2,7 @@
 
 use n_and_i_core::{Diagnostic, Failure, Output};
 
-use super::support::{Counted, Worker, at, changes_in_words, counted, in_millis};
+use super::support::{Counted, INTERVAL, Worker, at, changes_in_words, counted, in_millis};
 
 fn saw_step(outputs: &[Output]) -> bool {
     let is_step =
@@ -145,5 +145,49 @@ fn a_new_worker_owns_nothing_for_one_and_a_half_intervals() {
             worker.register(counted(0, 3));
         }
         assert_eq!(in_millis(worker.now), owned_from, "{phase}");
+    }
+}
+
+/// The server's clock may have stepped at any moment before it counted the new worker, and another
+/// worker may have renewed its lease just before that step.
+#[test]
+fn a_slow_first_request_does_not_shorten_the_wait_of_a_new_worker() {
+    let owner = Worker::settled();
+    let drain_until = owner.machine.lease().expect("it owns").drain_until;
+    let longest_drain = in_millis(drain_until) - in_millis(owner.request.sent);
+
+    let mut worker = Worker::start_at(720);
+    worker.register(counted(0, 3).outward(190));
+    let counted_at = in_millis(worker.now);
+    while worker.machine.lease().is_none() {
+        worker.register(counted(0, 3));
+    }
+    assert!(in_millis(worker.now) >= counted_at + longest_drain, "{:?}", worker.now);
+}
+
+/// Three registrations can take little more than an interval, so starting over is not enough.
+#[test]
+fn a_step_during_an_outage_costs_two_intervals_too() {
+    let mut worker = Worker::settled();
+    for _ in 0..3 {
+        worker.fail_after(10, Failure::Unknown);
+    }
+    // The server's clock leaps to just before the end of an interval.
+    worker.step_server(5_450);
+    worker.register(counted(1, 3));
+    let stepped_by = in_millis(worker.now);
+    assert!(owned_again(&mut worker) >= stepped_by + 2 * INTERVAL);
+}
+
+#[test]
+fn tolerated_drift_never_adds_up_to_a_step() {
+    for drift in [-10, 10] {
+        // No later round trip is as short as those with which the worker has settled.
+        let mut worker = Worker::settled();
+        for _ in 0..20 {
+            worker.step_server(drift);
+            worker.register(counted(1, 3).inward(1));
+        }
+        assert_eq!(worker.take_changes_in_words(), [""; 0], "{drift} ms per interval");
     }
 }

@@ -3,7 +3,7 @@
 
 use n_and_i_core::Failure;
 
-use super::support::{Worker, at, counted, in_millis, millis};
+use super::support::{INTERVAL, Worker, at, counted, in_millis, millis};
 
 /// Returns the refusal of a registry whose group has this interval, in milliseconds.
 fn mismatch(group: u64) -> Failure {
@@ -58,4 +58,46 @@ fn an_owner_that_is_refused_gives_its_pair_up_once_it_is_counted_again() {
     worker.register(counted(1, 3));
     assert!(worker.now < at(3_700), "before the lease is over");
     assert_eq!(worker.take_changes_in_words(), ["Rebalancing"]);
+}
+
+/// Keeps registering as 1 of 3, and returns the time at which the worker gets a lease.
+fn owned_from(mut worker: Worker) -> u64 {
+    for _ in 0..20 {
+        worker.register(counted(1, 3));
+        if worker.machine.lease().is_some() {
+            return in_millis(worker.now);
+        }
+    }
+    panic!("never granted");
+}
+
+/// The other group may renew its leases for as long as the request is on its way.
+#[test]
+fn a_slow_request_does_not_shorten_the_wait_after_a_refusal() {
+    let mut worker = Worker::start_at(400);
+    worker.fail_after(1, mismatch(4_000));
+    worker.register(counted(1, 3).outward(990));
+    let admitted_at = in_millis(worker.now);
+    assert!(owned_from(worker) >= admitted_at + 2 * 4_000);
+}
+
+#[test]
+fn a_clock_step_does_not_shorten_the_wait_after_a_refusal() {
+    let mut worker = Worker::start_at(400);
+    worker.fail_after(1, mismatch(4_000));
+    worker.register(counted(1, 3));
+    let admitted_at = in_millis(worker.now);
+    worker.step_server(5_000);
+    assert!(owned_from(worker) >= admitted_at + 2 * 4_000);
+}
+
+#[test]
+fn a_refusal_does_not_shorten_the_wait_after_a_clock_step() {
+    let mut worker = Worker::settled();
+    worker.fail_after(1, mismatch(100));
+    // The server's clock leaps to just before the end of an interval.
+    worker.step_server(5_300);
+    worker.register(counted(1, 3));
+    let stepped_by = in_millis(worker.now);
+    assert!(owned_from(worker) >= stepped_by + 2 * INTERVAL);
 }

@@ -1,7 +1,7 @@
 //! Inputs that arrive before earlier outputs were drained. The newest output wins, no valid output
 //! is lost, and no stale output is emitted.
 
-use n_and_i_core::{Diagnostic, Output};
+use n_and_i_core::{Diagnostic, Failure, Output};
 
 use super::support::{Worker, at, counted, pair, report, server};
 
@@ -87,4 +87,16 @@ fn only_the_newest_deadline_is_announced() {
         .filter(|output| matches!(output, Output::ScheduleAt(_)))
         .collect();
     assert_eq!(announced, [Output::ScheduleAt(at(3_700))]);
+}
+
+/// The registry would count the worker for a request whose reply the machine no longer accepts.
+#[test]
+fn a_request_that_has_ended_is_not_sent() {
+    let mut machine = Worker::settled().machine;
+    machine.handle_timeout(at(3_500));
+    let attempt = machine.in_flight().expect("its turn has come");
+    machine.handle_failure(at(3_510), attempt, Failure::Unknown).expect("in flight");
+    while let Some(output) = machine.poll_output() {
+        assert!(!matches!(output, Output::Register { .. }), "{output:?}");
+    }
 }
