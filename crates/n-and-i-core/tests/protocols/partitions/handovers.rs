@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use n_and_i_core::WorkerId;
-use n_and_i_core::partitions::{Machine, PartitionSet};
+use n_and_i_core::partitions::{Answer, Granted, Machine, PartitionSet};
 use n_and_i_store_tests::world::{INTERVAL, terms};
 
 use super::scene::{Scene, next_request, owned};
@@ -93,4 +93,47 @@ fn an_expired_lease_leaves_no_partition_behind() {
     assert!(owner.giving().is_empty());
     scene.renew(&mut owner);
     assert_eq!((owner.lease(), owner.finish_by()), (None, None));
+}
+
+/// Renews a worker with an answer that assigns it nothing.
+fn renew_without_partitions(scene: &mut Scene, machine: &mut Machine) {
+    let request = scene.request(machine);
+    let Answer::Renewed(mut renewed) = scene.execute(machine, &request) else {
+        panic!("no renewal");
+    };
+    renewed.has = Some(Granted { partitions: PartitionSet::new(), token: 1 });
+    machine.handle_answer(scene.now, request.number, Answer::Renewed(renewed));
+}
+
+#[test]
+fn a_worker_uses_only_the_partitions_in_its_record() {
+    for server in [Some(1), None] {
+        let mut scene = Scene::new(server);
+        let mut owner = scene.start_owner(1, terms(4));
+        let mut newcomer = scene.start(2, terms(4), Duration::ZERO);
+        scene.renew_for(INTERVAL / 2, &mut [&mut owner, &mut newcomer]);
+        assert_eq!((owned(&owner).len(), owner.giving().len()), (2, 2));
+        renew_without_partitions(&mut scene, &mut owner);
+        assert_eq!((owner.lease(), owner.finish_by()), (None, None));
+    }
+}
+
+#[test]
+fn a_grant_that_has_vanished_is_not_confirmed() {
+    let mut scene = Scene::new(None);
+    let mut owner = scene.start_owner(1, terms(4));
+    owner.handle_leave(scene.now);
+    owner.handle_finished(scene.now);
+    scene.exchange(&mut owner);
+    let mut successor = scene.start(2, terms(4), Duration::ZERO);
+    scene.wait(INTERVAL / 4);
+
+    let mut undisturbed = successor.clone();
+    let table = scene.table.clone();
+    scene.renew(&mut undisturbed);
+    assert_eq!(owned(&undisturbed).len(), 4);
+
+    scene.table = table;
+    renew_without_partitions(&mut scene, &mut successor);
+    assert_eq!(successor.lease(), None);
 }

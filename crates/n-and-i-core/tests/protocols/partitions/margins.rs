@@ -11,7 +11,7 @@ use n_and_i_core::Instant;
 use n_and_i_core::partitions::{Machine, Terms};
 use n_and_i_store_tests::world::{INTERVAL, terms};
 
-use super::scene::{STEP, Scene, owned};
+use super::scene::{Scene, owned};
 
 /// The rate of the slowest clock that rule 4 allows, by the rival's clock.
 const SLOW_CLOCK: f64 = 0.985;
@@ -150,17 +150,18 @@ const LOST_WRITES: Duration = INTERVAL.checked_div(10).unwrap();
 
 #[test]
 fn a_renewal_counts_only_once_a_failover_can_no_longer_lose_it() {
-    // Try each phase of the owner's confirmations.
-    for phase in (0..125).step_by(25) {
-        let mut scene = Scene::new(None);
-        let mut owner = scene.start_owner(1, terms(4));
-        scene.renew_for(phase * STEP, &mut [&mut owner]);
-        let mut rival = scene.start(2, terms(4), Duration::ZERO);
-        let replica = scene.table.clone();
-        scene.renew_for(LOST_WRITES, &mut [&mut owner]);
-        scene.table = replica;
-        assert_waits(&mut scene, &mut rival, owner.leased_until());
-    }
+    let mut scene = Scene::new(None);
+    let mut owner = scene.start_owner(1, terms(4));
+    let mut rival = scene.start(2, terms(4), Duration::ZERO);
+    // The renewal is slow on its way there, so it is written long after it was sent.
+    scene.wait(INTERVAL / 4);
+    let renewal = scene.request(&mut owner);
+    scene.wait(INTERVAL / 4);
+    let replica = scene.table.clone();
+    scene.deliver(&mut owner, &renewal);
+    scene.renew_for(LOST_WRITES, &mut [&mut owner]);
+    scene.table = replica;
+    assert_waits(&mut scene, &mut rival, owner.leased_until());
 }
 
 #[test]
