@@ -191,3 +191,13 @@ fn tolerated_drift_never_adds_up_to_a_step() {
         assert_eq!(worker.take_changes_in_words(), [""; 0], "{drift} ms per interval");
     }
 }
+
+#[test]
+fn a_slow_answer_does_not_hide_a_step_from_a_worker_whose_first_answer_was_slow_too() {
+    let mut worker = Worker::start_at(400);
+    let slow = counted(1, 3).outward(150).inward(100);
+    worker.register_all([slow, counted(1, 3), slow]);
+    worker.step_server(60);
+    worker.register(counted(1, 3));
+    assert!(saw_step(&worker.take()));
+}
