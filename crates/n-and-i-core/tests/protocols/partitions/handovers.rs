@@ -1,6 +1,7 @@
 //! A partition on its way from one worker to the next: revoked, drained, released and granted
 //! (rule 3 in `docs/internals/partitions-protocol.md`).
 
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use n_and_i_core::WorkerId;
@@ -120,11 +121,7 @@ fn a_worker_uses_only_the_partitions_in_its_record() {
 
 #[test]
 fn a_grant_that_has_vanished_is_not_confirmed() {
-    let mut scene = Scene::new(None);
-    let mut owner = scene.start_owner(1, terms(4));
-    owner.handle_leave(scene.now);
-    owner.handle_finished(scene.now);
-    scene.exchange(&mut owner);
+    let mut scene = Scene::with_free_partitions(None);
     let mut successor = scene.start(2, terms(4), Duration::ZERO);
     scene.wait(INTERVAL / 4);
 
@@ -136,4 +133,50 @@ fn a_grant_that_has_vanished_is_not_confirmed() {
     scene.table = table;
     renew_without_partitions(&mut scene, &mut successor);
     assert_eq!(successor.lease(), None);
+}
+
+#[test]
+fn a_drained_worker_releases_a_grant_that_it_has_not_confirmed() {
+    let mut scene = Scene::with_free_partitions(None);
+    let mut drained = scene.start(2, terms(4), Duration::ZERO);
+    drained.handle_drain(scene.now);
+    let mut other = scene.start(3, terms(4), Duration::ZERO);
+    scene.renew_for(INTERVAL, &mut [&mut drained, &mut other]);
+    assert_eq!((drained.lease(), owned(&other).len()), (None, 4));
+}
+
+#[test]
+fn a_drained_worker_releases_a_grant_that_was_on_its_way() {
+    let (mut scene, mut owner, mut newcomer) = in_a_rebalance();
+    owner.handle_finished(scene.now);
+    scene.exchange(&mut owner);
+    let request = scene.request(&mut newcomer);
+    let grant = scene.execute(&newcomer, &request);
+    newcomer.handle_drain(scene.now);
+    newcomer.handle_answer(scene.now, request.number, grant);
+    assert_eq!(newcomer.lease(), None);
+    scene.renew_for(INTERVAL / 4, &mut [&mut newcomer, &mut owner]);
+    assert_eq!((newcomer.lease(), owned(&owner).len()), (None, 4));
+}
+
+#[test]
+fn a_worker_never_holds_more_than_its_limit() {
+    for server in [Some(1), None] {
+        let mut scene = Scene::with_free_partitions(server);
+        let id = WorkerId::from_u128(2 << 64);
+        let mut worker = Machine::new(id, terms(4), scene.now, Duration::ZERO, DRAIN_TIMEOUT)
+            .with_max_partitions(NonZeroU32::new(3).unwrap());
+        scene.renew_until_owner(&mut worker);
+        assert_eq!(owned(&worker).len(), 3);
+
+        // A plan replaces one partition, which counts until it has drained.
+        let replaced: PartitionSet = owned(&worker).iter().take(1).collect();
+        let planned = PartitionSet::all(4).difference(&replaced);
+        worker.handle_plan(scene.now, Some(planned.clone()));
+        scene.renew_for(INTERVAL, &mut [&mut worker]);
+        assert_eq!((owned(&worker).len(), worker.giving()), (2, &replaced));
+        worker.handle_finished(scene.now);
+        scene.renew_for(INTERVAL, &mut [&mut worker]);
+        assert_eq!(owned(&worker), planned);
+    }
 }

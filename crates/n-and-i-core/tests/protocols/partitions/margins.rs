@@ -166,11 +166,7 @@ fn a_renewal_counts_only_once_a_failover_can_no_longer_lose_it() {
 
 #[test]
 fn a_grant_counts_only_once_a_failover_can_no_longer_lose_it() {
-    let mut scene = Scene::new(None);
-    let mut leaver = scene.start_owner(1, terms(4));
-    leaver.handle_leave(scene.now);
-    leaver.handle_finished(scene.now);
-    scene.exchange(&mut leaver);
+    let mut scene = Scene::with_free_partitions(None);
     let replica = scene.table.clone();
 
     let mut first = scene.start(2, terms(4), Duration::ZERO);

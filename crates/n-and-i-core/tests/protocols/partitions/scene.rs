@@ -42,6 +42,16 @@ impl Scene {
         (scene, owner)
     }
 
+    /// Returns a table whose only worker has left, so that all four partitions are free.
+    pub(super) fn with_free_partitions(server: Option<u128>) -> Self {
+        let mut scene = Self::new(server);
+        let mut leaver = scene.start_owner(1, terms(4));
+        leaver.handle_leave(scene.now);
+        leaver.handle_finished(scene.now);
+        scene.exchange(&mut leaver);
+        scene
+    }
+
     pub(super) fn server_time(&self) -> ServerTime {
         ServerTime::from_micros(1_800_000_000_000_000 + self.now.as_nanos() / 1_000)
     }
