@@ -354,7 +354,7 @@ mod tests {
         assert_eq!(only_service(sentinel), Some("feeds"));
         search(|damage| {
             let primary = primary_in(&damage.text(replica), &asked);
-            assert!(matches!(primary, None | Some(ConnectionAddr::TcpTls { .. })));
+            assert!(matches!(primary, None | Some(ConnectionAddr::TcpTls { insecure: false, .. })));
             assert!(only_service(&damage.text(sentinel)).is_none_or(|name| !name.contains(',')));
         });
     }
@@ -363,17 +363,20 @@ mod tests {
     fn a_damaged_state_elects_only_the_named_server() {
         let valid = "ip b port 7000 runid  config-epoch 3 num-slaves 2 num-other-sentinels 2 \
                      role-reported master";
-        search(|damage| {
+        let elect = |states: [String; 2]| {
             let mut vote = Vote::new(3, 2);
-            for text in [damage.text(valid), damage.text(valid)] {
+            for text in states {
                 let mut words = text.split(' ').map(str::to_owned);
                 let state = std::iter::from_fn(|| words.next().zip(words.next())).collect();
                 vote.add(answer_of(&address("a", 26379), &state, "b", 7000));
                 vote.is_decided(1);
             }
-            if let Ok(winner) = vote.winner() {
-                assert_eq!(winner.address, address("b", 7000));
-            }
+            vote.winner().ok().map(|winner| winner.address.clone())
+        };
+        assert_eq!(elect([valid.to_owned(), valid.to_owned()]), Some(address("b", 7000)));
+        search(|damage| {
+            let winner = elect([damage.text(valid), damage.text(valid)]);
+            assert!(winner.is_none_or(|winner| winner == address("b", 7000)));
         });
     }
 }

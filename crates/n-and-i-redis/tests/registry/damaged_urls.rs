@@ -32,7 +32,21 @@ fn no_message_shows_the_password() {
 }
 
 #[test]
-fn a_damaged_url_is_refused_or_leads_to_its_own_database() {
+fn no_message_shows_a_password_that_is_a_parameter() {
+    let starts = [
+        "redis://host?password=",
+        "redis+unix:///run/redis.sock?pass=",
+        "redis+sentinel://one/service?sentinel_password=",
+    ];
+    search(|damage| {
+        let url = format!("{}{}", damage.random.pick(&starts), damage.password());
+        assert_hides_password(&url, &shown(&url));
+    });
+}
+
+#[test]
+fn a_damaged_url_is_refused_or_can_be_told_from_another() {
+    let other = Locator::new("redis://elsewhere.example:7001/9").unwrap();
     let mut urls: Vec<_> = URLS.iter().map(|(start, end)| format!("{start}a%2Fb@{end}")).collect();
     if cfg!(unix) {
         urls.push("redis+unix:///run/redis.sock?db=2&user=me&pass=a".to_owned());
@@ -43,6 +57,7 @@ fn a_damaged_url_is_refused_or_leads_to_its_own_database() {
         let url = damage.text(valid);
         if let Ok(locator) = Locator::new(&url) {
             assert!(locator.is_same(&Locator::new(&url).unwrap()), "{}", shown(&url));
+            assert!(!locator.is_same(&other), "{}", shown(&url));
         }
     });
 }

@@ -95,6 +95,7 @@ fn a_request_that_has_ended_is_not_sent() {
     let mut machine = Worker::settled().machine;
     machine.handle_timeout(at(3_500));
     let attempt = machine.in_flight().expect("its turn has come");
+    assert!(matches!(machine.clone().poll_output(), Some(Output::Register { .. })));
     machine.handle_failure(at(3_510), attempt, Failure::Unknown).expect("in flight");
     while let Some(output) = machine.poll_output() {
         assert!(!matches!(output, Output::Register { .. }), "{output:?}");
