@@ -79,8 +79,8 @@ const DEFAULTS: KeyedSettings = KeyedSettings {
 ///   gets more calls. If its queries keep running after they are cancelled, give it a fixed limit.
 /// - A load or a save whose callers have all been cancelled is not started.
 /// - One that cannot start within 10 seconds fails with [`StateError::Overloaded`]. From then on
-///   the others wait for one second, until the queue is empty. The same happens when a call
-///   succeeds after 5 seconds or more, including its wait, and its callers have all been cancelled.
+///   the others wait for one second, until the queue is empty. The same happens when four
+///   calls in a row take 5 seconds or more, including their wait, and outlast their callers.
 /// - If one key's calls keep timing out, its third is left running, and its further ones fail at
 ///   once until that ends. So a locked row does not use up your connections. This holds for up to
 ///   three keys at a time. Such a call is cancelled after 40 seconds, and the key's next one after

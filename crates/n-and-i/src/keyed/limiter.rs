@@ -22,6 +22,9 @@ use crate::telemetry::storage::Operation;
 /// The limit at the start, to which it returns while calls are slow but succeed.
 const USUAL_LIMIT: usize = 50;
 const MIN_LIMIT: usize = 4;
+/// This many calls in a row that end after their callers have left signal overload. A single one
+/// may be a client that has disconnected during a burst, whose other callers still wait.
+const LATE_CALLS_IN_OVERLOAD: u8 = 4;
 /// The storage timeout is divided into this many *ticks*.
 pub(super) const TICKS: u32 = 10;
 
@@ -41,8 +44,10 @@ struct Lane<Ticket> {
     running: usize,
     /// The calls that wait, with their arrival times: one per key, each for at most a timeout.
     waiting: VecDeque<(Instant, Ticket)>,
-    /// Whether a call was refused, or came too late for its callers, since the queue was last empty.
+    /// Whether a call was refused, or several were too late, since the queue was last empty.
     is_overloaded: bool,
+    /// How many calls in a row have succeeded too late for their callers.
+    late_calls: u8,
     /// The moving average of the latency while at most `USUAL_LIMIT` calls run.
     usual_latency: Duration,
     /// Since when calls have run under the current limit, and none has ended.
@@ -139,20 +144,13 @@ impl<Ticket> Limiter<Ticket> {
         self.lane(call.operation).running -= 1;
         self.lane(call.operation).silent_since = now;
         match end {
-            CallEnd::Succeeded => {
-                self.last_success = Some(now);
-                self.lane(call.operation).adapt_to_success(now, timeout, call);
-            }
-            CallEnd::Abandoned => {
+            CallEnd::Succeeded | CallEnd::Abandoned => {
                 self.last_success = Some(now);
                 let lane = self.lane(call.operation);
                 lane.adapt_to_success(now, timeout, call);
-                // If callers give up before the timeout, no call ever waits long enough to be
-                // refused. The queue then stays as long as their deadline, and every call starts
-                // too late for its callers. So this signals overload too, unless they left early.
-                if now.saturating_duration_since(call.queued_at) >= timeout / 2 {
-                    lane.is_overloaded = true;
-                }
+                // A caller that leaves early says nothing about the queue.
+                let is_late = now.saturating_duration_since(call.queued_at) >= timeout / 2;
+                lane.count_late_calls(is_late && matches!(end, CallEnd::Abandoned));
             }
             CallEnd::TimedOut => {
                 self.last_timeout = Some(now);
@@ -177,6 +175,7 @@ impl<Ticket> Lane<Ticket> {
             running: 0,
             waiting: VecDeque::new(),
             is_overloaded: false,
+            late_calls: 0,
             usual_latency: Duration::ZERO,
             silent_since: Instant::ORIGIN,
             full_at: Instant::ORIGIN,
@@ -207,6 +206,15 @@ impl<Ticket> Lane<Ticket> {
                 self.limit += 1;
                 self.raised_at = now;
             }
+        }
+    }
+
+    /// Detects an overload whose callers give up before the timeout. No call then waits long enough
+    /// to be refused. The queue stays as long as the callers' deadline, and every call is too late.
+    const fn count_late_calls(&mut self, is_too_late: bool) {
+        self.late_calls = if is_too_late { self.late_calls.saturating_add(1) } else { 0 };
+        if self.late_calls >= LATE_CALLS_IN_OVERLOAD {
+            self.is_overloaded = true;
         }
     }
 

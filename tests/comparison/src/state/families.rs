@@ -58,6 +58,11 @@ fn known_cases() -> Vec<Family<Service>> {
         Family::new("state/case/readers-give-up", 1, |_| {
             callers_give_up(database(Some(10), 250), Read, 125)
         }),
+        Family::new("state/case/few-readers-give-up", 1, |_| {
+            let impatient = Traffic::steady("impatient reads", Read, Fresh(0), 1, 0..3);
+            let patient = Traffic::steady("patient reads", Read, Fresh(1_000), 110, 0..2);
+            alone(database(Some(10), 500), vec![patient, impatient.with_deadline(seconds(5))])
+        }),
         Family::new("state/case/writers-give-up", 1, |_| {
             let updates = Traffic::steady("updates", Update, Warm(0..6_000), 50, 0..120);
             alone(database(Some(1), 25), vec![updates.with_deadline(SHORT_DEADLINE)])

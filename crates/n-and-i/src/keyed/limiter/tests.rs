@@ -106,19 +106,21 @@ fn a_burst_may_wait_for_longer_than_a_lasting_overload() {
 }
 
 #[test]
-fn only_a_call_that_is_abandoned_after_a_long_wait_signals_overload() {
+fn only_several_calls_in_a_row_that_are_too_late_signal_overload() {
+    use CallEnd::{Abandoned, Succeeded};
+
     let cases = [
-        (CallEnd::Succeeded, 5_000, 0),
-        (CallEnd::Abandoned, 4_999, 0),
-        (CallEnd::Abandoned, 5_000, 9),
+        (5_000, [Succeeded, Abandoned, Abandoned, Abandoned, Abandoned], 4),
+        (4_999, [Succeeded, Abandoned, Abandoned, Abandoned, Abandoned], 0),
+        (5_000, [Abandoned, Abandoned, Abandoned, Succeeded, Abandoned], 0),
     ];
-    for (end, millis, refused) in cases {
+    for (millis, ends, refused) in cases {
         let mut subject = Subject::with_loads(0);
         subject.limiter.fixed_limit = NonZeroUsize::new(1);
-        subject.add(11);
-        // The second call spends 3 seconds in the queue, and the rest of its time in the storage.
-        for (millis, end) in [(3_000, CallEnd::Succeeded), (millis - 3_000, end)] {
-            subject.pass(millis);
+        subject.add(9);
+        // All calls but the first spend this time in the queue, which counts too.
+        subject.pass(millis);
+        for end in ends {
             let call = subject.running.pop().unwrap();
             subject.limiter.handle_end(subject.now, TIMEOUT, call, end);
             subject.pass(0);
