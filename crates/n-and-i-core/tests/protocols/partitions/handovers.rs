@@ -96,13 +96,13 @@ fn an_expired_lease_leaves_no_partition_behind() {
     assert_eq!((owner.lease(), owner.finish_by()), (None, None));
 }
 
-/// Renews a worker with an answer that assigns it nothing.
-fn renew_without_partitions(scene: &mut Scene, machine: &mut Machine) {
+/// Renews a worker with an answer that assigns it these partitions, whatever the table says.
+fn renew_with(scene: &mut Scene, machine: &mut Machine, partitions: PartitionSet) {
     let request = scene.request(machine);
     let Answer::Renewed(mut renewed) = scene.execute(machine, &request) else {
         panic!("no renewal");
     };
-    renewed.has = Some(Granted { partitions: PartitionSet::new(), token: 1 });
+    renewed.has = Some(Granted { partitions, token: 1 });
     machine.handle_answer(scene.now, request.number, Answer::Renewed(renewed));
 }
 
@@ -114,7 +114,7 @@ fn a_worker_uses_only_the_partitions_in_its_record() {
         let mut newcomer = scene.start(2, terms(4), Duration::ZERO);
         scene.renew_for(INTERVAL / 2, &mut [&mut owner, &mut newcomer]);
         assert_eq!((owned(&owner).len(), owner.giving().len()), (2, 2));
-        renew_without_partitions(&mut scene, &mut owner);
+        renew_with(&mut scene, &mut owner, PartitionSet::new());
         assert_eq!((owner.lease(), owner.finish_by()), (None, None));
     }
 }
@@ -131,7 +131,7 @@ fn a_grant_that_has_vanished_is_not_confirmed() {
     assert_eq!(owned(&undisturbed).len(), 4);
 
     scene.table = table;
-    renew_without_partitions(&mut scene, &mut successor);
+    renew_with(&mut scene, &mut successor, PartitionSet::new());
     assert_eq!(successor.lease(), None);
 }
 
@@ -175,6 +175,13 @@ fn a_worker_never_holds_more_than_its_limit() {
         worker.handle_plan(scene.now, Some(planned.clone()));
         scene.renew_for(INTERVAL, &mut [&mut worker]);
         assert_eq!((owned(&worker).len(), worker.giving()), (2, &replaced));
+        // An older store ignores what the worker asks for, and grants the last partition anyway.
+        let mut granted_more = worker.clone();
+        let table = scene.table.clone();
+        renew_with(&mut scene, &mut granted_more, PartitionSet::all(4));
+        assert_eq!(owned(&granted_more).len(), 2);
+        scene.table = table;
+
         worker.handle_finished(scene.now);
         scene.renew_for(INTERVAL, &mut [&mut worker]);
         assert_eq!(owned(&worker), planned);

@@ -1,5 +1,6 @@
 //! One `Worker` at a time: its holds, drains and view requests, on a store that answers at once.
 
+mod deadlines;
 mod optional_steps;
 
 use std::time::Duration;

@@ -1,0 +1,53 @@
+//! The deadlines on which an embedder's timers rely, to cancel work before its partition moves.
+
+use super::*;
+
+#[test]
+fn every_earlier_deadline_of_a_hold_counts_as_a_shortening() {
+    let short_drains = settings().with_drain_timeout(INTERVAL / 4);
+    let revoke: fn(&mut Scene) = |scene| scene.drain(0);
+    let stop: fn(&mut Scene) = |scene| scene.workers[0].handle_stop(scene.now);
+    for event in [revoke, stop] {
+        let mut scene = Scene::default();
+        scene.start(short_drains.clone());
+        scene.run(INTERVAL * 4);
+        let hold = scene.hold(0, 1);
+        let timer = scene.workers[0].finish_by(&hold);
+        let shortenings = scene.workers[0].shortenings();
+        event(&mut scene);
+        assert!(scene.workers[0].finish_by(&hold) < timer);
+        assert_ne!(scene.workers[0].shortenings(), shortenings);
+    }
+}
+
+#[test]
+fn a_new_lease_does_not_reopen_the_drain_window_of_an_expired_one() {
+    let mut scene = Scene::with(1);
+    let assignment = scene.workers[0].assignment().unwrap();
+    let window = scene.workers[0].open_drain_window(scene.now, &assignment, DRAIN_TIMEOUT);
+    scene.run(INTERVAL / 2);
+    assert!(scene.workers[0].drain_window_deadline(window) > scene.now);
+
+    scene.drops_leases = true;
+    scene.run(INTERVAL * 2);
+    scene.drops_leases = false;
+    scene.run(INTERVAL);
+    assert_eq!(scene.owned(0).len(), PARTITIONS.into());
+    assert!(scene.workers[0].drain_window_deadline(window) < scene.now);
+}
+
+#[test]
+fn a_drain_window_closes_before_any_of_its_partitions_is_released() {
+    let mut scene = Scene::with(1);
+    let assignment = scene.workers[0].assignment().unwrap();
+    let _holds = scene.hold_all(0);
+    scene.drain(0);
+    let released_at = scene.now.saturating_add(DRAIN_TIMEOUT);
+    for (pause, is_open) in [(DRAIN_TIMEOUT - INTERVAL, true), (INTERVAL, false)] {
+        scene.run(pause);
+        let window = scene.workers[0].open_drain_window(scene.now, &assignment, DRAIN_TIMEOUT);
+        let deadline = scene.workers[0].drain_window_deadline(window);
+        assert!(deadline <= released_at);
+        assert_eq!(deadline > scene.now, is_open);
+    }
+}
