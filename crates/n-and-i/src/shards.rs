@@ -289,12 +289,12 @@ impl<S> Shards<S> {
         self.served.sweep();
         let deadline = hub.time.now().saturating_add(MAX_LOAD_WAIT);
         loop {
+            let lease = hub.lease_on(partition).ok_or(ShardError::NotOwner { partition })?;
             // Listen before looking, so that no load is missed.
-            let loaded = self.served.loaded.listen();
+            let loaded = self.served.listen(partition);
             if let Some(shard) = self.served.enter(partition) {
                 return Ok(shard);
             }
-            let lease = hub.lease_on(partition).ok_or(ShardError::NotOwner { partition })?;
             if hub.time.now() >= deadline {
                 return Err(ShardError::NotLoaded { partition });
             }

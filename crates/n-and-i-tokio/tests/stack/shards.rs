@@ -3,6 +3,7 @@
 mod guards;
 mod outages;
 mod timeouts;
+mod waiting;
 
 use std::collections::BTreeMap;
 use std::future::pending;

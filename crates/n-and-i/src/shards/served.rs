@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use event_listener::Event;
+use event_listener::{Event, EventListener};
 
 use super::error::ShardError;
 use super::guard::Shard;
@@ -28,14 +28,15 @@ pub(super) struct Served<S> {
     /// predecessor is about to keep. It is apart from `states`, because closing waits for a handler
     /// that is inside `Shard::with`, and requests for other partitions must not wait too.
     turnover: Mutex<()>,
-    /// Notified when a tenure opens, which wakes the requests that wait for a state.
-    pub(super) loaded: Event,
 }
 
-/// The open tenures and the kept states, by partition.
+/// The open tenures, the kept states and the waiting requests, by partition.
 struct States<S> {
     open: BTreeMap<i32, Open<S>>,
     kept: BTreeMap<i32, Kept<S>>,
+    /// Wakes the requests that wait for a state, when its tenure opens. With one event for all
+    /// partitions, each load would wake every request, which takes quadratic time.
+    awaited: BTreeMap<i32, Event>,
 }
 
 /// A tenure that has not ended.
@@ -64,8 +65,9 @@ struct Kept<S> {
 
 impl<S> Served<S> {
     pub(super) fn new() -> Self {
-        let states = States { open: BTreeMap::new(), kept: BTreeMap::new() };
-        Self { states: Mutex::new(states), turnover: Mutex::new(()), loaded: Event::new() }
+        let states =
+            States { open: BTreeMap::new(), kept: BTreeMap::new(), awaited: BTreeMap::new() };
+        Self { states: Mutex::new(states), turnover: Mutex::new(()) }
     }
 
     /// Returns the partitions that have an open tenure.
@@ -80,6 +82,11 @@ impl<S> Served<S> {
         let tenure = Arc::clone(&open.tenure);
         drop(states);
         tenure.enter()
+    }
+
+    /// Returns a listener that completes when the partition's next tenure opens.
+    pub(super) fn listen(&self, partition: i32) -> EventListener {
+        lock(&self.states).awaited.entry(partition).or_default().listen()
     }
 
     /// Opens a tenure. If its partition has kept state that is still current, that state takes the
@@ -122,7 +129,10 @@ impl<S> Served<S> {
         lock(&self.states).open.insert(partition, Open { tenure: Arc::clone(tenure), usage });
         drop(turnover);
         let tenure_guard = TenureGuard { served: self, hub, tenure, usage, is_saved: false };
-        self.loaded.notify(usize::MAX);
+        let awaited = lock(&self.states).awaited.remove(&partition);
+        if let Some(loaded) = awaited {
+            loaded.notify(usize::MAX);
+        }
         self.sweep();
         Ok(tenure_guard)
     }
