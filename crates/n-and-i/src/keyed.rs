@@ -313,6 +313,9 @@ impl<S: Storage> KeyedState<S> {
     where
         S::Key: Key<Kind>,
     {
+        if let Some(value) = self.table.read_stored(self.partition_of(key)?, key) {
+            return Ok(view(&value));
+        }
         let (visit, _guard) = self.admit(key).await?;
         let value = visit.read().await?;
         Ok(view(&value))

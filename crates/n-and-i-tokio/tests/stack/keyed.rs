@@ -10,6 +10,8 @@ mod memory_storage;
 mod moves;
 mod overload;
 mod text_keys;
+mod threads;
+mod warm_reads;
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, resume_unwind};

@@ -67,7 +67,7 @@ impl<S: Storage> Jobs<'_, S> {
         let mut saves = FuturesUnordered::new();
         let mut loads = FuturesUnordered::new();
         let mut failed = FuturesUnordered::new();
-        // Advances all jobs, and is ready whenever no save is running and no job waits to start.
+        // Advances all jobs, and returns whether no save is running.
         let mut poll_jobs = |cx: &mut Context<'_>| {
             let table = &self.state.table;
             for (key, operation) in table.take_scheduled(&self.tenure, cx.waker()) {
@@ -80,13 +80,7 @@ impl<S: Storage> Jobs<'_, S> {
                 }
             }
             while failed.poll_next_unpin(cx) == Poll::Ready(Some(())) {}
-            // A save that has just ended may have scheduled the next one, so check the table too.
-            // Scheduling has woken this task, so the next poll starts that save.
-            if saves.is_empty() && !table.has_scheduled(&self.tenure) {
-                Poll::Ready(())
-            } else {
-                Poll::Pending
-            }
+            saves.is_empty()
         };
 
         // `served` completes after the revocation, once the requests that were admitted before it
@@ -111,7 +105,13 @@ impl<S: Storage> Jobs<'_, S> {
             let elapsed = deadline.saturating_duration_since(Instant::ORIGIN);
             Instant::from_elapsed(elapsed.saturating_sub(margin))
         };
-        first_of(pin!(poll_fn(poll_jobs)), pin!(self.tenure.window.reached(give_up_at))).await;
+        // A save that has just ended may have scheduled the next one, so check the table too.
+        // Scheduling has woken this task, so the next poll starts that save.
+        let saved = poll_fn(|cx| {
+            let is_done = poll_jobs(cx) && !self.state.table.has_scheduled(&self.tenure);
+            if is_done { Poll::Ready(()) } else { Poll::Pending }
+        });
+        first_of(pin!(saved), pin!(self.tenure.window.reached(give_up_at))).await;
         Ok(())
     }
 

@@ -214,6 +214,35 @@ impl<S: Storage> KeyTable<S> {
         unfinished
     }
 
+    /// Returns a key's stored value, and counts that as a call and as a use of the key. Returns
+    /// `None` if the value is not in memory or may not be served.
+    ///
+    /// This is the quick way to read. It takes the lock once, and needs no guard, because the call
+    /// is over at once and so has nothing for a hand-off to wait for.
+    pub(super) fn read_stored(&self, partition: i32, key: &S::Key) -> Option<Value<S>> {
+        let now = self.time.now();
+        let (value, tenure, settings) = self.locked(|contents, deferred| {
+            let served = contents.partitions.get(&partition)?;
+            if !served.admits_calls {
+                return None;
+            }
+            let tenure = Arc::clone(&served.tenure);
+            let value = contents
+                .change(now, &tenure, key, deferred, |slot, _, _| slot.entry.stored().cloned())??;
+            Some((value, tenure, contents.settings))
+        })?;
+        // Check the window after taking the value. It closes before any other worker can get the
+        // partition, so if it is still open, the value was current when it was taken. A process
+        // that froze after an earlier check could take a value that is long outdated.
+        if !tenure.window.is_open() {
+            return None;
+        }
+        if settings.counts_calls_as_load {
+            tenure.partition.record_load(1);
+        }
+        Some(value)
+    }
+
     /// Adds a user to the key, and creates its slot if it has none. Returns the partition's tenure
     /// and the settings, or `None` if the partition is not being served or admits no more calls.
     pub(super) fn enter(
