@@ -43,7 +43,14 @@ impl Body {
         if let Some(body) = any.downcast_mut::<Option<Incoming>>().and_then(Option::take) {
             return Self(Kind::Incoming(body));
         }
-        Self(body.map_or(Kind::Empty, |body| Kind::Boxed(body.map_err(Into::into).boxed_unsync())))
+        match body {
+            // An ended body without an exact size stays boxed. The response to a `HEAD` request can
+            // have one, and must not get a `Content-Length` of 0.
+            Some(body) if !body.is_end_stream() || body.size_hint().exact() != Some(0) => {
+                Self(Kind::Boxed(body.map_err(Into::into).boxed_unsync()))
+            }
+            _ => Self(Kind::Empty),
+        }
     }
 }
 

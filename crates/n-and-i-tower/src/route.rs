@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use http::request::Parts;
-use http::{Extensions, Request, Response};
+use http::{Request, Response};
 use http_body::Body as _;
 use n_and_i::{Peer, WorkerId};
 use tokio::time::Instant;
@@ -28,7 +28,7 @@ use crate::outages::Admission;
 use crate::prefetch::Prefetch;
 use crate::replay::Replay;
 use crate::settings::Settings;
-use crate::source::{AnyKey, Location};
+use crate::source::{AnyGuard, AnyKey, Location};
 use crate::streams::{self, Upstream};
 use crate::{first_serve, grpc, outgoing, takeover};
 
@@ -36,7 +36,7 @@ use crate::{first_serve, grpc, outgoing, takeover};
 const MAX_REFUSAL_BACKOFF: Duration = Duration::from_millis(250);
 
 pub(crate) enum Routed {
-    Local { request: Request<Body>, guard: Extensions },
+    Local { request: Request<Body>, guard: Box<dyn AnyGuard> },
     Answered(Response<Body>),
 }
 
@@ -69,10 +69,24 @@ pub(crate) async fn find_owner(
     deadline: Deadline,
     attempts: &mut Attempts,
 ) -> Result<Routed, ForwardError> {
-    let mut location = first_serve::locate(settings, &key, true).await;
+    let location = first_serve::locate(settings, &key, true).await;
     if let Location::Local(guard) = location {
         return Ok(Routed::Local { request, guard });
     }
+    // The search is a large future. Unless it is boxed, every local request allocates and copies it.
+    Box::pin(search_owner(settings, key, request, prefetch, deadline, attempts, location)).await
+}
+
+/// Does the work of [`find_owner`] for a key that was not local at the first attempt.
+async fn search_owner(
+    settings: &Arc<Settings>,
+    key: AnyKey,
+    request: Request<Body>,
+    prefetch: &Prefetch,
+    deadline: Deadline,
+    attempts: &mut Attempts,
+    mut location: Location,
+) -> Result<Routed, ForwardError> {
     let (head, body) = request.into_parts();
     let body = Replay::new(body.drained_on_drop(head.version), settings.replay_limit);
     let place = settings.waiting.reservation();

@@ -125,7 +125,7 @@ where
             Ok(match routed {
                 Routed::Answered(response) => Ok(response),
                 Routed::Local { mut request, guard } => {
-                    request.extensions_mut().extend(guard.clone());
+                    guard.attach_to(request.extensions_mut());
                     deadline.pass_on(request.headers_mut());
                     attempts.begin();
                     // The handler may drop its request early, so `guard` lives until it has

@@ -38,17 +38,28 @@ pub(crate) mod sealed {
     #[expect(missing_debug_implementations, reason = "users cannot name it")]
     pub struct AnyKey(pub(super) Box<dyn Fn(i32) -> i32 + Send + Sync>);
 
-    #[derive(Debug)]
+    /// A guard of any type, which keeps its partition from moving until it is dropped.
+    pub trait AnyGuard: Send + Sync {
+        /// Gives a request a clone, which its handler can extract by the guard's own type.
+        fn attach_to(&self, extensions: &mut Extensions);
+    }
+
+    impl<G: Clone + Send + Sync + 'static> AnyGuard for G {
+        fn attach_to(&self, extensions: &mut Extensions) {
+            extensions.insert(self.clone());
+        }
+    }
+
+    #[expect(missing_debug_implementations, reason = "users cannot name it")]
     pub enum Location {
-        /// Holds the guard.
-        Local(Extensions),
+        Local(Box<dyn AnyGuard>),
         Remote(Peer),
         Unknown(Miss),
         Failed(ForwardError),
     }
 }
 
-pub(crate) use sealed::{AnyKey, Locate, Location};
+pub(crate) use sealed::{AnyGuard, AnyKey, Locate, Location};
 
 impl<S: Send + 'static> Locate for Shards<S> {
     fn handle(&self) -> &Handle {
@@ -58,7 +69,7 @@ impl<S: Send + 'static> Locate for Shards<S> {
     fn locate<'a>(&'a self, key: &'a AnyKey, may_forward: bool) -> BoxFuture<'a, Location> {
         Box::pin(async move {
             match self.local(key).await {
-                Ok(shard) => Location::local(shard),
+                Ok(shard) => Location::Local(Box::new(shard)),
                 Err(ShardError::NotLoaded { .. }) => Location::Unknown(Miss::Loading),
                 Err(_) if !may_forward => Location::Unknown(Miss::Misdirected),
                 Err(_) => match Shards::handle(self).locate(key, may_forward).await {
@@ -96,7 +107,7 @@ impl Locate for Handle {
     fn locate<'a>(&'a self, key: &'a AnyKey, _may_forward: bool) -> BoxFuture<'a, Location> {
         Box::pin(async move {
             match self.owner_of(key).await {
-                Ok(Owner::Local(permit)) => Location::local(Arc::new(permit)),
+                Ok(Owner::Local(permit)) => Location::Local(Box::new(Arc::new(permit))),
                 Ok(Owner::Remote(peer)) => Location::Remote(peer),
                 Ok(Owner::Unassigned) => Location::Unknown(Miss::Unassigned),
                 Err(error @ (LookupError::Unavailable(_) | LookupError::Timeout)) => {
@@ -105,14 +116,6 @@ impl Locate for Handle {
                 Err(error) => Location::Failed(ForwardError::Lookup(error)),
             }
         })
-    }
-}
-
-impl Location {
-    fn local(guard: impl Clone + Send + Sync + 'static) -> Self {
-        let mut extensions = Extensions::new();
-        extensions.insert(guard);
-        Self::Local(extensions)
     }
 }
 
