@@ -1,5 +1,7 @@
 //! The deadlines on which an embedder's timers rely, to cancel work before its partition moves.
 
+use n_and_i_core::partitions::Diagnostic as LeaseEvent;
+
 use super::*;
 
 #[test]
@@ -11,11 +13,12 @@ fn every_earlier_deadline_of_a_hold_counts_as_a_shortening() {
         let mut scene = Scene::default();
         scene.start(short_drains.clone());
         scene.run(INTERVAL * 4);
-        let hold = scene.hold(0, 1);
-        let timer = scene.workers[0].finish_by(&hold);
+        // With a hold on each partition, none is released at once.
+        let holds = scene.hold_all(0);
+        let timer = scene.workers[0].finish_by(&holds[0]);
         let shortenings = scene.workers[0].shortenings();
         event(&mut scene);
-        assert!(scene.workers[0].finish_by(&hold) < timer);
+        assert!(scene.workers[0].finish_by(&holds[0]) < timer);
         assert_ne!(scene.workers[0].shortenings(), shortenings);
     }
 }
@@ -34,6 +37,26 @@ fn a_new_lease_does_not_reopen_the_drain_window_of_an_expired_one() {
     scene.run(INTERVAL);
     assert_eq!(scene.owned(0).len(), PARTITIONS.into());
     assert!(scene.workers[0].drain_window_deadline(window) < scene.now);
+}
+
+#[test]
+fn an_answer_that_arrives_just_after_the_expiry_does_not_reopen_a_drain_window() {
+    let mut scene = Scene::with(1);
+    let assignment = scene.workers[0].assignment().unwrap();
+    let window = scene.workers[0].open_drain_window(scene.now, &assignment, DRAIN_TIMEOUT);
+    let expiry = assignment.lease().drain_until;
+    scene.drops_leases = true;
+    scene.run_until(just_before(expiry));
+    let request = scene.dropped.pop().unwrap();
+    let answer = scene.answer(&request);
+
+    // This one input both ends the lease and begins the next.
+    scene.workers[0].handle_answer(expiry, request.number, answer);
+    let is_renewed = |output: &Output| {
+        matches!(output, Output::Report(Diagnostic::Lease(LeaseEvent::Renewed { .. })))
+    };
+    assert!(outputs(&mut scene.workers[0]).iter().any(is_renewed));
+    assert!(scene.workers[0].drain_window_deadline(window) <= expiry);
 }
 
 #[test]
