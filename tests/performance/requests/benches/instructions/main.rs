@@ -36,14 +36,14 @@ const OPERATIONS: [Operation; 9] = [
         name: "wait-among-25",
         run: || partitions::wait_for_loads(25),
         repetitions: 25 * partitions::REQUESTS_PER_PARTITION,
-        budget: 13_200,
+        budget: 12_200,
         baseline: None,
     },
     Operation {
         name: "wait-among-251",
         run: || partitions::wait_for_loads(251),
         repetitions: 251 * partitions::REQUESTS_PER_PARTITION,
-        budget: 13_600,
+        budget: 12_500,
         baseline: Some("wait-among-25"),
     },
     Operation {
