@@ -74,7 +74,8 @@ use crate::url::{IgnoredParameter, ParsedUrl, Plus, UrlError, database_name, ser
 ///
 /// ```sh
 /// echo 'subjectAltName=DNS:db.example.com' > server.ext
-/// openssl x509 -req -in server.csr -days 365 -CA root.crt -CAkey root.key -CAcreateserial -extfile server.ext -out server.crt
+/// openssl x509 -req -in server.csr -days 365 -CA root.crt -CAkey root.key -CAcreateserial \
+///     -extfile server.ext -out server.crt
 /// ```
 #[derive(Clone)]
 pub struct DatabaseUrl {
@@ -121,8 +122,8 @@ impl DatabaseUrl {
     /// Opens one connection as the registry does, for tools that inspect a database.
     ///
     /// # Errors
-    /// As for [`open_connection`](crate::open_connection). An unusable setting is an [`Error::Configuration`] that holds a
-    /// [`UrlError`].
+    /// As for [`open_connection`](crate::open_connection). An unusable setting is an
+    /// [`Error::Configuration`] that holds a [`UrlError`].
     pub async fn open_connection(&self) -> sqlx::Result<PgConnection> {
         let unusable = |error: UrlError| Error::Configuration(error.into());
         let connect = |plus| async move {

@@ -78,14 +78,15 @@ const ROW_LOCK_BACKOFF: Duration = Duration::from_millis(10);
 ///
 /// A key that is too long, a NUL, and a violated constraint other than `NOT NULL`
 /// [do not count](KeyRefused) towards a broken storage. The other failures do, because a release or
-/// a migration can cause them for every key. So let a trigger that validates `RAISE check_violation`.
+/// a migration can cause them for every key. So let a trigger that validates
+/// `RAISE check_violation`.
 ///
 /// # Logs
 ///
 /// Errors name keys, but quote no value unless your trigger does. sqlx's statement log is off for
 /// the storage's connections. Values are part of a statement's text, so the server's own log shows
-/// them if the statement fails or is slow. While every save fails, that log grows by all the values,
-/// unless you set `log_min_error_statement = fatal`.
+/// them if the statement fails or is slow. While every save fails, that log grows by all the
+/// values, unless you set `log_min_error_statement = fatal`.
 pub struct PostgresStorage<K, V> {
     table: Arc<Table>,
     loads: Arc<Batcher<String, Loaded>>,

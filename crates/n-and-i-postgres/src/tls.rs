@@ -1,5 +1,5 @@
-//! Handles a failed TLS handshake: tries the tunnel, goes without TLS where libpq would, or explains
-//! the failure.
+//! Handles a failed TLS handshake: tries the tunnel, goes without TLS where libpq would, or
+//! explains the failure.
 
 use std::env;
 use std::io::{self, ErrorKind};

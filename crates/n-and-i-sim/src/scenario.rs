@@ -167,7 +167,8 @@ impl Scenario {
     /// use n_and_i::Reason;
     /// use n_and_i_sim::{Faults, Scenario, State};
     ///
-    /// let outcome = Scenario::new(3, Faults::none()).with_intervals(10).with_timeline(0..10).run(1);
+    /// let scenario = Scenario::new(3, Faults::none()).with_intervals(10);
+    /// let outcome = scenario.with_timeline(0..10).run(1);
     /// let timeline = outcome.timeline.expect("it was asked for");
     /// let of_one: Vec<_> = timeline.spans.iter().filter(|span| span.worker == 1).collect();
     /// assert_eq!(of_one[0].state, State::Idle(Reason::Starting));

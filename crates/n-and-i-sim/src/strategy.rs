@@ -38,7 +38,8 @@ const MAX_RATE_FACTOR: f64 = 8.0;
 ///                     let Some(lease) = change.lease() else { continue };
 ///                     while lease.is_live() {
 ///                         for task in (0..9).filter(|task| lease.owns(*task)) {
-///                             let last = owners.borrow_mut().insert(task, (member.place, lease.clone()));
+///                             let owner = (member.place, lease.clone());
+///                             let last = owners.borrow_mut().insert(task, owner);
 ///                             let Some((place, last)) = last else { continue };
 ///                             assert!(place == member.place || !last.is_live(), "task {task}");
 ///                         }

@@ -8,7 +8,9 @@
 //! use n_and_i_smol::tasks::TaskSource;
 //! use n_and_i_smol::{Partitions, Peers};
 //!
-//! # async fn select_monitors(partitions: Vec<i32>) -> std::io::Result<Vec<(i64, String)>> { Ok(vec![]) }
+//! # async fn select_monitors(partitions: Vec<i32>) -> std::io::Result<Vec<(i64, String)>> {
+//! #     Ok(vec![])
+//! # }
 //! # async fn check(url: &str) -> std::io::Result<()> { Ok(()) }
 //! async fn monitor(peers: Peers<Partitions>) -> std::io::Result<()> {
 //!     peers

@@ -8,7 +8,9 @@
 //! use n_and_i_tokio::tasks::TaskSource;
 //! use n_and_i_tokio::{Partitions, Peers};
 //!
-//! # async fn select_monitors(partitions: Vec<i32>) -> std::io::Result<Vec<(i64, String)>> { Ok(vec![]) }
+//! # async fn select_monitors(partitions: Vec<i32>) -> std::io::Result<Vec<(i64, String)>> {
+//! #     Ok(vec![])
+//! # }
 //! # async fn check(url: &str) -> std::io::Result<()> { Ok(()) }
 //! async fn monitor(peers: Peers<Partitions>) -> std::io::Result<()> {
 //!     peers
@@ -33,14 +35,15 @@ use crate::Partition;
 
 pub use n_and_i::{ReloadError, Reloader, Task, TaskSource};
 
-/// Makes [`run_each`](crate::Peers::run_each) spawn a Tokio task per partition, so that the work uses all
-/// runtime threads.
+/// Makes [`run_each`](crate::Peers::run_each) spawn a Tokio task per partition, so that the work
+/// uses all runtime threads.
 ///
 /// Cancelling a partition's work aborts its task at the next await point.
 ///
 /// ```
 /// # async fn poll(partition: i32) {}
-/// # async fn example(peers: n_and_i_tokio::Peers<n_and_i_tokio::Partitions>) -> Result<(), std::io::Error> {
+/// # use n_and_i_tokio::{Partitions, Peers};
+/// # async fn example(peers: Peers<Partitions>) -> Result<(), std::io::Error> {
 /// # use std::time::Duration;
 /// use n_and_i_tokio::tasks::spawned;
 ///

@@ -73,7 +73,8 @@ pub(crate) async fn find_owner(
     if let Location::Local(guard) = location {
         return Ok(Routed::Local { request, guard });
     }
-    // The search is a large future. Unless it is boxed, every local request allocates and copies it.
+    // The search is a large future. Unless it is boxed, every local request allocates and copies
+    // it.
     Box::pin(search_owner(settings, key, request, prefetch, deadline, attempts, location)).await
 }
 

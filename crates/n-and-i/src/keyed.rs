@@ -75,8 +75,9 @@ const DEFAULTS: KeyedSettings = KeyedSettings {
 /// - Loads and saves each have a [limit](Self::with_call_limit), at first 50 at a time. It rises
 ///   while more calls do not slow the storage down. Timeouts cut it to 12 and then to 4, unless
 ///   later calls were quick.
-/// - The limit also rises by half for each second that every answer is overdue. So a stalled storage
-///   gets more calls. If its queries keep running after they are cancelled, give it a fixed limit.
+/// - The limit also rises by half for each second that every answer is overdue. So a stalled
+///   storage gets more calls. If its queries keep running after they are cancelled, give it a fixed
+///   limit.
 /// - A load or a save whose callers have all been cancelled is not started.
 /// - One that cannot start within 10 seconds fails with [`StateError::Overloaded`]. From then on
 ///   the others wait for one second, until the queue is empty. The same happens when four
@@ -87,8 +88,8 @@ const DEFAULTS: KeyedSettings = KeyedSettings {
 ///   four times as long.
 ///
 /// If ten different keys fail, and none succeeds for ten seconds, the worker reports all its
-/// partitions as [failing](crate::Failure). Overload, conflicts and [`KeyRefused`] do not count. Nor
-/// do failed loads, if the storage can load a key that is in use. The worker tries that, and
+/// partitions as [failing](crate::Failure). Overload, conflicts and [`KeyRefused`] do not count.
+/// Nor do failed loads, if the storage can load a key that is in use. The worker tries that, and
 /// discards the result.
 ///
 /// ```
@@ -162,10 +163,10 @@ impl<S: Storage> KeyedState<S> {
         self
     }
 
-    /// Sets how long a load or a save may take once it has [started](Self#when-the-storage-is-slow),
-    /// including any wait for a connection. The default is 10 seconds, and zero restores it. A hung
-    /// save delays its partition's move to another worker for up to this long, plus its wait for a
-    /// start.
+    /// Sets how long a load or a save may take once it has
+    /// [started](Self#when-the-storage-is-slow), including any wait for a connection. The default
+    /// is 10 seconds, and zero restores it. A hung save delays its partition's move to another
+    /// worker for up to this long, plus its wait for a start.
     ///
     /// **Keep it below the deadline of your callers.** Otherwise, in an overload, calls start so
     /// late that their callers give up. With a deadline under half of it, almost no call succeeds.
@@ -187,9 +188,10 @@ impl<S: Storage> KeyedState<S> {
     /// While the limit adapts, a sudden burst takes a few round trips longer. A busy storage whose
     /// calls take over half of the timeout needs a fixed limit, or a longer timeout.
     ///
-    /// A call frees its place while it awaits another key of this state, so loads may be nested. That
-    /// goes unnoticed if it waits through another task, state or worker. Then set a limit above the
-    /// number of such outer calls at a time, or they can take all places until they time out.
+    /// A call frees its place while it awaits another key of this state, so loads may be nested.
+    /// That goes unnoticed if it waits through another task, state or worker. Then set a limit
+    /// above the number of such outer calls at a time, or they can take all places until they time
+    /// out.
     #[must_use]
     pub fn with_call_limit(self, limit: usize) -> Self {
         self.turns.set_limit(limit);
@@ -282,9 +284,10 @@ impl<S: Storage> KeyedState<S> {
     ///
     /// If this future is cancelled, the change is either stored in full or not at all.
     ///
-    /// An `Err` from `change` is not final for a request id. It stores nothing, so an earlier attempt
-    /// with that id, still on its way to the owner or the storage, can succeed afterwards. To make a
-    /// refusal final, record it in the value and return `Ok`. That save shuts the earlier attempt out.
+    /// An `Err` from `change` is not final for a request id. It stores nothing, so an earlier
+    /// attempt with that id, still on its way to the owner or the storage, can succeed afterwards.
+    /// To make a refusal final, record it in the value and return `Ok`. That save shuts the earlier
+    /// attempt out.
     ///
     /// # Errors
     /// Any [`StateError`]. It tells whether the change [may be stored](StateError::may_be_stored).

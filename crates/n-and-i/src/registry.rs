@@ -219,7 +219,7 @@ pub trait Registry: Send + Sync + 'static {
     /// use n_and_i::{ConfigError, MemoryRegistry, Registry};
     ///
     /// # fn main() -> Result<(), ConfigError> {
-    /// # let (old, new, registry) = (MemoryRegistry::new(), MemoryRegistry::new(), MemoryRegistry::new());
+    /// # let [old, new, registry] = [(); 3].map(|()| MemoryRegistry::new());
     /// // From one server to another:
     /// let moved = new.moved_from(old);
     /// // In the same registry, to another name:

@@ -25,7 +25,8 @@ type State = KeyedState<Client>;
 pub(crate) struct Service {
     workers: usize,
     database: Database,
-    /// Each kind has its own figures, so that many calls of one cannot hide the failures of another.
+    /// Each kind has its own figures, so that many calls of one cannot hide the failures of
+    /// another.
     traffic: Vec<Traffic>,
 }
 

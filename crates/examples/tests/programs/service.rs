@@ -112,7 +112,8 @@ impl Service {
 
     /// Makes each write to `table` wait, until [`release_saves`](Self::release_saves).
     ///
-    /// The trigger ignores the statement timeout, so that a held write survives a stall of the test.
+    /// The trigger ignores the statement timeout, so that a held write survives a stall of the
+    /// test.
     pub(super) fn hold_saves(&self, table: &str) {
         self.sql(&format!(
             "CREATE TABLE IF NOT EXISTS hold ();

@@ -21,7 +21,8 @@
 //! # let time = std::cell::Cell::new(Instant::ORIGIN);
 //! # let clock = || time.replace(time.get().saturating_add(Duration::from_micros(1)));
 //! # let sleep_until = |deadline: Instant| time.set(deadline.max(time.get()));
-//! # let server_time = || ServerTime::from_micros(1_800_000_000_000_000 + clock().as_nanos() / 1_000);
+//! # let server_time =
+//! #     || ServerTime::from_micros(1_800_000_000_000_000 + clock().as_nanos() / 1_000);
 //! let id = n_and_i::random_worker_id()?;
 //! let mut worker = Worker::new(id, Settings::new(terms).with_load_balancing(), clock());
 //! let (mut table, mut notes) = (None, Notes::default()); // in your store

@@ -56,7 +56,8 @@ pub(super) fn next_plan(view: &View) -> Option<NextPlan> {
     let mode = mode::decide(&census, &mut plan);
     let version = Some(view.version.to_string());
     // New members have only a short time to announce that they follow plans. While one has yet to
-    // do so, the next plan should come soon. The same holds while a member seems to ignore its part.
+    // do so, the next plan should come soon. The same holds while a member seems to ignore its
+    // part.
     let is_provisional = !plan.unannounced.is_empty() || !plan.suspects.is_empty();
     let mut next = NextPlan {
         header: Header { mode, version, is_provisional, ..Header::default() },

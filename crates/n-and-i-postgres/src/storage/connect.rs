@@ -36,7 +36,8 @@ impl<K: PostgresKey, V> PostgresStorage<K, V> {
     /// [type of your key](PostgresKey):
     ///
     /// ```sql
-    /// CREATE TABLE accounts (key bigint PRIMARY KEY, version bigint NOT NULL, value json NOT NULL);
+    /// CREATE TABLE accounts
+    ///     (key bigint PRIMARY KEY, version bigint NOT NULL, value json NOT NULL);
     /// ```
     ///
     /// The user needs `SELECT`, `INSERT` and `UPDATE`. You may add constraints, indexes, and
@@ -46,8 +47,8 @@ impl<K: PostgresKey, V> PostgresStorage<K, V> {
     ///
     /// The pool is only a template, as for the [registry](crate::PostgresRegistry::connect). The
     /// storage opens up to six connections of its own, and takes none of the pool's slots. Up
-    /// to six more sessions stay on the server while commits hang. That bound holds for each call of
-    /// `connect`, and only if the user may call `pg_try_advisory_xact_lock`, as is the default.
+    /// to six more sessions stay on the server while commits hang. That bound holds for each call
+    /// of `connect`, and only if the user may call `pg_try_advisory_xact_lock`, as is the default.
     ///
     /// Retries and logs a warning while the server is unreachable, read-only or starting. Wrap the
     /// call in a timeout to bound the wait.
@@ -60,7 +61,8 @@ impl<K: PostgresKey, V> PostgresStorage<K, V> {
     }
 
     /// Connects like [`connect`](Self::connect), and calls `prepare` before each new connection, as
-    /// the [registry](crate::PostgresRegistry::connect_with) does. Use it for passwords that expire.
+    /// the [registry](crate::PostgresRegistry::connect_with) does. Use it for passwords that
+    /// expire.
     ///
     /// # Errors
     /// As for `connect`.

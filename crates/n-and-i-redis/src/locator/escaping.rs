@@ -1,7 +1,7 @@
 //! Detects a password whose unescaped `#`, `/` or `?` has cut the URL short.
 //!
-//! Each of these characters ends the host. So `redis://default:47114?abc@host` is a valid URL of the
-//! host `default` and the port 47114, and messages would show a part of the password as the
+//! Each of these characters ends the host. So `redis://default:47114?abc@host` is a valid URL of
+//! the host `default` and the port 47114, and messages would show a part of the password as the
 //! address. The sign of that mistake is an `@` after the host.
 
 /// How to write a password.

@@ -29,8 +29,8 @@ pub(super) fn seeds(short: u64, full: RangeInclusive<u64>) -> RangeInclusive<u64
     }
 }
 
-/// Runs seed after seed, and panics on a violation. By default it runs only `short_seeds`, which are
-/// chosen to be cheap. They cannot reach every fault and event, so it then returns no coverage.
+/// Runs seed after seed, and panics on a violation. By default it runs only `short_seeds`, which
+/// are chosen to be cheap. They cannot reach every fault and event, so it then returns no coverage.
 ///
 /// These environment variables change the search:
 ///

@@ -30,8 +30,9 @@ use crate::marker::Refusal;
 
 /// How much of a response is buffered for a caller that does not read.
 ///
-/// h2 keeps each frame apart, so small events take about ten times their length in memory. It refills
-/// a window once a third is read, so a round trip may carry only two thirds: 105 MB/s at 5 ms.
+/// h2 keeps each frame apart, so small events take about ten times their length in memory. It
+/// refills a window once a third is read, so a round trip may carry only two thirds: 105 MB/s at 5
+/// ms.
 const STREAM_WINDOW: u32 = 768 << 10;
 /// The largest that HTTP/2 allows. The streams' windows bound the memory.
 const CONNECTION_WINDOW: u32 = u32::MAX >> 1;

@@ -89,8 +89,8 @@ impl<Key: Clone + Eq> StorageHealth<Key> {
         is_due
     }
 
-    /// If the storage still seems broken, counts a failure for each partition that `served` returns,
-    /// because none of them can do its work.
+    /// If the storage still seems broken, counts a failure for each partition that `served`
+    /// returns, because none of them can do its work.
     pub(super) fn report(
         &self,
         now: Instant,

@@ -251,8 +251,8 @@ impl<S: Storage> Jobs<'_, S> {
 
     /// Reports a storage that seems broken, unless a *control load* clears it.
     ///
-    /// Once all other keys are in memory, only unreadable keys are still being loaded, so every load
-    /// fails. Loading a key that is being served tells that from a lost database.
+    /// Once all other keys are in memory, only unreadable keys are still being loaded, so every
+    /// load fails. Loading a key that is being served tells that from a lost database.
     async fn check_health(&self, error: StateError) {
         let KeyedState { backend, health, table, turns, .. } = self.state;
         let timeout = table.settings(|settings| settings.storage_timeout);

@@ -1,8 +1,8 @@
 //! Notices when a call of the storage waits for another key of its own `KeyedState`.
 //!
-//! Such an *outer* call must give up its place under the call limit meanwhile. Otherwise outer calls
-//! can take all places, while the calls that they wait for stay in the queue. The user's code lies
-//! between the two, so a thread-local variable carries the news within one poll.
+//! Such an *outer* call must give up its place under the call limit meanwhile. Otherwise outer
+//! calls can take all places, while the calls that they wait for stay in the queue. The user's code
+//! lies between the two, so a thread-local variable carries the news within one poll.
 
 use std::cell::Cell;
 use std::future::poll_fn;

@@ -31,7 +31,11 @@ use crate::config::Group;
 /// impl LeaseStore for Tables {
 ///     const KIND: &'static str = "tables";
 ///
-///     async fn execute(&self, group: &Group, request: Request) -> Result<Answer, RegistrationError> {
+///     async fn execute(
+///         &self,
+///         group: &Group,
+///         request: Request,
+///     ) -> Result<Answer, RegistrationError> {
 ///         let mut tables = self.0.lock().unwrap();
 ///         let table = tables.entry(group.tag().to_owned()).or_default();
 ///         let micros = std::time::UNIX_EPOCH.elapsed().unwrap().as_micros();

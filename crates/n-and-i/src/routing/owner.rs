@@ -53,7 +53,11 @@ impl Handle {
     ///
     /// # async fn serve(key: &str, token: i64) -> String { key.into() }
     /// # async fn forward(address: &str, recipient: WorkerId, key: &str) -> Option<String> { None }
-    /// async fn route(handle: &Handle, key: &str, deadline: Instant) -> Result<Option<String>, LookupError> {
+    /// async fn route(
+    ///     handle: &Handle,
+    ///     key: &str,
+    ///     deadline: Instant,
+    /// ) -> Result<Option<String>, LookupError> {
     ///     while Instant::now() < deadline {
     ///         match handle.owner_of(key).await? {
     ///             Owner::Local(permit) => return Ok(Some(serve(key, permit.token()).await)),

@@ -57,7 +57,7 @@ impl Peers<Partitions> {
     /// # use std::time::Duration;
     /// # async fn connect(partition: i32) -> std::io::Result<()> { Ok(()) }
     /// # async fn poll(devices: &()) {}
-    /// # async fn example(peers: n_and_i::Peers<n_and_i::Partitions>) -> Result<(), std::io::Error> {
+    /// # async fn example(peers: n_and_i::Peers<n_and_i::Partitions>) -> std::io::Result<()> {
     /// peers
     ///     .run_each(async move |partition| {
     ///         let devices = connect(partition.number()).await?;

@@ -60,7 +60,9 @@ impl Peers<Partitions> {
     ///
     /// ```
     /// # use std::time::Duration;
-    /// # async fn select_monitors(partitions: Vec<i32>) -> std::io::Result<Vec<(i64, String)>> { Ok(vec![]) }
+    /// # async fn select_monitors(partitions: Vec<i32>) -> std::io::Result<Vec<(i64, String)>> {
+    /// #     Ok(vec![])
+    /// # }
     /// # async fn check(url: &str) -> std::io::Result<()> { Ok(()) }
     /// # async fn example(peers: n_and_i::Peers<n_and_i::Partitions>) -> std::io::Result<()> {
     /// let monitors = n_and_i::TaskSource::new(select_monitors);

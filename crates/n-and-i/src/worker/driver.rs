@@ -47,7 +47,8 @@ use publisher::Publisher;
 /// let config = Config::new("feed-reader", Duration::from_secs(30))?;
 /// let (mut peers, driver) = n_and_i::discover(MemoryRegistry::new(), runtime, config);
 /// # let driver = std::pin::pin!(driver);
-/// # let first = futures_lite::future::or(async { peers.next().await }, async { driver.await; None }).await;
+/// # let driver = async { driver.await; None };
+/// # let first = futures_lite::future::or(async { peers.next().await }, driver).await;
 /// # /*
 /// spawn(driver);
 /// let first = peers.next().await;

@@ -97,7 +97,10 @@ impl<S> Peers<S> {
     /// counts as a call of [`stop`](Peers::stop), so a second signal or call forces the stop.
     ///
     /// ```
-    /// # async fn example(mut peers: n_and_i::Peers, signal: impl Future<Output = ()> + Send + 'static) {
+    /// # async fn example(
+    /// #     mut peers: n_and_i::Peers,
+    /// #     signal: impl Future<Output = ()> + Send + 'static,
+    /// # ) {
     /// let mut peers = peers.with_graceful_shutdown(signal);
     /// while let Some(change) = peers.next().await {
     ///     // drain, then work on what is owned now

@@ -202,7 +202,8 @@ fn steady(database: Database, random: &mut Random) -> Service {
     alone(database, vec![updates, reads])
 }
 
-/// Sends a burst and a steady stream of loads that read a parent key, which may be one of their own.
+/// Sends a burst and a steady stream of loads that read a parent key, which may be one of their
+/// own.
 fn nested_stream(random: &mut Random) -> Service {
     let parents = Some(pick(random, &[10, 100_000]));
     let database = Database { parents, ..any_database(random) };

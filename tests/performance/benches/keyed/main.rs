@@ -1,4 +1,5 @@
-//! What `KeyedState` gains for one hot key and for cold keys, and what it costs with a million keys.
+//! What `KeyedState` gains for one hot key and for cold keys, and what it costs with a million
+//! keys.
 //!
 //! `cargo bench -p n-and-i-performance --bench keyed` takes about three minutes. Add `-- hot`,
 //! `-- cold` or `-- many` to run one part.

@@ -20,7 +20,8 @@ const UNREACHABLE_REMEDY: &str = "check that the address is like 10.0.0.7:80 or 
 const MIXED_INTERVALS: u64 = 12;
 
 impl Leases {
-    /// Returns a finding for each address that is a wildcard, is shared, is missing, or cannot be reached.
+    /// Returns a finding for each address that is a wildcard, is shared, is missing, or cannot be
+    /// reached.
     pub(super) fn address_findings(&self) -> Vec<Finding> {
         let mut wildcards = BTreeMap::<_, Vec<_>>::new();
         for worker in self.view.workers.iter().filter(|worker| !worker.is_silent) {

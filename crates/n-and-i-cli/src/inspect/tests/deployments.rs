@@ -24,7 +24,8 @@ enum Step {
 
 fn styles() -> [Vec<Step>; 7] {
     [
-        // A Deployment with a short `minReadySeconds`, or systemd's new instance before the old one.
+        // A Deployment with a short `minReadySeconds`, or systemd's new instance before the old
+        // one.
         [Start(1), Wait(2.5), Stop(1)].repeat(REPLICAS),
         // A Deployment whose new pod becomes an additional member before the old one stops.
         [Start(1), Wait(11.0), Stop(1)].repeat(REPLICAS),

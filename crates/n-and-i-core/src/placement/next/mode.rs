@@ -62,8 +62,8 @@ pub(super) fn decide(census: &Census<'_>, plan: &mut Plan) -> Option<Mode> {
         plan.suspects = suspects(census);
     }
     // One view proves nothing, because a part can be older than its member's duty to follow it. A
-    // worker that resumes after a short drain keeps its old part, but owns nothing yet, and its note
-    // may date from the drain. So a suspect gets another interval to catch up.
+    // worker that resumes after a short drain keeps its old part, but owns nothing yet, and its
+    // note may date from the drain. So a suspect gets another interval to catch up.
     if plan.suspects.values().any(|since| elapsed(*since, now) >= periods.interval) {
         plan.suspects.clear();
         plan.suspended_at = Some(now);

@@ -119,9 +119,9 @@ pub(super) fn start(registry: &Link, database: &Database, count: i32) -> State {
     serve(join(registry.clone(), partitions(count)), database)
 }
 
-/// Returns the owner of a single partition, for tests on several threads, where Tokio's clock cannot
-/// be paused. The worker's own clock stands still, so no stall can end a lease or time a call out.
-/// Dropping the driver stops the worker.
+/// Returns the owner of a single partition, for tests on several threads, where Tokio's clock
+/// cannot be paused. The worker's own clock stands still, so no stall can end a lease or time a
+/// call out. Dropping the driver stops the worker.
 pub(super) fn on_stopped_clock(database: &Database) -> (State, manual::Driver) {
     let time = manual::Time::default();
     let registry = Server::on(time.clone()).link();

@@ -131,8 +131,8 @@ fn random_events_neither_end_the_plan_nor_leave_a_partition_unowned() {
     }
 }
 
-/// The departure leaves a vacancy, for which the plan may keep the drained worker's old part. A load
-/// report during the drain then replaces the note that acknowledged that part.
+/// The departure leaves a vacancy, for which the plan may keep the drained worker's old part. A
+/// load report during the drain then replaces the note that acknowledged that part.
 #[test]
 fn a_short_drain_beside_a_departure_does_not_end_the_plan() {
     // The first load reports are due about three seconds after this.

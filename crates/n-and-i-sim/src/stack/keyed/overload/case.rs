@@ -1,8 +1,8 @@
 //! The sizes and the triggers of one run.
 //!
-//! A real pool does hundreds of queries a second. Here it does ten, and the traffic and the keys are
-//! scaled down with it, so that a run takes only thousands of calls. Times are whole seconds since
-//! the start of the run, unless they are a `Duration`.
+//! A real pool does hundreds of queries a second. Here it does ten, and the traffic and the keys
+//! are scaled down with it, so that a run takes only thousands of calls. Times are whole seconds
+//! since the start of the run, unless they are a `Duration`.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -2,8 +2,8 @@
 //!
 //! A query waits for a connection, first come first served, and a cancelled one leaves that queue.
 //! But once a query has its connection, it runs to its end, whether or not its caller still waits.
-//! So a late cancellation wastes the query, and a cancelled save that waits for a row lock *strands*
-//! its connection. Loads take no lock.
+//! So a late cancellation wastes the query, and a cancelled save that waits for a row lock
+//! *strands* its connection. Loads take no lock.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;

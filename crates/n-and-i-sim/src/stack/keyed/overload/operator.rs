@@ -49,7 +49,8 @@ impl Operator {
         self.true_time.get() / SECOND
     }
 
-    /// Starts a new worker at the beginning of each step of a deployment, and then stops an old one.
+    /// Starts a new worker at the beginning of each step of a deployment, and then stops an old
+    /// one.
     fn deploy(&mut self, replicas: &[Replica]) -> Step {
         let now = self.second();
         let mut step = Step { start: false, stop: None, kill: None, next: (now + 1) * SECOND };
