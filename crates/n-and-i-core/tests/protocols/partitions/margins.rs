@@ -165,6 +165,21 @@ fn a_renewal_counts_only_once_a_failover_can_no_longer_lose_it() {
 }
 
 #[test]
+fn an_answer_of_a_new_era_does_not_confirm_a_renewal_that_was_lost() {
+    let mut scene = Scene::new(None);
+    let mut owner = scene.start_owner(1, terms(4));
+    let mut rival = scene.start(2, terms(4), Duration::ZERO);
+    let replica = scene.table.clone();
+    // One failover loses a renewal. A second one loses the new era, and the owner's claim in it.
+    for _ in 0..2 {
+        scene.wait(INTERVAL / 4);
+        scene.renew(&mut owner);
+        scene.table.clone_from(&replica);
+    }
+    assert_waits(&mut scene, &mut rival, owner.leased_until());
+}
+
+#[test]
 fn a_grant_counts_only_once_a_failover_can_no_longer_lose_it() {
     let mut scene = Scene::with_free_partitions(None);
     let replica = scene.table.clone();
