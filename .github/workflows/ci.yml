@@ -4,6 +4,10 @@ on:
   push:
     branches: [main]
   pull_request:
+  # New advisories, runner images and releases of dependencies can break the checks without a commit.
+  schedule:
+    - cron: "17 4 * * 1"
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -13,7 +17,8 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 env:
-  # Pinned, because each Rust release adds lints. Keep it equal to the container's tag.
+  # Pinned, because each Rust release adds lints. Keep it equal to the container's tag, and to
+  # the versions in release.yml and in the command's Dockerfile.
   RUST_VERSION: "1.95"
 
 jobs:
@@ -28,9 +33,9 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # Together these are plain `.ci/run`, and `newest`.
+        # Together these are plain `.ci/run`, `newest` and `wheel`.
         # `servers` and `newest` reuse the build and the PgBouncer of `tests`.
-        parts: [tests servers newest, lints scripts, alone, oldest, outside, instructions, comparison]
+        parts: [tests servers newest, lints scripts, alone, oldest, lowest, outside, instructions, comparison, wheel]
     steps:
       - uses: actions/checkout@v4
         with:
@@ -43,22 +48,56 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.parts }}
+          # Pull requests read the caches of main. Their own would only evict those.
+          save-if: ${{ github.ref == 'refs/heads/main' }}
       - run: .ci/run ${{ matrix.parts }}
 
-  libraries:
-    name: libraries on ${{ matrix.os }}
+  build:
+    name: build on ${{ matrix.os }}
     runs-on: ${{ matrix.os }}
     timeout-minutes: 30
     strategy:
       fail-fast: false
       matrix:
         os: [macos-latest, windows-latest]
+    env:
+      RUSTFLAGS: -D warnings
     defaults:
       run:
         shell: bash
     steps:
       - uses: actions/checkout@v4
-      - run: rustup toolchain install "$RUST_VERSION" --profile minimal
-      - run: >-
-          cargo "+$RUST_VERSION" build --locked --package n-and-i
+      - run: rustup toolchain install "$RUST_VERSION" --profile minimal && rustup default "$RUST_VERSION"
+      - uses: Swatinem/rust-cache@v2
+        with:
+          save-if: ${{ github.ref == 'refs/heads/main' }}
+      - name: Build the libraries
+        run: >-
+          cargo build --locked --package n-and-i
           --package=n-and-i-{core,tokio,smol,async-std,redis,fred,postgres,tower,contract,sim}
+      - name: Build and start the command
+        run: cargo run --locked --package n-and-i-cli -- --version
+
+  dependencies:
+    name: cargo deny
+    runs-on: ubuntu-latest
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v4
+      - uses: EmbarkStudios/cargo-deny-action@v2
+        with:
+          rust-version: ${{ env.RUST_VERSION }}
+          # A new advisory must not block a pull request that has nothing to do with it.
+          command-arguments: licenses bans sources ${{ github.event_name != 'pull_request' && 'advisories' || '' }}
+
+  image:
+    name: container image
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - run: docker build --file crates/n-and-i-cli/Dockerfile --tag feed-reader .
+      - run: docker run --rm feed-reader n-and-i --version
