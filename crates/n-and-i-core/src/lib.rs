@@ -1,74 +1,56 @@
 //! The lease protocols of n-and-i as sans-IO state machines: `no_std`, with no clock and no random
-//! numbers.
+//! numbers. Use them in your own event loop or simulator. Most services use `n-and-i-tokio`.
 //!
-//! Use this crate to run workers in your own event loop or simulator. Most services use the
-//! `n-and-i` crate instead. Start with `partitions::Worker`, behind the feature `partitions`. It is
-//! a complete worker, with load balancing, owner lookups, and drains that take it out of service.
-//! The [`Machine`] at the crate root runs the pairs protocol, which needs no allocator. [`rules`]
-//! explains both protocols.
-//!
-//! Call a `handle_*` method for each input, then `poll_output` until it returns `None`. Then sleep
-//! until `poll_timeout` or the next input. Run each job under a hold, which keeps its partition
-//! from moving:
+//! [`Machine`] is worker `i` of `n`, which owns the tasks with `id % n == i`. It takes the replies
+//! to its registrations and the time, and emits [`Output`]s. After each input, call `poll_output`
+//! until it returns `None`, and sleep until the scheduled instant or the next reply:
 //!
 //! ```
-//! # #[cfg(feature = "partitions")] {
 //! use std::time::Duration;
-//! use n_and_i_core::partitions::worker::{Output, Settings};
-//! use n_and_i_core::partitions::{Notes, Table, Terms, Worker};
-//! use n_and_i_core::{Instant, ServerTime};
-//! # mod n_and_i {
-//! #     pub fn random_worker_id() -> std::io::Result<n_and_i_core::WorkerId> {
-//! #         let random = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), ());
-//! #         Ok(n_and_i_core::WorkerId::from_u128(u128::from(random) << 64))
-//! #     }
-//! # }
+//! use n_and_i_core::{Instant, Machine, Output, Timing};
+//! # use n_and_i_core::{Reply, ServerTime, Stamp};
 //!
-//! let terms = Terms::new(Duration::from_secs(5), 251)?;
+//! let timing = Timing::new(Duration::from_secs(5), Timing::DEFAULT_GAP)?;
+//! # let register = |now: Instant, _not_after: Option<ServerTime>| {
+//! #     let at = ServerTime::from_micros(1_000_000_000 + now.as_nanos() / 1_000);
+//! #     let interval = timing.interval_at(at);
+//! #     let stamp = |interval: u64| Stamp::from_u128(u128::from(interval));
+//! #     Reply::new(interval, 0, at, stamp(interval)).with_previous(1, stamp(interval - 1))
+//! # };
 //! let mut now = Instant::ORIGIN; // your monotonic clock
-//! let id = n_and_i::random_worker_id()?; // or any other 128 random bits
-//! let mut worker = Worker::new(id, Settings::new(terms), now);
-//! let (mut table, mut notes) = (None, Notes::default()); // in your store
-//! let hold = loop {
-//!     // The store answers in place. A real caller sends each request.
-//!     let at = ServerTime::from_micros(1_800_000_000_000_000 + now.as_nanos() / 1_000);
-//!     while let Some(output) = worker.poll_output() {
+//! let mut timer = now;
+//! let mut machine = Machine::new(timing, now);
+//! let (pair, mut job) = loop {
+//!     while let Some(output) = machine.poll_output() {
 //!         match output {
-//!             Output::Ask(request) => {
-//!                 let mut answer = Table::answer(&mut table, terms, &request, at, Some(1));
-//!                 notes.annotate(table.as_ref(), id, &mut answer);
-//!                 worker.handle_answer(now, request.number, answer);
+//!             Output::Register { attempt, not_after } => {
+//!                 let reply = register(now, not_after); // your request to Redis
+//!                 machine.handle_reply(now, attempt, reply)?;
 //!             }
-//!             Output::AskView { number, request } => {
-//!                 let reply = notes.answer(table.as_ref(), &request, at);
-//!                 worker.handle_view_reply(now, number, reply);
-//!             }
-//!             // Each job has its own hold, so nothing else needs to be stopped.
-//!             Output::Revoke(holds) => {
-//!                 for hold in holds {
-//!                     worker.end_hold(now, hold);
-//!                 }
-//!             }
-//!             Output::Report(diagnostic) => println!("{diagnostic:?}"),
-//!             _ => {} // news that needs no action
+//!             Output::ScheduleAt(instant) => timer = instant,
+//!             Output::Yield(lease) => println!("the pair is {:?}", lease.share.pair()),
+//!             Output::Expire(reason) => println!("the pair is gone: {reason:?}"),
+//!             _ => {} // diagnostics
 //!         }
 //!     }
-//!     if let Some(hold) = worker.begin_hold(now, 7) {
-//!         break hold;
+//!     if let Some(begun) = machine.begin_pair_job(now) {
+//!         break begun;
 //!     }
-//!     now = worker.poll_timeout().ok_or("it has stopped")?; // here a real caller sleeps
-//!     worker.handle_timeout(now);
+//!     now = timer; // here a real caller sleeps
+//!     machine.handle_timeout(now);
 //! };
-//! assert!(worker.may_finish(now, &hold)); // ask this right before each side effect
-//! worker.end_hold(now, hold);
-//! # }
+//! assert_eq!((pair.i(), pair.n()), (0, 1)); // this worker is alone
+//! assert!(machine.may_finish(now, &mut job)); // ask this right before each side effect
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! `Revoke` announces only a planned move, and not the expiry of the lease. So long-lived work must
-//! not wait for it: it needs a hold too, and stops when `is_live` is false.
-//! `docs/guides/embedding.md` in the repository explains a whole program on Redis, and how to test
-//! your own loop.
+//! `Yield` and `Expire` arrive late if the process freezes. So start work only with
+//! [`Machine::begin_pair_job`] or [`Machine::begin_job`], which check the lease against the time.
+//!
+//! The feature `partitions` needs an allocator, and adds `partitions::Worker`: a worker that owns
+//! partitions, with load balancing, drains and owner lookups. [`rules`] explains both protocols.
+//! `docs/guides/embedding.md` in the repository has whole programs on Redis, and the crate
+//! `n-and-i-sim` runs both machines in property tests without a server.
 //!
 //! # Time and failures
 //!
@@ -76,7 +58,7 @@
 //! Read the clock *after* waiting, and use a clock that counts during system suspend, such as
 //! `n_and_i::boot_time`.
 //!
-//! Report a failed request with `handle_failure`. The worker retries with backoff, and expires the
+//! Report a failed request with `handle_failure`. The machine schedules a retry, and expires the
 //! lease if no renewal succeeds in time. Close a connection that timed out, or you will mistake its
 //! late reply for the next one.
 

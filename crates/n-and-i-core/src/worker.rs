@@ -56,19 +56,30 @@ const GATEWAY_ID: WorkerId = WorkerId::from_u128(0);
 
 /// The state machine of a whole worker. The [module](crate::partitions::worker) has an example.
 ///
-/// | kind | methods |
-/// |---|---|
-/// | the registry's replies | [`handle_answer`], [`handle_failure`], [`handle_view_reply`], [`handle_view_failure`] |
-/// | time | [`handle_timeout`], at [`poll_timeout`] at the latest |
-/// | jobs | [`begin_hold`], [`is_live`], [`may_finish`], [`end_hold`], [`owner_of`] |
-/// | reports | [`record_load`], [`record_failure`], [`record_success`] |
-/// | commands | [`handle_drain`], [`handle_resume`], [`handle_leave`], [`handle_stop`] |
-/// | outputs | [`poll_output`], until it returns `None` |
+/// # The methods of a first loop
 ///
-/// Those are all that a loop needs. The others are optional:
+/// Most methods are optional. A loop needs only these, in this order:
+///
+/// 1. **Create** the worker with [`new`](Self::new).
+/// 2. **Perform its outputs.** After every input, call [`poll_output`] until it returns `None`.
+///    [`Output`] says what to do with each.
+/// 3. **Pass the store's replies in.** A lease request ends in [`handle_answer`] or
+///    [`handle_failure`], and a view request in [`handle_view_reply`] or [`handle_view_failure`].
+/// 4. **Run each job under a hold.** Start it with [`begin_hold`], ask [`may_finish`] before each
+///    side effect, and finish with [`end_hold`]. A long job wraps up once [`is_live`] is false.
+/// 5. **Sleep** until [`poll_timeout`] or the next input, and call [`handle_timeout`].
+/// 6. **Shut down** with [`handle_leave`], and keep the loop running until
+///    [`is_stopped`](Self::is_stopped).
+///
+/// # Optional methods
 ///
 /// | to | use |
 /// |---|---|
+/// | balance by load | [`record_load`], [`declare_loads_as_time`](Self::declare_loads_as_time) |
+/// | move work that keeps failing | [`record_failure`], [`record_success`] |
+/// | find a partition's owner | [`owner_of`] |
+/// | take the worker out of service, and back | [`handle_drain`], [`handle_resume`] |
+/// | stop without waiting for jobs | [`handle_stop`] |
 /// | plan outside your lock | [`take_planning`](Self::take_planning) |
 /// | wait for fresher owners | [`cached_owner`](Self::cached_owner), [`begin_refresh`](Self::begin_refresh) |
 /// | notice a peer that cannot be reached | [`record_unreachable`](Self::record_unreachable), [`record_reachable`](Self::record_reachable) |
@@ -76,6 +87,8 @@ const GATEWAY_ID: WorkerId = WorkerId::from_u128(0);
 /// | keep a partition whose state cannot be saved | [`set_pinned`](Self::set_pinned) |
 /// | run one job on all partitions | [`assignment`](Self::assignment) |
 /// | report on single tasks | [`record_task_count`](Self::record_task_count), [`set_failed_work`](Self::set_failed_work) |
+///
+/// # Order of calls, and threads
 ///
 /// Inputs may come at any time, even before you have polled the outputs of earlier ones. If jobs
 /// run on other threads, put the worker behind one mutex, and never keep that locked during a job

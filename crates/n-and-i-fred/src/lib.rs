@@ -38,8 +38,8 @@
 //!
 //! # URLs
 //!
-//! fred parses the URL, and the registry never sees it. So unlike `n-and-i-redis`, it cannot warn of
-//! these mistakes. `n-and-i inspect` reports the first two in a `redis://` URL.
+//! fred parses the URL, and the registry never sees it. So unlike `n-and-i-redis`, it cannot warn
+//! of these mistakes. `n-and-i inspect` reports the first two in a `redis://` URL.
 //!
 //! - fred ignores `?db=1` and `?ssl=true`. Write `/1` after the port, and `rediss://`. Stop all
 //!   workers before you change the database, or they form two groups.

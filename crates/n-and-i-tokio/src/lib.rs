@@ -8,7 +8,8 @@
 //! async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //!     let config = Config::new("feed-reader", Duration::from_millis(100))?.with_partitions(16)?;
 //!     // In a service: `n_and_i_redis::RedisRegistry::connect(url).await?`
-//!     let peers = discover(MemoryRegistry::new(), config)?.with_graceful_shutdown(shutdown_signal());
+//!     let peers = discover(MemoryRegistry::new(), config)?;
+//!     let peers = peers.with_graceful_shutdown(shutdown_signal());
 //!     # let handle = peers.handle();
 //!     peers
 //!         .run_each(async move |partition| {
@@ -40,8 +41,8 @@
 //!
 //! # Runtimes
 //!
-//! Workers run on current-thread and multi-thread
-//! runtimes. Enable the runtime's time driver, and its I/O driver for Redis.
+//! Workers run on current-thread and multi-thread runtimes. Enable the runtime's time driver, and
+//! its I/O driver for Redis or PostgreSQL.
 //!
 //! Tokio's timers stop during a system suspend, so a change may be delivered late after a resume.
 //! `is_live` is correct immediately. In a test that pauses Tokio's clock, use [`TestRegistry`].

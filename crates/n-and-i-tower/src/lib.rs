@@ -4,43 +4,58 @@
 //! your handler with a guard on the key's partition. Otherwise it forwards the request to the
 //! owner's [address](n_and_i::Config::with_address), and streams the response back.
 //!
+//! Most services keep their values in a [`KeyedState`](n_and_i::KeyedState), and create the layer
+//! with [`ForwardLayer::for_state`]:
+//!
 //! ```
-//! use std::{collections::HashMap, time::Duration};
-//! use axum::{BoxError, Extension, Router, extract::Path, http::StatusCode, routing::post};
-//! use n_and_i_tokio::{Config, MemoryRegistry, Shard, Shards, discover, shutdown_signal};
-//! use n_and_i_tower::ForwardLayer;
+//! use std::time::Duration;
+//! use axum::extract::{Path, State};
+//! use axum::{BoxError, Router, routing::post};
+//! use n_and_i_tokio::state::{KeyedState, MemoryStorage};
+//! use n_and_i_tokio::{Config, MemoryRegistry, discover, shutdown_signal};
+//! use n_and_i_tower::{ForwardLayer, state_response};
 //!
-//! type Counters = HashMap<u64, u64>;
+//! // A real service has a storage and a registry that its replicas share.
+//! type Counters = KeyedState<MemoryStorage<i64, u64>>;
 //!
-//! async fn count(Path(id): Path<u64>, shard: Extension<Shard<Counters>>) -> Result<String, StatusCode> {
-//!     let count = shard.with(|counters| *counters.entry(id).and_modify(|count| *count += 1).or_insert(1));
-//!     Ok(count.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?.to_string())
+//! /// Runs only on the owner of `id`.
+//! async fn count(
+//!     Path(id): Path<i64>,
+//!     State(counters): State<Counters>,
+//! ) -> axum::response::Result<String> {
+//!     let counted = counters.update(&id, |count| {
+//!         *count += 1;
+//!         Ok(count.to_string())
+//!     });
+//!     counted.await.map_err(state_response)?
 //! }
 //!
 //! #[tokio::main]
 //! async fn main() -> Result<(), BoxError> {
 //!     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
-//!     let config = Config::new("counters", Duration::from_secs(5))?.with_partitions(251)?;
-//!     let config = config.with_address(listener.local_addr()?.to_string())?;
-//!     let peers = discover(MemoryRegistry::new(), config)?.with_graceful_shutdown(shutdown_signal());
-//!     let shards = Shards::<Counters>::new(peers.handle());
+//!     let address = listener.local_addr()?.to_string();
+//!     let config = Config::partitioned("counters", 251)?.with_address(address)?;
+//!     let peers = discover(MemoryRegistry::new(), config)?;
+//!     let peers = peers.with_graceful_shutdown(shutdown_signal());
+//!     let counters: Counters = KeyedState::new(peers.handle(), MemoryStorage::new());
 //!     # peers.handle().stop();
 //!
-//!     let layer = ForwardLayer::new(shards.clone(), |request| {
-//!         request.uri.path().strip_prefix("/counters/")?.parse::<u64>().ok()
+//!     let layer = ForwardLayer::for_state(counters.clone(), |request| {
+//!         request.uri.path().strip_prefix("/counters/")?.parse().ok()
 //!     });
-//!     let router = Router::new().route("/counters/{id}", post(count)).layer(layer);
+//!     let routes = Router::new().route("/counters/{id}", post(count));
+//!     let router = routes.with_state(counters.clone()).layer(layer);
 //!     // The server outlives the worker, because it forwards requests while the partitions move.
 //!     let stopped = peers.handle().after_stop(Duration::from_secs(5));
 //!     let server = axum::serve(listener, router).with_graceful_shutdown(stopped);
-//!     let work = peers.run_each(async move |partition| {
-//!         // A real service loads the state here, and saves it in the closure.
-//!         shards.serve(&partition, Counters::new(), async |_| Ok::<_, BoxError>(())).await
-//!     });
+//!     let work = peers.run_each(async move |partition| counters.serve(&partition).await);
 //!     let (work_result, server_result) = tokio::join!(work, server.into_future());
-//!     work_result.and(Ok(server_result?))
+//!     work_result?;
+//!     Ok(server_result?)
 //! }
 //! ```
+//!
+//! For [`Shards`](n_and_i::Shards), or for a service without state, use [`ForwardLayer::new`].
 //!
 //! While a partition moves, its requests wait for the new owner. By default, the layer retries only
 //! requests that cannot have run. If it gives up, it answers with the status of a [`ForwardError`].

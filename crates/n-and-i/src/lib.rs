@@ -36,18 +36,37 @@
 //! that talks to the registry. The driver renews the lease in the background. The worker checks
 //! expiry on its own clock, so it stops in time even when the registry is unreachable.
 //!
-//! Without partitions, a group shares by [`Pairs`]: worker `i` of `n` owns the tasks with
-//! `task_id % n == i`.
+//! # What to read first
 //!
-//! To serve requests from memory, [`KeyedState`] keeps a value for each key on the key's owner.
+//! A service needs five items. Its runtime's adapter, such as `n-and-i-tokio`, re-exports the types
+//! and has its own `discover`.
+//!
+//! | item | use |
+//! |---|---|
+//! | [`Config`] | names the group. [`Config::partitioned`] divides its tasks into partitions |
+//! | [`discover`] | joins the group |
+//! | [`Peers`] | runs your work for each partition, with [`run_each`](Peers::run_each) |
+//! | [`Partition`] | says which tasks it covers, and whether your work may go on |
+//! | [`Handle`] | shuts the worker down, and reports its [`Status`] |
+//!
+//! The other items belong to features that only some programs need:
+//!
+//! | to | start with |
+//! |---|---|
+//! | be worker `i` of `n`, which owns the tasks with `id % n == i` | [`Pairs`], [`Lease`] |
+//! | run one future for each task | [`Peers::run_tasks`], [`Task`] |
+//! | keep state in the owner's memory | [`KeyedState`] for each key, or [`Shards`] for each partition |
+//! | find a key's owner | [`Owner`], or [`Gateway`] in a process that is no worker |
+//! | test without a server | [`MemoryRegistry`], [`MemoryStorage`] |
+//! | add a runtime | [`Runtime`] |
+//! | add a store | [`LeaseStore`], and the tests of `n-and-i-contract` |
+//! | replace the driver with your own loop | [`pairs`] or [`partitions`], and [`scripts`] |
+//!
+//! # Errors
 //!
 //! Invalid configuration returns a [`ConfigError`]. A failed request is logged through `tracing`
 //! and retried with backoff; [`Handle::last_error`] returns the latest error. The feature `metrics`
 //! adds metrics.
-//!
-//! You can replace the runtime (implement [`Runtime`]), the store (implement [`LeaseStore`], and
-//! test it with `n-and-i-contract`), or the whole driver (use the sans-IO state machines in
-//! [`partitions`] and [`pairs`]).
 
 mod config;
 mod keyed;
