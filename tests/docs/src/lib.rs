@@ -27,6 +27,13 @@ mod snippets {
         Postgres: "docs/operations/postgres.md",
         Upgrading: "docs/operations/upgrading.md",
         CrateReadme: "crates/n-and-i/README.md",
+        AsyncStdReadme: "crates/n-and-i-async-std/README.md",
         ContractReadme: "crates/n-and-i-contract/README.md",
+        FredReadme: "crates/n-and-i-fred/README.md",
+        PostgresReadme: "crates/n-and-i-postgres/README.md",
+        RedisReadme: "crates/n-and-i-redis/README.md",
+        SmolReadme: "crates/n-and-i-smol/README.md",
+        TokioReadme: "crates/n-and-i-tokio/README.md",
+        TowerReadme: "crates/n-and-i-tower/README.md",
     }
 }

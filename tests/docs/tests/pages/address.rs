@@ -1,9 +1,11 @@
 //! The address of the repository stands in the workspace's `Cargo.toml`, and pages repeat it.
 
-use std::fs::{read_to_string, write};
+use std::fs::{read_dir, read_to_string, write};
 use std::path::Path;
 
-const ADDRESS: &str = env!("CARGO_PKG_REPOSITORY");
+pub(crate) const ADDRESS: &str = env!("CARGO_PKG_REPOSITORY");
+/// What stands between the address and a file's path in a link.
+pub(crate) const FILES: &str = "/blob/HEAD/";
 
 /// The page with this address wherever it gets something from git, and how often that is.
 fn with_address(page: &str, address: &str) -> (String, usize) {
@@ -21,26 +23,71 @@ fn with_address(page: &str, address: &str) -> (String, usize) {
     (text, count)
 }
 
+/// The page with this address in every link to a file of the repository.
+fn with_address_in_links(page: &str, address: &str) -> String {
+    let mut text = String::new();
+    let mut rest = page;
+    while let Some((before, after)) = rest.split_once(FILES) {
+        let (label, _old_address) = before.rsplit_once("](").expect("the address is in a link");
+        text.extend([label, "](", address, FILES]);
+        rest = after;
+    }
+    text + rest
+}
+
+/// Requires that the page's text is the right one, or with `UPDATE_DOCS` writes the right one.
+fn check_or_update(page: &Path, text: &str, right: &str) {
+    if std::env::var_os("UPDATE_DOCS").is_some() {
+        write(page, right).unwrap();
+    } else {
+        let page = page.display();
+        assert!(text == right, "{page} must name {ADDRESS}: the top of Cargo.toml says how");
+    }
+}
+
 #[test]
 fn dependencies_name_the_repository() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     for (page, times) in [
-        ("README.md", 2),
+        ("README.md", 3),
         ("docs/guides/getting-started.md", 2),
         ("docs/guides/getting-started-postgres.md", 2),
         ("docs/guides/pairs.md", 8),
         ("docs/guides/state.md", 3),
+        ("docs/guides/testing.md", 1),
         ("docs/reference/command-line.md", 1),
     ] {
         let text = read_to_string(root.join(page)).unwrap();
         let (right, count) = with_address(&text, ADDRESS);
         assert_eq!(count, times, "{page}");
-        if std::env::var_os("UPDATE_DOCS").is_some() {
-            write(root.join(page), right).unwrap();
-        } else {
-            assert!(text == right, "{page} must name {ADDRESS}: the top of Cargo.toml says how");
-        }
+        check_or_update(&root.join(page), &text, &right);
     }
+}
+
+/// A README on crates.io stands alone, so it links to the manual by the repository's address.
+#[test]
+fn published_libraries_link_to_the_manual() {
+    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates");
+    for entry in read_dir(crates).unwrap() {
+        let directory = entry.unwrap().path();
+        if read_to_string(directory.join("Cargo.toml")).unwrap().contains("\npublish = false") {
+            continue;
+        }
+        let page = directory.join("README.md");
+        let text = read_to_string(&page).unwrap();
+        if directory.join("src/lib.rs").exists() {
+            let links_to_manual = text.contains(&format!("{FILES}docs/"));
+            assert!(links_to_manual, "{} must link to {ADDRESS}{FILES}docs/", page.display());
+        }
+        check_or_update(&page, &text, &with_address_in_links(&text, ADDRESS));
+    }
+}
+
+#[test]
+fn another_address_in_a_link_is_replaced() {
+    let page = "[a](https://old/blob/HEAD/a.md), [b](https://b) and [c](x/blob/HEAD/c.md#d)";
+    let new = "[a](new/blob/HEAD/a.md), [b](https://b) and [c](new/blob/HEAD/c.md#d)";
+    assert_eq!(with_address_in_links(page, "new"), new);
 }
 
 #[test]

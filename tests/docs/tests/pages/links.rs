@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 
+use crate::address::{ADDRESS, FILES};
+
 fn root() -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     root.canonicalize().expect("the repository is there")
@@ -66,6 +68,9 @@ fn anchor(heading: &str) -> String {
 
 /// What is wrong with a link of a page, if anything is.
 fn broken(page: &Path, link: &str) -> Option<String> {
+    if let Some(from_root) = link.strip_prefix(&format!("{ADDRESS}{FILES}")) {
+        return broken(&root().join("README.md"), from_root);
+    }
     if link.contains("://") || link.starts_with("mailto:") {
         return None;
     }
@@ -101,6 +106,7 @@ fn a_link_that_leads_nowhere_is_found() {
     let page = root().join("README.md");
     assert_eq!(broken(&page, "docs/reference/guarantees.md"), None);
     assert!(broken(&page, "docs/no-such-page.md").is_some());
+    assert!(broken(&page, &format!("{ADDRESS}{FILES}docs/no-such-page.md")).is_some());
     assert!(broken(&page, "docs/internals/pairs-protocol.md#no-such-heading").is_some());
     assert_eq!(broken(&page, "docs/internals/pairs-protocol.md#the-rules"), None);
     assert_eq!(

@@ -3,6 +3,7 @@
 mod address;
 #[cfg(feature = "alerts")]
 mod alerts;
+mod core_loop;
 mod fencing;
 mod layouts;
 mod links;

@@ -7,6 +7,7 @@ use std::path::Path;
 fn programs_are_those_of_the_examples() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     for (page, example) in [
+        ("README.md", "pairs"),
         ("README.md", "device-poller"),
         ("crates/n-and-i/README.md", "device-poller"),
         ("docs/guides/getting-started.md", "feed-reader"),
