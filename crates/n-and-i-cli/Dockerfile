@@ -21,10 +21,8 @@ COPY --from=build /usr/local/bin/n-and-i /usr/local/bin/n-and-i
 # The Python example stands in for your program. The script ends in `exec`, so that the program
 # itself receives the stop signal.
 COPY crates/examples/python/device_poller.py /app/device_poller.py
-COPY --chmod=755 <<EOF /usr/local/bin/read-feeds
-#!/bin/sh
-exec python3 /app/device_poller.py
-EOF
+RUN printf '%s\n' '#!/bin/sh' 'exec python3 /app/device_poller.py' >/usr/local/bin/read-feeds \
+    && chmod 755 /usr/local/bin/read-feeds
 
 # The user is a number, so that Kubernetes can verify `runAsNonRoot`.
 USER 10001:10001
