@@ -196,6 +196,7 @@ impl Command {
     }
 }
 
+#[cfg_attr(not(unix), allow(dead_code, reason = "only `exec` needs it"))]
 impl RegistryArguments {
     fn config(&self, name: &str, interval: Duration) -> Result<Config, ConfigError> {
         self.apply(Config::new(name, interval)?)

@@ -32,6 +32,7 @@ impl Store {
     ///
     /// # Errors
     /// As [`client`].
+    #[cfg_attr(not(unix), allow(dead_code, reason = "only `exec` needs it"))]
     pub(crate) fn of(url: &str, source: &str) -> Result<Self, String> {
         if postgres::is_url(url) {
             return Database::at(url, source).map(Self::Postgres);
@@ -51,6 +52,7 @@ impl Store {
     }
 
     /// Returns whether both stores have the same address.
+    #[cfg_attr(not(unix), allow(dead_code, reason = "only `exec` needs it"))]
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Redis(one), Self::Redis(other)) => one.is_same(other),
