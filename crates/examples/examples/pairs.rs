@@ -7,11 +7,11 @@ use n_and_i_tokio::{Config, discover, shutdown_signal};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
+    tracing_subscriber::fmt::init();
     let url = env::var("REDIS_URL").unwrap_or("redis://127.0.0.1".into());
     let redis = RedisRegistry::connect(url).await?;
     let config = Config::new("feed-reader", Duration::from_secs(5))?;
     let mut peers = discover(redis, config)?.with_graceful_shutdown(shutdown_signal());
-
     while let Some(change) = peers.next().await {
         println!("{change}");
         let Some(lease) = change.lease() else { continue };

@@ -200,7 +200,9 @@ pub trait Registry: Send + Sync + 'static {
     /// Returns whether the worker may work on the partitions that [`lease`](Registry::lease) has
     /// granted it. It is false while a [migration](Registry::moved_from) waits for the old group.
     ///
-    /// A wrapper need not forward this: [`Moved`] grants nothing while it waits.
+    /// A wrapper need not forward this: [`Moved`] grants nothing while it waits. But forward it if
+    /// you can. A move from a registry that is itself moving is refused only if this method shows
+    /// that.
     fn may_own(&self, _worker: WorkerId) -> bool {
         true
     }

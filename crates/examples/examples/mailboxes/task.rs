@@ -9,7 +9,7 @@ use tokio::{net::TcpStream, time::timeout};
 /// Shorter than the drain timeout, so that a stuck write does not outlast a shutdown.
 const IO_TIMEOUT: Duration = Duration::from_secs(10);
 /// A connection that is silent for this long may be dead, and is replaced.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Keeps a mailbox connected. The task's value is the address of its server.
 pub(crate) async fn watch(mailbox: Task<i64, String>) -> io::Result<()> {

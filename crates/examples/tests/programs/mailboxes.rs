@@ -37,7 +37,7 @@ impl Service {
         for _ in 0..MAILBOXES {
             let (socket, _) = eventually("a mailbox connects", || self.listener.accept().ok());
             socket.set_nonblocking(false).unwrap();
-            socket.set_read_timeout(Some(Duration::from_secs(180))).unwrap();
+            socket.set_read_timeout(Some(Duration::from_mins(3))).unwrap();
             let mut connection = Connection(BufReader::new(socket));
             connections.insert(connection.read(), connection);
         }

@@ -1,4 +1,4 @@
-//! The guide's remedy for negative ids gives the same partition in Rust, PostgreSQL and SQLite.
+//! The guide's remedy for negative ids gives the same partition in Rust, PostgreSQL and `SQLite`.
 
 use n_and_i::Key;
 

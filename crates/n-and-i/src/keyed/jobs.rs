@@ -107,11 +107,11 @@ impl<S: Storage> Jobs<'_, S> {
         };
         // A save that has just ended may have scheduled the next one, so check the table too.
         // Scheduling has woken this task, so the next poll starts that save.
-        let saved = poll_fn(|cx| {
+        let final_saves = poll_fn(|cx| {
             let is_done = poll_jobs(cx) && !self.state.table.has_scheduled(&self.tenure);
             if is_done { Poll::Ready(()) } else { Poll::Pending }
         });
-        first_of(pin!(saved), pin!(self.tenure.window.reached(give_up_at))).await;
+        first_of(pin!(final_saves), pin!(self.tenure.window.reached(give_up_at))).await;
         Ok(())
     }
 

@@ -28,7 +28,7 @@ fn in_a_rebalance() -> (Scene, Machine, Machine) {
 /// Asserts that the owner may drain for its whole timeout, and that the newcomer then takes over.
 fn assert_full_drain(scene: &mut Scene, owner: &mut Machine, newcomer: &mut Machine) {
     let draining = owner.giving().clone();
-    scene.renew_for(DRAIN_TIMEOUT - INTERVAL / 10, &mut [owner, newcomer]);
+    scene.renew_for(DRAIN_TIMEOUT.saturating_sub(INTERVAL / 10), &mut [owner, newcomer]);
     assert_eq!(*owner.giving(), draining, "the drain was cut off");
     assert_eq!(newcomer.lease(), None);
     scene.renew_for(INTERVAL / 5, &mut [owner, newcomer]);

@@ -66,7 +66,7 @@ fn a_drain_window_closes_before_any_of_its_partitions_is_released() {
     let _holds = scene.hold_all(0);
     scene.drain(0);
     let released_at = scene.now.saturating_add(DRAIN_TIMEOUT);
-    for (pause, is_open) in [(DRAIN_TIMEOUT - INTERVAL, true), (INTERVAL, false)] {
+    for (pause, is_open) in [(DRAIN_TIMEOUT.saturating_sub(INTERVAL), true), (INTERVAL, false)] {
         scene.run(pause);
         let window = scene.workers[0].open_drain_window(scene.now, &assignment, DRAIN_TIMEOUT);
         let deadline = scene.workers[0].drain_window_deadline(window);
