@@ -9,9 +9,14 @@ use crate::start;
 
 const PROGRAMS: [&str; 4] = ["pairs", "pairs-smol", "pairs-async-std", "pairs-fred"];
 
+/// Returns what the program has printed itself, without the library's log.
+fn printed(process: &Process) -> Vec<String> {
+    process.lines().into_iter().filter(|line| !line.contains(" n_and_i: ")).collect()
+}
+
 /// Returns the `(i, n)` of the process's query, if that is the latest line that it has printed.
 fn current_pair(process: &Process) -> Option<(usize, usize)> {
-    let line = process.lines().pop()?;
+    let line = printed(process).pop()?;
     let (n, i) = line.strip_prefix("SELECT id FROM feeds WHERE id % ")?.split_once(" = ")?;
     Some((i.parse().ok()?, n.parse().ok()?))
 }
@@ -35,7 +40,7 @@ fn all_adapters_share_one_group() {
     }
     for (program, process) in PROGRAMS.iter().zip(&mut processes) {
         assert!(process.end().success(), "{program} shuts down gracefully");
-        let lines = process.lines();
+        let lines = printed(process);
         assert_eq!(lines[0], "idle (starting)", "the first change of {program}");
         assert_eq!(lines.last().unwrap(), "idle (stopped)", "the last change of {program}");
     }
