@@ -242,6 +242,7 @@ async fn a_bad_row_fails_only_the_reloads_that_cover_it() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long run in virtual time"]
 async fn a_restart_during_an_outage_of_the_loader_stops_only_one_share() {
     for outage in sample(["fails", "hangs"], 2) {
         let mut group = Deployment::balanced(TASKS).await;

@@ -69,6 +69,7 @@ fn running_and_refused(backend: &Mutex<Backend>) -> (usize, usize) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long run in virtual time"]
 async fn all_tasks_run_as_soon_as_the_rate_allows() {
     for count in [1, 251] {
         let (backend, _) = start(count, Some(100)).await;

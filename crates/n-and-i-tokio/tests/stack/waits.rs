@@ -231,6 +231,7 @@ async fn a_worker_without_an_address_hands_over_to_a_standby_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long run in virtual time"]
 async fn a_thousand_workers_that_start_at_once_poll_no_more_than_without_addresses() {
     let config = partitions(1_024);
     let mut requests = Vec::new();

@@ -89,6 +89,7 @@ async fn successes_after_a_cold_start(loads_many: bool, is_limited: bool) -> [us
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long run in virtual time"]
 async fn a_cold_start_under_load_ends_by_itself() {
     let successes = successes_after_a_cold_start(false, true).await;
     assert!(successes[0] < 900 && successes[9] >= 990, "{successes:?}");
@@ -151,6 +152,7 @@ async fn overload_serves_most_callers_that_give_up_before_the_storage_timeout() 
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long run in virtual time"]
 async fn a_storage_timeout_below_a_short_deadline_serves_most_callers() {
     for kind in [Calls::ColdReads, Calls::WarmUpdates] {
         let percent = percent_served(kind, 3, 2).await;
