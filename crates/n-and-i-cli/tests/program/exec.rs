@@ -14,6 +14,8 @@ mod limits;
 mod lines;
 #[cfg(target_os = "linux")]
 mod moves;
+#[cfg(target_os = "linux")]
+mod namespaces;
 mod old_location;
 mod postgres;
 mod readiness;

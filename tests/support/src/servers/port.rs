@@ -50,12 +50,19 @@ mod tests {
     use super::Port;
 
     #[test]
+    fn a_claimed_port_cannot_be_claimed_again_although_nobody_listens() {
+        let port = Port::claim();
+        assert!(Port::of(port.number()).is_none());
+    }
+
+    #[test]
     fn those_who_claim_at_the_same_time_get_different_ports() {
-        let claims = |_| thread::spawn(|| (0..200).map(|_| Port::claim()).collect::<Vec<_>>());
+        // Each port holds a socket, and a shell on macOS allows only 256 open files.
+        let claims = |_| thread::spawn(|| (0..16).map(|_| Port::claim()).collect::<Vec<_>>());
         let threads: Vec<_> = (0..8).map(claims).collect();
         let ports: Vec<Port> =
             threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect();
         let numbers: HashSet<u16> = ports.iter().map(Port::number).collect();
-        assert_eq!((ports.len(), numbers.len()), (1600, 1600));
+        assert_eq!((ports.len(), numbers.len()), (128, 128));
     }
 }
