@@ -29,7 +29,9 @@ jobs:
     # The scripts install their servers when they run as root on Debian. The tests of `exec` need an init that reaps.
     container:
       image: rust:1.95-bookworm
-      options: --init
+      # Some tests of `exec` create namespaces and mount /proc in them. Docker's seccomp and AppArmor profiles and its
+      # masked /proc forbid that, and Ubuntu restricts the user namespaces of a process without CAP_SYS_ADMIN.
+      options: --init ${{ contains(matrix.parts, 'tests') && '--privileged' || '' }}
     strategy:
       fail-fast: false
       matrix:
@@ -37,14 +39,17 @@ jobs:
         # `servers` and `newest` reuse the build and the PgBouncer of `tests`.
         parts: [tests servers newest, lints scripts, alone, oldest, lowest, outside, instructions, comparison, wheel]
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # `tests` and `comparison` build earlier commits.
           fetch-depth: 0
       - run: git config --global --add safe.directory '*'
+      - name: Check that the tests can create namespaces
+        if: contains(matrix.parts, 'tests')
+        run: unshare --user --map-root-user --pid --fork --mount-proc true
       - run: rustup component add clippy rustfmt
       # For cargo-nextest, other server versions, the oldest Rust and two linters.
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
@@ -69,7 +74,7 @@ jobs:
       run:
         shell: bash
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: rustup toolchain install "$RUST_VERSION" --profile minimal && rustup default "$RUST_VERSION"
       - uses: Swatinem/rust-cache@v2
         with:
@@ -86,10 +91,11 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 10
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - uses: EmbarkStudios/cargo-deny-action@v2
         with:
           rust-version: ${{ env.RUST_VERSION }}
+          arguments: --workspace --all-features
           # A new advisory must not block a pull request that has nothing to do with it.
           command-arguments: licenses bans sources ${{ github.event_name != 'pull_request' && 'advisories' || '' }}
 
@@ -98,6 +104,6 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: docker build --file crates/n-and-i-cli/Dockerfile --tag feed-reader .
       - run: docker run --rm feed-reader n-and-i --version
