@@ -41,10 +41,13 @@ jobs:
           - target: aarch64-apple-darwin
             os: macos-15
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - name: Check that the tag is the version in Cargo.toml
         if: github.ref_type == 'tag'
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - run: rustup toolchain install "$RUST_VERSION" --profile minimal && rustup default "$RUST_VERSION"
+      - name: Collect the licence texts of the linked crates
+        run: .ci/licences
       - uses: PyO3/maturin-action@v1
         with:
           maturin-version: ${{ env.MATURIN_VERSION }}
@@ -60,17 +63,16 @@ jobs:
         run: brew install redis
       - name: Install the wheel, and run the Python example
         run: .ci/wheel wheels/*.whl
-      - name: Put the wheel's binary into an archive
+      - name: Put the wheel's binary and licences into an archive
         env:
           TARGET: ${{ matrix.target }}
         run: |
           mkdir archive files
-          unzip -j wheels/*.whl '*.data/scripts/n-and-i' -d archive
+          unzip -j wheels/*.whl '*.data/scripts/n-and-i' '*.dist-info/licenses/*' -d archive
           chmod 755 archive/n-and-i
-          cp LICENSE archive
-          tar -czf "files/n-and-i-$TARGET.tar.gz" -C archive n-and-i LICENSE
+          tar -czf "files/n-and-i-$TARGET.tar.gz" -C archive n-and-i LICENSE LICENSE-THIRD-PARTY
           cp wheels/*.whl files
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.target }}
           path: files
@@ -85,7 +87,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           path: files
           merge-multiple: true
