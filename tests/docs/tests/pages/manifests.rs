@@ -1,9 +1,14 @@
+//! Checks that the manifests skip no test, and that they allow the documented order of publishing.
+//!
 //! A manifest turns off the unit tests or doctests of a package that has none, because even an
 //! empty test program takes time to build. A test that is added there later would never run, and
 //! Cargo would not say so.
 
 use std::fs::{read_dir, read_to_string};
 use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde_json::{Value, json};
 
 /// Its macro writes tests into the packages that call it.
 const WRITES_TESTS: &str = "tests/stores/src/lib.rs";
@@ -59,4 +64,49 @@ fn no_unit_test_is_turned_off() {
 #[test]
 fn no_doctest_is_turned_off() {
     assert_nothing_is_skipped("doctest = false", &["/// ```", "//! ```", "doc = include_str!"]);
+}
+
+/// Returns Cargo's metadata of each package that is published.
+fn published_packages() -> Vec<Value> {
+    let output = Command::new(env!("CARGO"))
+        .args(["metadata", "--no-deps", "--offline", "--format-version=1"])
+        .current_dir(env!("CARGO_MANIFEST_DIR"))
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let metadata: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let packages = metadata["packages"].as_array().unwrap();
+    packages.iter().filter(|package| package["publish"] != json!([])).cloned().collect()
+}
+
+/// Returns the crates of the numbered list in the contributors' guide.
+fn order_of_publishing() -> Vec<&'static str> {
+    let page = include_str!("../../../../.github/CONTRIBUTING.md");
+    let (_, section) = page.split_once("### The order of publishing").unwrap();
+    let lines = section.lines().take_while(|line| !line.starts_with('#'));
+    let items = lines.filter(|line| line.starts_with(char::is_numeric));
+    items.map(|item| item.split('`').nth(1).unwrap()).collect()
+}
+
+#[test]
+fn each_crate_is_published_after_its_dependencies() {
+    let order = order_of_publishing();
+    let position = |name: &Value| {
+        let found = order.iter().position(|listed| name == listed);
+        found.unwrap_or_else(|| panic!("the order in CONTRIBUTING.md lacks {name}"))
+    };
+    let packages = published_packages();
+    for package in &packages {
+        let name = &package["name"];
+        let turn = position(name);
+        for dependency in package["dependencies"].as_array().unwrap() {
+            // Cargo drops a dev-dependency without a version from the published manifest.
+            let is_dropped = dependency["kind"] == "dev" && dependency["req"] == "*";
+            if dependency["path"].is_string() && !is_dropped {
+                let needed = &dependency["name"];
+                assert!(position(needed) < turn, "CONTRIBUTING.md lists {name} before {needed}");
+            }
+        }
+    }
+    assert_eq!(order.len(), packages.len(), "CONTRIBUTING.md lists too many crates");
 }
