@@ -15,7 +15,7 @@ use crate::budget::Budget;
 use crate::client::Client;
 use crate::service::Forward;
 use crate::settings::Settings;
-use crate::source::{AnyKey, Source};
+use crate::source::{AnyKey, Locate, Source};
 use crate::{read_ahead, stacking};
 
 /// Serves each request on the worker that owns its key. Cheap to clone, and clones share their
@@ -62,8 +62,10 @@ impl ForwardLayer {
     where
         K: Key<Kind> + Send + Sync + 'static,
     {
+        let source: Arc<dyn Locate> = Arc::new(source);
         let settings = Settings {
-            source: Arc::new(source),
+            _listing: Arc::new(stacking::Listing::new(&source)),
+            source,
             key_of: Arc::new(move |head| key_of(head).map(AnyKey::new)),
             may_repeat: Arc::new(|_| false),
             client: Client::plain(),
@@ -76,7 +78,6 @@ impl ForwardLayer {
             pings: Arc::default(),
             first_serve: Arc::default(),
         };
-        stacking::register(&settings.source);
         Self { settings }
     }
 

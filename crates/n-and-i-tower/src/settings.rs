@@ -12,6 +12,7 @@ use crate::first_serve::FirstServe;
 use crate::liveness::Pings;
 use crate::outages::Outages;
 use crate::source::{AnyKey, Locate};
+use crate::stacking::Listing;
 
 type OfRequest<T> = Arc<dyn Fn(&Parts) -> T + Send + Sync>;
 
@@ -19,6 +20,8 @@ type OfRequest<T> = Arc<dyn Fn(&Parts) -> T + Send + Sync>;
 #[derive(Clone)]
 pub(crate) struct Settings {
     pub(crate) source: Arc<dyn Locate>,
+    /// Lists the layer until its last clone and its last service are dropped.
+    pub(crate) _listing: Arc<Listing>,
     pub(crate) key_of: OfRequest<Option<AnyKey>>,
     pub(crate) may_repeat: OfRequest<bool>,
     pub(crate) client: Client,

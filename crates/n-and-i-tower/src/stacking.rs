@@ -6,29 +6,63 @@
 //! of a process are listed here. Worker ids are random, so a request that names the worker of one
 //! of them has reached the right process.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use n_and_i::WorkerId;
 
 use crate::source::Locate;
 
-/// The references are weak, so that the list keeps no worker's state alive.
-static SOURCES: Mutex<Vec<Weak<dyn Locate>>> = Mutex::new(Vec::new());
+static SOURCES: Mutex<Vec<Arc<dyn Locate>>> = Mutex::new(Vec::new());
 
-/// Lists a new layer until its last clone and its last service are dropped.
-pub(crate) fn register(source: &Arc<dyn Locate>) {
-    let mut sources = lock();
-    sources.retain(|source| source.strong_count() > 0);
-    sources.push(Arc::downgrade(source));
+/// Lists a layer until this is dropped.
+///
+/// Weak references in the list would not do. A thread that reads the list would upgrade them, and
+/// keep a dropped layer listed for all other threads meanwhile.
+pub(crate) struct Listing(Arc<dyn Locate>);
+
+impl Listing {
+    pub(crate) fn new(source: &Arc<dyn Locate>) -> Self {
+        lock().push(Arc::clone(source));
+        Self(Arc::clone(source))
+    }
+}
+
+impl Drop for Listing {
+    fn drop(&mut self) {
+        lock().retain(|source| !Arc::ptr_eq(source, &self.0));
+    }
 }
 
 /// Returns whether `worker` has a layer in this process.
 pub(crate) fn has_layer(worker: WorkerId) -> bool {
     // Copy the list, so that no worker is locked or dropped while the list's lock is held.
-    let sources: Vec<_> = lock().iter().filter_map(Weak::upgrade).collect();
+    let sources = lock().clone();
     sources.iter().any(|source| source.handle().worker_id() == Some(worker))
 }
 
-fn lock() -> MutexGuard<'static, Vec<Weak<dyn Locate>>> {
+fn lock() -> MutexGuard<'static, Vec<Arc<dyn Locate>>> {
     SOURCES.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use n_and_i::Config;
+    use n_and_i_tokio::TestRegistry;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reader_of_the_list_does_not_keep_a_dropped_layer_listed() {
+        let peers = TestRegistry::new().discover(Config::partitioned("test", 1).unwrap()).unwrap();
+        tokio::time::sleep(Config::RECOMMENDED_INTERVAL).await;
+        let worker = peers.handle().worker_id().unwrap();
+        let layer = crate::ForwardLayer::new(peers.handle(), |_| Some(0_u64));
+        let clone = layer.clone();
+        drop(layer);
+        assert!(has_layer(worker));
+
+        let _copy_of_another_thread = lock().clone();
+        drop(clone);
+        assert!(!has_layer(worker));
+    }
 }
