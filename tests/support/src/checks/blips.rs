@@ -11,6 +11,9 @@ use crate::{FaultProxy, RedisServer};
 /// A function that makes a proxy fail this many of the next registrations.
 type Blip = fn(&FaultProxy, u32);
 
+const WORKER: IdempotencyKey = IdempotencyKey::from_u128(1);
+const OTHER_WORKER: IdempotencyKey = IdempotencyKey::from_u128(2);
+
 const BLIPS: [(&str, Blip); 3] = [
     ("a lost request", FaultProxy::lose_requests),
     ("a lost reply", FaultProxy::lose_replies),
@@ -27,32 +30,33 @@ pub async fn check_blips_cost_nothing<R: Registry>(connect: impl AsyncFn(u16) ->
         let proxy = FaultProxy::start(server.port());
         let registry = connect(proxy.port()).await;
         assert!(registry.recognizes_repeats(), "a worker would not retry");
-        register(&registry, "warm-up", 1).await.expect("the registry connects");
+        register(&registry, name, OTHER_WORKER, 1).await.expect("the group starts");
         let connections = proxy.connections();
 
         blip(&proxy, 1);
-        let error = register(&registry, name, 2).await.expect_err(name);
+        let error = register(&registry, name, WORKER, 2).await.expect_err(name);
         let is_transient =
             matches!(error, RegistrationError::Unknown(_) | RegistrationError::NotExecuted(_));
         assert!(is_transient, "{name}: {error:?}");
         assert_eq!(proxy.lost(), 1, "{name}");
 
-        let counter = register(&registry, name, 3).await.expect(name);
-        assert_eq!(server.command::<u32>(&["GET", &counter]), 1, "{name} is counted once");
+        let counter = register(&registry, name, WORKER, 3).await.expect(name);
+        assert_eq!(server.command::<u32>(&["GET", &counter]), 2, "{name}: one for each worker");
         assert!(proxy.connections() > connections, "{name} is repeated on a new connection");
     }
 }
 
-/// Registers in a group whose interval outlasts the test, always with the same idempotency key.
+/// Registers in a group whose interval outlasts the test.
 /// Returns the Redis key of the interval's counter.
 async fn register(
     registry: &impl Registry,
     group: &str,
+    worker: IdempotencyKey,
     stamp: u128,
 ) -> Result<String, RegistrationError> {
     let config = Config::new(group, Timing::MAX_INTERVAL).expect("a valid group");
-    let request = Request::new(config.group(), Stamp::from_u128(stamp), None)
-        .with_idempotency_key(IdempotencyKey::from_u128(1));
+    let request =
+        Request::new(config.group(), Stamp::from_u128(stamp), None).with_idempotency_key(worker);
     let registered = registry.register(request).await?;
     Ok(scripts::counter_key(config.group(), registered.reply.interval))
 }

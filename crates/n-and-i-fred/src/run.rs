@@ -1,0 +1,180 @@
+//! Runs the scripts of one request on a client or its stand-in, and reacts to their failures.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use fred::error::ErrorKind;
+use fred::interfaces::ClientLike;
+use fred::types::config::Options;
+use fred::types::{ClusterHash, CustomCommand, Resp3Frame, Value};
+use fred::util::redis_keyslot;
+use n_and_i::scripts::{self, Answer, Call, Client};
+use n_and_i::{Group, RegistrationError};
+use tokio::time::Instant;
+
+use crate::connections::Connection;
+use crate::error;
+
+/// Tells whether the group's key exists. It is a string with pairs, and a hash with partitions.
+/// `EXISTS` would need a permission that workers' ACLs lack.
+const FIND_GROUP: &str = "
+local value = redis.pcall('GET', KEYS[1])
+local is_hash = type(value) == 'table' and string.find(value.err, 'WRONGTYPE')
+return (type(value) == 'string' or is_hash) and 'found' or 'missing'";
+
+/// Returns the command timeout. It must expire before the worker cancels the request after one
+/// interval, because fred still sends cancelled commands that have not timed out.
+pub(crate) fn time_limit(interval: Duration) -> Duration {
+    interval * 7 / 8
+}
+
+/// One request. Its calls share a deadline.
+pub(crate) struct Run<'a> {
+    connection: &'a Arc<Connection>,
+    generation: u64,
+    interval: Duration,
+    pub(crate) deadline: Instant,
+    /// Whether this is a registration for pairs, which would miss its turn if it waited for fred's
+    /// reconnect delay.
+    pub(crate) has_turn: bool,
+}
+
+impl<'a> Run<'a> {
+    pub(crate) fn new(group: &Group, connection: &'a Arc<Connection>) -> Self {
+        Self {
+            connection,
+            generation: connection.generation(),
+            interval: group.interval(),
+            deadline: Instant::now() + time_limit(group.interval()),
+            has_turn: false,
+        }
+    }
+}
+
+impl Client for Run<'_> {
+    async fn run(
+        &mut self,
+        command: &'static str,
+        script: &'static str,
+        call: &Call,
+    ) -> Result<Answer, RegistrationError> {
+        let would_miss_turn = self.has_turn && self.connection.is_interrupted(self.interval);
+        if would_miss_turn || self.connection.is_silent() {
+            // Boxing keeps the rare case out of every worker's future.
+            return Box::pin(self.send_through_stand_in(command, script, call)).await;
+        }
+        self.send(command, script, call).await
+    }
+}
+
+impl Run<'_> {
+    /// Sends a call through a copy of the client, or through the client if no copy finds the group.
+    async fn send_through_stand_in(
+        &self,
+        command: &'static str,
+        script: &'static str,
+        call: &Call,
+    ) -> Result<Answer, RegistrationError> {
+        if let Some(probe) = self.connection.stand_in.get(self.connection, self.interval).await {
+            let connection = &probe.connection;
+            let copy = Run { connection, generation: connection.generation(), ..*self };
+            // If the service has called `select`, the copy is in another database than the client.
+            // The call would start a second group there, which would own every task too.
+            match copy.send("EVAL", FIND_GROUP, call).await? {
+                Answer::Text(text) if text == "found" => {
+                    return copy.send(command, script, call).await;
+                }
+                Answer::Text(_) => {}
+                // An error such as `LOADING`, which the call would get too.
+                refusal @ Answer::Error(_) => return Ok(refusal),
+            }
+        }
+        self.send(command, script, call).await
+    }
+
+    async fn send(
+        &self,
+        command: &'static str,
+        script: &'static str,
+        call: &Call,
+    ) -> Result<Answer, RegistrationError> {
+        let key = call.key.as_str();
+        let mut words = Vec::with_capacity(3 + call.arguments.len());
+        words.extend([Value::from_static_str(script), 1.into(), key.into()]);
+        words.extend(call.arguments.iter().map(|argument| argument.as_str().into()));
+        // fred's EVALSHA ignores the options, and custom commands honour only an explicit hash
+        // slot.
+        let slot = redis_keyslot(key.as_bytes());
+        let command = CustomCommand::new_static(command, ClusterHash::Custom(slot), false);
+        let client = self.connection.client().clone();
+        let deadline = self.deadline;
+        let sending = Box::pin(async move {
+            // fred treats a zero timeout as no timeout.
+            let left = deadline.saturating_duration_since(Instant::now());
+            let options = Options {
+                max_attempts: Some(1),
+                timeout: Some(left.max(Duration::from_millis(1))),
+                fail_fast: true,
+                ..Options::default()
+            };
+            client.with_options(&options).custom_raw(command, words).await
+        });
+        // A frame, including an error frame, is the server's reply. An `Err` comes from the client.
+        match self.connection.runtime.run(sending).await? {
+            Ok(frame) => {
+                let answer = read(frame);
+                if matches!(&answer, Answer::Error(line) if scripts::is_of_another_server(line)) {
+                    self.connection.set_interrupted(true);
+                    self.connection.reconnect(self.generation);
+                }
+                Ok(answer)
+            }
+            Err(error) => {
+                // A client that has not carried out an earlier forced reconnect is stuck, as in a
+                // `MULTI` that gets no reply. If each timeout counted as an interruption, a worker
+                // with pairs would register through the stand-in in every other interval. Then `n`
+                // would never settle, and the whole group would do no work. So it stays out.
+                let is_stuck = self.connection.is_renewing();
+                if *error.kind() == ErrorKind::Timeout {
+                    self.connection.timed_out(self.generation, slot);
+                }
+                let error = error::from_client(error, self.connection.disconnected());
+                if !is_stuck && matches!(error, RegistrationError::Unknown(_)) {
+                    self.connection.set_interrupted(true);
+                }
+                Err(error)
+            }
+        }
+    }
+}
+
+/// Gives each page of a view its own timeout, because a timeout can close the connection that
+/// renewals share.
+pub(crate) struct Paged<'a> {
+    pub(crate) group: &'a Group,
+    pub(crate) connection: &'a Arc<Connection>,
+}
+
+impl Client for Paged<'_> {
+    async fn run(
+        &mut self,
+        command: &'static str,
+        script: &'static str,
+        call: &Call,
+    ) -> Result<Answer, RegistrationError> {
+        Run::new(self.group, self.connection).run(command, script, call).await
+    }
+}
+
+fn read(frame: Resp3Frame) -> Answer {
+    match frame {
+        Resp3Frame::SimpleError { data, .. } => Answer::Error(data.to_string()),
+        Resp3Frame::BlobError { data, .. } => {
+            Answer::Error(String::from_utf8_lossy(&data).into_owned())
+        }
+        Resp3Frame::BlobString { data, .. } | Resp3Frame::SimpleString { data, .. } => {
+            Answer::Text(String::from_utf8_lossy(&data).into_owned())
+        }
+        other => Answer::Text(format!("{other:?}")),
+    }
+}

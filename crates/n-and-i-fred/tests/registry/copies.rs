@@ -1,0 +1,167 @@
+//! The temporary copies of a client, which stand in while it is silent or waits to reconnect.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use fred::clients::Client;
+use fred::error::{Error, ErrorKind};
+use fred::prelude::{ClientLike, ReconnectPolicy};
+use fred::types::config::{CredentialProvider, Server};
+use fred::types::{ClusterHash, CustomCommand, Value};
+use n_and_i::partitions::{ViewReply, ViewRequest};
+use n_and_i::{IdempotencyKey, Registry, Request, Stamp};
+use n_and_i_fred::FredRegistry;
+use n_and_i_test_support::{
+    FaultProxy, Group, RedisServer, check_blips_cost_nothing, eventually_async,
+};
+
+use crate::support::{builder, connected, group, register};
+
+const MINUTE: Duration = Duration::from_secs(60);
+const SHORT: Duration = Duration::from_millis(100);
+
+fn after_an_hour() -> ReconnectPolicy {
+    ReconnectPolicy::new_constant(0, 3_600_000)
+}
+
+async fn send(client: &Client, words: &[&'static str]) -> Value {
+    let command = CustomCommand::new_static(words[0], ClusterHash::FirstKey, false);
+    client.custom(command, words[1..].to_vec()).await.unwrap()
+}
+
+/// The client's policy keeps it from reconnecting, so only a copy can get the answer.
+#[tokio::test]
+async fn a_copy_serves_partitions_while_the_client_is_silent() {
+    let server = RedisServer::start();
+    let proxy = FaultProxy::start(server.port());
+    let config = group(MINUTE).with_partitions(4).unwrap();
+    let mut workers = Group::of(&config);
+    workers.join(connected(&builder(server.port())).await.1, &config);
+    let has_started = || (server.command::<u64>(&["DBSIZE"]) > 0).then_some(());
+    eventually_async("the group exists", has_started).await;
+    let (_client, registry) = connected(builder(proxy.port()).set_policy(after_an_hour())).await;
+
+    proxy.silence();
+    register(&registry, &group(SHORT)).await.unwrap_err();
+    let reply = registry.view(config.group(), ViewRequest::Read).await.unwrap();
+    assert_ne!(reply, ViewReply::NoGroup);
+}
+
+#[tokio::test]
+async fn the_stand_in_of_pairs_starts_no_group_in_another_database() {
+    let server = RedisServer::start();
+    let proxy = FaultProxy::start(server.port());
+    let (client, registry) = connected(builder(proxy.port()).set_policy(after_an_hour())).await;
+    send(&client, &["SELECT", "2"]).await;
+    proxy.lose_replies(1);
+    register(&registry, &group(MINUTE)).await.unwrap_err();
+
+    let config = group(Duration::from_secs(2));
+    let request = Request::new(config.group(), Stamp::from_u128(2), None);
+    let request = request.with_idempotency_key(IdempotencyKey::from_u128(1));
+    registry.register(request).await.unwrap_err();
+    assert_eq!(server.command::<u64>(&["DBSIZE"]), 0);
+}
+
+#[tokio::test]
+async fn a_copy_starts_no_group_in_another_database() {
+    let server = RedisServer::start();
+    let (client, registry) = connected(&builder(server.port())).await;
+    send(&client, &["SELECT", "2"]).await;
+    let requests = async {
+        register(&registry, &group(SHORT)).await.unwrap_err();
+        // Only the database matters, not the outcome.
+        let _ = register(&registry, &group(MINUTE)).await;
+    };
+    tokio::join!(send(&client, &["WAIT", "1", "1000"]), requests);
+    let keyspace: String = server.command(&["INFO", "keyspace"]);
+    assert!(!keyspace.contains("db0:"), "{keyspace}");
+}
+
+/// fred then sleeps for the policy's delay before its first connection, too.
+#[tokio::test]
+async fn a_blip_costs_nothing_without_fail_fast() {
+    let connect = async |port| {
+        let mut builder = builder(port);
+        builder.with_config(|config| config.fail_fast = false);
+        builder.set_policy(after_an_hour());
+        let client = builder.build().unwrap();
+        client.connect();
+        tokio::task::yield_now().await;
+        tokio::time::pause();
+        tokio::time::advance(61 * MINUTE).await;
+        tokio::time::resume();
+        client.wait_for_connect().await.unwrap();
+        FredRegistry::new(client).unwrap()
+    };
+    let limit = smol::Timer::after(MINUTE);
+    let too_late = async { panic!("still waiting at {:?}", limit.await) };
+    smol::future::or(check_blips_cost_nothing(connect), too_late).await;
+}
+
+#[derive(Debug)]
+struct Refreshing;
+
+#[async_trait::async_trait]
+impl CredentialProvider for Refreshing {
+    async fn fetch(&self, _: Option<&Server>) -> Result<(Option<String>, Option<String>), Error> {
+        Ok((None, None))
+    }
+
+    fn refresh_interval(&self) -> Option<Duration> {
+        Some(MINUTE)
+    }
+}
+
+#[tokio::test]
+async fn copies_stop_refreshing_credentials() {
+    let server = RedisServer::start();
+    let provider = Arc::new(Refreshing);
+    let mut builder = builder(server.port());
+    builder.with_config(|config| config.credential_provider = Some(provider.clone()));
+    let (client, _) = connected(&builder).await;
+    let before = Arc::strong_count(&provider);
+    for _ in 0..20 {
+        // The group is missing, so the read is repeated on a temporary copy.
+        let registry = FredRegistry::new(client.clone()).unwrap();
+        registry.view(group(MINUTE).group(), ViewRequest::Read).await.unwrap();
+    }
+    let are_gone = || (Arc::strong_count(&provider) == before).then_some(());
+    eventually_async("the copies are gone", are_gone).await;
+}
+
+/// Serves the client. It hangs for the first copy, and fails for all later ones.
+#[derive(Default, Debug)]
+struct BreakingDown {
+    fetches: AtomicU32,
+}
+
+#[async_trait::async_trait]
+impl CredentialProvider for BreakingDown {
+    async fn fetch(&self, _: Option<&Server>) -> Result<(Option<String>, Option<String>), Error> {
+        match self.fetches.fetch_add(1, Ordering::SeqCst) {
+            0 => Ok((None, None)),
+            1 => std::future::pending().await,
+            _ => Err(Error::new(ErrorKind::Auth, "no token")),
+        }
+    }
+}
+
+#[tokio::test]
+async fn copies_without_credentials_do_not_make_a_stall_look_like_a_dead_connection() {
+    let server = RedisServer::start();
+    let provider = Arc::new(BreakingDown::default());
+    let mut builder = builder(server.port());
+    builder.with_config(|config| config.credential_provider = Some(provider.clone()));
+    let (client, registry) = connected(&builder).await;
+    let id = send(&client, &["CLIENT", "ID"]).await;
+
+    server.suspend();
+    register(&registry, &group(SHORT)).await.unwrap_err();
+    let have_failed = || (provider.fetches.load(Ordering::SeqCst) >= 6).then_some(());
+    eventually_async("copies have failed for longer than the grace period", have_failed).await;
+    assert!(client.is_connected());
+    server.resume();
+    assert_eq!(send(&client, &["CLIENT", "ID"]).await, id);
+}
