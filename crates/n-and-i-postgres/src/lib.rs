@@ -23,7 +23,9 @@
 //!
 //! With a pool, your service's sqlx features choose the runtime and TLS. Without one, call
 //! `PostgresRegistry::connect_url`, and enable this crate's feature `tokio` or `smol`, and `rustls`
-//! for TLS.
+//! for TLS. If your service uses rustls with its default provider, take `rustls-aws-lc-rs` wherever
+//! these pages say `rustls`. The latter adds ring, and with two providers the service's own
+//! `ClientConfig::builder()` panics.
 //!
 //! The feature `storage` adds `PostgresStorage`, which keeps the values of a
 //! [`KeyedState`](n_and_i::KeyedState) in a table. The leases may then be in any registry.
@@ -47,7 +49,7 @@ mod template;
 mod timeout;
 mod tls;
 mod transaction;
-#[cfg(feature = "rustls")]
+#[cfg(feature = "_rustls")]
 mod tunnel;
 mod url;
 mod view;

@@ -19,7 +19,7 @@ impl From<PgConnectOptions> for Route {
 
 /// The settings for TLS outside sqlx, which the module `tunnel` implements. sqlx's options do not
 /// give them back. There is no `Debug`, because they hold a private key.
-#[cfg_attr(not(feature = "rustls"), allow(dead_code))]
+#[cfg_attr(not(feature = "_rustls"), allow(dead_code))]
 pub(crate) struct Tunnel {
     pub(crate) trust: Trust,
     pub(crate) identity: Option<Identity>,
@@ -28,7 +28,7 @@ pub(crate) struct Tunnel {
 }
 
 /// Which server certificates are accepted.
-#[cfg_attr(not(feature = "rustls"), allow(dead_code))]
+#[cfg_attr(not(feature = "_rustls"), allow(dead_code))]
 pub(crate) enum Trust {
     /// All of them.
     Anyone,
@@ -39,7 +39,7 @@ pub(crate) enum Trust {
 }
 
 /// The client's certificate chain and private key, as PEM text.
-#[cfg_attr(not(feature = "rustls"), allow(dead_code))]
+#[cfg_attr(not(feature = "_rustls"), allow(dead_code))]
 pub(crate) struct Identity {
     pub(crate) chain: Vec<u8>,
     pub(crate) key: Vec<u8>,

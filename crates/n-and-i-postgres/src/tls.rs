@@ -21,10 +21,10 @@ const CA_REMEDY: &str = "The server's certificate is marked as a CA: issue it ag
 const FILE_REMEDY: &str =
     "If PGSSLCERT or PGSSLKEY is set but gives no client certificate, unset it";
 /// Completes a remedy that relies on the tunnel.
-const NEEDS: &str = if cfg!(feature = "rustls") {
+const NEEDS: &str = if cfg!(feature = "_rustls") {
     ""
 } else {
-    ", which needs the feature rustls of n-and-i-postgres"
+    ", which needs the feature rustls or rustls-aws-lc-rs of n-and-i-postgres"
 };
 /// How rustls names the refusal of a CA's certificate as that of a server.
 pub(crate) const MARKED_AS_CA: &str = "CaUsedAsEndEntity";
@@ -65,7 +65,7 @@ where
     let options = route.options;
     let opened = connect(options.clone()).await;
     // The tunnel does not rely on the first attempt: it enforces all the settings by itself.
-    #[cfg(feature = "rustls")]
+    #[cfg(feature = "_rustls")]
     let opened = match (opened, route.tunnel) {
         (Err(error), Some(tunnel)) if is_about_tls(&error) && !crate::url::is_socket(&options) => {
             tunnel.connect(options.clone(), &connect).await
@@ -112,7 +112,7 @@ fn is_version_1(error: &Error) -> bool {
 }
 
 /// Whether sqlx refused the server's certificate, or could not load the client's.
-#[cfg(feature = "rustls")]
+#[cfg(feature = "_rustls")]
 fn is_about_tls(error: &Error) -> bool {
     match error {
         Error::Io(cause) => cause.kind() == ErrorKind::InvalidData || is_missing_file(cause),

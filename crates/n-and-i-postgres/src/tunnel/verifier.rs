@@ -31,8 +31,15 @@ pub(super) fn client_config(tunnel: &Tunnel) -> Result<ClientConfig, BoxError> {
     Ok(builder.with_client_auth_cert(certificates(&identity.chain)?, key)?)
 }
 
-/// Returns ring, which sqlx uses too. Enabling aws-lc-rs beside it would leave rustls without a
-/// default provider, and a service that relies on the default would panic.
+/// Returns the provider that sqlx uses too. It is never installed as the process's default, which
+/// is the service's to choose.
+#[cfg(not(feature = "rustls"))]
+pub(super) fn crypto_provider() -> CryptoProvider {
+    crypto::aws_lc_rs::default_provider()
+}
+
+/// Returns ring, which sqlx also prefers if both providers are enabled.
+#[cfg(feature = "rustls")]
 #[allow(deprecated, reason = "since rustls 0.23.48, because ring has no post-quantum algorithms")]
 pub(super) fn crypto_provider() -> CryptoProvider {
     crypto::ring::default_provider()

@@ -169,7 +169,7 @@ fn with_verification(
 
 /// Whether the file is all that rustls loads as the system's roots.
 fn replaces_system_roots(file: &Setting) -> bool {
-    cfg!(feature = "rustls")
+    cfg!(feature = "_rustls")
         && env::var_os("SSL_CERT_FILE").is_some_and(|system| system == file.path())
         && env::var_os("SSL_CERT_DIR").is_none()
 }

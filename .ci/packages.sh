@@ -1,0 +1,18 @@
+#!/usr/bin/env bash
+# Finds and installs the system's packages. tests/run and .ci/run source this file.
+
+has_postgres() {
+    [ -n "${POSTGRES_BIN:-}" ] || compgen -G '/usr/lib/postgresql/*/bin/initdb' || command -v initdb
+}
+
+# install_with_apt PACKAGE...
+install_with_apt() {
+    if [[ $* = *postgresql* ]] && [ ! -e /etc/postgresql-common ]; then
+        # The package would start a server of its own.
+        mkdir /etc/postgresql-common
+        echo 'create_main_cluster = false' >/etc/postgresql-common/createcluster.conf
+    fi
+    # Parts of .ci/run run side by side, and apt does not wait for its own locks.
+    flock .ci apt-get update -qq
+    DEBIAN_FRONTEND=noninteractive flock .ci apt-get install -y -qq --no-install-recommends "$@" >/dev/null
+}

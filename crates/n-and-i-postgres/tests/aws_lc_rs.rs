@@ -1,0 +1,30 @@
+//! The feature `rustls-aws-lc-rs` gives TLS, and leaves a service's own use of rustls alone.
+// With both features, rustls has two providers, and cannot choose one.
+#![cfg(not(feature = "rustls"))]
+
+use n_and_i_postgres::PostgresRegistry;
+use n_and_i_test_support::PostgresServer;
+use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
+use rustls::ClientConfig;
+use rustls::crypto::CryptoProvider;
+
+#[tokio::test]
+async fn the_registry_connects_and_the_service_still_gets_its_default_provider() {
+    // sqlx verifies the first certificate. It refuses the second, for which our tunnel takes over.
+    for is_ca in [IsCa::NoCa, IsCa::Ca(BasicConstraints::Unconstrained)] {
+        let key = KeyPair::generate().unwrap();
+        let mut parameters = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+        parameters.is_ca = is_ca;
+        let certificate = parameters.self_signed(&key).unwrap().pem();
+        let files = [("server.crt", &*certificate), ("server.key", &key.serialize_pem())];
+        let server = PostgresServer::start_with_files(&["ssl=on"], &files);
+
+        let root = server.data().join("server.crt");
+        let url = server.url("postgres");
+        let url = format!("{url}?sslmode=verify-full&sslrootcert={}", root.display());
+        PostgresRegistry::connect_url(&url).await.unwrap();
+    }
+    assert!(CryptoProvider::get_default().is_none(), "the library installs no provider");
+    // This panics if rustls has two providers.
+    let _ = ClientConfig::builder();
+}
