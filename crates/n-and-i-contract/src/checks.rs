@@ -14,7 +14,7 @@ use self::legacy::places;
 use self::pairs::{counting, hand_offs, refusals, repeats};
 use self::partitions::{eras, leases, view};
 use crate::group::{Focus, attempts};
-use crate::report::{Breach, Check, Passed};
+use crate::report::{Breach, Check, Passed, Skipped};
 use crate::subject::Subject;
 
 /// The partition count of the test groups.
@@ -24,10 +24,12 @@ pub(crate) const PARTITIONS: i32 = 60;
 type Running<'a> = LocalBoxFuture<'a, Result<Passed, Breach>>;
 
 /// Returns the checks in stages. A failure in one stage would only recur, less clearly, in the
-/// next.
-pub(crate) async fn stages<R: Registry, T: Runtime>(
-    subject: &Subject<R, T>,
-) -> [Vec<Running<'_>>; 3] {
+/// next. Adds what the registry does not offer to `skipped`.
+pub(crate) async fn stages<'a, R: Registry, T: Runtime>(
+    subject: &'a Subject<R, T>,
+    skipped: &mut Vec<Skipped>,
+) -> [Vec<Running<'a>>; 3] {
+    let mut skip = |protocol, reason| skipped.push(Skipped { protocol, reason });
     let mut clock = Vec::new();
     let mut single = Vec::new();
     let mut workers = Vec::new();
@@ -60,6 +62,8 @@ pub(crate) async fn stages<R: Registry, T: Runtime>(
                     View, Index, view::view;
                     Listing, Index, view::listing;
                 );
+            } else {
+                skip("owner lookups and load balancing", "`Registry::view` returns `NoView`");
             }
             add!(workers: Workers, Everything, workers::workers;);
             continue;
@@ -67,6 +71,13 @@ pub(crate) async fn stages<R: Registry, T: Runtime>(
         let registry = subject.handle(0);
         let is_served =
             if partitions.is_some() { registry.keeps_places() } else { registry.serves_pairs() };
+        if partitions.is_some() {
+            // A registry that keeps places serves partitions through the legacy protocol.
+            let protocol = if is_served { "partitions with a lease table" } else { "partitions" };
+            skip(protocol, "`Registry::keeps_leases` returns false");
+        } else if !is_served {
+            skip("pairs", "`Registry::serves_pairs` returns false");
+        }
         if !is_served {
             continue; // A worker refuses to use it.
         }
@@ -89,6 +100,11 @@ pub(crate) async fn stages<R: Registry, T: Runtime>(
             );
         } else if registry.recognizes_repeats() {
             add!(single: AskedAgain, Everything, repeats::repeats;);
+        } else {
+            skip(
+                "repeated registrations with pairs",
+                "`Registry::recognizes_repeats` returns false",
+            );
         }
         add!(workers:
             HandOff, Index, hand_offs::hand_off;

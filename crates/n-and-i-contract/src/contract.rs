@@ -77,9 +77,10 @@ impl Contract {
             prefix: self.prefix.clone(),
             interval: self.interval,
         };
-        let mut report = Report { kind: subject.handle(0).kind(), passed: Vec::new() };
+        let mut report =
+            Report { kind: subject.handle(0).kind(), passed: Vec::new(), skipped: Vec::new() };
         let mut breaches = Vec::new();
-        for stage in checks::stages(&subject).await {
+        for stage in checks::stages(&subject, &mut report.skipped).await {
             for checked in join_all(stage).await {
                 match checked {
                     Ok(passed) => report.passed.push(passed),

@@ -29,8 +29,11 @@
 //! [`Check`] lists the checks. Partitions are checked if the registry
 //! [keeps leases](Registry::keeps_leases), or else through the legacy protocol if it
 //! [keeps places](Registry::keeps_places). Pairs are checked if it
-//! [serves them](Registry::serves_pairs). A black-box test cannot verify these requirements:
+//! [serves them](Registry::serves_pairs). The report names what was [skipped](Report::skipped), and
+//! why. A black-box test cannot verify these requirements:
 //!
+//! - The registry must recover from a dead connection, a failover and, on Redis, `SCRIPT FLUSH`.
+//!   [`scripts::Client`](n_and_i::scripts::Client) shows how.
 //! - After data loss, such as a failover or a restart without persistence, pass a new server ID to
 //!   the [`Table`](n_and_i::partitions::Table). With pairs, stamps must be lost together with their
 //!   counts.
@@ -48,7 +51,7 @@ mod threads;
 mod verdict;
 
 pub use contract::Contract;
-pub use report::{Breach, Breaches, Check, Passed, Report};
+pub use report::{Breach, Breaches, Check, Passed, Report, Skipped};
 pub use threads::Threads;
 
 #[cfg(doc)]

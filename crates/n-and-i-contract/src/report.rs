@@ -140,6 +140,22 @@ impl fmt::Display for Passed {
     }
 }
 
+/// A protocol, or a part of one, that was not checked because the registry does not offer it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Skipped {
+    /// What was not checked, such as `partitions`.
+    pub protocol: &'static str,
+    /// The answer of the registry that ruled it out.
+    pub reason: &'static str,
+}
+
+impl fmt::Display for Skipped {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "NOT CHECKED  {}: {}", self.protocol, self.reason)
+    }
+}
+
 /// One violation of the contract.
 #[doc(alias = "violation")]
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -175,12 +191,16 @@ pub struct Report {
     pub kind: &'static str,
     /// One entry per check and protocol.
     pub passed: Vec<Passed>,
+    /// What was not checked. If your registry should serve everything, assert that this is empty.
+    pub skipped: Vec<Skipped>,
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the registry {:?} keeps the contract:", self.kind)?;
-        self.passed.iter().try_for_each(|passed| write!(f, "\n{passed}"))
+        self.passed.iter().try_for_each(|passed| write!(f, "\n{passed}"))?;
+        self.skipped.iter().try_for_each(|skipped| write!(f, "\n{skipped}"))?;
+        f.write_str("\nThe suite cannot see whether a registry recovers from a restart, a failover or SCRIPT FLUSH.")
     }
 }
 

@@ -75,8 +75,8 @@ impl RedisRegistry {
     /// node or a sentinel names. Their certificates must match the names or addresses that they
     /// announce.
     ///
-    /// TLS needs the feature `tokio-rustls` or `smol-rustls`, and a crypto provider. Add `rustls`
-    /// with its feature `ring`, and begin `main` with
+    /// TLS needs the feature `tokio-rustls` or `smol-rustls`, and a crypto provider. If your
+    /// service has none yet, add `rustls` with its feature `ring`, and begin `main` with
     /// `rustls::crypto::ring::default_provider().install_default()`.
     ///
     /// To trust a private root certificate, set the environment variable `SSL_CERT_FILE` to its PEM
@@ -148,8 +148,13 @@ impl RedisRegistry {
         Self::new(Routes::new(connection::from_client(client)))
     }
 
-    /// Creates a registry that gets its connections from `factory`. Use it for a pool or rotating
+    /// Creates a registry that gets its connections from `factory`. Use it for rotating
     /// credentials.
+    ///
+    /// **Each call must open a new connection that nothing else uses.** If your service has a pool,
+    /// use [`from_client`](Self::from_client) instead. A clone of a pooled connection shares its
+    /// socket with the pool's next user, whose `BLPOP` would hold up renewals. And neither that nor
+    /// a clone of a `ConnectionManager` leaves a demoted primary after a failover.
     ///
     /// Clones share a connection until its state is uncertain, and then call the factory again, one
     /// call at a time. The factory should time out within an interval.

@@ -31,6 +31,13 @@ use n_and_i_core::{Instant, WorkerId};
 ///     }
 /// }
 /// ```
+///
+/// # Timers that are not `Send`
+///
+/// On a thread-per-core runtime such as monoio, return `SendWrapper::new(sleep(duration))`, from
+/// the crate `send_wrapper` with its feature `futures`. The wrapper panics if another thread polls
+/// or drops it, and the timer needs its runtime. So run the driver on one thread of that runtime,
+/// and await the worker's stream, leases and handles only there.
 pub trait Runtime: Send + Sync + 'static {
     /// Reads the clock that all deadlines are in. This is [`boot_time`] unless time is simulated.
     ///

@@ -3,7 +3,8 @@
 //! An adapter for an async client implements [`Client`]. Its [`Registry`](crate::Registry) then
 //! forwards each request to the function of the same name: [`lease`] and [`view()`] for partitions,
 //! and [`register`], [`hand_off`] and [`release`] for pairs. Registering a group that has
-//! partitions uses the deprecated legacy protocol.
+//! partitions uses the deprecated legacy protocol. The registry must also return `true` from
+//! [`keeps_leases`](crate::Registry::keeps_leases). [`Client`] has a whole example.
 //!
 //! Every request can also be built and parsed without async code:
 //!

@@ -32,6 +32,7 @@ fn complete(report: &Report, kind: &str) {
     // Every registry here that keeps leases also offers a view, and recognizes repeats.
     let has_leases = report.passed.iter().any(|passed| passed.check == Check::Owners);
     assert_eq!(report.passed.len(), if has_leases { ALL + VIEW + REPEATS } else { ALL });
+    assert_eq!(report.skipped.is_empty(), has_leases);
     assert!(report.passed.iter().all(|passed| passed.note.is_none()));
     for is_partitioned in [false, true] {
         let workers = |passed: &&n_and_i_contract::Passed| {

@@ -1,4 +1,5 @@
 //! The contract passes stores that keep it, and names the fault of those that break it.
 
 mod broken;
+mod example;
 mod kept;

@@ -43,6 +43,19 @@ pub fn guard_key(group: &Group) -> String {
 }
 
 /// A connection to Redis, borrowed for one request.
+///
+/// An adapter has two duties that `n-and-i-contract` cannot check:
+///
+/// - **Pass an error reply on as Redis sent it**, starting with its code. A client's `to_string()`
+///   usually rewords it. The script is then never loaded again after a restart or `SCRIPT FLUSH`.
+/// - **Drop the connection** after a client error, a cancelled request, or a reply that
+///   [is of another server](super::is_of_another_server). Otherwise the worker stays on a dead
+///   connection or a demoted primary.
+///
+/// # Example
+///
+// This crate depends on no client, so the tests of `n-and-i-contract` compile and run the example.
+#[doc = concat!("```ignore\n", include_str!("example_adapter.rs"), "```")]
 pub trait Client: Send {
     /// Sends `command script 1 key arguments…`, with the [key](Call::key) and the
     /// [arguments](Call::arguments) of `call`. `command` is `EVALSHA` or `EVAL`.

@@ -1,0 +1,79 @@
+//! The example of `scripts::Client` keeps the contract, and recovers from faults that the contract
+//! cannot cause.
+
+#[path = "../../../n-and-i/src/scripts/example_adapter.rs"]
+mod adapter;
+
+use std::time::Duration;
+
+use n_and_i::{Config, Registered, RegistrationError, Registry, Request, Stamp};
+use n_and_i_contract::Contract;
+use n_and_i_test_support::{FaultProxy, Port, RedisServer};
+use n_and_i_tokio::Tokio;
+
+use adapter::Adapter;
+
+#[tokio::test]
+async fn the_example_passes_every_check() {
+    let server = RedisServer::start();
+    let connect = async || Adapter::new(server.client());
+    let report = Contract::new().check(Tokio::new(), connect).await.unwrap();
+    assert_eq!(report.passed.len(), 29);
+    assert_eq!(report.skipped, []);
+}
+
+#[tokio::test]
+async fn the_example_recovers_from_lost_scripts_a_dead_connection_and_a_failover() {
+    let old = RedisServer::start();
+    let proxy = FaultProxy::start(old.port());
+    let adapter = Adapter::new(redis::Client::open(("127.0.0.1", proxy.port())).unwrap());
+    let config = Config::new("example", Duration::from_secs(60)).unwrap();
+    let register = || adapter.register(Request::new(config.group(), Stamp::from_u128(1), None));
+    register().await.unwrap();
+
+    old.command::<()>(&["SCRIPT", "FLUSH"]);
+    register().await.unwrap();
+    assert_eq!(proxy.connections(), 1);
+
+    proxy.lose_replies(1);
+    assert!(matches!(register().await, Err(RegistrationError::Unknown(_))));
+    register().await.unwrap();
+
+    proxy.silence();
+    tokio::time::timeout(Duration::from_millis(50), register()).await.unwrap_err();
+    register().await.unwrap();
+
+    let new = RedisServer::start();
+    proxy.redirect(new.port());
+    let absent_primary = Port::claim();
+    old.command::<()>(&["REPLICAOF", "127.0.0.1", &absent_primary.number().to_string()]);
+    assert!(matches!(register().await, Err(RegistrationError::NotExecuted(_))));
+    register().await.unwrap();
+    assert_eq!(new.calls("incr"), 1);
+}
+
+/// An adapter whose author has overlooked the methods that declare what it supports.
+struct Undeclared(Adapter);
+
+impl Registry for Undeclared {
+    fn kind(&self) -> &'static str {
+        self.0.kind()
+    }
+
+    async fn register(&self, request: Request<'_>) -> Result<Registered, RegistrationError> {
+        self.0.register(request).await
+    }
+}
+
+#[tokio::test]
+async fn the_report_names_what_was_skipped_and_why() {
+    let server = RedisServer::start();
+    let connect = async || Undeclared(Adapter::new(server.client()));
+    let report = Contract::new().check(Tokio::new(), connect).await.unwrap().to_string();
+    let skipped: Vec<_> = report.lines().filter(|line| line.starts_with("NOT CHECKED")).collect();
+    let expected = [
+        "NOT CHECKED  repeated registrations with pairs: `Registry::recognizes_repeats` returns false",
+        "NOT CHECKED  partitions: `Registry::keeps_leases` returns false",
+    ];
+    assert_eq!(skipped, expected);
+}
