@@ -169,26 +169,6 @@ impl Config<Partitions> {
         Ok(self)
     }
 
-    /// Sets whether the worker tells the others of a graceful shutdown before it stops working, so
-    /// that they take its partitions over sooner. The default is `true` for a worker with an
-    /// [address](Config::with_address), and `false` otherwise.
-    ///
-    /// - `true`: the worker keeps working for a quarter of an interval, in which the others start
-    ///   to poll for its partitions. The partitions are then without an owner for at most a
-    ///   sixteenth of an interval, and far less if the others have addresses. If a
-    ///   [standby](Config::with_standby) replaces the worker, it keeps working for half as long, or
-    ///   stops at once if it has no address.
-    /// - `false`: the worker releases its partitions at once, and they stay reserved for a
-    ///   successor for half an interval. That suits a Kubernetes StatefulSet, whose next process
-    ///   gets the same partitions back, so that no others move.
-    #[must_use]
-    #[doc(alias("departure", "notice", "vacancy"))]
-    #[expect(clippy::doc_markdown, reason = "StatefulSet is no code")]
-    pub fn with_announced_stop(mut self, announces: bool) -> Self {
-        self.profile.announces_stop = Some(announces);
-        self
-    }
-
     /// Sets the time to finish, or drain timeout: how long in-flight tasks may run after a
     /// rebalance or a shutdown revokes their partition. The next owner waits for at most this long.
     ///
@@ -228,6 +208,33 @@ impl Config<Partitions> {
 }
 
 impl<S> Config<S> {
+    /// Sets whether the worker keeps working for a moment after it has announced a graceful
+    /// shutdown, so that its tasks pass on with a shorter pause.
+    ///
+    /// **With pairs**, the default is `true`: unless a [standby](Config::with_standby) waits, the
+    /// worker keeps starting jobs for up to half an interval, so that a successor has time to start.
+    /// With `false`, its lease ends after one round trip. The drain window and the hand-off stay.
+    /// Choose `false` if half an interval does not fit into the termination grace period.
+    ///
+    /// **With partitions**, the default is `true` for a worker with an
+    /// [address](Config::with_address), and `false` otherwise.
+    ///
+    /// - `true`: the worker keeps working for a quarter of an interval, in which the others start
+    ///   to poll for its partitions. The partitions are then without an owner for at most a
+    ///   sixteenth of an interval, and far less if the others have addresses. If a
+    ///   [standby](Config::with_standby) replaces the worker, it keeps working for half as long, or
+    ///   stops at once if it has no address.
+    /// - `false`: the worker releases its partitions at once, and they stay reserved for a
+    ///   successor for half an interval. That suits a Kubernetes StatefulSet, whose next process
+    ///   gets the same partitions back, so that no others move.
+    #[must_use]
+    #[doc(alias("departure", "notice", "vacancy"))]
+    #[expect(clippy::doc_markdown, reason = "StatefulSet is no code")]
+    pub fn with_announced_stop(mut self, announces: bool) -> Self {
+        self.profile.announces_stop = Some(announces);
+        self
+    }
+
     /// Sets the gap of a group that shares by [`Pairs`]. It does nothing with partitions, except in
     /// the deprecated protocol of a registry that [keeps no leases](crate::Registry::keeps_leases).
     ///

@@ -114,13 +114,14 @@ pub(super) struct ExecArguments {
     /// Owner lookups and inspect return this address. exec does not listen on it or connect to it.
     #[arg(long, value_hint = ValueHint::Other, requires = "partitions")]
     address: Option<String>,
-    /// With --partitions, whether to announce a shutdown to the other workers; defaults to true
-    /// with --address
+    /// Whether to keep working for a moment after announcing a shutdown; defaults to true with
+    /// --address or without --partitions
     ///
-    /// With true, the worker keeps working for a quarter of an interval, and the others then take
-    /// its partitions almost at once. With false, it releases them immediately, and they stay
-    /// reserved for a successor for half an interval. Use false in a Kubernetes stateful set.
-    #[arg(long, value_name = "BOOL", requires = "partitions")]
+    /// With --partitions and true, the worker keeps working for a quarter of an interval, and the
+    /// others then take its partitions almost at once. With false, it releases them immediately, and
+    /// they stay reserved for a successor for half an interval. Use false in a Kubernetes stateful
+    /// set. Without --partitions, true waits up to half an interval for a successor to start.
+    #[arg(long, value_name = "BOOL")]
     announced_stop: Option<bool>,
     /// With --partitions, place partitions by load and weight, and move them away from a program
     /// that keeps crashing
@@ -229,19 +230,25 @@ impl ExecArguments {
         self.load_balancing || self.weight.is_some()
     }
 
+    /// Applies `--announced-stop`, if it was given.
+    fn with_stop<S>(&self, config: Config<S>) -> Config<S> {
+        match self.announced_stop {
+            Some(announces) => config.with_announced_stop(announces),
+            None => config,
+        }
+    }
+
     fn group(&self) -> Result<Group, ConfigError> {
         let pairs = self.registry.config(&self.name, self.interval)?;
         let mut config = match self.sharing.partitions {
-            None => return Ok(Group::Pairs(pairs)),
+            None => return Ok(Group::Pairs(self.with_stop(pairs))),
             Some(1) => self.registry.apply(Config::singleton(&self.name, self.interval)?)?,
             Some(count) => pairs.with_partitions(count)?,
         };
         if let Some(address) = &self.address {
             config = config.with_address(address)?;
         }
-        if let Some(announces) = self.announced_stop {
-            config = config.with_announced_stop(announces);
-        }
+        config = self.with_stop(config);
         if self.balances_load() {
             config = config.with_weight(self.weight.unwrap_or(1))?;
         }

@@ -138,6 +138,8 @@ pub struct Machine {
     /// Whether the machine was created by `standing_by`, so that the caller can send a standby's
     /// polls. A worker that was refused then polls instead of registering.
     supports_hand_off: bool,
+    /// Whether a shutdown may wait for a successor that has not started yet.
+    may_linger: bool,
     stopped: bool,
     /// Whether `Diagnostic::LeaseExpired` was queued since the last reply. The lease and the
     /// registration can expire at different times, but get one report.
@@ -212,6 +214,7 @@ impl Machine {
             in_flight: false,
             is_hand_off: false,
             supports_hand_off: false,
+            may_linger: true,
             stopped: false,
             expiry_reported: false,
             is_earlier_drain_open: false,

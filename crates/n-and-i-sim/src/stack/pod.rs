@@ -101,6 +101,7 @@ impl Pod {
             let registry = Arc::clone(&registry);
             let config = config.clone();
             let Some(count) = release.partitions else {
+                let config = config.with_announced_stop(self.random.chance(0.5));
                 let (peers, driver) = discover(registry, time, config);
                 self.actor.add_worker(peers.handle(), driver, consumer::by_lease(peers, worker));
                 continue;

@@ -17,9 +17,8 @@ pub(crate) struct Profile {
     pub(crate) balancing: Option<Balancing>,
     /// The most partitions that the worker holds at once, or `None` for no limit.
     pub(crate) max_partitions: Option<NonZeroU32>,
-    /// Whether the worker tells the others of a graceful shutdown before it releases its
-    /// partitions, so that they take over sooner. With `None`, it does so if it has an address.
-    pub(super) announces_stop: Option<bool>,
+    /// The argument of `with_announced_stop`, or `None` for the default of the protocol.
+    pub(crate) announces_stop: Option<bool>,
 }
 
 impl Profile {

@@ -262,6 +262,12 @@ impl Reporter<'_> {
         tracing::warn!(target: TARGET, group = self.0.name(), "drain of the last worker cancelled");
     }
 
+    /// Logs the start of a graceful shutdown. The worker may keep its lease for a while, and would
+    /// otherwise seem to ignore the signal.
+    pub(crate) fn stopping(self) {
+        tracing::info!(target: TARGET, group = self.0.name(), "worker is stopping");
+    }
+
     pub(crate) fn stopped(self, end: StopReason) {
         let group = self.0.name();
         let reason = end.as_str();

@@ -118,7 +118,8 @@ fn drive<R: Registry, T: Runtime>(
             if for_partitions.profile.asks_for_balancing() {
                 parts.publisher.reporter().placement(&Diagnostic::SharesByCount(ByCount::NoView));
             }
-            pairs::drive(&mut parts).await;
+            let announces_stop = for_partitions.profile.announces_stop.unwrap_or(true);
+            pairs::drive(&mut parts, announces_stop).await;
         }
         // `parts` is dropped here, and with it the publisher, which ends the consumer's stream.
     }
@@ -134,8 +135,7 @@ impl Drop for OpenLookups {
     }
 }
 
-/// The inputs of the partitions driver. The pairs driver takes none of them, but `drive` reads the
-/// profile to warn that pairs cannot be balanced by load.
+/// The inputs of the partitions driver. For pairs, `drive` reads only the profile.
 struct ForPartitions {
     profile: Profile,
     /// The settings of the core's worker. `None` if the group has no lease table, and so cannot use

@@ -87,20 +87,24 @@ impl Mailbox {
         wake(state.consumer.take(), state);
     }
 
-    /// Ends the stream, and returns why the driver stopped.
-    pub(crate) fn close(&self, panicked: bool) -> StopReason {
+    /// Returns why the driver stops. Later requests to stop do not change that reason.
+    pub(crate) fn settle_stop_reason(&self, panicked: bool) -> StopReason {
         let mut state = self.lock();
-        state.is_closed = true;
         if panicked {
             state.end = Some(StopReason::Panicked);
         }
-        let end = *state.end.get_or_insert(StopReason::Stopped);
+        *state.end.get_or_insert(StopReason::Stopped)
+    }
+
+    /// Ends the stream.
+    pub(crate) fn close(&self) {
+        let mut state = self.lock();
+        state.is_closed = true;
         let signals = mem::take(&mut state.signals);
         let driver = state.driver.take();
         wake(state.consumer.take(), state);
         // Drop these outside the lock: their destructors are user code, which may call `stop`.
         drop((signals, driver));
-        end
     }
 
     /// Polls for a command with a higher priority than `last_command`, the one that the driver has

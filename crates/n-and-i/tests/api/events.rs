@@ -9,7 +9,9 @@ use std::fmt;
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
-use std::task::{Context, Poll, Waker};
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use n_and_i::{Instant, MemoryRegistry, Registered, RegistrationError, Registry, Request, Runtime};
@@ -63,6 +65,7 @@ fn the_way_to_a_lease_and_to_the_end_is_logged_in_order() {
     drop(driver);
     change(&mut peers);
     let expected = [
+        "INFO worker is stopping group=virtual",
         "INFO tasks changed before=0 of 1 group=virtual owned=nothing reason=stopped worker=w",
         "TRACE lease released group=virtual i=0 n=1 owned=0 of 1 token=1800000020000",
         "INFO discover stopped group=virtual reason=stopped",
@@ -267,6 +270,31 @@ fn an_answer_that_comes_too_late_is_not_what_the_failure_is_put_down_to() {
     let expected = ["ERROR registration failed attempt=1 delay=0s \
          error=registration was given up: no answer within the interval (with pairs) or half of it (with partitions) group=virtual"];
     assert_eq!(log.take_lines(), expected);
+}
+
+/// A consumer on another thread can exit the process as soon as it is woken.
+#[test]
+fn the_stop_is_logged_before_the_stream_ends() {
+    struct Consumer {
+        log: Log,
+        logged_when_woken: OnceLock<usize>,
+    }
+    impl Wake for Consumer {
+        fn wake(self: Arc<Self>) {
+            self.logged_when_woken.get_or_init(|| self.log.count("discover stopped"));
+        }
+    }
+    let (log, _logging) = logging();
+    let (_time, _registry, mut driver, mut peers) = start();
+    assert!(!driver.poll());
+    change(&mut peers);
+    let consumer = Arc::new(Consumer { log, logged_when_woken: OnceLock::new() });
+    let waker = Waker::from(Arc::clone(&consumer));
+    assert!(pin!(peers.next()).poll(&mut Context::from_waker(&waker)).is_pending());
+
+    peers.stop();
+    assert!(driver.poll());
+    assert_eq!(consumer.logged_when_woken.get(), Some(&1));
 }
 
 #[test]

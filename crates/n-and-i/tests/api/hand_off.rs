@@ -86,7 +86,26 @@ fn tasks_are_handed_over_when_the_consumer_asks_for_the_next_change() {
         assert_eq!(update.successor_owns(), None, "it goes on");
     }
     check(config());
+    check(config().with_announced_stop(false));
     check(partitioned());
+}
+
+#[test]
+fn only_an_announced_stop_waits_for_a_successor() {
+    let keeps_working = |config: Config, phase: u32| {
+        let mut group = Workers::new(config);
+        (0..3).for_each(|_| group.join());
+        group.pass(6 * INTERVAL + phase * INTERVAL / 10);
+        let lease = change(&mut group.peers[1]).lease().unwrap();
+        group.peers[1].stop();
+        group.pass(INTERVAL / 100);
+        let is_live = lease.is_live();
+        group.pass(INTERVAL * 14 / 10);
+        assert!(lease.may_finish(), "the drain window lasts one and a half intervals");
+        is_live
+    };
+    assert!((0..10).any(|phase| keeps_working(config(), phase)));
+    assert!(!(0..10).any(|phase| keeps_working(config().with_announced_stop(false), phase)));
 }
 
 #[test]

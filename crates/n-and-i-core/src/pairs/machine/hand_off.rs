@@ -82,6 +82,17 @@ impl Machine {
         machine
     }
 
+    /// Sets whether a [leaving](Machine::handle_leave) worker keeps working for up to half an
+    /// interval, so that a successor has time to start. The default is `true`.
+    ///
+    /// With `false`, its tasks are revoked after one round trip, as when a standby already waits.
+    /// The drain window and the hand-off stay the same.
+    #[must_use]
+    pub const fn with_announced_stop(mut self, announces: bool) -> Self {
+        self.may_linger = announces;
+        self
+    }
+
     /// Handles the reply to an [`Output::HandOff`](crate::Output::HandOff). After a takeover,
     /// returns the predecessor's id, under which the caller must register from now on.
     ///
@@ -151,7 +162,7 @@ impl Machine {
                 // registration, if that is soon. A worker that is alone has no peers whose pause it
                 // could prevent, and drains at once.
                 let wait = self.register_at.saturating_sub(now);
-                let expects_successor = !is_awaited && self.replicas > 1;
+                let expects_successor = self.may_linger && !is_awaited && self.replicas > 1;
                 if expects_successor && wait <= self.timing.interval_nanos() / 2 {
                     self.phase = HandOffPhase::Lingering { announced: reply.at };
                 } else {

@@ -93,6 +93,17 @@ fn a_worker_that_nobody_awaits_goes_on_to_its_next_registration_if_that_is_near(
 }
 
 #[test]
+fn without_an_announced_stop_it_drains_at_once_and_still_leaves_its_place() {
+    let mut worker = Worker::settled();
+    worker.machine = worker.machine.with_announced_stop(false);
+    worker.input_at(3_100, Machine::handle_leave);
+    let attempt = question(&mut worker).expect("it asks for a hand-off");
+    worker.answer_at(3_100, attempt, News::Announced { is_awaited: NOT_AWAITED });
+    assert_eq!(worker.take_changes_in_words(), ["Stopped"]);
+    assert_eq!(worker.drained_at(3_200).expect("a place").place.interval, 102);
+}
+
+#[test]
 fn a_worker_leaves_no_place_that_it_is_not_sure_of() {
     let mut starting = Worker::start_at(400);
     starting.input_at(500, Machine::handle_leave);

@@ -33,6 +33,7 @@ use exchange::{PairsReply, PendingRequest, Sender, send};
 #[expect(clippy::manual_async_fn, reason = "an `async fn` would keep its arguments twice")]
 pub(super) fn drive<R: Registry, T: Runtime>(
     parts: &mut Parts<R, T>,
+    announces_stop: bool,
 ) -> impl Future<Output = ()> + Send {
     async move {
         let hub = Arc::clone(&parts.publisher.hub);
@@ -42,7 +43,8 @@ pub(super) fn drive<R: Registry, T: Runtime>(
         {
             let group = &hub.group;
             let start = hub.time.now();
-            let mut machine = Machine::standing_by(group.timing(), start, group.standby());
+            let mut machine = Machine::standing_by(group.timing(), start, group.standby())
+                .with_announced_stop(announces_stop);
             let mut in_flight = pin!(None);
             let mut wake_at = Instant::ORIGIN;
             let mut sleep = pin!(None);

@@ -131,6 +131,9 @@ impl Publisher {
                 self.lease.is_none(),
             );
             if let Poll::Ready(command) = command {
+                if command == DriverCommand::Leave {
+                    self.reporter().stopping();
+                }
                 self.last_command = Some(command);
                 return Poll::Ready(command);
             }
@@ -268,15 +271,17 @@ impl Drop for Publisher {
             self.own_nothing(Reason::Stopped);
         }
         let panicked = self.is_polled && std::thread::panicking();
-        let end = self.hub.mailbox.close(panicked);
+        let end = self.hub.mailbox.settle_stop_reason(panicked);
+        // Log first, because the process may exit as soon as the stream has ended.
+        if panicked || self.started {
+            self.meter.stopped(end);
+            self.reporter().stopped(end);
+        }
+        self.hub.mailbox.close();
         self.hub.apply_ownership(Err(Reason::Stopped));
         // If the clock is what panics, date the stop in the past, so that `Handle::after_stop`
         // skips its delay instead of waiting for ever.
         let now = self.hub.time.try_now().unwrap_or(Instant::ORIGIN);
         self.hub.set_stopped(now);
-        if panicked || self.started {
-            self.meter.stopped(end);
-            self.reporter().stopped(end);
-        }
     }
 }
