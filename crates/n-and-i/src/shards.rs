@@ -301,9 +301,6 @@ impl<S> Shards<S> {
             let ended = pin!(lease.ended());
             let timeout = pin!(hub.time.clone().sleep_until(deadline));
             first_of(pin!(loaded), pin!(first_of(ended, timeout))).await;
-            if let Some(shard) = self.served.enter(partition) {
-                return Ok(shard);
-            }
         }
     }
 }

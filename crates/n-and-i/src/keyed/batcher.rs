@@ -3,6 +3,8 @@
 //! Nothing is spawned. Every call in a batch polls the batch's future, so it runs for as long as
 //! one of them waits, and is cancelled with the last.
 
+mod relay;
+
 use std::fmt;
 use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,6 +13,8 @@ use async_lock::Semaphore;
 use futures_channel::oneshot;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Either, Shared, WeakShared, select};
+
+use relay::{Caller, Relay};
 
 /// A request in a batch, with the channel for its response.
 pub type Pending<Request, Response> = (Request, oneshot::Sender<Response>);
@@ -32,6 +36,7 @@ pub struct Batcher<Request, Response> {
 struct Batch<Request, Response> {
     requests: Requests<Request, Response>,
     run: WeakShared<Run>,
+    relay: Arc<Relay>,
 }
 
 impl<Request: Send + 'static, Response: Send + 'static> Batcher<Request, Response> {
@@ -63,19 +68,20 @@ impl<Request: Send + 'static, Response: Send + 'static> Batcher<Request, Respons
         F: Future<Output = ()> + Send + 'static,
     {
         let (sender, response) = oneshot::channel();
-        let batch = self.join((request, sender), run);
+        let (batch, _caller) = self.join((request, sender), run);
         match select(batch, response).await {
             Either::Left(((), response)) => response.await.ok(),
             Either::Right((response, _)) => response.ok(),
         }
     }
 
-    /// Adds a request to the newest batch, or opens another. Returns that batch's future.
+    /// Adds a request to the newest batch, or opens another. Returns that batch's future, and a
+    /// guard to keep while polling it.
     fn join<F>(
         &self,
         pending: Pending<Request, Response>,
         run: impl FnOnce(Vec<Pending<Request, Response>>) -> F + Send + 'static,
-    ) -> Shared<Run>
+    ) -> (Shared<Run>, Caller)
     where
         F: Future<Output = ()> + Send + 'static,
     {
@@ -86,20 +92,22 @@ impl<Request: Send + 'static, Response: Send + 'static> Batcher<Request, Respons
             && let Some(run) = batch.run.upgrade()
         {
             requests.push(pending);
-            return run;
+            return (run, batch.relay.caller());
         }
         let requests = Arc::new(Mutex::new(Some(vec![pending])));
         // Each batch that waits or runs holds a reference to `turns`.
         let is_alone = Arc::strong_count(&self.turns) == 1;
         let pause = if is_alone { None } else { self.pause };
         let run = run_in_turn(pause, Arc::clone(&self.turns), Arc::clone(&requests), run);
-        let run = run.boxed().shared();
-        let batch = run.downgrade().map(|run| Batch { requests, run });
+        let relay = Arc::new(Relay::default());
+        let caller = relay.caller();
+        let run = Arc::clone(&relay).watch(run).boxed().shared();
+        let batch = run.downgrade().map(|run| Batch { requests, run, relay });
         // The replaced batch may own cancelled requests, whose destructors are the user's code.
         let replaced = mem::replace(&mut *newest, batch);
         drop(newest);
         drop(replaced);
-        run
+        (run, caller)
     }
 }
 
@@ -133,6 +141,8 @@ impl<Request, Response> fmt::Debug for Batcher<Request, Response> {
 #[cfg(test)]
 mod tests {
     use std::pin::Pin;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::task::{Context, Wake, Waker};
 
     use super::*;
 
@@ -156,6 +166,32 @@ mod tests {
             assert!(call.as_mut().now_or_never().is_none());
             call
         }
+    }
+
+    #[derive(Default)]
+    struct WakeUps(AtomicUsize);
+
+    impl Wake for WakeUps {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Ordering::SeqCst);
+        }
+    }
+
+    /// Otherwise a batch whose callers leave one by one would take quadratic time.
+    #[test]
+    fn callers_that_leave_a_waiting_batch_wake_nobody() {
+        let batcher = Batcher::new(1, 500);
+        let doubler = Doubler { batcher, gate: Arc::default(), batches: Arc::default() };
+        let _closed = doubler.gate.try_lock();
+        let _earlier_batch = doubler.start(0);
+        let wake_ups = Arc::new(WakeUps::default());
+        let waker = Waker::from(Arc::clone(&wake_ups));
+        let mut calls: Vec<_> = (1..=500).map(|number| doubler.start(number)).collect();
+        for call in &mut calls {
+            assert!(call.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+        }
+        drop(calls);
+        assert_eq!(wake_ups.0.load(Ordering::SeqCst), 0);
     }
 
     #[test]

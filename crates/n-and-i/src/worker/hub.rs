@@ -163,9 +163,27 @@ impl Hub {
 
     /// Returns the current lease if it is live.
     pub(crate) fn live_lease(&self) -> Option<UntypedLease> {
-        let lease = self.lock().lease.clone();
-        // Checked without the lock, because `is_live` may wake a task.
-        lease.filter(UntypedLease::is_live)
+        self.snapshot(|_| ()).0
+    }
+
+    /// Returns the current lease if it is live, and what `read` saw under the same lock.
+    pub(crate) fn snapshot<T>(&self, read: impl Fn(&HubState) -> T) -> (Option<UntypedLease>, T) {
+        loop {
+            let state = self.lock();
+            let lease = state.lease.clone();
+            let seen = read(&state);
+            // Unlock first, because `is_live` may wake a task.
+            drop(state);
+            let Some(lease) = lease else { return (None, seen) };
+            if lease.is_live() {
+                return (Some(lease), seen);
+            }
+            // The driver may have replaced the lease since it was read, and revoked this one. The
+            // worker then had a live lease all along, so start over.
+            if self.lock().lease.as_ref().is_some_and(|latest| latest.is(&lease)) {
+                return (None, seen);
+            }
+        }
     }
 
     /// Returns the partitions of the current lease if it is live.

@@ -4,8 +4,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::hub::Hub;
-use crate::ownership::Lease;
+use n_and_i_core::Instant;
+
+use super::hub::{Hub, HubState};
 use crate::registry::RegistrationError;
 use crate::reports::Failure;
 use crate::telemetry::events::printable;
@@ -48,21 +49,8 @@ impl Status {
         let now = hub.time.now();
         let is_stopping = hub.mailbox.is_stopping();
         let is_stopped = hub.mailbox.is_closed();
-        let shared = hub.lock();
-        let lease = shared.lease.clone();
-        let renewal = shared.renewal;
-        let last_error = shared.error.clone();
-        let drain = match &shared.worker {
-            Some(worker) if worker.wants_drain() && worker.is_drained() => {
-                Some(WorkerState::Drained)
-            }
-            Some(worker) if worker.wants_drain() => Some(WorkerState::Draining),
-            _ => None,
-        };
-        let is_ready = shared.is_ready;
-        let postponed_moves = shared.worker.as_ref().map_or(0, |worker| worker.postponed_moves());
-        drop(shared);
-        let lease = lease.filter(Lease::is_live);
+        let (lease, snapshot) = hub.snapshot(Snapshot::of);
+        let Snapshot { renewal, last_error, drain, is_ready, postponed_moves } = snapshot;
         let since_renewal = renewal.map(|(at, _)| now.saturating_duration_since(at));
         let state = match since_renewal {
             _ if is_stopped => WorkerState::Stopped,
@@ -102,6 +90,34 @@ impl Status {
             self.state,
             WorkerState::Active | WorkerState::Idle | WorkerState::Draining | WorkerState::Drained
         )
+    }
+}
+
+/// The parts of a status that are read together with the lease.
+struct Snapshot {
+    renewal: Option<(Instant, Option<u32>)>,
+    last_error: Option<Arc<RegistrationError>>,
+    drain: Option<WorkerState>,
+    is_ready: bool,
+    postponed_moves: u32,
+}
+
+impl Snapshot {
+    fn of(shared: &HubState) -> Self {
+        let drain = match &shared.worker {
+            Some(worker) if worker.wants_drain() && worker.is_drained() => {
+                Some(WorkerState::Drained)
+            }
+            Some(worker) if worker.wants_drain() => Some(WorkerState::Draining),
+            _ => None,
+        };
+        Self {
+            renewal: shared.renewal,
+            last_error: shared.error.clone(),
+            drain,
+            is_ready: shared.is_ready,
+            postponed_moves: shared.worker.as_ref().map_or(0, |worker| worker.postponed_moves()),
+        }
     }
 }
 

@@ -65,7 +65,8 @@ impl<K> Reloader<K> {
     ///
     /// # Errors
     /// As for [`reload`](Reloader::reload). Also [`ReloadError::NotOwned`] if this worker does not
-    /// own that partition, or `run_tasks` has not started.
+    /// own that partition, or `run_tasks` has not started on it yet. The latter can happen just
+    /// after a grant. It needs no retry, because the partition's first load is still to come.
     pub async fn reload_key(
         &self,
         key: &(impl ToOwned<Owned = K> + ?Sized),
@@ -125,7 +126,8 @@ pub enum ReloadError {
         /// The description of the failure.
         error: String,
     },
-    /// This worker does not own the key. Its owner sees the change at its next load.
+    /// This worker does not own the key, or has only just got it. Its owner sees the change at its
+    /// next load.
     #[error("this worker does not own the key's partition")]
     NotOwned,
     /// `run_tasks` has ended, or the source was dropped.

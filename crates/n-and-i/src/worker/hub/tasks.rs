@@ -52,6 +52,8 @@ impl Hub {
 
     /// Unregisters a partition task, and ends its hold if the partition is revoked.
     pub(crate) fn end_task(&self, life: &SharedLife) {
+        // Close the task's drain window first. Once the hold has ended, the driver may release the
+        // partition on another thread, and no clone of the `Partition` may still allow a write.
         life.end();
         let hold = self.lock().running.as_mut().and_then(|running| running.remove(life.number));
         if let Some(hold) = hold {
