@@ -38,6 +38,8 @@ pub struct Link<R = MemoryRegistry> {
 struct State {
     is_cut: bool,
     has_hand_offs: bool,
+    /// Overrides the latency of lease requests for a while.
+    spell: Option<Duration>,
     plan: VecDeque<Fault>,
     calls: Vec<Call>,
     views: Vec<ViewRequest>,
@@ -149,6 +151,13 @@ impl<R: Clone> Link<R> {
         self.cut();
         self.server.clock.delay(Duration::from_secs_f64(seconds)).await;
         self.restore();
+    }
+
+    /// Lets `seconds` pass, in which each new lease request takes `latency` seconds to arrive.
+    pub async fn slow_for(&self, seconds: f64, latency: f64) {
+        self.state().spell = Some(Duration::from_secs_f64(latency));
+        self.server.clock.delay(Duration::from_secs_f64(seconds)).await;
+        self.state().spell = None;
     }
 
     /// Queues one fault for each of the next registrations.
@@ -275,7 +284,8 @@ impl<R: Registry + Clone> Registry for Link<R> {
         group: &Group,
         request: partitions::Request,
     ) -> Result<Answer, RegistrationError> {
-        if let Some(latency) = self.lease_latency {
+        let spell = self.state().spell;
+        if let Some(latency) = spell.or(self.lease_latency) {
             self.server.clock.delay(latency).await;
         }
         self.target()?.lease(group, request).await

@@ -3,6 +3,8 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::{Arc, OnceLock};
+use std::task::{Wake, Waker};
 use std::time::Duration;
 
 use n_and_i::{Partition, Partitions};
@@ -360,4 +362,39 @@ fn a_partition_task_knows_its_tasks() {
             Ok(())
         });
     drop(group);
+}
+
+/// A driver on another thread can send the release as soon as it is woken.
+#[test]
+fn the_drain_window_is_closed_when_the_driver_is_woken_for_the_release() {
+    #[derive(Default)]
+    struct Witness {
+        partition: OnceLock<Partition>,
+        could_finish: OnceLock<bool>,
+    }
+    impl Wake for Witness {
+        fn wake(self: Arc<Self>) {
+            self.could_finish.get_or_init(|| self.partition.get().unwrap().may_finish());
+        }
+    }
+    let witness = Arc::new(Witness::default());
+    let of_task = Arc::clone(&witness);
+    let mut workers = Workers::new(config().with_partitions(1).unwrap());
+    workers.join_loop(|peers| {
+        peers.run_each(async move |partition| {
+            of_task.partition.get_or_init(|| partition.clone());
+            partition.ended().await;
+            Ok(())
+        })
+    });
+    workers.pass(4 * INTERVAL);
+
+    let worker = &mut workers.loops[0];
+    let driver = worker.driver.as_mut().unwrap();
+    worker.handle.stop();
+    assert!(!driver.poll());
+    assert!(!driver.poll_with(&Waker::from(Arc::clone(&witness))));
+    assert!(witness.partition.get().unwrap().may_finish());
+    worker.run.poll();
+    assert_eq!(witness.could_finish.get(), Some(&false));
 }

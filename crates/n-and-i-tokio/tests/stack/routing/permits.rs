@@ -114,3 +114,50 @@ async fn a_permit_that_delays_a_move_until_the_drain_deadline_is_logged() {
     assert_eq!(log.count("drain timed out"), 1);
     assert_eq!(log.find("drain timed out").unwrap().fields["partitions"], "2");
 }
+
+#[tokio::test(start_paused = true)]
+async fn every_waiting_permit_learns_that_a_shutdown_has_shortened_its_time() {
+    let config = partitions(4).with_time_to_finish(std::time::Duration::from_secs(1));
+    let a = run_each(join(Server::new().link().with_views(), config));
+    pass(15.0).await;
+    let mut handlers = Vec::new();
+    for id in 0..8 {
+        let held = permit(&a, id).await;
+        handlers.push(spawn_boxed(async move { held.expired().await }));
+    }
+    let running = || handlers.iter().filter(|handler| !handler.is_finished()).count();
+    pass(0.1).await;
+    a.stop();
+    pass(0.99).await;
+    assert_eq!(running(), 8);
+    pass(0.02).await;
+    assert_eq!(running(), 0);
+}
+
+/// A worker proves that another's lease has expired by the age of its own answers. An answer that
+/// counted from its request, instead of its arrival, would seem older than it is.
+#[tokio::test(start_paused = true)]
+async fn a_worker_with_slow_requests_does_not_evict_another_early() {
+    for phase in 0..25 {
+        let server = Server::new();
+        let slow_link = server.link().with_views();
+        let cut_link = server.link().with_views();
+        let slow = run_each(join(slow_link.clone(), partitions(4)));
+        pass(0.25 * f64::from(phase / 5)).await;
+        let cut_off = run_each(join(cut_link.clone(), partitions(4)));
+        pass(25.0 + 0.25 * f64::from(phase % 5)).await;
+        let held = permit(&cut_off, cut_off.status().partitions[0].try_into().unwrap()).await;
+
+        slow_link.slow_for(2.5, 2.0).await;
+        cut_link.cut();
+        while held.may_finish() {
+            let is_taken = slow.status().partitions.contains(&held.partition());
+            assert!(!is_taken, "two owners in phase {phase}");
+            pass(0.05).await;
+        }
+        pass(5.0).await;
+        assert_eq!(slow.status().partitions.len(), 4, "phase {phase}");
+        slow.stop();
+        cut_off.stop();
+    }
+}
