@@ -1,0 +1,31 @@
+//! `Peers::run` works on whole leases.
+
+use futures_util::future::join_all;
+use n_and_i::Peers;
+
+use crate::clock::TICK;
+use crate::group::{KEYS, churn, job, pairs, partitions};
+use crate::search::{expect, search};
+
+#[test]
+fn pairs_have_one_owner() {
+    search(100, || churn(pairs, run_leases));
+}
+
+#[test]
+fn partitions_have_one_owner() {
+    search(100, || churn(partitions, run_leases));
+}
+
+async fn run_leases<S>(worker: u32, peers: Peers<S>) {
+    let ran = peers.run(async |lease| {
+        while lease.is_live() {
+            let keys = (0..KEYS).filter(|key| lease.owns(i64::from(*key)));
+            join_all(keys.map(|key| job(worker, key))).await;
+            expect(lease.may_finish(), "a job may finish");
+            lease.pause(TICK).await;
+        }
+        Ok::<_, ()>(())
+    });
+    ran.await.unwrap();
+}
