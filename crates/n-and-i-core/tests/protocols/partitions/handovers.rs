@@ -84,6 +84,21 @@ fn an_answer_from_before_a_release_does_not_put_the_partition_back_to_work() {
     assert_eq!((owned(&owner), owned(&newcomer).len()), (kept, 2));
 }
 
+/// The registry grants the partitions back in the same answer that acknowledges their release.
+#[test]
+fn an_owner_gets_its_partitions_back_if_the_newcomer_leaves_during_the_drain() {
+    let (mut scene, mut owner, mut newcomer) = in_a_rebalance();
+    newcomer.handle_leave(scene.now);
+    scene.exchange(&mut newcomer);
+    // The registry stops waiting for a successor to the newcomer before the drain ends.
+    scene.renew_for(2 * INTERVAL, &mut [&mut owner]);
+
+    owner.handle_finished(scene.now);
+    let release = next_request(&mut owner).unwrap();
+    scene.deliver(&mut owner, &release);
+    assert_eq!(owned(&owner), PartitionSet::all(4));
+}
+
 #[test]
 fn an_expired_lease_leaves_no_partition_behind() {
     let (mut scene, mut owner, mut newcomer) = in_a_rebalance();
@@ -133,6 +148,24 @@ fn a_grant_that_has_vanished_is_not_confirmed() {
     scene.table = table;
     renew_with(&mut scene, &mut successor, PartitionSet::new());
     assert_eq!(successor.lease(), None);
+}
+
+#[test]
+fn a_lost_grant_is_not_confirmed_in_the_next_era() {
+    // The server hides its identity, so the grant awaits confirmation.
+    let mut scene = Scene::with_free_partitions(None);
+    let mut grantee = scene.start(2, terms(4), Duration::ZERO);
+    assert_eq!(grantee.lease(), None);
+
+    // The server restarts empty, and now shows its identity. A rival gets the partitions while the
+    // grantee is cut off.
+    scene.table = None;
+    scene.server = Some(1);
+    let rival = scene.start_owner(3, terms(4));
+    assert_eq!(owned(&rival), PartitionSet::all(4));
+
+    scene.renew(&mut grantee);
+    assert_eq!(grantee.lease(), None, "two owners");
 }
 
 #[test]

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use n_and_i_core::Instant;
-use n_and_i_core::partitions::{Machine, Terms};
+use n_and_i_core::partitions::{Machine, PartitionSet, Terms};
 use n_and_i_store_tests::world::{INTERVAL, terms};
 
 use super::scene::{Scene, owned};
@@ -62,6 +62,27 @@ fn no_job_starts_in_the_drain_window() {
         assert_eq!((scene.now, owner.lease()), (deadline, None));
     }
     assert_eq!(owner.leased_until(), Instant::ORIGIN);
+}
+
+/// The rival times only a sample of its answers, so the delay depends on when the owner is cut off.
+#[test]
+fn an_eviction_follows_soon_after_the_lease_has_expired() {
+    let renewal_period = INTERVAL / 4;
+    for renewals in 8..20 {
+        let (mut scene, mut owner) = Scene::with_owner();
+        let mut rival = scene.start(2, terms(4), Duration::ZERO);
+        for _ in 0..renewals {
+            scene.wait(renewal_period);
+            scene.renew(&mut owner);
+            scene.renew(&mut rival);
+        }
+        // The owner is cut off from here on.
+        while scene.now <= owner.leased_until() {
+            scene.wait(renewal_period);
+            scene.renew(&mut rival);
+        }
+        assert_eq!(owned(&rival), PartitionSet::all(4), "cut off after {renewals} renewals");
+    }
 }
 
 #[test]
