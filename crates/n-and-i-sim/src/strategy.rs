@@ -48,7 +48,9 @@ const MAX_RATE_FACTOR: f64 = 8.0;
 ///                 }
 ///             }
 ///         });
-///         prop_assert_eq!(rehearsal.violation, None, "{}", rehearsal.trace);
+///         if let Some(violation) = rehearsal.violation {
+///             return Err(TestCaseError::fail(format!("{violation}\n{}", rehearsal.trace)));
+///         }
 ///     }
 /// }
 /// # nobody_works_on_a_task_whose_last_owner_may_still();

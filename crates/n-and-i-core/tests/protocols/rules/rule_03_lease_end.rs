@@ -1,9 +1,9 @@
 //! Rule 3: a lease ends a gap after the worker's next turn. It is capped at an interval and a gap
 //! after the request was sent.
 
-use n_and_i_core::Failure;
+use n_and_i_core::{Failure, Machine, Timing};
 
-use super::support::{Counted, GAP, INTERVAL, Worker, at, counted};
+use super::support::{Counted, GAP, INTERVAL, Worker, at, counted, millis};
 
 /// Each request is sent at 2,500, which is phase 500 of interval 102. The next interval starts at
 /// 3,000.
@@ -28,6 +28,28 @@ fn a_lease_ends_a_gap_after_the_next_slot_counted_from_the_request() {
         let lease = worker.machine.lease().expect(name);
         assert_eq!(lease.ends, at(ends), "{name}");
     }
+}
+
+/// The worst case for a lease that is wrongly timed from the reply, which random faults rarely
+/// produce. The owner has the last turn, and its rival has the first turn and a narrower gap.
+#[test]
+fn a_slow_reply_does_not_give_a_task_two_owners() {
+    // The owner's reply in interval 102 arrives just in time, and no later reply arrives.
+    let mut owner = Worker::start_at(770);
+    owner.register_all([counted(9, None), counted(9, 10), counted(9, 10).inward(GAP - 10)]);
+    let old = owner.machine.lease().unwrap();
+
+    // An eleventh worker joins in interval 102, so task 99 moves to the rival in interval 104.
+    let narrow_gap = Timing::new(millis(INTERVAL), 0.1).unwrap();
+    let mut rival = Worker::of(Machine::new(narrow_gap, at(140)), 140);
+    rival.register_all([counted(0, None), counted(0, 10), counted(0, 10)]);
+    rival.register_all([counted(0, 11), counted(0, 11)]);
+    let new = rival.machine.lease().unwrap();
+    assert!(old.share.owns(99) && new.share.owns(99));
+
+    let overlap = old.ends.saturating_duration_since(rival.now);
+    assert!(overlap.is_zero(), "two owners for {overlap:?}");
+    assert!(old.drain_until <= rival.now, "the owner's jobs may still run");
 }
 
 /// Returns a worker whose lease on 1 of 3 ends at the cap, at 3,700. Its index stays valid until a
