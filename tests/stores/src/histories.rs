@@ -1,7 +1,11 @@
 //! Sequences of lease requests, random and scripted, for a store that compares each of its answers
 //! with that of the reference table: the core's in-memory `Table`.
 
-use n_and_i_core::partitions::{Answer, Era, PartitionSet, Request, Says, Table};
+use std::collections::HashSet;
+
+use n_and_i_core::partitions::{
+    Answer, Era, Note, PartitionSet, Proposal, Request, Says, Table, ViewReply, ViewRequest,
+};
 use n_and_i_core::{ServerTime, WorkerId};
 
 use crate::world::{Faults, INTERVAL, Size, Store, World, seeds, terms};
@@ -187,6 +191,43 @@ pub fn owner_above_target(store: &mut impl Store, at: ServerTime) -> Request {
         }
     }
     requests[0].clone()
+}
+
+/// Checks that each note, plan and command gets a new stamp, even while the clock stands still and
+/// after a rollback. A repeated stamp would hide the write from the workers. `send` answers a view
+/// request at a given time.
+pub fn write_stamps<S: Store>(send: impl Fn(&mut S, &ViewRequest, ServerTime) -> ViewReply) {
+    const START: u64 = 1_800_000_000_000_000;
+    let mut store = S::default();
+    let worker = owner_above_target(&mut store, ServerTime::from_micros(START)).worker;
+    let snapshot = store.state();
+    let mut versions = HashSet::new();
+    let mut plan_stamps = HashSet::new();
+    let mut command_stamps = HashSet::new();
+    for at in [START + 1_000, START + 2_000].map(ServerTime::from_micros) {
+        let read = |store: &mut S| match send(store, &ViewRequest::Read, at) {
+            ViewReply::View(view) => view,
+            other => panic!("{other:?}"),
+        };
+        for note_number in [100, 101] {
+            let before = read(&mut store);
+            let note = Note::new(note_number, "").unwrap();
+            let plan = Proposal::new(before.plan.stamp, String::new(), None, Vec::new()).unwrap();
+            let expected = before.command_stamp;
+            for write in [
+                ViewRequest::Publish { worker, note },
+                ViewRequest::Propose(plan),
+                ViewRequest::Command { era: before.era, expected, worker, drain: true },
+            ] {
+                send(&mut store, &write, at);
+            }
+            let after = read(&mut store);
+            assert!(versions.insert(after.version), "the version repeats at {at}");
+            assert!(plan_stamps.insert(after.plan.stamp), "the plan's stamp repeats at {at}");
+            assert!(command_stamps.insert(after.command_stamp), "the command's repeats at {at}");
+        }
+        store.go_back(&snapshot);
+    }
 }
 
 /// Simulates a rolling update and its rollback. Assigns versions to workers in the order of their

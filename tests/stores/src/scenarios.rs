@@ -30,9 +30,13 @@ struct Scene<S> {
 }
 
 impl<S: Store> Scene<S> {
+    fn new() -> Self {
+        Self { store: S::default(), millis: 1_800_000_000_000, server: 1 }
+    }
+
     /// Returns a store and its only member, which owns every partition.
     fn with_owner(interval: Duration) -> (Self, Worker) {
-        let mut scene = Self { store: S::default(), millis: 1_800_000_000_000, server: 1 };
+        let mut scene = Self::new();
         let mut owner = worker(1, interval, Says::Stays);
         scene.acquire(&mut owner);
         (scene, owner)
@@ -80,6 +84,13 @@ impl<S: Store> Scene<S> {
     }
 
     #[track_caller]
+    fn assert_new_era(&mut self, worker: &mut Worker) {
+        let before = worker.request.era;
+        let answer = self.ask(worker);
+        assert_ne!(worker.request.era, before, "{answer:?}");
+    }
+
+    #[track_caller]
     fn assert_refused(&mut self, worker: &mut Worker, by: &Worker) {
         let answer = self.ask(worker);
         assert!(
@@ -114,6 +125,15 @@ pub fn a_reported_token_survives_expiry<S: Store>() {
         scene.millis += 31_000;
         assert!(scene.acquire(&mut worker(3, seconds(5), Says::Stays)) > TOKEN);
     }
+}
+
+pub fn a_reported_token_survives_data_loss_and_a_clock_step<S: Store>() {
+    let mut scene = Scene::<S>::new();
+    // The token is from a lost table, and the clock has since stepped back.
+    let mut reporter = worker(1, seconds(5), Says::Stays);
+    reporter.request.token = 1_900_000_000_000;
+    scene.ask(&mut reporter);
+    assert!(scene.acquire(&mut worker(2, seconds(5), Says::Stays)) > reporter.request.token);
 }
 
 pub fn the_first_renewal_notices_a_restart<S: Store>() {
@@ -190,6 +210,27 @@ pub fn a_rollback_does_not_prove_that_all_workers_left<S: Store>() {
     for id in [3, 4] {
         scene.assert_refused(&mut worker(id, seconds(2), Says::Stays), &owner);
     }
+}
+
+/// The server keeps its id, and gives the lost answer's number out again. The watermark would then
+/// expire a lease that has only just begun.
+pub fn a_watermark_from_a_lost_answer_reveals_a_rollback<S: Store>() {
+    let (mut scene, mut owner) = Scene::<S>::with_owner(seconds(5));
+    let snapshot = scene.store.state();
+    owner.request.over = scene.renew(&mut owner).number;
+    scene.store.go_back(&snapshot);
+    scene.assert_new_era(&mut owner);
+}
+
+/// The server keeps its id, and the restored table is stable, so the fast path must notice.
+pub fn a_plain_renewal_of_a_lost_revision_reveals_a_rollback<S: Store>() {
+    let (mut scene, mut owner) = Scene::<S>::with_owner(seconds(5));
+    let snapshot = scene.store.state();
+    owner.request.returns = PartitionSet::all(1);
+    scene.renew(&mut owner);
+    owner.request.returns = PartitionSet::new();
+    scene.store.go_back(&snapshot);
+    scene.assert_new_era(&mut owner);
 }
 
 /// Returns a standby that missed its promotion: it sent no request from before the only member left

@@ -11,7 +11,7 @@ use n_and_i_core::partitions::{
 };
 use n_and_i_postgres::PostgresRegistry;
 use n_and_i_store_tests::histories::{self, Rollout};
-use n_and_i_store_tests::world::{Random, Store, World, seeds};
+use n_and_i_store_tests::world::{self, Random, Store, World, seeds};
 use n_and_i_store_tests::{arbitrary, store_tests};
 use n_and_i_test_support::advice_request;
 use sqlx::{Connection as _, PgConnection, PgPool};
@@ -211,8 +211,11 @@ impl<const MIXED: bool> Store for Both<MIXED> {
         self.notes.clone_from(notes);
         self.table.clone_from(table);
         for table in ["groups", "workers"] {
+            // Skip the trigger that marks restored rows. It would start a new era after every
+            // rollback, and so hide a mistake in any other check for data loss.
             let sql = format!(
-                "DELETE FROM n_and_i.{table}_1; INSERT INTO n_and_i.{table}_1
+                "SET LOCAL session_replication_role = replica;
+                DELETE FROM n_and_i.{table}_1; INSERT INTO n_and_i.{table}_1
                 SELECT * FROM json_populate_recordset(NULL::n_and_i.{table}_1, $${rows}$$::json -> '{table}')"
             );
             block_on(execute(&self.pool, &sql));
@@ -239,6 +242,14 @@ fn scattered_partitions_come_to_the_same_too() {
 #[test]
 fn a_claim_that_comes_back_from_the_past_is_noticed() {
     histories::go_back_to_a_claim::<Both>();
+}
+
+#[test]
+fn stamps_never_repeat() {
+    histories::write_stamps(|both: &mut Subject, request, at| {
+        both.set_server(at, 1);
+        block_on(both.registry.view(&group(world::terms(12)), request.clone())).unwrap()
+    });
 }
 
 #[test]

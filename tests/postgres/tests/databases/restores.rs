@@ -5,7 +5,7 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use n_and_i::partitions::{Answer, Request, Says};
+use n_and_i::partitions::{Answer, PartitionSet, Request, Says};
 use n_and_i::{Config, Registry as _, WorkerId};
 use n_and_i_postgres::PostgresRegistry;
 use n_and_i_test_support::Group;
@@ -18,6 +18,11 @@ use super::upgrade::RELEASED_SCHEMA;
 use super::{Database, ask, comes_true, execute};
 
 const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Copies the workers' rows aside. This is much quicker than `pg_dump`.
+const COPY_WORKERS: &str = "CREATE TABLE copied AS TABLE n_and_i.workers_1";
+/// Adds the rows of [`COPY_WORKERS`] to the live ones, as `pg_restore` would.
+const RESTORE_WORKERS: &str = "INSERT INTO n_and_i.workers_1 TABLE copied";
 
 async fn run(mut command: Command) -> Output {
     spawn_blocking(move || command.output().unwrap()).await.unwrap()
@@ -82,12 +87,18 @@ impl Site {
         answer
     }
 
-    /// Adds a worker that evicts all others and owns everything. Returns its latest request.
-    async fn take_over(&self, id: u128) -> Request {
+    /// Returns a new worker's request, which reports that all other leases have expired.
+    async fn prepare_takeover(&self, id: u128) -> Request {
         let mut request = Request::new(WorkerId::from_u128(id), Says::StandsBy);
         self.send(&mut request).await;
         request.over =
             ask(&self.pool, "SELECT answers::text FROM n_and_i.groups_1").await.parse().unwrap();
+        request
+    }
+
+    /// Adds a worker that evicts all others and owns everything. Returns its latest request.
+    async fn take_over(&self, id: u128) -> Request {
+        let mut request = self.prepare_takeover(id).await;
         let Answer::Renewed(granted) = self.send(&mut request).await else { panic!("no grant") };
         assert_eq!(granted.has.unwrap().partitions.len(), 12);
         request.says = Says::Stays;
@@ -247,4 +258,88 @@ async fn a_group_row_from_the_past_or_future_never_replaces_the_live_terms() {
         owner.revision = 0;
         site.assert_new_era(&mut owner).await;
     }
+}
+
+/// The number of rows is right, so only the age of the restored row reveals the restore.
+#[tokio::test]
+async fn the_row_of_an_evicted_worker_in_place_of_the_owners_renews_nothing() {
+    let site = Site::new().await;
+    let mut evicted = site.take_over(1).await;
+    execute(&site.pool, COPY_WORKERS).await;
+    site.take_over(2).await;
+    execute(&site.pool, &format!("DELETE FROM n_and_i.workers_1; {RESTORE_WORKERS}")).await;
+    site.assert_new_era(&mut evicted).await;
+}
+
+/// No sweep has run since the worker left, so its restored row does not look outdated.
+#[tokio::test]
+async fn the_restored_row_of_a_worker_that_left_neither_frees_nor_confers_partitions() {
+    let site = Site::new().await;
+    let changes: [fn(&mut Request); 3] = [
+        |request| request.returns = PartitionSet::all(12),
+        |request| request.says = Says::Claims,
+        |request| request.revision = 0,
+    ];
+    for change in changes {
+        let mut leaver = site.take_over(1).await;
+        execute(&site.pool, COPY_WORKERS).await;
+        let mut delayed = leaver.clone();
+        change(&mut delayed);
+
+        leaver.says = Says::Leaves;
+        leaver.returns = PartitionSet::all(12);
+        site.send(&mut leaver).await;
+        let mut successor = Request::new(WorkerId::from_u128(2), Says::Stays);
+        successor.era = leaver.era;
+        site.send(&mut successor).await;
+
+        execute(&site.pool, RESTORE_WORKERS).await;
+        site.assert_new_era(&mut delayed).await;
+        execute(&site.pool, "DROP TABLE copied").await;
+    }
+}
+
+#[tokio::test]
+async fn rows_that_are_restored_during_a_sweep_start_a_new_era() {
+    let site = Site::new().await;
+    site.take_over(1).await;
+    execute(&site.pool, COPY_WORKERS).await;
+    let expired = site.take_over(2).await;
+    let restore_during_eviction = format!(
+        "CREATE FUNCTION restore() RETURNS trigger LANGUAGE plpgsql
+            AS 'BEGIN {RESTORE_WORKERS}; RETURN NULL; END';
+        CREATE TRIGGER restore AFTER DELETE ON n_and_i.workers_1
+            FOR EACH ROW WHEN (old.worker = '{}') EXECUTE FUNCTION restore()",
+        expired.worker
+    );
+    execute(&site.pool, &restore_during_eviction).await;
+    let mut sweeper = site.prepare_takeover(3).await;
+    site.assert_new_era(&mut sweeper).await;
+}
+
+/// `pg_restore --clean` fills new tables before it creates the trigger that marks restored rows.
+#[tokio::test]
+async fn a_dump_in_new_tables_renews_nothing() {
+    let site = Site::new().await;
+    let mut evicted = site.take_over(1).await;
+    site.dump().await;
+    site.take_over(2).await;
+    site.restore(&["--clean"]).await;
+    site.assert_new_era(&mut evicted).await;
+}
+
+/// The dump may come from a server whose clock was ahead.
+#[tokio::test]
+async fn tokens_rise_above_that_of_a_restored_group_row() {
+    const TOKEN: i64 = 9_000_000_000_000;
+    let site = Site::new().await;
+    site.take_over(1).await;
+    let restore = format!(
+        "INSERT INTO n_and_i.groups_1 (name, era, token)
+        SELECT name, era, {TOKEN} FROM n_and_i.groups_1"
+    );
+    execute(&site.pool, &restore).await;
+    let mut successor = site.prepare_takeover(2).await;
+    let Answer::Renewed(granted) = site.send(&mut successor).await else { panic!("no grant") };
+    assert!(granted.has.unwrap().token > TOKEN);
 }

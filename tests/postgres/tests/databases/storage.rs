@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use sqlx::PgPool;
 use uuid::Uuid;
 
-use super::{Database, ask, execute, pool, pooler};
+use super::{Database, ask, comes_true, execute, pool, pooler, waiting_for};
 
 type Counters = PostgresStorage<i64, i64>;
 type Version = Option<i64>;
@@ -124,6 +124,30 @@ async fn of_concurrent_saves_from_one_version_exactly_one_succeeds() {
         assert_eq!(winners, [storage.load(&7).await.unwrap()]);
         from = winners[0].1;
     }
+}
+
+#[tokio::test]
+async fn a_slow_first_save_does_not_overwrite_one_that_overtakes_it() {
+    let (database, pool, storage) = counters().await;
+    let rival = Counters::connect(&pool, "counters").await.unwrap();
+    // Pause the save of the value 1 after it has found no row, and before it inserts one.
+    let pause = "CREATE FUNCTION pause() RETURNS trigger LANGUAGE plpgsql SET lock_timeout = 0
+            AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN new; END';
+        CREATE TRIGGER pause BEFORE INSERT ON counters
+            FOR EACH ROW WHEN (new.value::text = '1') EXECUTE FUNCTION pause();
+        SELECT pg_advisory_lock(1)";
+    let lock_holder = database.pool(1);
+    execute(&lock_holder, pause).await;
+    let overtake = async {
+        comes_true(&pool, &waiting_for("advisory", "count(*) = 1")).await;
+        let version = save(&rival, 7, 2, None).await.unwrap();
+        execute(&lock_holder, "SELECT pg_advisory_unlock(1)").await;
+        version
+    };
+    let (slow_save, version) = tokio::join!(save(&storage, 7, 1, None), overtake);
+    assert_eq!(storage.load(&7).await.unwrap(), (2, version), "an acknowledged save is lost");
+    // This is a conflict, or a timeout on a busy machine.
+    slow_save.expect_err("only one first save may succeed");
 }
 
 #[tokio::test]

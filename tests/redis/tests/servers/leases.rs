@@ -167,6 +167,40 @@ fn a_claim_that_comes_back_from_the_past_is_noticed() {
     histories::go_back_to_a_claim::<Both>();
 }
 
+/// Only the worker's latest answer shows that the table has lost a renewal.
+#[test]
+fn a_lost_renewal_starts_a_new_era_on_a_server_without_an_id() {
+    let mut both = Subject::default();
+    let mut owner = Request::new(WorkerId::from_u128(1), Says::Stays);
+    let mut ask = |both: &mut Subject| {
+        owner.number += 1;
+        let at = ServerTime::from_micros(1_800_000_000_000_000 + owner.number * 1_000);
+        match both.answer(world::terms(12), &owner, at, None) {
+            Answer::NewEra { era, .. } => (owner.era, owner.over) = (Some(era), 1),
+            Answer::Renewed(renewed) => {
+                owner.revision = renewed.revision;
+                owner.latest = renewed.number;
+            }
+            other => panic!("{other:?}"),
+        }
+        owner.era
+    };
+    let era = ask(&mut both);
+    assert_eq!(ask(&mut both), era, "the grant");
+    let snapshot = both.state();
+    assert_eq!(ask(&mut both), era, "the renewal that gets lost");
+    both.go_back(&snapshot);
+    assert_ne!(ask(&mut both), era);
+}
+
+#[test]
+fn stamps_never_repeat() {
+    histories::write_stamps(|both: &mut Subject, request, at| {
+        let mut redis = Staged { connection: &mut both.connection, at, server: Some(1) };
+        redis.view(&group(world::terms(12)), request)
+    });
+}
+
 #[test]
 fn arbitrary_requests_get_the_same_answers() {
     arbitrary::requests::<Both>(6, true);

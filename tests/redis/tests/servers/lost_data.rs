@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use n_and_i::{Config, Partitions, Timing};
+use n_and_i::partitions::{Answer, PartitionSet, Request, Says};
+use n_and_i::{Config, Partitions, RegistrationError, Registry as _, Timing, WorkerId};
 use n_and_i_redis::RedisRegistry;
 use n_and_i_test_support::{Group, RedisServer, eventually, quick_pairs};
 
@@ -159,5 +160,38 @@ fn an_interval_that_a_restart_rolled_back_is_not_paired() {
         assert_eq!((again.index, again.stamp), (lost.index, lost.stamp));
         let next = newcomers.register_in_next_interval(&server);
         assert_eq!(next.previous_stamp, None, "nobody may rest on a rolled back interval");
+    }
+}
+
+/// Without `INFO`, the script cannot tell whether the partitions that look free are free.
+#[tokio::test]
+async fn a_lost_grant_is_not_repeated_while_info_is_denied() {
+    let mut server = RedisServer::start();
+    let registry = RedisRegistry::from_client(server.client());
+    let [same_terms, other_terms] =
+        [12, 7].map(|count| group("denied", Duration::from_secs(600), Some(count)));
+    let probe = Request::new(WorkerId::from_u128(1), Says::Stays);
+    let answer = registry.lease(&same_terms, probe).await.unwrap();
+    let Answer::NewEra { era, .. } = answer else { panic!("{answer:?}") };
+    let request = |worker, says| {
+        let mut request = Request::new(WorkerId::from_u128(worker), says);
+        request.era = Some(era);
+        // This expiry watermark ends the new table's recovery.
+        request.over = 1;
+        request
+    };
+    // The snapshot has no worker, and all partitions are free.
+    registry.lease(&same_terms, request(1, Says::Leaves)).await.unwrap();
+    server.command::<()>(&["SAVE"]);
+    let answer = registry.lease(&same_terms, request(2, Says::Stays)).await.unwrap();
+    let Answer::Renewed(lost) = answer else { panic!("{answer:?}") };
+    assert_eq!(lost.has.unwrap().partitions, PartitionSet::all(12));
+
+    server.restart();
+    let registry = RedisRegistry::from_client(server.client());
+    server.command::<()>(&["ACL", "SETUSER", "default", "-info"]);
+    for group in [same_terms, other_terms] {
+        let answer = registry.lease(&group, request(3, Says::Stays)).await;
+        assert!(matches!(answer, Err(RegistrationError::Configuration(_))), "{answer:?}");
     }
 }

@@ -152,6 +152,48 @@ fn a_worker_that_asks_again_has_the_same_place() {
     }
 }
 
+/// Returns whether a new standby gets a place.
+fn newcomer_gets_a_place(both: &mut Both) -> bool {
+    let newcomer = both.newcomer();
+    let reply = both.hand_off(newcomer, HandOff::StandBy).unwrap();
+    matches!(reply.news, News::Place { .. })
+}
+
+#[test]
+fn a_restart_that_forgets_the_successor_does_not_offer_its_place_again() {
+    let mut server = RedisServer::start();
+    for partitions in [Some(12), None] {
+        let mut both = Both::new(&server, group("restart", INTERVAL, partitions));
+        let leaver = both.newcomer();
+        let reply = both.register(leaver, None).unwrap();
+        let announced = both.hand_off(leaver, HandOff::Announce).unwrap();
+        both.leave(leaver, &reply, announced.at);
+        let snapshot = both.save();
+        assert!(newcomer_gets_a_place(&mut both));
+
+        both.restart(&mut server, snapshot);
+        assert!(!newcomer_gets_a_place(&mut both), "two successors");
+        // The next interval's first registration stores the new server's id.
+        let member = both.newcomer();
+        register_all(&mut both, &[member]);
+        assert!(!newcomer_gets_a_place(&mut both), "two successors in the next interval");
+    }
+}
+
+#[test]
+fn a_repeated_release_does_not_offer_a_place_again() {
+    let server = RedisServer::start();
+    let mut both = Both::new(&server, group("repeated", INTERVAL, None));
+    let leaver = both.newcomer();
+    let reply = both.register(leaver, None).unwrap();
+    let announced = both.hand_off(leaver, HandOff::Announce).unwrap();
+    // The current script and the released one each get a repeat.
+    for is_first in [true, false, false] {
+        both.leave(leaver, &reply, announced.at);
+        assert_eq!(newcomer_gets_a_place(&mut both), is_first);
+    }
+}
+
 #[test]
 fn a_server_that_takes_another_identity_is_noticed() {
     let server = RedisServer::start();

@@ -110,6 +110,12 @@ async fn a_clock_that_was_set_back_is_told_until_it_has_caught_up() {
         assert!((hour.saturating_sub(2 * INTERVAL)..=hour + INTERVAL).contains(&by), "{by:?}");
         let left: i64 = server.command(&["PTTL", "{unfit}:server"]);
         assert!(i128::from(left) > i128::try_from(by.as_millis()).unwrap(), "{left}");
+        // By now the guard has an interval of the corrected clock, so it no longer shows the step.
+        for (seconds, is_behind) in [(1_800, true), (4_200, false)] {
+            let time = format!("{{ '{}', '0' }}", now + seconds);
+            let later = register_if(&server, &group, "call('TIME')", &time).unwrap();
+            assert_eq!(later.warning.is_some(), is_behind, "after {seconds} s");
+        }
         server.command::<String>(&["FLUSHALL"]);
     }
 }

@@ -78,6 +78,20 @@ impl Both {
         redis::cmd("FLUSHALL").exec(&mut self.connection).unwrap();
     }
 
+    /// Makes Redis save a snapshot, and returns the model's.
+    pub(super) fn save(&mut self) -> Store {
+        redis::cmd("SAVE").exec(&mut self.connection).unwrap();
+        self.store.clone()
+    }
+
+    /// Restarts Redis and the model from the snapshots of the latest [`save`](Self::save).
+    pub(super) fn restart(&mut self, server: &mut RedisServer, snapshot: Store) {
+        server.restart();
+        self.connection = server.client().get_connection().unwrap();
+        self.store = snapshot;
+        self.server += 1;
+    }
+
     /// Deletes the counter of the open interval, in Redis and in the model.
     pub(super) fn lose_counter(&mut self) {
         let open = self.group.timing().interval_at(ServerTime::from_micros(self.now));
