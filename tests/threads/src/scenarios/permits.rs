@@ -1,7 +1,8 @@
 //! Requests ask for the status and for permits, beside the partition tasks.
 
-use futures_util::future::join;
-use n_and_i::Owner;
+use futures_util::FutureExt;
+use futures_util::future::join3;
+use n_and_i::{Owner, ShardError, Shards};
 
 use crate::clock::{TICK, now};
 use crate::group::{churn, if_retained, job, partitions, run_each, with_requests};
@@ -34,8 +35,17 @@ async fn permits() {
                 expect(permit.may_finish(), "a permit stays valid");
                 true
             };
-            let status = if_retained(worker, key, "`status` lists a retained partition", status);
-            join(status, if_retained(worker, key, "`owner_of` finds a retained one", lookup)).await;
+            // These shards are never served, so `local` always checks the lease and then waits.
+            let shards = Shards::<()>::new(handle.clone());
+            let local = async {
+                !matches!(shards.local(&key).now_or_never(), Some(Err(ShardError::NotOwner { .. })))
+            };
+            join3(
+                if_retained(worker, key, "`status` lists a retained partition", status),
+                if_retained(worker, key, "`local` waits for a retained partition", local),
+                if_retained(worker, key, "`owner_of` finds a retained partition", lookup),
+            )
+            .await;
             if one_in(8) {
                 let began = now();
                 handle.refresh_owners().await.ok();
