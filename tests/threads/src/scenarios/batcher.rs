@@ -18,8 +18,8 @@ fn a_caller_that_leaves_does_not_stall_the_others() {
 }
 
 async fn batcher() {
-    let batcher = Arc::new(Batcher::new(1, 10));
-    let calls = (0..4).map(|_| {
+    let batcher = Arc::new(Batcher::new(fastrand::usize(1..=2), fastrand::usize(2..=6)));
+    let calls = (0..6).map(|_| {
         let batcher = Arc::clone(&batcher);
         spawn(async move {
             let call = batcher.call((), answer_one_by_one);

@@ -40,7 +40,8 @@ impl<K> Reloader<K> {
     /// their first wait, and the runs of removed or changed tasks are no longer live. It does not
     /// wait for those runs to return, or for starts that a [rate
     /// limit](crate::TaskSource::with_max_start_rate) delays. Before `run_tasks` starts, there is
-    /// nothing to load, and it returns at once.
+    /// nothing to load, and it returns at once. Nor does it wait for a partition that was only just
+    /// granted, whose first load is still to come.
     ///
     /// # Errors
     /// If the load fails for any partition, or `run_tasks` has ended. Other partitions may have
