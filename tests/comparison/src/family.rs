@@ -16,14 +16,18 @@ pub(crate) trait Environment: Debug {
 
 /// Environments that are judged together, by their mean.
 pub(crate) struct Family<E> {
-    name: &'static str,
+    name: String,
     size: u64,
-    generate: fn(&mut Random) -> E,
+    generate: Box<dyn Fn(&mut Random) -> E>,
 }
 
 impl<E> Family<E> {
-    pub(crate) fn new(name: &'static str, size: u64, generate: fn(&mut Random) -> E) -> Self {
-        Self { name, size, generate }
+    pub(crate) fn new(
+        name: &str,
+        size: u64,
+        generate: impl Fn(&mut Random) -> E + 'static,
+    ) -> Self {
+        Self { name: name.to_owned(), size, generate: Box::new(generate) }
     }
 }
 
@@ -38,7 +42,7 @@ pub(crate) fn measure(families: &[Family<impl Environment>], seed: u64, filter: 
             let environment = (family.generate)(&mut random);
             let description = format!("#{number} {environment:?}");
             for figure in virtual_time::block_on(environment.run(random)) {
-                let family = family.name.to_owned();
+                let family = family.name.clone();
                 println!("{}", Measurement { family, figure, environment: description.clone() });
             }
         }

@@ -17,7 +17,7 @@ use crate::virtual_time::{millis, seconds};
 const SHORT_DEADLINE: Duration = seconds(8);
 
 pub(crate) fn families() -> Vec<Family<Service>> {
-    known_cases().into_iter().chain(generated()).collect()
+    known_cases().into_iter().chain(grid()).chain(generated()).collect()
 }
 
 /// Cases in which a release has lost work. Each is a family, so that no mean can hide it.
@@ -102,6 +102,38 @@ fn known_cases() -> Vec<Family<Service>> {
             alone(Database { fault, ..uncancelled(200) }, vec![Traffic::burst(Read, 2_000), reads])
         }),
     ]
+}
+
+/// Every combination of a few conditions, so that a repair for one cannot harm its neighbour
+/// unnoticed. Each cell is a family.
+fn grid() -> Vec<Family<Service>> {
+    let quick = database(Some(20), 10);
+    let stalling = Database { stall: Some((seconds(2), seconds(8))), ..quick };
+    // With a longer latency, the first keys would be idle and unloaded before the last are warm.
+    let slow = database(Some(1), 25);
+    let conditions = [
+        // The name, the database, calls per second, and for how many seconds.
+        ("no-fault", quick, 300, 10),
+        ("stall", stalling, 300, 10),
+        ("overload", slow, rate(slow, 150), 60),
+    ];
+    let mut cells = Vec::new();
+    for (condition, database, per_second, length) in conditions {
+        for deadline in [3, 5, 8, 60] {
+            // Each call needs one query: a load for a read, and a save for an update.
+            for (calls, call, keys) in
+                [("reads", Read, Fresh(0)), ("updates", Update, Warm(0..5_000))]
+            {
+                let name = format!("state/grid/{condition}/{deadline}s/{calls}");
+                cells.push(Family::new(&name, 1, move |_| {
+                    let traffic =
+                        Traffic::steady("calls", call, keys.clone(), per_second, 0..length);
+                    alone(database, vec![traffic.with_deadline(seconds(deadline))])
+                }));
+            }
+        }
+    }
+    cells
 }
 
 fn generated() -> Vec<Family<Service>> {

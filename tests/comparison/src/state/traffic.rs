@@ -35,7 +35,7 @@ pub(super) enum Call {
     Update,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum Keys {
     /// Random keys of this range, which are in memory at the start.
     Warm(Range<i32>),

@@ -130,6 +130,15 @@ fn only_several_calls_in_a_row_that_are_too_late_signal_overload() {
 }
 
 #[test]
+fn calls_that_one_stall_has_made_late_signal_no_overload() {
+    let mut subject = Subject::with_loads(1_000);
+    subject.round(6_000, CallEnd::Abandoned);
+    assert_eq!(subject.refused, 0);
+    subject.round(100, CallEnd::Abandoned);
+    assert!(subject.refused > 0, "the calls after the stall are too late as well");
+}
+
+#[test]
 fn no_key_is_blamed_while_the_whole_storage_hangs() {
     let mut subject = Subject::with_loads(3);
     subject.pass(10_000);
