@@ -63,13 +63,14 @@ impl Work {
     }
 
     /// Counters only tell how many workers have registered. While that number changes, workers
-    /// keep those tasks on which two intervals agree.
+    /// keep those tasks on which two intervals agree. A worker whose replies come too late is counted
+    /// too, although it gets no lease.
     fn of_counters(report: &Report, state: State) -> Self {
         let is_deserted = report.closed.last().is_some_and(|closed| closed.count == 0);
         if is_deserted {
             Self::new(Status::None, "no worker registered in the last interval")
         } else if state == State::Settled {
-            Self::new(Status::All, "all tasks had an owner in the last interval")
+            Self::new(Status::All, "a steady number of workers has registered")
         } else {
             Self::new(Status::Unknown, "tasks may pause until the number of workers is steady")
         }

@@ -340,10 +340,37 @@ impl Reporter<'_> {
         if reason != Reason::Starting.as_str() {
             let group = self.0.name();
             let worker = self.0.worker_name();
+            let gained = self.partitions_only_in(owned.ok(), before);
+            let lost = self.partitions_only_in(before, owned.ok());
             let before = describe(before);
             let owned = describe(owned.ok());
-            tracing::info!(target: TARGET, group, worker, before, owned, reason, "tasks changed");
+            tracing::info!(
+                target: TARGET,
+                group,
+                worker,
+                before,
+                owned,
+                reason,
+                gained,
+                lost,
+                "tasks changed"
+            );
         }
+    }
+
+    /// Lists the partitions that `lease` has and `other` lacks. Returns `None` with pairs.
+    fn partitions_only_in(
+        self,
+        lease: Option<&Lease<()>>,
+        other: Option<&Lease<()>>,
+    ) -> Option<String> {
+        self.0.partitions()?;
+        let partitions_of = |lease: Option<&Lease<()>>| -> PartitionSet {
+            let numbers = lease.and_then(|lease| lease.tasks().partitions.as_deref());
+            numbers.into_iter().flatten().filter_map(|&number| number.try_into().ok()).collect()
+        };
+        let difference = partitions_of(lease).difference(&partitions_of(other));
+        Some(if difference.is_empty() { "nothing".to_owned() } else { difference.to_string() })
     }
 
     /// Traces the start of a lease.

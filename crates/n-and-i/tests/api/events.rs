@@ -105,7 +105,7 @@ fn partitions_that_are_lost_are_logged_with_those_that_are_left() {
         "TRACE registration completed group=virtual index=0 interval=180000003 replicas=2 skew=0",
         "DEBUG pair disagreed group=virtual i=0 n=2 pi=0 pn=1",
         "TRACE next registration scheduled delay=8.25s expires=9.75s group=virtual",
-        "INFO tasks changed before=partitions 0-3 group=virtual owned=partitions 0-1 reason=granted worker=w",
+        "INFO tasks changed before=partitions 0-3 gained=nothing group=virtual lost=2-3 owned=partitions 0-1 reason=granted worker=w",
         "TRACE lease released group=virtual owned=partitions 0-3 token=1800000020000",
         "TRACE lease granted group=virtual owned=partitions 0-1 token=1800000030000",
         "TRACE lease handed to the loop group=virtual owned=partitions 0-1",

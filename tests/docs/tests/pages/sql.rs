@@ -134,3 +134,20 @@ async fn postgres_catches_up_each_missed_run_once() {
     }
     assert_eq!(run(&mut database, select).await, 0);
 }
+
+#[tokio::test]
+async fn the_nightly_job_is_due_at_three_in_its_time_zone_all_year() {
+    let guide = include_str!("../../../../docs/guides/tasks.md");
+    let update = between(guide, "DONE: &str = \"", "\"");
+    let empty = TestDatabase::create();
+    let mut database = PgConnection::connect(&empty.url()).await.unwrap();
+    run(&mut database, between(guide, "```sql\n", ";")).await;
+    let select = "SELECT due::text, (due AT TIME ZONE 'Europe/Berlin')::time::text FROM nightly";
+    for _ in 0..366 {
+        let (due, local): (String, String) =
+            sqlx::query_as(select).fetch_one(&mut database).await.unwrap();
+        assert_eq!(local, "03:00:00", "{due}");
+        let updated = sqlx::query(update).bind(&due).execute(&mut database).await.unwrap();
+        assert_eq!(updated.rows_affected(), 1);
+    }
+}

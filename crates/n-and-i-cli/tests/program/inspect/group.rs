@@ -73,9 +73,11 @@ fn a_group_is_seen_to_settle() {
 #[test]
 fn with_pairs_the_first_line_follows_the_counters() {
     let server = RedisServer::start();
-    for (counts, start) in
-        [(["3", "3"], "WORKING: "), (["2", "3"], "UNKNOWN: "), (["0", "0"], "NOT WORKING: ")]
-    {
+    for (counts, start) in [
+        (["3", "3"], "WORKING: a steady number of workers has registered"),
+        (["2", "3"], "UNKNOWN: "),
+        (["0", "0"], "NOT WORKING: "),
+    ] {
         write_group(&server, None, counts);
         let (_, text) = look(&server.url(), &[]);
         assert!(text.starts_with(start), "{text}");

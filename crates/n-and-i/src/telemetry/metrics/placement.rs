@@ -28,7 +28,11 @@ fn describe() {
         "Numbers of a worker's hottest partitions, NaN if it has fewer."
     );
     describe_gauge!(HOT_LOAD, "Smoothed load per second of a worker's hottest partitions.");
-    describe_gauge!(TOO_HOT, Unit::Count, "Partitions whose load exceeds any worker's fair share.");
+    describe_gauge!(
+        TOO_HOT,
+        Unit::Count,
+        "Partitions whose load exceeds 1.1 fair shares of any worker."
+    );
     describe_gauge!(PLANNED, Unit::Count, "Workers of this process that follow a plan.");
     describe_gauge!(SLOW, Unit::Count, "Workers of this process that have slowed down.");
     describe_counter!(MOVES, Unit::Count, "Partitions that a plan moved here, by reason.");
@@ -51,7 +55,7 @@ pub(crate) struct PlacementMeter {
 /// The values of the gauges at one moment.
 pub(crate) struct Readings {
     load: f64,
-    /// How many of the worker's partitions have more load than any worker's fair share.
+    /// How many of the worker's partitions exceed 1.1 fair shares of any worker.
     too_hot: u32,
     /// Whether the worker follows a plan. If not, all workers get equally many partitions.
     is_planned: bool,
