@@ -42,6 +42,8 @@ pub(super) struct Group {
     pub(super) interval: Duration,
     pub(super) loads: Vec<f64>,
     pub(super) workers: Vec<Worker>,
+    /// The limit of partitions for workers that start from now on.
+    pub(super) limit: Option<NonZeroU32>,
     pub(super) tally: Tally,
     table: Option<Table>,
     notes: Notes,
@@ -109,6 +111,10 @@ impl Group {
             is_leaving: false,
             sampled_at: self.now,
         };
+        if let Some(limit) = self.limit {
+            worker.machine = worker.machine.with_max_partitions(limit);
+            worker.placer = worker.placer.with_max_partitions(limit);
+        }
         worker.poll(self.now);
         self.workers.push(worker);
     }

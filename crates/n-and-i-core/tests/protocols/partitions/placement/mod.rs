@@ -4,6 +4,7 @@ mod events;
 mod failing;
 mod faults;
 mod group;
+mod idle;
 mod restarts;
 mod slowdown;
 mod spread;
