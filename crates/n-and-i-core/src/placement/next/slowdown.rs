@@ -189,6 +189,9 @@ fn update(census: &Census<'_>, baselines: &mut Baselines, draft: &Draft, trends:
     }
     baselines.updated_at = now;
     let age = elapsed(baselines.started_at, now).min(MEMORY);
+    // A gain is the fraction of the way to its load that a baseline moves in this step.
+    let young_gain = step.div_duration_f64(age.max(step));
+    let mature_gain = step.div_duration_f64(MEMORY.max(step));
     for (baseline, partition) in baselines.rates.iter_mut().zip(&draft.partitions) {
         let trend = partition.owner.and_then(|owner| *trends.members.get(owner)?);
         // Whether nearly all loads of the owner have risen clearly more than the group's. This
@@ -201,14 +204,24 @@ fn update(census: &Census<'_>, baselines: &mut Baselines, draft: &Draft, trends:
         // so far. That must not apply if all loads of a worker have changed together. After a fall,
         // the baselines would soon hide the slowdown. After a brief rise, as with a cold cache, the
         // return to normal would look like one.
-        let memory = if is_slow || has_risen { MEMORY } else { age };
-        let gain = step.div_duration_f64(memory.max(step));
+        //
+        // Such a worker's baselines must still keep up with a change that the whole group shares.
+        // Otherwise they drift away from the others, and a worker looks slow for hours only because
+        // it was the first to report a fall in demand.
+        let (gain, common_ratio) = if is_slow {
+            (mature_gain, trends.common_fall)
+        } else if has_risen {
+            (mature_gain, trends.common_rise)
+        } else {
+            (young_gain, 1.0)
+        };
         let before = f64::from(*baseline);
         let load = partition.load.rate();
         if before <= 0.0 {
             *baseline = load as f32;
         } else if partition.load.is_known() {
-            *baseline = (before + gain * (load - before)) as f32;
+            let catch_up = (young_gain - gain) * (common_ratio * before - before);
+            *baseline = (before + gain * (load - before) + catch_up) as f32;
         }
     }
 }

@@ -31,6 +31,12 @@ pub(super) struct Trends {
     /// The lowest `high` of any member with a significant trend, and at least one. Above that, a
     /// member has risen beyond the group.
     pub(super) ceiling: f64,
+    /// The ratio to which all members have fallen: the highest `high` of any significant trend, and
+    /// at most one. Unlike `floor`, it stays at one if loads are merely noisy.
+    pub(super) common_fall: f64,
+    /// The ratio to which all members have risen: the lowest `low` of any significant trend, and at
+    /// least one.
+    pub(super) common_rise: f64,
 }
 
 /// The range that holds most of a member's ratios of load to baseline.
@@ -79,7 +85,15 @@ impl Trends {
         let significant = || members.iter().flatten().filter(|trend| trend.is_significant);
         let floor = significant().map(|trend| trend.low).fold(0.0, f64::max).min(1.0);
         let ceiling = significant().map(|trend| trend.high).fold(f64::INFINITY, f64::min).max(1.0);
-        Self { members, floor, ceiling }
+        let highest = significant().map(|trend| trend.high).reduce(f64::max).unwrap_or(1.0);
+        let lowest = significant().map(|trend| trend.low).reduce(f64::min).unwrap_or(1.0);
+        Self {
+            members,
+            floor,
+            ceiling,
+            common_fall: highest.min(1.0),
+            common_rise: lowest.max(1.0),
+        }
     }
 
     /// Returns the median `steady` ratio of the other members with a significant trend. Operators

@@ -4,11 +4,30 @@
 use std::time::Duration;
 
 use n_and_i_core::placement::{Diagnostic, Unit};
+use n_and_i_store_tests::world::Random;
 
 use super::group::Group;
+use crate::effort::short_or_full;
 
 fn four() -> Group {
     Group::new(vec![1.0; 48]).settle_seconds(&[1; 4], 600.0)
+}
+
+/// Returns four workers with baselines that are ten minutes old. They have started `gap` seconds
+/// apart, so they also report a change at different times.
+fn staggered(gap: f64) -> Group {
+    let mut group = Group::new(vec![1.0; 48]);
+    for _ in 0..4 {
+        group.start(1);
+        group.run_seconds(gap);
+    }
+    group.settle_seconds(&[], 600.0)
+}
+
+/// Runs for a minute with random loads, which differ from `mean` by up to the fraction `noise`.
+fn run_noisy_minute(group: &mut Group, random: &mut Random, mean: f64, noise: f64) {
+    group.loads.fill_with(|| mean * (1.0 + noise * random.pick(&[-1.0, -0.5, 0.0, 0.5, 1.0])));
+    group.run_seconds(60.0);
 }
 
 fn slow(group: &mut Group) -> Vec<bool> {
@@ -40,9 +59,7 @@ fn a_slow_majority_gets_no_work_of_the_healthy_worker() {
     assert_eq!(group.tally.moves, 0);
 }
 
-/// The baselines have their full memory of three hours here. Younger ones follow the load quickly,
-/// except on a worker that looks slow for a moment. The outcome then depends on which worker
-/// reports the change first.
+/// The baselines have their full memory of three hours here.
 #[test]
 fn a_change_of_all_demand_is_no_slowdown() {
     let mut group = Group::new(vec![1.0; 48]);
@@ -53,6 +70,51 @@ fn a_change_of_all_demand_is_no_slowdown() {
         group.loads.fill(load);
         group.run_seconds(1_800.0);
         assert!(!group.tally.diagnostics.contains(&Diagnostic::SlowedDown), "{load}");
+    }
+}
+
+#[test]
+fn a_change_of_all_demand_is_no_slowdown_in_a_young_group() {
+    for gap in short_or_full(vec![13.0], vec![13.0, 23.0, 7.0, 0.0]) {
+        let mut group = staggered(gap);
+        for load in [0.1, 5.0, 0.0, 1.0] {
+            group.loads.fill(load);
+            group.run_seconds(1_800.0);
+            assert!(!group.tally.diagnostics.contains(&Diagnostic::SlowedDown), "{gap} s, {load}");
+        }
+    }
+}
+
+#[test]
+fn a_young_group_that_finishes_a_backlog_stays_even() {
+    for gap in short_or_full(vec![13.0], vec![13.0, 23.0, 7.0, 0.0]) {
+        let mut group = staggered(gap);
+        // The backlog was worked off at twenty times the rate at which new work arrives.
+        for partition in 0..48 {
+            group.loads[partition] = 0.05;
+            group.run_seconds(1.0);
+        }
+        group.run_seconds(2_400.0);
+        assert_eq!(group.counts(), [12; 4], "{gap} s");
+        assert!(!group.tally.diagnostics.contains(&Diagnostic::SlowedDown), "{gap} s");
+    }
+}
+
+#[test]
+fn a_worker_at_half_speed_gets_no_more_work_in_a_young_group_even_if_demand_falls() {
+    let seed = 1;
+    for noise in [0.0, 0.4] {
+        let mut random = Random(seed);
+        let mut group = staggered(13.0);
+        group.workers[0].speed = 0.5;
+        for minute in 0..40 {
+            let demand = if minute < 15 { 1.0 } else { 0.3 };
+            run_noisy_minute(&mut group, &mut random, demand, noise);
+            // A surplus moves away only once the slowdown is confirmed.
+            let most = if minute < 7 { 13 } else { 12 };
+            assert!(group.counts()[0] <= most, "noise {noise}, minute {minute}");
+        }
+        assert_eq!(slow(&mut group), [true, false, false, false], "noise {noise}");
     }
 }
 
