@@ -19,8 +19,8 @@ pub enum Diagnostic {
         /// Why they moved.
         cause: Cause,
     },
-    /// Partitions of this worker have become heavier than any worker's fair share. A partition
-    /// cannot be split, so no plan can even out their load.
+    /// Partitions of this worker have become heavier than 1.1 times every worker's fair share. A
+    /// partition cannot be split, so no plan can even out their load.
     TooHot {
         /// The partitions.
         partitions: PartitionSet,

@@ -17,8 +17,8 @@ use crate::partitions::PartitionSet;
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Part {
     pub(super) partitions: PartitionSet,
-    /// Those of the partitions whose load alone exceeds every worker's fair share of the group's
-    /// load. The worker only reports them to operators.
+    /// Those of the partitions whose load alone exceeds 1.1 times every worker's fair share of the
+    /// group's load. The worker only reports them to operators.
     pub(super) too_hot: PartitionSet,
     /// Whether the worker has slowed down: nearly all of its loads have fallen, and those of other
     /// workers have not. The worker only reports this to operators.

@@ -139,7 +139,7 @@ impl Placer {
         self.meter.loads().map(|(partition, load)| (partition, load.rate()))
     }
 
-    /// Returns this worker's partitions whose load exceeds every worker's fair share.
+    /// Returns this worker's partitions whose load exceeds 1.1 times every worker's fair share.
     pub const fn too_hot(&self) -> &PartitionSet {
         &self.follower.too_hot
     }

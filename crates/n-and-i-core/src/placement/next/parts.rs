@@ -19,8 +19,8 @@ use crate::worker_id::WorkerId;
 /// Returns the encoded parts that differ from the stored ones, which also repairs damaged parts. If
 /// the group has not followed a plan until now, it returns all parts.
 ///
-/// `moves` are the moves of this plan. `too_hot` has the partitions whose load exceeds every
-/// worker's fair share.
+/// `moves` are the moves of this plan. `too_hot` has the partitions whose load exceeds 1.1 times
+/// every worker's fair share.
 pub(super) fn changed(
     census: &Census<'_>,
     plan: &Plan,

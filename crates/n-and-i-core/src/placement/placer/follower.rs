@@ -62,7 +62,7 @@ pub(super) struct Follower {
     pub(super) mode: Option<Mode>,
     /// The partitions to ask for, or `None` to share by count.
     pub(super) planned: Option<PartitionSet>,
-    /// The partitions of the followed part whose load exceeds every worker's fair share.
+    /// The partitions of the followed part whose load exceeds 1.1 times every worker's fair share.
     pub(super) too_hot: PartitionSet,
     /// Whether the followed part says that this worker has slowed down.
     pub(super) is_slow: bool,
