@@ -82,8 +82,7 @@ const DEFAULTS: KeyedSettings = KeyedSettings {
 /// - One that cannot start within 10 seconds fails with [`StateError::Overloaded`]. From then on
 ///   the others wait for one second, until the queue is empty. The same happens when four
 ///   calls in a row take 5 seconds or more, including their wait, and outlast their callers. Calls
-///   that were already running when the first late one ended do not count, so one stall is no
-///   overload.
+///   that ran through a stall of the storage do not count.
 /// - If one key's calls keep timing out, its third is left running, and its further ones fail at
 ///   once until that ends. So a locked row does not use up your connections. This holds for up to
 ///   three keys at a time. Such a call is cancelled after 40 seconds, and the key's next one after

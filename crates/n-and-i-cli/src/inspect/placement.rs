@@ -132,7 +132,7 @@ impl fmt::Display for HotPartition {
             write!(f, ", on {worker}")?;
         }
         if self.is_too_hot {
-            f.write_str(", TOO HOT: more than any worker's fair share")?;
+            f.write_str(", TOO HOT: more than 1.1 fair shares of every worker")?;
         }
         Ok(())
     }

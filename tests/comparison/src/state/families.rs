@@ -58,6 +58,10 @@ fn known_cases() -> Vec<Family<Service>> {
         Family::new("state/case/readers-give-up", 1, |_| {
             callers_give_up(database(Some(10), 250), Read, 125)
         }),
+        Family::new("state/case/readers-of-one-connection-give-up", 1, |_| {
+            let reads = Traffic::steady("reads", Read, Fresh(0), 30, 0..60);
+            alone(database(Some(1), 50), vec![reads.with_deadline(seconds(5))])
+        }),
         Family::new("state/case/few-readers-give-up", 1, |_| {
             let impatient = Traffic::steady("impatient reads", Read, Fresh(0), 1, 0..3);
             let patient = Traffic::steady("patient reads", Read, Fresh(1_000), 110, 0..2);

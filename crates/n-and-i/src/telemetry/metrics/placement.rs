@@ -31,7 +31,7 @@ fn describe() {
     describe_gauge!(
         TOO_HOT,
         Unit::Count,
-        "Partitions whose load exceeds 1.1 fair shares of any worker."
+        "Partitions whose load exceeds 1.1 fair shares of every worker."
     );
     describe_gauge!(PLANNED, Unit::Count, "Workers of this process that follow a plan.");
     describe_gauge!(SLOW, Unit::Count, "Workers of this process that have slowed down.");
@@ -55,7 +55,7 @@ pub(crate) struct PlacementMeter {
 /// The values of the gauges at one moment.
 pub(crate) struct Readings {
     load: f64,
-    /// How many of the worker's partitions exceed 1.1 fair shares of any worker.
+    /// How many of the worker's partitions exceed 1.1 fair shares of every worker.
     too_hot: u32,
     /// Whether the worker follows a plan. If not, all workers get equally many partitions.
     is_planned: bool,
