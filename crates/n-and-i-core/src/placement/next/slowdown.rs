@@ -192,6 +192,11 @@ fn update(census: &Census<'_>, baselines: &mut Baselines, draft: &Draft, trends:
     // A gain is the fraction of the way to its load that a baseline moves in this step.
     let young_gain = step.div_duration_f64(age.max(step));
     let mature_gain = step.div_duration_f64(MEMORY.max(step));
+    // A reported slowdown is too deep for staggered reports to explain, and the baselines from
+    // before it are its only evidence. If they caught up with a dip in demand, the slow worker
+    // would exceed them once demand returns, and so look healthy.
+    let has_reported_slowdown = baselines.slowdowns.values().any(|slowdown| slowdown.is_reported);
+    let common_fall = if has_reported_slowdown { 1.0 } else { trends.common_fall };
     for (baseline, partition) in baselines.rates.iter_mut().zip(&draft.partitions) {
         let trend = partition.owner.and_then(|owner| *trends.members.get(owner)?);
         // Whether nearly all loads of the owner have risen clearly more than the group's. This
@@ -209,7 +214,7 @@ fn update(census: &Census<'_>, baselines: &mut Baselines, draft: &Draft, trends:
         // Otherwise they drift away from the others, and a worker looks slow for hours only because
         // it was the first to report a fall in demand.
         let (gain, common_ratio) = if is_slow {
-            (mature_gain, trends.common_fall)
+            (mature_gain, common_fall)
         } else if has_risen {
             (mature_gain, trends.common_rise)
         } else {

@@ -119,6 +119,20 @@ fn a_worker_at_half_speed_gets_no_more_work_in_a_young_group_even_if_demand_fall
 }
 
 #[test]
+fn a_worker_at_half_speed_gets_no_more_work_in_a_young_group_after_a_dip_in_demand() {
+    for gap in short_or_full(vec![13.0], vec![13.0, 23.0]) {
+        let mut group = staggered(gap);
+        group.workers[0].speed = 0.5;
+        for (demand, seconds) in [(1.0, 600.0), (0.3, 2_400.0), (1.0, 4_200.0)] {
+            group.loads.fill(demand);
+            group.run_seconds(seconds);
+            assert!(group.counts()[0] <= 12, "{gap} s, {demand} for {seconds} s");
+            assert_eq!(slow(&mut group), [true, false, false, false], "{gap} s, {demand}");
+        }
+    }
+}
+
+#[test]
 fn a_worker_whose_demand_has_ended_is_used_again_once_the_busy_workers_need_help() {
     let mut group = four();
     for partition in group.workers[0].owned.iter() {
