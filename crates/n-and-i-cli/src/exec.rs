@@ -27,6 +27,7 @@ mod load;
 mod place;
 mod processes;
 mod program;
+mod progress;
 mod readiness;
 mod standard_input;
 mod supervisor;
@@ -133,6 +134,7 @@ pub(crate) async fn run(exec: Exec) -> io::Result<ExitCode> {
         biased;
         result = run_worker(&exec, &files) => result,
         Err(error) = exec.readiness.watch(&exec.place) => Err(error),
+        never = progress::log_recoveries(&exec) => match never {},
     }
 }
 

@@ -3,6 +3,8 @@
 //! By default, each message appears at most once per [`PERIOD`], so that many workers with the same
 //! problem do not flood the terminal. While the terminal UI is active, lines are buffered.
 
+pub(crate) mod store_failures;
+
 use std::collections::HashMap;
 use std::env;
 use std::io::{self, Write};
@@ -21,6 +23,9 @@ use crate::escape;
 /// The target of hints for new users. They are redundant at higher verbosity.
 pub(crate) const NOTICE: &str = "n_and_i::notice";
 
+/// The target of the few `info` events that show at every verbosity. They limit their own rate.
+pub(crate) const PROGRESS: &str = "n_and_i::progress";
+
 /// How long repeats of a message are suppressed.
 const PERIOD: Duration = Duration::from_secs(5);
 
@@ -36,6 +41,7 @@ pub(crate) fn start(verbosity: u8) {
     let lines = tracing_subscriber::fmt::layer()
         .with_ansi(false)
         .with_writer(|| Output)
+        .and_then(store_failures::Recorder)
         .with_filter(Throttle { exempt: asked.clone(), ..Throttle::default() })
         .with_filter(with_defaults(asked));
     tracing_subscriber::registry().with(lines).init();
@@ -67,6 +73,7 @@ fn levels(own: LevelFilter) -> Targets {
         // Hide sqlx's slow-statement warnings. The events of `n_and_i` report their consequences.
         .with_target("sqlx", LevelFilter::ERROR.min(own))
         .with_target(NOTICE, notices)
+        .with_target(PROGRESS, LevelFilter::INFO)
 }
 
 fn from_environment() -> Option<Targets> {
@@ -98,7 +105,8 @@ impl<S: Subscriber> Filter<S> for Throttle {
     }
 
     fn event_enabled(&self, event: &Event<'_>, _: &Context<'_, S>) -> bool {
-        if covers(&self.exempt, event.metadata().target()) {
+        let target = event.metadata().target();
+        if target == PROGRESS || covers(&self.exempt, target) {
             return true;
         }
         let mut last = self.last_logged.lock().unwrap_or_else(PoisonError::into_inner);

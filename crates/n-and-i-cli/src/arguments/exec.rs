@@ -183,7 +183,9 @@ through too. The program connects to the path in N_AND_I_SOCKET, and there it
   reads   {\"type\":\"lost\",\"partition\":3,\"token\":42,\"id\":17,\"drain_seconds\":9.5}
   writes  {\"type\":\"released\",\"partition\":3,\"id\":17}
   writes  {\"type\":\"load\",\"partition\":3,\"amount\":1500}
-With --json-lines, it uses standard input and output instead. Its other output lines are passed through.
+  writes  {\"type\":\"alive\",\"within_seconds\":30}, and is killed unless it does so again in time
+With --json-lines, it uses standard input and output instead, and there is no alive message. Its other
+output lines are passed through.
 
 Exit codes:
   After SIGINT or SIGTERM, or with --restart never, the program's exit code (128 + N for signal N).

@@ -27,7 +27,7 @@ use crate::exec::load::{LOAD_FILE, LoadFile};
 use crate::exec::processes::{KILL_RETRY_DELAY, Processes};
 use crate::exec::program::End;
 use crate::exec::worker::forward_stop_requests;
-use crate::exec::{Exec, KEEPER, Restart, conclude};
+use crate::exec::{Exec, KEEPER, Restart, conclude, progress};
 
 /// Runs one program per partition until the supervisor requests a shutdown or a program exits
 /// permanently.
@@ -129,6 +129,7 @@ impl Keepers<'_> {
 
     /// Runs the program for a partition until the partition is lost.
     async fn serve_partition(&self, partition: Partition) -> io::Result<()> {
+        progress::log_first_work(self.exec.group.group());
         let turn = self.turn.lock().await;
         yield_now().await;
         self.clear_orphans().await;

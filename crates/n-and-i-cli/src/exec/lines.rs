@@ -16,6 +16,7 @@ mod runner;
 mod shared;
 mod socket;
 mod streams;
+mod watchdog;
 
 use std::io;
 use std::path::PathBuf;
@@ -29,7 +30,7 @@ use tokio::time::sleep;
 use crate::exec::link::{Notices, parent_socket};
 use crate::exec::processes::Processes;
 use crate::exec::worker::forward_stop_requests;
-use crate::exec::{Exec, TIME_TO_KILL, conclude, standard_input};
+use crate::exec::{Exec, TIME_TO_KILL, conclude, progress, standard_input};
 use crate::logging::NOTICE;
 use absence::drain_while_away;
 use runner::Runner;
@@ -119,8 +120,12 @@ async fn hold_partitions(
     let handle = peers.handle();
     shared.join(group, &handle, exec.readiness.health.clone());
     exec.readiness.follow(handle.clone());
+    let hold = |partition| {
+        progress::log_first_work(group);
+        shared.hold(partition)
+    };
     tokio::select! {
-        _ = peers.run_each(|partition| shared.hold(partition)) => Ok(()),
+        _ = peers.run_each(hold) => Ok(()),
         never = drain_while_away(shared, &handle), if has_socket => match never {},
     }
 }

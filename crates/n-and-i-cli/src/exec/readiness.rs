@@ -96,7 +96,8 @@ impl Readiness {
         health.is_failing(now)
     }
 
-    fn is(&self, condition: impl Fn(Status) -> bool) -> bool {
+    /// Returns whether the worker has joined, and its status meets the condition.
+    pub(super) fn is(&self, condition: impl Fn(Status) -> bool) -> bool {
         self.worker.get().map(Handle::status).is_some_and(condition)
     }
 

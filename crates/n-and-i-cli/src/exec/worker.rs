@@ -12,7 +12,7 @@ use crate::exec::crashes::Crashes;
 use crate::exec::link::{Notices, parent_socket};
 use crate::exec::load::{LOAD_FILE, LoadFile};
 use crate::exec::program::{End, Program, Variables};
-use crate::exec::{Exec, conclude};
+use crate::exec::{Exec, conclude, progress};
 
 /// Runs the program until a shutdown or its final exit. `owned` builds the variables that describe
 /// a lease.
@@ -39,7 +39,7 @@ pub(super) async fn run<S>(
     };
     let work = async {
         let crashes = Crashes::new(handle.clone(), exec.readiness.health.clone(), None);
-        let end = serve(&mut program, &mut peers, crashes, partitions, owned).await;
+        let end = serve(exec, &mut program, &mut peers, crashes, partitions, owned).await;
         let code = end.map_or(ExitCode::SUCCESS, |end| conclude(exec, &end));
         // Leave the group, unless already stopping: a second request would cut the shutdown short.
         if !is_stopping.get() {
@@ -67,6 +67,7 @@ pub(super) async fn forward_stop_requests(mut orders: ReadHalf<'_>, stop: impl F
 
 /// Runs the program under one lease after another.
 async fn serve<S>(
+    exec: &Exec,
     program: &mut Program<'_>,
     peers: &mut Peers<S>,
     mut crashes: Crashes,
@@ -79,6 +80,9 @@ async fn serve<S>(
         peers.finished();
         crashes.set_running(false);
         let lease = change.lease();
+        if lease.is_some() {
+            progress::log_first_work(exec.group.group());
+        }
         crashes.assign(lease.as_ref().map_or(&[], partitions));
         if let Some(lease) = lease
             && let Some(end) =

@@ -18,6 +18,7 @@ mod moves;
 mod namespaces;
 mod old_location;
 mod postgres;
+mod progress;
 mod readiness;
 pub(crate) mod timing;
 
@@ -80,7 +81,10 @@ fn the_program_has_arguments_and_output_but_no_input() {
     let (first, rest) = told.split_once('\n').expect("it says why nothing happens yet");
     assert!(first.contains(notice), "{told}");
     // On a busy machine, an attempt to connect can time out.
-    assert!(rest.lines().all(|line| line.contains("n_and_i: registration failed ")), "{told}");
+    let is_about_store =
+        |line: &str| line.contains("registration failed") || line.contains("store is back");
+    let others: Vec<_> = rest.lines().filter(|line| !is_about_store(line)).collect();
+    assert!(matches!(others[..], [line] if line.contains("worker has tasks")), "{told}");
 }
 
 #[test]

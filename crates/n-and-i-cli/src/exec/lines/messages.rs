@@ -1,8 +1,9 @@
 //! The lines that `exec` and the program exchange.
 
 use std::io::{self, BufRead, Read};
+use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de};
 
 /// The longest message, including its newline.
 pub(super) const MESSAGE_BYTES: u64 = 65_536;
@@ -24,8 +25,29 @@ pub(super) enum Event {
 #[derive(Clone, Copy, PartialEq, Debug, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub(super) enum Message {
-    Released { partition: i32, id: u64 },
-    Load { partition: i32, amount: f64 },
+    Released {
+        partition: i32,
+        id: u64,
+    },
+    Load {
+        partition: i32,
+        amount: f64,
+    },
+    /// Arms the [watchdog](super::watchdog). With `--json-lines`, such a line is just a print.
+    Alive {
+        #[serde(rename = "within_seconds", deserialize_with = "period")]
+        within: Duration,
+    },
+}
+
+fn period<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
+    let value = serde_json::Value::deserialize(deserializer)?;
+    match value.as_f64() {
+        Some(seconds) if seconds > 0.0 => {
+            Ok(Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX))
+        }
+        _ => Err(de::Error::custom(format!("within_seconds is {value}, must be a number above 0"))),
+    }
 }
 
 /// A line that should be a message, but is none. Both fields are short and escaped.
@@ -92,7 +114,9 @@ mod tests {
     fn a_malformed_message_is_named_once_and_hides_no_other() {
         let long = "{".repeat(65_536) + EXAMPLE;
         for (bytes, line, error) in [
-            (&br#"{"type":"lode"}"#[..], r#"{"type":"lode"}"#, "expected `released`"),
+            (&br#"{"type":"lode"}"#[..], r#"{"type":"lode"}"#, "expected one of `released`"),
+            (br#"{"type":"alive","within_seconds":0}"#, ":0}", "within_seconds is 0, must be"),
+            (br#"{"type":"alive","within_seconds":null}"#, "null}", "must be a number above 0"),
             (b"hello", "hello", "expected value"),
             (long.as_bytes(), "{{{...", "within 65536 bytes"),
         ] {
@@ -107,8 +131,11 @@ mod tests {
     #[test]
     fn a_damaged_line_hides_no_other_and_is_safe_to_log() {
         search(|damage| {
-            let valid =
-                damage.random.pick(&[EXAMPLE, r#"{"type":"load","partition":3,"amount":1.5}"#]);
+            let valid = damage.random.pick(&[
+                EXAMPLE,
+                r#"{"type":"load","partition":3,"amount":1.5}"#,
+                r#"{"type":"alive","within_seconds":3e1}"#,
+            ]);
             let stream = [&damage.bytes(valid.as_bytes()), &b"\n"[..], EXAMPLE.as_bytes(), b"\n"];
             let mut messages = Vec::new();
             read_messages(&stream.concat()[..], |message| messages.push(message)).unwrap();

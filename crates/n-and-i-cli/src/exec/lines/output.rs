@@ -109,6 +109,7 @@ mod tests {
             format!("about to send {EXAMPLE}"),
             format!(r#" {{"level":30,"sent":{EXAMPLE}}} "#),
             r#"{"type":"request"}{"type":7}"#.into(),
+            r#"{"type":"alive","within_seconds":1}"#.into(),
             "{ a: 1 }".into(),
             String::new(),
         ] {

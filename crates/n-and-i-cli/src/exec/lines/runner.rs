@@ -2,6 +2,7 @@
 
 use std::io;
 use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
 
 use n_and_i::{PlainDuration, boot_time};
 use tokio::net::UnixStream;
@@ -13,6 +14,7 @@ use super::messages::Message;
 use super::shared::Shared;
 use super::socket::{Listener, Socket};
 use super::streams::{Input, Output, split_socket};
+use super::watchdog::Watchdog;
 use crate::exec::alarm::alarm;
 use crate::exec::backoff::Backoff;
 use crate::exec::crashes::RunEvent;
@@ -32,6 +34,16 @@ pub(super) struct Runner<'a> {
     has_connected: bool,
     /// The outputs of the runs whose last prints wait for the reader of our output.
     unfinished: Vec<Output>,
+    watchdog: Watchdog,
+}
+
+/// Why a run of the program ends.
+enum RunEnd {
+    Exited,
+    /// It has missed a lease or drain deadline.
+    Overdue,
+    /// It has sent no `alive` within this period.
+    Hung(Duration),
 }
 
 /// The streams of one run of the program.
@@ -58,6 +70,7 @@ impl<'a> Runner<'a> {
             socket,
             has_connected: false,
             unfinished: Vec::new(),
+            watchdog: Watchdog::Unarmed,
         }
     }
 
@@ -104,7 +117,8 @@ impl<'a> Runner<'a> {
         self.processes.group = Some(self.processes.start(command)?);
         tracing::info!("program started");
 
-        let is_overdue = self.serve(&mut streams).await;
+        self.watchdog = Watchdog::Unarmed;
+        let end = self.serve(&mut streams).await;
         let partition = self.shared.machine().first_unacknowledged();
         self.processes.kill_all().await;
         self.processes.group = None;
@@ -113,8 +127,15 @@ impl<'a> Runner<'a> {
         self.shared.record_end(!exit.success());
         self.set_connected(false);
         self.report_deadline();
-        if is_overdue {
-            tracing::warn!(partition, "program killed, it did not acknowledge or exit in time");
+        match end {
+            RunEnd::Exited => {}
+            RunEnd::Overdue => {
+                tracing::warn!(partition, "program killed, it did not acknowledge or exit in time");
+            }
+            RunEnd::Hung(period) => {
+                let within = PlainDuration(period);
+                tracing::warn!(%within, "program killed, it sent no alive message in time");
+            }
         }
         self.unfinished.retain(|output| !output.has_ended());
         let has_waiting_prints = streams.output.finish().await;
@@ -165,20 +186,25 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// Exchanges lines until the program exits or misses its deadline. Returns whether it missed
-    /// the deadline.
-    async fn serve(&mut self, streams: &mut Streams) -> bool {
+    /// Exchanges lines until the program exits or must be killed.
+    async fn serve(&mut self, streams: &mut Streams) -> RunEnd {
         loop {
             let action = self.shared.machine().poll_action(boot_time());
             match action {
                 // Check the deadline before the exit status. The supervisor kills the program at
                 // the same deadline, and if it was quicker, the exit must still be reported as a
                 // missed deadline.
-                Some(Action::Kill) => return true,
-                _ if self.processes.status.is_some() => return false,
-                Some(Action::CloseInput) => streams.input.close(),
+                Some(Action::Kill) => return RunEnd::Overdue,
+                _ if self.processes.status.is_some() => return RunEnd::Exited,
+                Some(Action::CloseInput) => {
+                    self.watchdog = Watchdog::Retired;
+                    streams.input.close();
+                }
                 Some(Action::SendStopSignal) => self.send_stop_signal(),
-                None => self.exchange(streams).await,
+                None => match self.watchdog.poll_missed(boot_time()) {
+                    Some(period) => return RunEnd::Hung(period),
+                    None => self.exchange(streams).await,
+                },
             }
         }
     }
@@ -191,7 +217,7 @@ impl<'a> Runner<'a> {
         // between, the program would work on a partition, and the supervisor would not know when to
         // kill it.
         self.report_deadline();
-        let timeout = shared.machine().poll_timeout();
+        let timeout = shared.machine().poll_timeout().min(self.watchdog.poll_timeout());
         tokio::select! {
             biased;
             () = self.processes.child_ended() => {}
@@ -213,10 +239,11 @@ impl<'a> Runner<'a> {
         yield_now().await;
     }
 
-    fn apply(&self, message: Message) {
+    fn apply(&mut self, message: Message) {
         match message {
             Message::Released { partition, id } => self.release(partition, id),
             Message::Load { partition, amount } => self.shared.record_load(partition, amount),
+            Message::Alive { within } => self.watchdog.handle_alive(boot_time(), within),
         }
     }
 

@@ -1,0 +1,115 @@
+//! Decides when a program that has promised to send `alive` messages counts as hung. Sans-IO.
+//!
+//! The watchdog serves progress, not exclusivity. So it is no part of the
+//! [machine's deadline](super::machine::Machine::deadline), which the supervisor enforces even while
+//! this process is paused and reads no messages.
+
+use std::time::Duration;
+
+use n_and_i::Instant;
+
+use crate::exec::link::NEVER;
+
+/// The bounds of the time between two checks.
+const MIN_TICK: Duration = Duration::from_millis(50);
+const MAX_TICK: Duration = Duration::from_secs(1);
+
+/// The watchdog of one run of the program.
+#[derive(Default)]
+pub(super) enum Watchdog {
+    #[default]
+    Unarmed,
+    Armed {
+        period: Duration,
+        due: Instant,
+        checked_at: Instant,
+    },
+    /// The program is being stopped, and has the drain timeout to exit.
+    Retired,
+}
+
+impl Watchdog {
+    /// Starts a period in which the next `alive` must arrive.
+    pub(super) fn handle_alive(&mut self, now: Instant, period: Duration) {
+        if !matches!(self, Self::Retired) {
+            *self = Self::Armed { period, due: now.saturating_add(period), checked_at: now };
+        }
+    }
+
+    /// Returns the period if the program has missed it.
+    #[must_use]
+    pub(super) fn poll_missed(&mut self, now: Instant) -> Option<Duration> {
+        let Self::Armed { period, due, checked_at } = self else { return None };
+        // If this check is a whole tick late, `exec` itself was paused, as in a frozen container. The
+        // program may have been paused too, or its message may be unread. So it gets a fresh period.
+        if now.saturating_duration_since(*checked_at) > 2 * tick(*period) {
+            *due = now.saturating_add(*period);
+        }
+        *checked_at = now;
+        (now >= *due).then_some(*period)
+    }
+
+    /// Returns when to call [`poll_missed`](Self::poll_missed) again.
+    #[must_use]
+    pub(super) fn poll_timeout(&self) -> Instant {
+        match *self {
+            Self::Armed { period, due, checked_at } => {
+                due.min(checked_at.saturating_add(tick(period)))
+            }
+            Self::Unarmed | Self::Retired => NEVER,
+        }
+    }
+}
+
+fn tick(period: Duration) -> Duration {
+    (period / 8).clamp(MIN_TICK, MAX_TICK)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PERIOD: Duration = Duration::from_secs(30);
+
+    fn at(seconds: u64) -> Instant {
+        Instant::from_elapsed(Duration::from_secs(seconds))
+    }
+
+    /// Sleeps from timeout to timeout, and returns when the watchdog fires, if it does by `end`.
+    fn fires_by(watchdog: &mut Watchdog, end: u64) -> Option<Instant> {
+        while watchdog.poll_timeout() <= at(end) {
+            let now = watchdog.poll_timeout();
+            if watchdog.poll_missed(now).is_some() {
+                return Some(now);
+            }
+        }
+        None
+    }
+
+    #[test]
+    fn each_message_sets_the_next_period() {
+        let mut watchdog = Watchdog::default();
+        assert_eq!(watchdog.poll_missed(at(100)), None);
+        watchdog.handle_alive(at(100), PERIOD);
+        assert_eq!(fires_by(&mut watchdog, 129), None);
+        watchdog.handle_alive(at(129), PERIOD / 3);
+        assert_eq!(fires_by(&mut watchdog, 999), Some(at(139)));
+    }
+
+    #[test]
+    fn a_pause_gives_a_fresh_period_even_if_it_ends_just_in_time() {
+        for resumed in [29, 500] {
+            let mut watchdog = Watchdog::default();
+            watchdog.handle_alive(at(0), PERIOD);
+            assert_eq!(watchdog.poll_missed(at(resumed)), None);
+            assert_eq!(fires_by(&mut watchdog, 999), Some(at(resumed + 30)));
+        }
+    }
+
+    #[test]
+    fn a_late_message_does_not_shorten_the_time_to_exit() {
+        let mut watchdog = Watchdog::Retired;
+        watchdog.handle_alive(at(0), PERIOD);
+        assert_eq!(fires_by(&mut watchdog, 999), None);
+    }
+}
