@@ -20,7 +20,7 @@ COPY --from=build /usr/local/bin/n-and-i /usr/local/bin/n-and-i
 
 # The Python example stands in for your program. The script ends in `exec`, so that the program
 # itself receives the stop signal.
-COPY crates/examples/python/device_poller.py /app/device_poller.py
+COPY crates/examples/python/device_poller.py crates/examples/python/run_tasks.py /app/
 RUN printf '%s\n' '#!/bin/sh' 'exec python3 /app/device_poller.py' >/usr/local/bin/read-feeds \
     && chmod 755 /usr/local/bin/read-feeds
 

@@ -75,7 +75,8 @@ fn exec(server: &RedisServer, directory: &TempDir, each: bool, script: &str) -> 
     fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
     let commands = commands(server);
     let is_right = |words: &&Vec<String>| {
-        words[0] == "exec" && words.iter().any(|word| word == "--each") == each
+        let has = |wanted: &str| words.iter().any(|word| word == wanted);
+        words[0] == "exec" && has("./read-feeds") && has("--each") == each
     };
     let words = commands.iter().find(is_right).expect("a command").iter().map(String::as_str);
     let mut command = program(&words.collect::<Vec<_>>());

@@ -4,7 +4,9 @@ mod deployment;
 mod example;
 mod harm;
 mod rollout;
+mod run_tasks;
 mod socket;
+mod watchdog;
 
 use std::fs;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! The examples in Python and Node, as groups of real processes.
+//! Programs in Python and Node that speak the protocol themselves, as groups of real processes.
 
 use std::fs;
 use std::path::Path;
@@ -11,11 +11,17 @@ use super::stop_first_run;
 use crate::child::Program;
 use crate::exec::timing::{IGNORING_SIGTERM, MEDIUM_INTERVAL, vacant_server};
 
-/// Shell commands that run the examples.
-pub(super) const PYTHON: &str =
-    concat!("python3 \"", env!("CARGO_MANIFEST_DIR"), "/../examples/python/device_poller.py\"");
-const NODE: &str =
-    concat!("node \"", env!("CARGO_MANIFEST_DIR"), "/../examples/node/device-poller.mjs\"");
+/// Shell commands that run the released pollers, which print the start and stop of each partition.
+pub(super) const PYTHON: &str = concat!(
+    "python3 \"",
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../tests/released/exec/socket_poller.py\""
+);
+pub(super) const NODE: &str = concat!(
+    "node \"",
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../tests/released/exec/socket-poller.mjs\""
+);
 const PYTHON_WITH_PIPES: &str = concat!(
     "python3 \"",
     env!("CARGO_MANIFEST_DIR"),

@@ -1,0 +1,132 @@
+//! The test plays `exec`, so that it decides the order of all lines.
+
+use std::io::{BufRead, BufReader, Lines, Write};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::process::Command;
+use std::time::Duration;
+
+use n_and_i::Key;
+use n_and_i_test_support::eventually;
+use serde_json::{Value, json};
+
+use super::{Files, LANGUAGES, PARTITIONS, count, locate, running};
+use crate::child::{Program, json};
+
+/// A program that has gained all partitions. Each one's token is its number.
+struct Owner {
+    program: Program,
+    files: Files,
+    socket: UnixStream,
+    replies: Lines<BufReader<UnixStream>>,
+}
+
+impl Owner {
+    fn start(language: &str, keys: &Value, watchdog: Option<u32>) -> Self {
+        println!("{language}");
+        let files = Files::with_keys(keys);
+        let listener = UnixListener::bind(files.0.path().join("socket")).unwrap();
+        listener.set_nonblocking(true).unwrap();
+        let mut command = Command::new("sh");
+        command.args(["-c", language]).env("N_AND_I_SOCKET", "socket");
+        command.env("N_AND_I_PARTITION_COUNT", PARTITIONS.to_string());
+        let program = files.run(&mut command, watchdog);
+        let (socket, _) = eventually("the program connects", || listener.accept().ok());
+        socket.set_read_timeout(Some(Duration::from_mins(3))).unwrap();
+        let replies = BufReader::new(socket.try_clone().unwrap()).lines();
+        let owner = Self { program, files, socket, replies };
+        owner.send(&json!({"type": "of a later release"}));
+        for partition in 0..PARTITIONS {
+            owner.send(&json!({"type": "gained", "partition": partition, "token": partition}));
+        }
+        owner
+    }
+
+    fn send(&self, message: &Value) {
+        (&self.socket).write_all(format!("{message}\n").as_bytes()).unwrap();
+    }
+
+    fn reply(&mut self) -> Option<Value> {
+        self.replies.next().map(|line| json(&line.unwrap()))
+    }
+
+    fn starts(&self, key: &str) -> usize {
+        count(&self.program.stdout(), &format!("start {key} "))
+    }
+}
+
+#[test]
+fn keys_map_to_partitions_as_in_rust() {
+    let mut keys = vec![json!(-7), json!(-10), json!(1_i64 << 52), json!(""), json!("42")];
+    keys.extend((0..20).flat_map(|id| [json!(id), json!(format!("grüße-🦀-{id}"))]));
+    for language in LANGUAGES {
+        let owner = Owner::start(language, &json!(keys), None);
+        for (key, partition) in keys.iter().map(locate).filter(|(_, partition)| *partition >= 0) {
+            let line = owner.program.wait_for(&format!("start {key} "));
+            assert_eq!(line, format!("start {key} {partition}"));
+        }
+        owner.program.wait_for_error("negative keys have no owner, such as -7");
+        assert_eq!(owner.starts("-7"), 0);
+    }
+}
+
+#[test]
+fn a_failing_key_is_retried_alone_and_a_failing_load_changes_nothing() {
+    for language in LANGUAGES {
+        let owner = Owner::start(language, &json!(["fails", 0, 1, 2, 3, 4]), None);
+        owner.files.write("keys", &json!([1.5]));
+        owner.program.wait_for_error("a key is 1.5, must be");
+        owner.program.wait_for_error("a bad account");
+        eventually("the key is retried", || (owner.starts("fails") > 1).then_some(()));
+
+        owner.files.write("keys", &json!([1, 2, 3, 4, "new"]));
+        let expected = ["1", "2", "3", "4", "new"];
+        eventually("the keys change", || {
+            running(&owner.program, 1).iter().eq(expected).then_some(())
+        });
+        assert_eq!(expected.map(|key| owner.starts(key)), [1; 5]);
+    }
+}
+
+#[test]
+fn a_partition_is_released_only_when_its_tasks_have_ended() {
+    let slow = "slow".partition_among(PARTITIONS);
+    let quick = (slow + 1) % PARTITIONS;
+    let message =
+        |kind, partition| json!({"type": kind, "partition": partition, "id": partition + 9});
+    for language in LANGUAGES {
+        let mut owner = Owner::start(language, &json!(["slow", quick]), None);
+        owner.program.wait_for("start slow");
+        // A task that is already stopping, because its key was removed, counts too.
+        owner.files.write("keys", &json!([quick, "new"]));
+        owner.program.wait_for("start new");
+
+        owner.send(&message("lost", slow));
+        owner.send(&message("lost", quick));
+        assert_eq!(owner.reply(), Some(message("released", quick)));
+        assert!(running(&owner.program, 1).contains("slow"));
+        owner.files.open_gate();
+        assert_eq!(owner.reply(), Some(message("released", slow)));
+    }
+}
+
+#[test]
+fn an_error_stops_the_tasks_and_closes_the_socket_although_the_process_lives_on() {
+    for language in LANGUAGES {
+        let mut owner = Owner::start(language, &json!([7]), None);
+        owner.program.wait_for("start 7");
+        owner.send(&json!({"type": "error", "message": "anything"}));
+        assert_eq!(owner.reply(), None);
+        owner.program.wait_for("lives on");
+        assert_eq!(owner.program.stdout(), ["start 7 2", "stop 7 2", "lives on"]);
+    }
+}
+
+#[test]
+fn a_healthy_program_keeps_saying_that_it_is_alive() {
+    for language in LANGUAGES {
+        let mut owner = Owner::start(language, &json!([]), Some(1));
+        for _ in 0..3 {
+            assert_eq!(owner.reply(), Some(json!({"type": "alive", "within_seconds": 1})));
+        }
+    }
+}
