@@ -49,7 +49,7 @@ On real servers, the tests assert that the group owns everything again after the
 Statements about time are asserted in virtual time, without such a delay:
 
 - A group [recovers](../../crates/n-and-i/tests/api/leases/timing.rs) within 5 intervals with pairs, and 4 with partitions.
-- Leases on pairs [outlast a failed request](../../crates/n-and-i-tokio/tests/stack/blips.rs).
+- Leases on pairs [outlast a failed request](../stack/tests/stack/blips.rs).
 - Leases on partitions [outlast an outage](../../crates/n-and-i/tests/api/leases.rs) of an interval.
 - When a worker [is replaced](../../crates/n-and-i/tests/api/hand_off.rs), the others notice nothing.
 ";

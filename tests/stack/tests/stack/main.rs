@@ -1,5 +1,5 @@
-//! Ownership as the user's code sees it, through the driver and the consumer loops. All modules
-//! but `real_time` run on Tokio's paused clock.
+//! Ownership as the user's code sees it, through the driver and the consumer loops. Time is
+//! Tokio's paused clock.
 
 mod blips;
 mod cancellation;
@@ -18,7 +18,6 @@ mod moved;
 mod outages;
 mod pausing;
 mod placement;
-mod real_time;
 mod rollback;
 mod routing;
 mod service;
