@@ -18,7 +18,7 @@
 //! | read `tracing` events | [`Log`] |
 //! | repeat a scenario on each registry or runtime | [`any_runtime!`], [`changing_tasks`], the `check_` functions |
 //!
-//! `.github/CONTRIBUTING.md` says where a new test belongs.
+//! `tests/README.md` says where a new test belongs.
 //!
 //! Add a new fault to [`Link`], and report ownership to the [`Ledger`]. Write a registry in a test
 //! only if its implementation of the traits is the subject.

@@ -52,9 +52,8 @@ fn dependencies_name_the_repository() {
         ("README.md", 3),
         ("docs/guides/getting-started.md", 2),
         ("docs/guides/getting-started-postgres.md", 2),
-        ("docs/guides/pairs.md", 8),
+        ("docs/guides/pairs.md", 6),
         ("docs/guides/state.md", 3),
-        ("docs/guides/testing.md", 1),
         ("docs/reference/command-line.md", 1),
     ] {
         let text = read_to_string(root.join(page)).unwrap();

@@ -8,11 +8,10 @@ fn programs_are_those_of_the_examples() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     for (page, example) in [
         ("README.md", "pairs"),
-        ("README.md", "device-poller"),
         ("crates/n-and-i/README.md", "device-poller"),
         ("docs/guides/getting-started.md", "feed-reader"),
         ("docs/guides/getting-started-postgres.md", "feed-reader-postgres"),
-        ("docs/guides/pairs.md", "pairs"),
+        ("docs/guides/partitions.md", "device-poller"),
         ("docs/guides/tasks.md", "mailboxes/task"),
     ] {
         let path = root.join(format!("crates/examples/examples/{example}.rs"));
